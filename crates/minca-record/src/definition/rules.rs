@@ -8,6 +8,7 @@ use super::topics::{TagKey, tags};
 use super::{Definition, is_sealed_body};
 use crate::json::{Text, Value};
 use crate::version::Version;
+use crate::version::links::Link;
 
 /// The collection rule that a version violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -89,6 +90,21 @@ impl<'a> From<&'a Version> for FirstVersion<'a> {
     }
 }
 
+/// The content of a version as far as a peer can read it, and the keys to check it with. A rule is
+/// skipped if one of its inputs is `None`.
+pub struct Content<'a> {
+    /// The plaintext body.
+    pub body: Option<&'a Value>,
+    /// The links, which an encrypted version has inside its ciphertext.
+    pub links: Vec<Link<'a>>,
+    /// The plaintext body of the record's first version, if that version has `retain`.
+    pub first_body: Option<&'a Value>,
+    /// The key of the version's tags.
+    pub tag_key: Option<TagKey>,
+    /// The space's `onePer` key.
+    pub one_per_key: Option<OnePerKey>,
+}
+
 /// Whether rules and topics apply to a collection. They do not apply to `sys.*`.
 pub fn has_rules(collection: &str) -> bool {
     !collection.starts_with("sys.")
@@ -127,22 +143,52 @@ pub fn check_rules(
     let Some(definition) = definition else {
         return Ok(());
     };
+    let (tag_key, one_per_key) = match access {
+        BodyAccess::Blind => (None, None),
+        BodyAccess::Public(tag_key) => {
+            let space = definition.rules.one_per.as_ref().and(version.space());
+            (
+                Some(tag_key.clone()),
+                space.map(OnePerKey::for_public_space),
+            )
+        }
+    };
+    let content = Content {
+        body: version.body().filter(|body| !is_sealed_body(body)),
+        links: version.links().collect(),
+        first_body: access.body(first.body).filter(|_| first.retain),
+        tag_key,
+        one_per_key,
+    };
+    check_content(definition, version, root, &content)
+}
+
+/// Like [`check_rules`], for a peer that may have decrypted the version.
+///
+/// # Errors
+/// Returns the first rule that is violated.
+pub fn check_content(
+    definition: &Definition,
+    version: &Version,
+    root: &str,
+    content: &Content<'_>,
+) -> Result<(), RuleError> {
     if version.deleted() || !has_rules(version.collection()) {
         return Ok(());
     }
-    check_tags(access, definition, version)?;
+    check_tags(definition, version, content)?;
     check_retain(definition, version)?;
-    check_one_per(access, definition, version, root)?;
-    check_fixed(access, definition, version, first)
+    check_one_per(definition, version, root, content)?;
+    check_fixed(definition, version, content)
 }
 
 /// The tags must be exactly those that the collection's topics yield (02 §8.4).
 fn check_tags(
-    access: &BodyAccess,
     definition: &Definition,
     version: &Version,
+    content: &Content<'_>,
 ) -> Result<(), RuleError> {
-    let (BodyAccess::Public(tag_key), Some(body)) = (access, access.body(version.body())) else {
+    let (Some(tag_key), Some(body)) = (&content.tag_key, non_null(content.body)) else {
         return Ok(());
     };
     let expected = tags(
@@ -150,7 +196,7 @@ fn check_tags(
         version.collection(),
         &definition.topics,
         body,
-        &version.links().collect::<Vec<_>>(),
+        &content.links,
     );
     let is_match = match version.member("tags") {
         None | Some(Value::Null) => expected.is_empty(),
@@ -178,52 +224,47 @@ fn check_retain(definition: &Definition, version: &Version) -> Result<(), RuleEr
 
 /// A first version's key must be the one that `onePer` derives (02 §7.3).
 fn check_one_per(
-    access: &BodyAccess,
     definition: &Definition,
     version: &Version,
     root: &str,
+    content: &Content<'_>,
 ) -> Result<(), RuleError> {
-    let (BodyAccess::Public(_), Some(space), Some(parts), Some(body)) = (
-        access,
-        version.space(),
+    // Unlike tags and `fixed`, this rule applies to a `null` body.
+    let (0, Some(key), Some(parts), Some(body)) = (
+        version.seq(),
+        &content.one_per_key,
         &definition.rules.one_per,
-        version.body(),
+        content.body,
     ) else {
         return Ok(());
     };
-    // Unlike tags and `fixed`, this rule applies to a `null` body.
-    if version.seq() > 0 || is_sealed_body(body) {
-        return Ok(());
-    }
-    let key = derived_key(
-        &OnePerKey::for_public_space(space),
-        version.collection(),
-        parts,
-        root,
-        body,
-        &version.links().collect::<Vec<_>>(),
-    );
+    let key = derived_key(key, version.collection(), parts, root, body, &content.links);
     let is_derived = key.as_deref() == Some(version.key());
     is_derived.then_some(()).ok_or(RuleError::OnePer)
 }
 
 /// An edit must not change a `fixed` field (02 §7.4).
 fn check_fixed(
-    access: &BodyAccess,
     definition: &Definition,
     version: &Version,
-    first: FirstVersion<'_>,
+    content: &Content<'_>,
 ) -> Result<(), RuleError> {
-    let (Some(fields), true) = (&definition.rules.fixed, version.seq() > 0 && first.retain) else {
-        return Ok(());
-    };
-    let (Some(body), Some(first)) = (access.body(version.body()), access.body(first.body)) else {
+    let (1.., Some(fields), Some(body), Some(first)) = (
+        version.seq(),
+        &definition.rules.fixed,
+        non_null(content.body),
+        non_null(content.first_body),
+    ) else {
         return Ok(());
     };
     let is_unchanged = fields
         .iter()
         .all(|name| field(body, name) == field(first, name));
     is_unchanged.then_some(()).ok_or(RuleError::Fixed)
+}
+
+fn non_null(body: Option<&Value>) -> Option<&Value> {
+    body.filter(|body| !body.is_null())
 }
 
 /// A top-level field of `body`, if it is an object.
