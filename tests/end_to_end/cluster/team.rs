@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use super::device::Device;
 use super::{TIMEOUT, until};
-use crate::support::{body, content, new_account_with_space, now, texts};
+use crate::support::{body, content, new_account_with_space, now, texts, write_unchecked_note};
 
 /// Two chunks.
 const FILE_BYTES: usize = 270_000;
@@ -138,7 +138,11 @@ impl Team {
         let cutoff = cutoff::for_account(&laptop.replica, &account.did());
         let removal = laptop.replica.write(access::remove(&did, cutoff), now());
         history.commit(laptop, &[removal.unwrap()]).await;
-        let secret = history.write_note(phone).await;
+        // The key is still the old one, so only the host keeps this note from the guest.
+        phone.sync(&[], &history.ids()).await;
+        let note = write_unchecked_note(&mut phone.replica, "secret");
+        let secret = note.id();
+        history.commit(phone, &[note]).await;
         guest.assert_disconnected().await;
         assert!(
             !guest.versions().contains(&secret),

@@ -17,6 +17,7 @@ use testkit::postgres_server::Server;
 
 use crate::support::{
     BINARY, Initiator, Kit, WAIT, body, migrate_with_shards, new_account_with_space, now, tamper,
+    write_unchecked_note,
 };
 
 /// Sends a version, and waits until the host acknowledges it.
@@ -94,7 +95,7 @@ async fn a_running_host_a_stopped_host_and_the_bucket_give_the_same_explanation(
     assert_eq!(text(by, "id"), removal.id().to_string());
 
     // `explain` did not disturb the host or its lease.
-    let later = first.create("app.note", body("later"), now()).unwrap();
+    let later = write_unchecked_note(&mut first, "later");
     send(&kit, &mut connection, &mut first, &later).await;
     connection.close(&mut first).await;
 

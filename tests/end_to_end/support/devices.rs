@@ -4,12 +4,13 @@ use clock::UnixTime;
 use member::client::{Connection, ConnectionError, Options};
 use member::identity::randomness::SystemRandomness;
 use member::identity::{Account, Device};
-use member::replica::Replica;
+use member::replica::{Replica, Write};
 use member::space::Space;
 use member::storage::local_store::LocalStore;
 use minca_record::constitution::Visibility;
 use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
+use minca_record::version::Version;
 
 use super::WAIT;
 
@@ -46,6 +47,15 @@ pub fn replica(space: &Space, device: Device) -> Replica {
 /// A record body with a single `text` field.
 pub fn body(text: &str) -> Value {
     Object::from([("text", text)]).into()
+}
+
+/// Writes a note without tags, skipping the checks of `Replica::write`, as another client might.
+pub fn write_unchecked_note(replica: &mut Replica, text: &str) -> Version {
+    let write = Write::new("app.note", None, Some(body(text)));
+    let draft = replica.draft(write, now()).unwrap().without("tags");
+    let version = Version::from_json(draft.sign(replica.device().key()).into()).unwrap();
+    replica.insert_own(version.clone()).unwrap();
+    version
 }
 
 /// The sorted texts of a device's records, excluding deleted ones.

@@ -9,11 +9,12 @@ use member::replica::{Replica, Write};
 use member::replica::{access, cutoff};
 use minca_record::constitution::Visibility;
 use minca_record::derive::invite_key;
+use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 
 use crate::support::{
     Initiator, Kit, WAIT, assert_not_a_reader, body, delete_database, new_account_with_space,
-    new_device, now, texts,
+    new_device, now, texts, write_unchecked_note,
 };
 
 async fn push_all(connection: &mut Connection, replica: &mut Replica, versions: &[Version]) {
@@ -248,6 +249,34 @@ async fn any_of_fifty_earlier_keys_is_admitted_after_a_restore() {
     for device in devices.iter_mut().rev() {
         kit.sync(device).await;
         assert_eq!(texts(device), ["latest"]);
+    }
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reader_gets_level_with_a_host_that_stores_a_version_it_refuses() {
+    let mut kit = Kit::start().await;
+    let (account, space) = new_account_with_space(Visibility::Private);
+    kit.host_space(&space).await;
+    let mut writer = kit.device(&account, &space, Initiator::Device);
+    let definition = Object::from([
+        ("name", Value::from("app.note")),
+        ("version", 1_u32.into()),
+        ("schema", Object::from([("type", "object")]).into()),
+        ("topics", vec![Value::from("text")].into()),
+    ]);
+    writer
+        .write(access::define_collection(definition), now())
+        .unwrap();
+    writer.create("app.note", body("tagged"), now()).unwrap();
+    write_unchecked_note(&mut writer, "untagged");
+    kit.sync(&mut writer).await;
+    for initiator in Initiator::BOTH {
+        let mut reader = kit.device(&account, &space, initiator);
+        for _ in 0..2 {
+            kit.sync(&mut reader).await;
+            assert_eq!(texts(&reader), ["tagged"]);
+        }
     }
     kit.finish().await;
 }

@@ -171,7 +171,7 @@ impl Member {
             versions: replica.store().len(),
             received,
             written: written.len(),
-            unconfirmed: replica.store().unconfirmed(&replica.device().did()).len(),
+            unconfirmed: replica.unconfirmed_writes().len(),
         })
     }
 

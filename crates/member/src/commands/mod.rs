@@ -74,7 +74,7 @@ enum Command {
     /// Create and close invites.
     #[command(subcommand)]
     Invite(invites::InviteCommand),
-    /// Remove an account from a space.
+    /// Remove an account from a space, and rotate a private space's key.
     Remove(membership::RemoveArgs),
     /// Leave a space, and delete it from this account's devices.
     Leave(membership::LeaveArgs),
@@ -89,8 +89,8 @@ enum Command {
     Keepers(relays_and_keepers::KeepersArgs),
     /// Declare a space's successor.
     Succeed(membership::SucceedArgs),
-    /// Publish proofs for keys that forked their lines, which withdraws the forked versions.
-    ProveForks(CommonArgs),
+    /// Set the name that a space's other members see for this account.
+    Profile(membership::ProfileArgs),
 }
 
 /// Runs a command and writes its output to `out`.
@@ -133,6 +133,6 @@ async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
         Command::Leave(args) => membership::leave(member()?, args, out).await,
         Command::StepDown(args) => membership::step_down(&folder()?, args, out),
         Command::Succeed(args) => membership::succeed(&folder()?, args, out),
-        Command::ProveForks(args) => membership::prove_forks(&folder()?, args, out),
+        Command::Profile(args) => membership::profile(&folder()?, args, out),
     }
 }

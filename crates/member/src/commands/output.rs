@@ -2,6 +2,7 @@
 
 use anyhow::{Result, anyhow};
 use clock::UnixTime;
+use minca_record::did::Did;
 use minca_record::json::Object;
 
 use crate::folder::entry::SpaceEntry;
@@ -63,6 +64,9 @@ pub(super) fn write_hint(error: &WriteError) -> Option<&'static str> {
             "Nothing was written. Run `holdfast member sync` to fetch it, or pass another member's \
              invite to `holdfast member join`"
         }
+        WriteError::KeyChangeDue => {
+            "Nothing was written. Run `holdfast member sync` or `holdfast member key change`"
+        }
         _ => return None,
     })
 }
@@ -73,21 +77,23 @@ pub(super) fn format_date(seconds: u64) -> String {
     timestamp.split('T').next().unwrap_or_default().to_owned()
 }
 
-/// Prints a reminder if the space's key is due for rotation. Only members see it, since only they
-/// can rotate the key.
+/// Warns a member if the space's key needs a change that this device cannot make.
 pub(super) fn warn_if_key_due(replica: &Replica, out: Output<'_>) -> Result<()> {
     let account = replica.device().account().did();
-    let should_warn = {
-        let mut history = replica.gatekeeper().history();
-        history.is_member(&account) && history.is_key_due()
-    };
-    if should_warn {
-        writeln!(
-            out,
-            "A former member still has the space's key. Rotate it with `holdfast member key change`."
-        )?;
+    let is_member = replica.gatekeeper().history().is_member(&account);
+    if !is_member || !replica.is_key_exposed() || replica.can_change_key() {
+        return Ok(());
     }
-    Ok(())
+    let managers: Vec<String> = replica.key_managers().iter().map(Did::to_string).collect();
+    let remedy = match managers.is_empty() {
+        true => "No member may change it: move to a successor space".to_owned(),
+        false => format!(
+            "One of these accounts must sync on a device that has the key: {}",
+            managers.join(", ")
+        ),
+    };
+    let warning = "A former member still has the space's key, and this device cannot change it";
+    Ok(writeln!(out, "{warning}. {remedy}.")?)
 }
 
 /// Formats an error with its chain of causes. A cause is skipped if the text already ends with it.

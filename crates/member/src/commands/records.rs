@@ -86,10 +86,11 @@ pub(super) fn list(folder: &MemberFolder, args: &ListArgs, out: Output<'_>) -> R
     if records.is_empty() && !args.json {
         writeln!(out, "No records.")?;
     }
+    let unconfirmed = replica.unconfirmed_writes();
     for record in records {
-        let is_stored = replica.store().stored_by(&record.id).next().is_some();
+        let is_confirmed = unconfirmed.binary_search(&record.id).is_err();
         match args.json {
-            true => print_json(out, &to_json(record, is_stored))?,
+            true => print_json(out, &to_json(record, is_confirmed))?,
             false => print_record(out, &record)?,
         }
     }
@@ -114,14 +115,14 @@ fn print_record(out: Output<'_>, record: &Record) -> Result<()> {
     Ok(())
 }
 
-fn to_json(record: Record, is_stored: bool) -> Object {
+fn to_json(record: Record, is_confirmed: bool) -> Object {
     let mut object = Object::from([
         ("key", Value::from(record.key)),
         ("collection", Value::from(record.collection)),
         ("id", Value::from(record.id.to_string())),
         ("seq", Value::from(record.seq)),
         ("createdAt", Value::from(record.created_at)),
-        ("confirmed", Value::from(is_stored)),
+        ("confirmed", Value::from(is_confirmed)),
     ]);
     if let OpenedBody::Body(body) = record.body {
         object.insert("body", body);

@@ -1,70 +1,61 @@
-//! Detects forked and broken lines among the stored versions and writes proofs for them (03 §6.5).
+//! Detects forked and broken lines among the stored versions and builds proofs for them (03 §6.5).
 
 use std::collections::{BTreeMap, HashMap};
 
-use clock::UnixTime;
-use minca_record::did::Did;
+use minca_record::did::{Did, DidCache};
 use minca_record::fork::judge_pair;
 use minca_record::json::{Text, Value};
 use minca_record::version::Version;
 
-use super::{Replica, Write, WriteError, access};
+use super::{Replica, Write, access};
 use crate::storage::local_store::without_body;
 
 /// A fork or break in a writer's line.
-#[derive(Clone, Debug)]
-pub struct DetectedFork {
+pub(super) struct DetectedFork {
     /// The signing key.
-    pub writer: Did,
+    pub(super) writer: Did,
     /// The line's collection.
-    pub collection: Box<str>,
+    pub(super) collection: Box<str>,
     /// The first line position that the proof withdraws.
-    pub from: u64,
+    pub(super) from: u64,
     /// The access change that proves the fork.
-    pub proof: Write,
+    pub(super) proof: Write,
 }
 
 /// Returns the earliest fork or break of each line, unless an applied proof already covers it.
-pub fn find_unproven(replica: &Replica) -> Vec<DetectedFork> {
-    let mut earliest: BTreeMap<(Did, Box<str>), DetectedFork> = BTreeMap::new();
-    for (one, other) in candidate_pairs(replica) {
-        let Some(fork) = check_pair(replica, one, other) else {
+/// Signatures are verified only for the proofs that are returned.
+pub(super) fn find_unproven(replica: &Replica) -> Vec<DetectedFork> {
+    // For each line, the lowest position that a proof covers.
+    let mut covered: BTreeMap<(Text, Text), u64> = BTreeMap::new();
+    for (writer, collection, from, _) in replica.gatekeeper().history().forks() {
+        let lowest = covered.entry((writer, collection)).or_insert(from);
+        *lowest = from.min(*lowest);
+    }
+    let mut pairs = candidate_pairs(replica);
+    pairs.sort_by_key(|(_, faulty)| (faulty.log().n, faulty.id()));
+    let mut dids = DidCache::default();
+    let mut forks = Vec::new();
+    for (other, faulty) in pairs {
+        let Some(writer) = faulty
+            .author()
+            .as_str()
+            .and_then(|did| dids.parse(did).ok())
+        else {
             continue;
         };
-        let line = (fork.writer, fork.collection.clone());
-        let known = earliest.get(&line).map(|known| known.from);
-        if known.is_none_or(|known| fork.from < known) {
-            earliest.insert(line, fork);
+        let line = (writer.to_string().into(), faulty.collection().into());
+        if covered.get(&line).is_none_or(|from| faulty.log().n < *from)
+            && let Some(fork) = check_pair(replica, other, faulty)
+        {
+            covered.insert(line, fork.from);
+            forks.push(fork);
         }
     }
-    let proven = replica.gatekeeper().history().forks();
-    let is_proven = |fork: &DetectedFork| {
-        let writer = Text::from(fork.writer.to_string());
-        proven.iter().any(|(key, collection, from, _)| {
-            *key == writer && *collection == *fork.collection && *from <= fork.from
-        })
-    };
-    let forks = earliest.into_values();
-    forks.filter(|fork| !is_proven(fork)).collect()
-}
-
-/// Writes a proof for each fork and returns the new versions.
-///
-/// # Errors
-/// [`WriteError`]. Proofs before the failing one remain written.
-pub fn prove(
-    replica: &mut Replica,
-    forks: &[DetectedFork],
-    now: UnixTime,
-) -> Result<Vec<Version>, WriteError> {
-    let proofs = forks.iter();
-    proofs
-        .map(|fork| replica.write(fork.proof.clone(), now))
-        .collect()
+    forks
 }
 
 /// Returns candidate pairs: two versions at the same line position, or a version whose `log.prev`
-/// is not its predecessor in the line.
+/// is not its predecessor in the line. The second of each pair is in the faulty line.
 fn candidate_pairs(replica: &Replica) -> Vec<(&Version, &Version)> {
     let store = replica.store();
     let mut by_position: HashMap<(&Text, &str, u64), &Version> = HashMap::new();

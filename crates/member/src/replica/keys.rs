@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use clock::UnixTime;
-use minca_access::history::{State, Status, Verdict};
+use minca_access::history::{State, Status};
 use minca_access::{
     BOXES, EarlierKeysError, Event, KeyBox, KeyChange, Kind, MEMBER_KEYS, current_member_key,
     readers_without_box, seal_box,
@@ -29,7 +29,15 @@ impl Replica {
             return;
         }
         let state = self.gatekeeper().history().current();
-        loop {
+        let key_ids: Vec<String> = state
+            .keys
+            .iter()
+            .filter_map(|key| key.key_id.as_str().map(str::to_owned))
+            .collect();
+        while key_ids
+            .iter()
+            .any(|id| self.space().key_by_id(id).is_none())
+        {
             let mut learned = self.keys_in_boxes(&state);
             for key in &state.keys {
                 if let Some(Ok(earlier)) = self.earlier_keys(&state, key) {
@@ -45,11 +53,6 @@ impl Replica {
                 break;
             }
         }
-        let key_ids: Vec<String> = state
-            .keys
-            .iter()
-            .filter_map(|key| key.key_id.as_str().map(str::to_owned))
-            .collect();
         self.sync
             .gatekeeper_mut()
             .space_mut()
@@ -69,7 +72,7 @@ impl Replica {
 
     /// Decrypts the earlier keys in the change that introduced `key`. Returns `None` for the first
     /// key, or if this device lacks the key or the change.
-    fn earlier_keys(
+    pub(super) fn earlier_keys(
         &self,
         state: &State,
         key: &minca_access::history::SpaceKey,
@@ -166,16 +169,17 @@ impl Replica {
     }
 
     /// Writes a key box with the current key for every reader that has a member key but no box yet
-    /// (03 §9.4). Does nothing unless this account has the key and may change it. Returns the new
-    /// boxes.
+    /// (03 §9.4), and likewise with any key that lost to it. Does nothing unless this account has the
+    /// current key and may change it. Returns the new boxes.
     ///
     /// # Errors
     /// [`WriteError`].
     pub fn share_key(&mut self, now: UnixTime) -> Result<Vec<Version>, WriteError> {
         let account = self.device.account().did();
-        let Some(key) = self.space().current_key().cloned() else {
+        let keys = self.keys_to_share();
+        if keys.is_empty() {
             return Ok(Vec::new());
-        };
+        }
         let existing = self.standing_versions(BOXES);
         let sealers: BTreeSet<Did> = existing
             .iter()
@@ -188,9 +192,10 @@ impl Replica {
         }
         let member_keys = self.standing_versions(MEMBER_KEYS);
         let readers = self.readers();
-        let with_keys = readers
+        let with_keys: Vec<_> = readers
             .into_iter()
-            .filter_map(|reader| Some((reader, current_member_key(&reader, &member_keys)?)));
+            .filter_map(|reader| Some((reader, current_member_key(&reader, &member_keys)?)))
+            .collect();
         let space = self.space().id();
         let boxes = existing.iter().filter_map(|verified| {
             Some((
@@ -198,14 +203,39 @@ impl Replica {
                 KeyBox::from_json(space, verified.version.body()?)?,
             ))
         });
-        let lacking = readers_without_box(with_keys, &key.key_id(), boxes, |by| {
-            authorized.contains(by)
-        });
-        let mut written = Vec::with_capacity(lacking.len());
-        for (reader, member_key) in lacking {
-            written.push(self.write_box(&key, &reader, &member_key, now)?);
+        let mut written = Vec::new();
+        for key in keys {
+            let lacking =
+                readers_without_box(with_keys.clone(), &key.key_id(), boxes.clone(), |by| {
+                    authorized.contains(by)
+                });
+            for (reader, member_key) in lacking {
+                written.push(self.write_box(&key, &reader, &member_key, now)?);
+            }
         }
         Ok(written)
+    }
+
+    /// Returns the current key, if this device has it, and the keys that it does not unlock. Those
+    /// come from concurrent key changes.
+    fn keys_to_share(&self) -> Vec<SpaceKey> {
+        let Some(current) = self.space().current_key() else {
+            return Vec::new();
+        };
+        let state = self.gatekeeper().history().current();
+        let earlier = state
+            .keys
+            .last()
+            .and_then(|key| self.earlier_keys(&state, key));
+        let Some(Ok(unlocked)) = earlier else {
+            return vec![current.clone()];
+        };
+        let listed = state.keys.iter();
+        let listed = listed.filter_map(|key| self.space().key_by_id(key.key_id.as_str()?));
+        listed
+            .filter(|key| !unlocked.contains(key))
+            .cloned()
+            .collect()
     }
 
     /// Returns the space's readers, which are its members (03 §4.1).
@@ -258,10 +288,9 @@ impl Replica {
     }
 
     /// Returns the versions of a `sys.*` collection that stand.
-    fn standing_versions(&self, collection: &str) -> Vec<VerifiedVersion> {
+    pub(super) fn standing_versions(&self, collection: &str) -> Vec<VerifiedVersion> {
         let versions = self.store.versions_in(collection);
-        let standing = versions
-            .filter(|version| self.gatekeeper().verdict(version, &self.store) == Verdict::Stands);
+        let standing = versions.filter(|version| self.stands(version));
         let mut dids = DidCache::default();
         standing
             .filter_map(|version| VerifiedVersion::from_stored((**version).clone(), &mut dids))
@@ -270,7 +299,7 @@ impl Replica {
 
     /// Returns the subset of `accounts` that may change the key. Each is tested by adding a dummy
     /// key change to a copy of the history.
-    fn accounts_allowed_to_change_key(&self, accounts: &BTreeSet<Did>) -> BTreeSet<Did> {
+    pub(super) fn accounts_allowed_to_change_key(&self, accounts: &BTreeSet<Did>) -> BTreeSet<Did> {
         let mut scratch = replay_history(self.space(), &self.store);
         let seen = scratch.heads();
         let probes: Vec<(Did, ContentId)> = accounts

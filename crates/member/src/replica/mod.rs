@@ -1,26 +1,30 @@
 //! [`Replica`], one device's copy of a space: its stored versions, local writes and sync state.
 //!
-//! [`access`] builds access changes, [`cutoff`] computes their cutoffs, and [`forks`] finds forked
-//! lines.
+//! [`access`] builds access changes, and [`cutoff`] computes their cutoffs.
 
 pub mod access;
+mod confirmations;
 pub mod cutoff;
 mod files;
-pub mod forks;
+mod forks;
 mod invitation;
 mod keys;
 mod maintenance;
 mod prepare;
+mod profiles;
 mod records;
+mod rotation;
 mod rules;
 mod write;
 
 pub use files::WriteFileError;
 pub use maintenance::{Maintenance, MaintenanceEvent};
+pub use profiles::Profile;
 pub use records::Record;
 pub use write::{Write, WriteError};
 
 use clock::UnixTime;
+use minca_record::constitution::Constitution;
 use minca_record::did::Did;
 use minca_record::json::Value;
 use minca_record::version::Version;
@@ -93,6 +97,14 @@ impl Replica {
     /// Returns the gatekeeper, which has the access history.
     pub fn gatekeeper(&self) -> &Gatekeeper {
         self.sync.gatekeeper()
+    }
+
+    /// Returns whether `candidate` is a successor of this space: its constitution names this space,
+    /// and a `sys.succeed` that stands here names it (03 §2.7).
+    pub fn is_succeeded_by(&self, candidate: &Constitution) -> bool {
+        let named = self.gatekeeper().history().current().successors;
+        candidate.succeeds() == Some(self.space().id())
+            && named.contains_key(&candidate.id().to_string().into())
     }
 
     /// Returns the device.

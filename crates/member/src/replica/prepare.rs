@@ -18,6 +18,7 @@ use super::{Replica, Write, WriteError, rules};
 use crate::identity::randomness::random_bytes;
 use crate::space::OpenedBody;
 use crate::space::draft::{Draft, Position, new_record_key};
+use crate::sync::gatekeeper;
 
 /// Collections whose versions a writer retains by convention, although hosts do not require it (02
 /// §4.5).
@@ -65,6 +66,10 @@ impl Replica {
     /// # Errors
     /// [`WriteError`] if the version is invalid or the account may not write it.
     pub fn prepare(&mut self, write: Write, now: UnixTime) -> Result<Version, WriteError> {
+        let encrypts = write.body.is_some() && self.space().seals(&write.collection);
+        if encrypts && self.is_key_exposed() && self.can_change_key() {
+            return Err(WriteError::KeyChangeDue);
+        }
         let draft = self.draft(write, now)?;
         let version = Version::from_json(Value::from(draft.sign(self.device.key())))?;
         self.check_allowed(&version)?;
@@ -98,12 +103,19 @@ impl Replica {
             }
             None => new_record_key(&root, &mut *self.randomness)?,
         };
+        // Peers would not accept a successor of a version in another collection or a refused chain.
+        let previous = self.latest_version(&write.collection, &key, |version| {
+            !gatekeeper.is_chain_refused(version, &self.store)
+        });
+        let position = previous.map_or(Position::FIRST, Position::after);
+        // A version that does not become current keeps its body only with `retain`.
         let current = self.store.current(&key);
-        let position = current.map_or(Position::FIRST, |current| Position::after(current));
+        let may_be_superseded = current.is_some_and(|current| current.seq() >= position.seq);
         let log = self
             .store
             .next_log_position(&self.device.did(), &write.collection);
         let retain = write.retain
+            || may_be_superseded
             || self.should_retain(&write.collection, position.seq, write.body.is_none());
         let seen = match write.seen {
             Some(seen) => Some(seen),
@@ -196,14 +208,13 @@ impl Replica {
             };
         }
         let judgement = gatekeeper.judge_record(version, &account, &self.store);
-        match judgement.verdict {
-            Verdict::Stands => Ok(gatekeeper.check_rules(version, &account, &self.store)?),
-            Verdict::Withdrawn => Err(WriteError::Withdrawn),
-            Verdict::NotYet => Err(WriteError::SeenMissing),
-            Verdict::Refused if !gatekeeper.history().is_member(&account) => {
-                Err(WriteError::NotMember)
-            }
-            Verdict::Refused => Err(WriteError::NotGranted {
+        match judgement.map(|judgement| judgement.verdict) {
+            Ok(Verdict::Stands) => Ok(()),
+            Ok(Verdict::Withdrawn) => Err(WriteError::Withdrawn),
+            Ok(Verdict::NotYet) => Err(WriteError::SeenMissing),
+            Err(gatekeeper::Refusal::Rule(rule)) => Err(rule.into()),
+            _ if !gatekeeper.history().is_member(&account) => Err(WriteError::NotMember),
+            _ => Err(WriteError::NotGranted {
                 collection: version.collection().to_owned(),
             }),
         }

@@ -1,12 +1,11 @@
 //! Record queries on a [`Replica`]. Each record resolves to its latest version that stands.
 
-use std::cmp::Ordering;
-use std::sync::Arc;
+use std::cmp::Reverse;
 
 use minca_access::history::Verdict;
 use minca_record::content_id::ContentId;
 use minca_record::json::Text;
-use minca_record::version::{Version, supersedes};
+use minca_record::version::Version;
 
 use super::Replica;
 use crate::space::OpenedBody;
@@ -44,8 +43,10 @@ impl Replica {
         self.resolve_record(self.store.current(key)?)
     }
 
-    fn resolve_record(&self, current: &Arc<Version>) -> Option<Record> {
-        let version = self.latest_standing_version(current)?;
+    fn resolve_record(&self, current: &Version) -> Option<Record> {
+        let version = self.latest_version(current.collection(), current.key(), |version| {
+            self.stands(version)
+        })?;
         (!version.deleted()).then(|| Record {
             id: version.id(),
             key: version.key().to_owned(),
@@ -56,30 +57,24 @@ impl Replica {
         })
     }
 
-    /// Returns the latest version that stands in the record whose newest version is `current`.
-    fn latest_standing_version<'a>(
-        &'a self,
-        current: &'a Arc<Version>,
-    ) -> Option<&'a Arc<Version>> {
-        let gatekeeper = self.sync.gatekeeper();
-        let stands = |version: &Version| {
-            matches!(
-                gatekeeper.verdict(version, &self.store),
-                // A stub cannot be judged without its body.
-                Verdict::Stands | Verdict::NotYet
-            )
-        };
-        if stands(current) {
+    pub(super) fn stands(&self, version: &Version) -> bool {
+        self.gatekeeper().verdict(version, &self.store) == Verdict::Stands
+    }
+
+    /// Returns the latest version at `key` in `collection` that satisfies `filter` (02 §4.3).
+    pub(super) fn latest_version(
+        &self,
+        collection: &str,
+        key: &str,
+        filter: impl Fn(&Version) -> bool,
+    ) -> Option<&Version> {
+        let current = self.store.current(key)?;
+        if current.collection() == collection && filter(current) {
             return Some(current);
         }
-        let earlier = self.store.versions_in(current.collection());
-        let mut earlier: Vec<&Arc<Version>> = earlier
-            .filter(|version| version.key() == current.key())
-            .collect();
-        earlier.sort_by(|a, b| match supersedes(a.seq(), a.id(), b.seq(), b.id()) {
-            true => Ordering::Less,
-            false => Ordering::Greater,
-        });
-        earlier.into_iter().find(|version| stands(version))
+        let versions = self.store.versions_in(collection).map(|version| &**version);
+        let mut versions: Vec<&Version> = versions.filter(|version| version.key() == key).collect();
+        versions.sort_by_key(|version| (Reverse(version.seq()), version.id()));
+        versions.into_iter().find(|version| filter(version))
     }
 }

@@ -5,7 +5,7 @@ use minca_record::definition::Definition;
 use minca_record::did::Did;
 use minca_record::json::Value;
 use minca_record::links::Link;
-use minca_record::one_per::{OnePerKey, derived_key};
+use minca_record::one_per::derived_key;
 use minca_record::topics::{TagKey, tags};
 
 use super::{Write, WriteError};
@@ -22,13 +22,7 @@ pub(super) fn one_per_key(
     let (Some(parts), Some(body)) = (&definition.rules.one_per, &write.body) else {
         return Ok(None);
     };
-    let secret = match space.constitution().encryption_key_id() {
-        None => OnePerKey::for_public_space(space.id()),
-        Some(first) => {
-            let first = space.key_by_id(first).ok_or(WriteError::FirstKeyMissing)?;
-            OnePerKey::from_first_space_key(first)
-        }
-    };
+    let secret = space.one_per_key().ok_or(WriteError::FirstKeyMissing)?;
     let (root, links) = (root.to_string(), parse_links(write));
     derived_key(&secret, &write.collection, parts, &root, body, &links)
         .map(Some)

@@ -74,6 +74,10 @@ pub enum WriteError {
     /// The version's `seen` lists access changes that are not stored locally.
     #[error("the version refers to access changes that this device does not have")]
     SeenMissing,
+    /// The body would be encrypted with a key that this device must change first (03 §9.3).
+    /// Recover with [`Replica::maintain`].
+    #[error("a former member has the space's key, so the key must be changed before this write")]
+    KeyChangeDue,
     /// The key change could not be built.
     #[error(transparent)]
     ChangeKey(#[from] ChangeKeyError),

@@ -7,10 +7,14 @@ use clock::UnixTime;
 use minca_record::base64url;
 use minca_record::constitution::{Constitution, ConstitutionError};
 use minca_record::content_id::ContentId;
+use minca_record::definition::is_sealed_body;
 use minca_record::derive::SpaceKey;
 use minca_record::envelope::{self, RECORD_BODY, SealError};
-use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Text, Value, from_slice};
+use minca_record::links::are_links;
+use minca_record::one_per::OnePerKey;
 use minca_record::signing::SigningKey;
+use minca_record::topics::TagKey;
 use minca_record::version::Version;
 use thiserror::Error;
 
@@ -266,6 +270,46 @@ impl Space {
         self.key_by_id(self.current_key_id.as_deref()?)
     }
 
+    /// Returns the key that the constitution names, if this device has it.
+    pub fn first_key(&self) -> Option<&SpaceKey> {
+        self.key_by_id(self.constitution.encryption_key_id()?)
+    }
+
+    /// Returns the key that derives `onePer` record keys (02 §7.3). A private space's requires its
+    /// first key.
+    pub fn one_per_key(&self) -> Option<OnePerKey> {
+        match self.is_private() {
+            true => self.first_key().map(OnePerKey::from_first_space_key),
+            false => Some(OnePerKey::for_public_space(self.id())),
+        }
+    }
+
+    /// Returns the key of a version's tags (02 §8.2). A private space's requires the key that
+    /// encrypted the body.
+    pub fn tag_key(&self, version: &Version) -> Option<TagKey> {
+        if !self.is_private() {
+            return Some(TagKey::for_public_space(self.id()));
+        }
+        let body = version.body().filter(|body| is_sealed_body(body))?;
+        let key = self.key_by_id(body.as_object()?.str_member("keyId")?)?;
+        Some(TagKey::from_space_key(key))
+    }
+
+    /// Returns the owner if this is an account's own space, such as its registry (03 §13.1).
+    ///
+    /// The ids of carry spaces cannot be enumerated, so this recognizes the constitution that all
+    /// such spaces share: private, one founder, no roles, and created at the Unix epoch.
+    pub fn owner(&self) -> Option<&Text> {
+        let [founder] = self.constitution.founders() else {
+            return None;
+        };
+        let created_at = self.constitution.object().str_member("createdAt");
+        let is_derived = self.is_private()
+            && self.constitution.roles().is_empty()
+            && created_at == Some(&UnixTime::from_milliseconds(0).to_string());
+        is_derived.then_some(founder)
+    }
+
     /// Returns the key with this id, if this device has it.
     pub fn key_by_id(&self, key_id: &str) -> Option<&SpaceKey> {
         let found = self.keys.iter().find(|keys| keys.key_id == key_id);
@@ -399,28 +443,36 @@ impl Space {
 
     /// Returns a version's body, decrypting it if necessary.
     pub fn open(&self, version: &Version) -> OpenedBody {
-        if version.deleted() {
-            return OpenedBody::Deleted;
+        self.open_with_links(version).0
+    }
+
+    /// Returns a version's body and its list of links, decrypting them if necessary. Malformed
+    /// links count as none (02 §5.1).
+    pub fn open_with_links(&self, version: &Version) -> (OpenedBody, Option<Value>) {
+        match version.body() {
+            _ if version.deleted() => (OpenedBody::Deleted, None),
+            None => (OpenedBody::Stub, None),
+            Some(body) if is_sealed_body(body) => {
+                let mut plaintext = self.decrypt(version, body).unwrap_or_default();
+                let body = plaintext.remove("body");
+                let body = body.map_or(OpenedBody::Unreadable, OpenedBody::Body);
+                (body, plaintext.remove("links").filter(are_links))
+            }
+            Some(body) => (
+                OpenedBody::Body(body.clone()),
+                version.member("links").cloned(),
+            ),
         }
-        let Some(body) = version.body() else {
-            return OpenedBody::Stub;
-        };
-        let text = |name| body.as_object().and_then(|body| body.get(name)?.as_str());
-        let (Some(sealed), Some(key_id)) = (text("sealed"), text("keyId")) else {
-            return OpenedBody::Body(body.clone());
-        };
-        let Some(keys) = self.keys.iter().find(|keys| keys.key_id == key_id) else {
-            return OpenedBody::Unreadable;
-        };
+    }
+
+    fn decrypt(&self, version: &Version, body: &Value) -> Option<Object> {
+        let body = body.as_object()?;
+        let key_id = body.str_member("keyId")?;
+        let keys = self.keys.iter().find(|keys| keys.key_id == key_id)?;
+        let sealed = base64url::decode(body.str_member("sealed")?).ok()?;
         let associated_data = self.associated_data(version.collection(), version.key(), key_id);
-        let opened = base64url::decode(sealed)
-            .ok()
-            .and_then(|sealed| {
-                envelope::open(&keys.seal_key, RECORD_BODY, &associated_data, &sealed).ok()
-            })
-            .and_then(|bytes| from_slice(&bytes, MAX_MESSAGE_DEPTH).ok())
-            .and_then(|plaintext| plaintext.into_object()?.remove("body"));
-        opened.map_or(OpenedBody::Unreadable, OpenedBody::Body)
+        let bytes = envelope::open(&keys.seal_key, RECORD_BODY, &associated_data, &sealed).ok()?;
+        from_slice(&bytes, MAX_MESSAGE_DEPTH).ok()?.into_object()
     }
 
     fn associated_data(&self, collection: &str, key: &str, key_id: &str) -> Object {
@@ -447,12 +499,17 @@ pub enum OpenedBody {
 }
 
 impl OpenedBody {
-    /// Returns the plaintext content if it is a JSON object.
-    pub fn as_object(&self) -> Option<&Object> {
+    /// Returns the plaintext content, if there is any.
+    pub fn as_value(&self) -> Option<&Value> {
         match self {
-            OpenedBody::Body(body) => body.as_object(),
+            OpenedBody::Body(body) => Some(body),
             _ => None,
         }
+    }
+
+    /// Returns the plaintext content if it is a JSON object.
+    pub fn as_object(&self) -> Option<&Object> {
+        self.as_value()?.as_object()
     }
 }
 

@@ -1,9 +1,12 @@
 //! The member's gatekeeper. It decides whether to accept a version (02 §9) and whether an accepted
 //! version stands (03 §5).
 //!
-//! It owns the space and the access history, replayed from the stored access versions. It checks
-//! the same definition rules as a host (02 §7, §8). Unlike a host it can read the definitions of a
-//! private space, but it still does not verify tags, `onePer` keys or `fixed` fields there.
+//! It owns the space and the access history, replayed from the stored access versions. It runs a
+//! host's checks, and also those that a host cannot: rules on encrypted bodies (02 §7, §8) and
+//! writes to an account's own spaces (03 §5.2 step 3). A version may be stored before its key
+//! arrives, so every read judges it again.
+
+use std::collections::HashMap;
 
 use minca_access::history::{
     Admission, Body, History, Judgement, Record, RecordInvocation, Requirement, Status, Verdict,
@@ -13,12 +16,13 @@ use minca_record::content_id::ContentId;
 use minca_record::definition::DefinitionStatus;
 use minca_record::did::{Did, DidCache};
 use minca_record::json::{Object, Value};
-use minca_record::note::UnverifiedNote;
+use minca_record::links::Link;
+use minca_record::note::{Note, UnverifiedNote};
 use minca_record::requirement::{ACCESS_COLLECTIONS, is_access_collection};
-use minca_record::rules::{BodyAccess, FirstVersion, RuleError, check_final, check_rules};
-use minca_record::topics::TagKey;
+use minca_record::rules::{Content, RuleError, check_content, check_final, has_rules};
 use minca_record::version::{
-    self, ChainEntry, ChainError, ChainStatus, VerifiedVersion, Version, check_chain_links,
+    self, ChainEntry, ChainError, ChainStatus, VerifiedVersion, Version, VersionError,
+    check_chain_links, check_scope_in_own_space,
 };
 use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
@@ -31,7 +35,7 @@ use crate::storage::local_store::LocalStore;
 pub enum Refusal {
     /// The version is invalid on its own, regardless of local state.
     #[error(transparent)]
-    Invalid(#[from] version::VersionError),
+    Invalid(#[from] VersionError),
     /// The version is not a valid successor of its `prev`.
     #[error(transparent)]
     Chain(#[from] ChainError),
@@ -78,13 +82,19 @@ pub struct Gatekeeper {
     /// Behind a mutex because queries update internal caches and must work through `&self`. Boxed
     /// because it is large.
     history: Box<Mutex<History>>,
+    /// Cached results of `is_chain_refused`, valid until the keys or the history change.
+    refused_chains: Mutex<HashMap<ContentId, bool>>,
 }
 
 impl Gatekeeper {
     /// Creates a gatekeeper by replaying the access versions in `store`.
     pub fn new(space: Space, store: &LocalStore) -> Gatekeeper {
         let history = Box::new(Mutex::new(replay_history(&space, store)));
-        Gatekeeper { space, history }
+        Gatekeeper {
+            space,
+            history,
+            refused_chains: Mutex::default(),
+        }
     }
 
     /// Returns the space.
@@ -94,6 +104,7 @@ impl Gatekeeper {
 
     /// Returns the space mutably, to update its keys.
     pub fn space_mut(&mut self) -> &mut Space {
+        self.refused_chains.get_mut().clear();
         &mut self.space
     }
 
@@ -132,20 +143,12 @@ impl Gatekeeper {
     }
 
     fn decide_record(&self, version: &Version, root: &Did, store: &LocalStore) -> Decision {
-        let judgement = self.judge_record(version, root, store);
-        let rules = match (judgement.verdict, judgement.missing.first()) {
-            (Verdict::Refused, _) => return Decision::Refuse(Refusal::NotAllowed),
-            (Verdict::NotYet, Some(missing)) => return wait_for(Dependency::Version(*missing)),
-            // A stub that cannot be judged without its body is stored if its key and collection are
-            // acceptable.
-            (Verdict::NotYet, None) => self
-                .definition(version.collection(), version.seen(), store)
-                .check(version),
-            (Verdict::Stands | Verdict::Withdrawn, _) => self.check_rules(version, root, store),
-        };
-        match rules {
-            Ok(()) => Decision::Accept,
-            Err(reason) => Decision::Refuse(reason.into()),
+        match self.judge_record(version, root, store) {
+            Err(reason) => Decision::Refuse(reason),
+            Ok(judgement) => match judgement.missing.first() {
+                Some(missing) => wait_for(Dependency::Version(*missing)),
+                None => Decision::Accept,
+            },
         }
     }
 
@@ -164,7 +167,10 @@ impl Gatekeeper {
     /// access change.
     pub fn add_to_history(&self, verified: &VerifiedVersion) -> bool {
         match self.parse_event(verified) {
-            Some(Ok(event)) => self.history().add(event),
+            Some(Ok(event)) => {
+                self.refused_chains.lock().clear();
+                self.history().add(event)
+            }
             _ => false,
         }
     }
@@ -197,24 +203,63 @@ impl Gatekeeper {
                 Some(Status::Refused(_)) | None => Verdict::Refused,
             };
         }
-        match author_account(version) {
-            Some(root) => self.judge_record(version, &root, store).verdict,
-            None => Verdict::Refused,
+        let previous = version.prev().and_then(|prev| store.get(&prev));
+        match previous.is_some_and(|previous| self.is_chain_refused(previous, store)) {
+            true => Verdict::Refused,
+            false => self.record_verdict(version, store),
         }
     }
 
-    /// Judges a record version against the access history alone (03 §5.2).
-    pub fn judge_record(&self, version: &Version, root: &Did, store: &LocalStore) -> Judgement {
+    fn record_verdict(&self, version: &Version, store: &LocalStore) -> Verdict {
+        let root = author_account(version);
+        let judgement = root.and_then(|root| self.judge_record(version, &root, store).ok());
+        judgement.map_or(Verdict::Refused, |judgement| judgement.verdict)
+    }
+
+    /// Returns whether a stored version, or one before it in its chain, has `retain` and is refused.
+    ///
+    /// Such a version never travels as a stub. A device that could read it on arrival has stored
+    /// neither it nor its successors, so these must not count on any other device either.
+    pub(crate) fn is_chain_refused(&self, version: &Version, store: &LocalStore) -> bool {
+        if !has_rules(version.collection()) {
+            return false;
+        }
+        let mut cache = self.refused_chains.lock();
+        let (mut uncached, mut next) = (Vec::new(), Some(version));
+        while let Some(version) = next.filter(|version| !cache.contains_key(&version.id())) {
+            uncached.push(version);
+            next = version.prev().and_then(|prev| Some(&**store.get(&prev)?));
+        }
+        let mut is_refused = next.is_some_and(|cached| cache.get(&cached.id()) == Some(&true));
+        for version in uncached.into_iter().rev() {
+            is_refused = is_refused
+                || (version.retain() && self.record_verdict(version, store) == Verdict::Refused);
+            cache.insert(version.id(), is_refused);
+        }
+        is_refused
+    }
+
+    /// Judges a version outside the access collections (03 §5.2), given that its chain is complete.
+    ///
+    /// # Errors
+    /// The reason, if the version is refused.
+    pub fn judge_record(
+        &self,
+        version: &Version,
+        root: &Did,
+        store: &LocalStore,
+    ) -> Result<Judgement, Refusal> {
         // The author of a signed version is always a valid key.
         let author = version
             .author()
             .as_str()
             .and_then(|did| Did::parse(did).ok());
         let author = author.unwrap_or(*root);
+        self.check_owner_wrote(version, root, &author)?;
         let first = version.genesis().and_then(|first| store.get(&first));
         let creator = first.and_then(|first| author_account(first));
         let is_creator = version.seq() == 0 || creator == Some(*root);
-        let opened = self.space.open(version);
+        let (opened, links) = self.space.open_with_links(version);
         let body = match &opened {
             OpenedBody::Body(body) => Body::Readable(Some(body)),
             OpenedBody::Deleted => Body::Readable(None),
@@ -232,7 +277,48 @@ impl Gatekeeper {
             log_position: version.log().n,
             invocation: &invocation,
         };
-        self.history().standing(&record, None)
+        let judgement = self.history().standing(&record, None);
+        if judgement.verdict == Verdict::Refused {
+            return Err(Refusal::NotAllowed);
+        }
+        if !judgement.missing.is_empty() {
+            return Ok(judgement);
+        }
+        let status = self.definition(collection, version.seen(), store);
+        status.check(version)?;
+        // A stub that cannot be judged without its body needs only an acceptable key and collection.
+        if let Some(definition) = status.definition()
+            && judgement.verdict != Verdict::NotYet
+        {
+            check_final(Some(definition), version)?;
+            let first = first.filter(|first| first.retain() && definition.rules.fixed.is_some());
+            let first = first.map(|first| self.space.open(first));
+            let links = links.as_ref().and_then(Value::as_array).unwrap_or_default();
+            let content = Content {
+                body: opened.as_value(),
+                links: links.iter().filter_map(Link::from_json).collect(),
+                first_body: first.as_ref().and_then(OpenedBody::as_value),
+                tag_key: self.space.tag_key(version),
+                one_per_key: self.space.one_per_key(),
+            };
+            check_content(definition, version, &root.to_string(), &content)?;
+        }
+        Ok(judgement)
+    }
+
+    /// In an account's own space, requires that account and a note that grants `/account/write`
+    /// (03 §5.2 step 3).
+    fn check_owner_wrote(
+        &self,
+        version: &Version,
+        root: &Did,
+        author: &Did,
+    ) -> Result<(), VersionError> {
+        match (self.space.owner(), version.proof()) {
+            (Some(owner), _) if *owner != *root.to_string() => Err(VersionError::NotForAccount),
+            (Some(_), Some(note)) => check_scope_in_own_space(version, &Note::check(note, author)?),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the definition in force for a collection as of the heads `seen`.
@@ -250,42 +336,9 @@ impl Gatekeeper {
         }))
     }
 
-    /// Checks a version against the definition in force (02 §9.4 B, steps 4 and 6 to 9).
-    ///
-    /// # Errors
-    /// The first rule that the version breaks.
-    pub fn check_rules(
-        &self,
-        version: &Version,
-        root: &Did,
-        store: &LocalStore,
-    ) -> Result<(), RuleError> {
-        let status = self.definition(version.collection(), version.seen(), store);
-        status.check(version)?;
-        let Some(definition) = status.definition() else {
-            return Ok(());
-        };
-        let body_access = match self.space.is_private() {
-            true => BodyAccess::Blind,
-            false => BodyAccess::Public(TagKey::for_public_space(self.space.id())),
-        };
-        let first = version.genesis().and_then(|first| store.get(&first));
-        let first = first.map_or(FirstVersion::default(), |first| {
-            FirstVersion::from(&**first)
-        });
-        check_final(Some(definition), version)?;
-        check_rules(
-            &body_access,
-            Some(definition),
-            version,
-            &root.to_string(),
-            first,
-        )
-    }
-
-    /// Returns whether the space is public or this device has its current key.
+    /// Returns whether the space is public or this device has any of its keys.
     fn can_read(&self) -> bool {
-        !self.space.is_private() || self.space.current_key().is_some()
+        !self.space.is_private() || self.space.space_keys().next().is_some()
     }
 }
 

@@ -12,15 +12,16 @@ use super::context::Outbox;
 use super::event::Event;
 use super::gatekeeper::{Decision, Dependency, Gatekeeper, Refusal};
 use super::pending::PendingBuffer;
-use crate::storage::local_store::{JournalError, LocalStore};
+use super::records::Wanted;
+use crate::storage::local_store::{JournalError, LocalStore, to_stub};
 
 /// The follow-up work after a batch.
 #[derive(Default)]
 pub(super) struct IngestOutcome {
     /// Missing ancestors of the batch's pending versions, with their collections.
-    pub(super) missing: Vec<(Box<str>, ContentId)>,
-    /// Refused versions and their senders.
-    pub(super) refused: Vec<(Did, ContentId)>,
+    pub(super) missing: Vec<Wanted>,
+    /// The sender, claimed id and claimed collection of each refused version.
+    pub(super) refused: Vec<(Did, ContentId, Box<str>)>,
 }
 
 /// The ingestion of one inbound batch.
@@ -68,9 +69,10 @@ impl<'a> Ingest<'a> {
     ) -> Result<IngestOutcome, JournalError> {
         for object in prepare_batch(batch, holds) {
             let id = claimed_id(&object);
+            let collection: Box<str> = object.str_member("collection").unwrap_or_default().into();
             match self.gatekeeper.check(object) {
                 Ok(verified) => self.judge(verified, from),
-                Err(reason) => self.refuse(from, id, reason),
+                Err(reason) => self.refuse(from, id, collection, reason),
             }
         }
         self.store.commit()?;
@@ -90,11 +92,18 @@ impl<'a> Ingest<'a> {
     /// Stages, defers or refuses a version. Repeats for each pending version that this unblocks.
     fn judge(&mut self, verified: VerifiedVersion, from: Did) {
         let mut queue = VecDeque::from([(verified, BTreeSet::from([from]))]);
-        while let Some((verified, senders)) = queue.pop_front() {
+        while let Some((mut verified, senders)) = queue.pop_front() {
             match self.gatekeeper.judge(&verified, self.store) {
                 Decision::Refuse(reason) => {
-                    for sender in senders {
-                        self.refuse(sender, Some(verified.version.id()), reason);
+                    let (version, id) = (&verified.version, verified.version.id());
+                    for sender in &senders {
+                        self.refuse(*sender, Some(id), version.collection().into(), reason);
+                    }
+                    // A successor needs only the stub, which is judged separately (03 §5.2).
+                    let has_stub = !(version.is_stub() || version.retain() || version.deleted());
+                    if has_stub && self.pending.has_successor_of(id) {
+                        verified.version = to_stub(version);
+                        queue.push_back((verified, senders));
                     }
                 }
                 Decision::Wait {
@@ -140,8 +149,10 @@ impl<'a> Ingest<'a> {
         satisfied
     }
 
-    fn refuse(&mut self, from: Did, id: Option<ContentId>, reason: Refusal) {
-        self.outcome.refused.extend(id.map(|id| (from, id)));
+    fn refuse(&mut self, from: Did, id: Option<ContentId>, collection: Box<str>, reason: Refusal) {
+        self.outcome
+            .refused
+            .extend(id.map(|id| (from, id, collection)));
         self.outbox.emit(Event::Refused { from, id, reason });
     }
 }

@@ -293,7 +293,7 @@ impl SyncMachine {
         match message {
             Message::Hello(hello) => peer.records.on_hello(hello, store, cx)?,
             Message::Reconcile(round) => records::respond_to_round(round, store, cx),
-            Message::Reconciled(response) => peer.records.on_reconciled(response, store, cx),
+            Message::Reconciled(response) => peer.records.on_reconciled(response, store, cx)?,
             Message::Want(want) => records::respond_to_want(&want, store, cx),
             Message::Versions(batch) => self.on_versions(from, batch.id, batch.versions, store)?,
             Message::PushUpdate(push) => {
@@ -333,8 +333,8 @@ impl SyncMachine {
         let (pending, outbox) = (&mut self.pending, &mut self.outbox);
         let ingest = Ingest::new(&self.author, &self.gatekeeper, pending, store, outbox);
         let outcome = ingest.run(from, batch, &self.holds)?;
-        for (sender, id) in outcome.refused {
-            self.with_peer(sender, |peer, _| peer.records.mark_refused(id));
+        for (sender, id, collection) in outcome.refused {
+            self.with_peer(sender, |peer, _| peer.records.mark_refused(id, collection));
         }
         self.with_peer(from, |peer, cx| {
             let wanted = outcome.missing.into_iter().chain(unanswered);

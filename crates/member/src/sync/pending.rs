@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::version::VerifiedVersion;
+use minca_record::version::{VerifiedVersion, Version};
 
 use super::gatekeeper::Dependency;
 
@@ -93,6 +93,23 @@ impl PendingBuffer {
         self.versions.contains_key(id)
     }
 
+    /// Returns whether a pending version names `id` as its `prev`.
+    pub(super) fn has_successor_of(&self, id: ContentId) -> bool {
+        let waiting = self.by_dependency.get(&Dependency::Version(id));
+        let mut waiting = waiting
+            .into_iter()
+            .flatten()
+            .filter_map(|id| self.versions.get(id));
+        waiting.any(|pending| pending.verified.version.prev() == Some(id))
+    }
+
+    /// Returns the pending versions that `peer` sent.
+    pub(super) fn sent_by(&self, peer: Did) -> impl Iterator<Item = &Version> {
+        let all = self.versions.values();
+        let sent = all.filter(move |pending| pending.senders.contains(&peer));
+        sent.map(|pending| &pending.verified.version)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.versions.len()
     }
@@ -117,7 +134,7 @@ mod tests {
     use crate::space::draft::{Draft, Position};
     use crate::storage::local_store::to_stub;
     use clock::UnixTime;
-    use minca_record::version::{Chain, LogPosition, Version};
+    use minca_record::version::{Chain, LogPosition};
 
     /// Returns a version whose predecessor's id is the hash of `after`.
     fn version(number: u64, after: &str, bytes: usize) -> VerifiedVersion {

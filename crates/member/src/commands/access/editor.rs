@@ -75,16 +75,41 @@ impl SpaceEditor {
 
     /// Writes a change and prints the result. Nothing is written if the change is refused.
     pub(super) fn apply(&mut self, action: &Action, write: Write, out: Output<'_>) -> Result<()> {
-        let version = action.add_context(self.replica.write(write, UnixTime::now()))?;
+        let result = self.replica.write(write, UnixTime::now());
+        self.report(action, result.map(|version| vec![version]), out)
+    }
+
+    /// Prints the versions that an action wrote, followed by any warnings.
+    pub(super) fn report(
+        &self,
+        action: &Action,
+        result: Result<Vec<Version>, WriteError>,
+        out: Output<'_>,
+    ) -> Result<()> {
+        let written = action.add_context(result)?;
         let message = format!("{} {}", action.past_tense, action.object);
-        self.print_written(&message, &[version], out)?;
-        if !self.json {
-            for warning in &self.warnings {
-                writeln!(out, "{}.", escape_control(warning))?;
-            }
-            warn_if_key_due(&self.replica, out)?;
+        self.print_written(&message, &written, out)?;
+        if self.json {
+            return Ok(());
         }
-        Ok(())
+        if written
+            .iter()
+            .any(|version| version.collection() == "sys.key")
+        {
+            writeln!(out, "New records are encrypted with a new key.")?;
+            let missing = self.replica.readers_without_box().len();
+            if missing > 0 {
+                writeln!(
+                    out,
+                    "Readers without the new key: {missing}. They receive it at a sync after they \
+                     publish a member key."
+                )?;
+            }
+        }
+        for warning in &self.warnings {
+            writeln!(out, "{}.", escape_control(warning))?;
+        }
+        warn_if_key_due(&self.replica, out)
     }
 
     /// Prints the written versions. JSON output has one line per version.

@@ -8,7 +8,7 @@ use minca_record::json::Object;
 use super::editor::{Action, SpaceEditor};
 use super::warnings;
 use crate::commands::args::{CommonArgs, parse_did};
-use crate::commands::output::{Output, warn_if_key_due, with_hint};
+use crate::commands::output::{Output, with_hint};
 use crate::folder::MemberFolder;
 use crate::identity::randomness::SystemRandomness;
 use crate::replica::{access, cutoff};
@@ -47,19 +47,8 @@ pub(crate) fn run(folder: &mut MemberFolder, command: &KeyCommand, out: Output<'
 fn change(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
     let mut editor = SpaceEditor::open(folder, args)?;
     let action = Action::new("Changed", "changing", "the space's key");
-    let written = action.add_context(editor.replica.change_key(UnixTime::now()))?;
-    editor.print_written("Changed the space's key", &written, out)?;
-    if args.json {
-        return Ok(());
-    }
-    let missing = editor.replica.readers_without_box().len();
-    if missing > 0 {
-        writeln!(
-            out,
-            "Readers without the new key: {missing}. They receive it at a sync after they publish a member key."
-        )?;
-    }
-    warn_if_key_due(&editor.replica, out)
+    let result = editor.replica.change_key(UnixTime::now());
+    editor.report(&action, result, out)
 }
 
 fn share(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {

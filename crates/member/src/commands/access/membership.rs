@@ -1,4 +1,4 @@
-//! Membership commands: `remove`, `leave`, `step-down`, `succeed` and `prove-forks`.
+//! Membership commands: `remove`, `leave`, `step-down`, `succeed` and `profile`.
 
 use anyhow::{Result, ensure};
 use clap::Args;
@@ -10,9 +10,9 @@ use super::warnings;
 use crate::Member;
 use crate::commands::args::{CommonArgs, parse_account, parse_space_id};
 use crate::commands::hints::print_notices;
-use crate::commands::output::{Output, display_name, print_json, with_hint};
+use crate::commands::output::{Output, display_name, print_json};
 use crate::folder::MemberFolder;
-use crate::replica::{access, cutoff, forks};
+use crate::replica::{access, cutoff};
 
 /// `holdfast member remove`
 #[derive(Clone, Debug, Args)]
@@ -45,6 +45,15 @@ pub(crate) struct SucceedArgs {
     common: CommonArgs,
 }
 
+/// `holdfast member profile`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ProfileArgs {
+    /// The display name. `access` shows each member's.
+    name: String,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
 pub(crate) fn remove(folder: &MemberFolder, args: &RemoveArgs, out: Output<'_>) -> Result<()> {
     let mut editor = SpaceEditor::open(folder, &args.common)?;
     let account = parse_account(folder, &args.account)?;
@@ -56,9 +65,10 @@ pub(crate) fn remove(folder: &MemberFolder, args: &RemoveArgs, out: Output<'_>) 
         true => Object::new(),
         false => cutoff::for_account(&editor.replica, &account),
     };
-    let write = access::remove(&account.to_string(), cutoff);
-    let action = Action::new("Removed", "removing", account);
-    editor.apply(&action, write, out)
+    let result = editor
+        .replica
+        .remove_member(&account, cutoff, UnixTime::now());
+    editor.report(&Action::new("Removed", "removing", account), result, out)
 }
 
 pub(crate) async fn leave(mut member: Member, args: &LeaveArgs, out: Output<'_>) -> Result<()> {
@@ -96,34 +106,25 @@ pub(crate) fn step_down(folder: &MemberFolder, args: &CommonArgs, out: Output<'_
 pub(crate) fn succeed(folder: &MemberFolder, args: &SucceedArgs, out: Output<'_>) -> Result<()> {
     let mut editor = SpaceEditor::open(folder, &args.common)?;
     let successor = parse_space_id(&args.successor)?;
-    ensure!(
-        successor != editor.entry.space.id(),
-        "a space cannot be its own successor"
-    );
+    let space = editor.entry.space.id();
+    ensure!(successor != space, "a space cannot be its own successor");
+    let known = folder.spaces()?;
+    if let Some(known) = known.iter().find(|entry| entry.space.id() == successor) {
+        ensure!(
+            known.space.constitution().succeeds() == Some(space),
+            "that space does not name this one as its predecessor: create a successor with \
+             `holdfast member found <name> --succeeds {space}`"
+        );
+    }
     let action = Action::new("Named", "naming", format!("{successor} as successor"));
     editor.apply(&action, access::succeed(successor), out)
 }
 
-pub(crate) fn prove_forks(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
-    let mut editor = SpaceEditor::open(folder, args)?;
-    let unproven = forks::find_unproven(&editor.replica);
-    if unproven.is_empty() {
-        if !args.json {
-            writeln!(out, "No unproven forks found.")?;
-        }
-        return Ok(());
-    }
-    let proofs = with_hint(forks::prove(
-        &mut editor.replica,
-        &unproven,
-        UnixTime::now(),
-    ))?;
-    let messages: Vec<String> = unproven
-        .iter()
-        .map(|fork| {
-            let (writer, collection, from) = (fork.writer, &fork.collection, fork.from);
-            format!("Proved that {writer} forked its line in {collection} at position {from}")
-        })
-        .collect();
-    editor.print_written(&messages.join("; "), &proofs, out)
+pub(crate) fn profile(folder: &MemberFolder, args: &ProfileArgs, out: Output<'_>) -> Result<()> {
+    let name = args.name.trim();
+    ensure!(!name.is_empty(), "the name cannot be empty");
+    let mut editor = SpaceEditor::open(folder, &args.common)?;
+    let result = editor.replica.set_profile(name, UnixTime::now());
+    let action = Action::new("Set", "setting", format!("this account's name to {name}"));
+    editor.report(&action, result.map(|version| vec![version]), out)
 }

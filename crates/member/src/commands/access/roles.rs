@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
+use clock::UnixTime;
 use minca_record::command::is_command;
 use minca_record::constitution::is_role_name;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
@@ -160,13 +161,15 @@ fn unassign(folder: &MemberFolder, args: &UnassignArgs, out: Output<'_>) -> Resu
         true => Object::new(),
         false => cutoff::for_account(&editor.replica, &account),
     };
-    let write = access::unassign(&account.to_string(), &args.role, cutoff);
+    let result = editor
+        .replica
+        .unassign_role(&account, &args.role, cutoff, UnixTime::now());
     let action = Action::new(
         "Unassigned",
         "unassigning",
         format!("{} from {account}", args.role),
     );
-    editor.apply(&action, write, out)
+    editor.report(&action, result, out)
 }
 
 fn leave(folder: &MemberFolder, args: &LeaveRoleArgs, out: Output<'_>) -> Result<()> {

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use minca_access::history::{RoleState, State};
 use minca_record::content_id::ContentId;
-use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
 
 use crate::commands::args::CommonArgs;
@@ -14,14 +13,16 @@ use crate::commands::output::{
     Output, display_name, escape_control, print_json, visibility_label, warn_if_key_due,
 };
 use crate::folder::MemberFolder;
+use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
 
 pub(crate) fn show(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
     let entry = args.selector.find(folder)?;
     let replica = folder.replica(&entry)?;
     let state = replica.gatekeeper().history().current();
+    let known_spaces = folder.spaces()?;
     if args.json {
-        return print_json(out, &to_json(&replica, &state));
+        return print_json(out, &to_json(&replica, &state, &known_spaces));
     }
     writeln!(
         out,
@@ -30,12 +31,13 @@ pub(crate) fn show(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) ->
         visibility_label(&entry)
     )?;
     writeln!(out, "  id       {}", entry.space.id())?;
-    print_members(&state, &folder.account().did(), out)?;
+    print_members(&state, &replica, out)?;
     print_roles(&state, out)?;
     print_invites(&state, out)?;
     print_space_keys(&state, &replica, out)?;
     print_signing_keys(&replica, out)?;
     print_network(&state, out)?;
+    print_successors(&state, &replica, &known_spaces, out)?;
     print_revocations_and_forks(&replica, out)?;
     let heads = replica.gatekeeper().history().heads();
     print_heading(out, "Heads", heads.is_empty())?;
@@ -45,11 +47,15 @@ pub(crate) fn show(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) ->
     warn_if_key_due(&replica, out)
 }
 
-/// Returns the state's JSON plus `members`, `heads`, `localKeys`, `revoked`, `forks` and
-/// `malformedKeys`. `account`, `device` and `devices` are this member's account, its device key,
-/// and every key known to sign for the account.
-fn to_json(replica: &Replica, state: &State) -> Object {
+/// Returns the state's JSON plus `members`, `names`, `successorStatus`, `heads`, `localKeys`,
+/// `revoked`, `forks` and `malformedKeys`. `account`, `device` and `devices` are this member's
+/// account, its device key, and every key known to sign for the account.
+fn to_json(replica: &Replica, state: &State, known_spaces: &[SpaceEntry]) -> Object {
     let mut json = state.to_json();
+    json.insert("names", names(replica).into_iter().collect::<Object>());
+    let successors = state.successors.keys();
+    let successors = successors.map(|id| (id.clone(), successor_status(replica, id, known_spaces)));
+    json.insert("successorStatus", successors.collect::<Object>());
     let members = member_roles(state).into_iter().map(|(account, roles)| {
         let roles = roles.into_iter().cloned().map(Value::from);
         (account.clone(), Value::from(roles.collect::<Vec<Value>>()))
@@ -107,7 +113,15 @@ fn member_roles(state: &State) -> BTreeMap<&Text, Vec<&Text>> {
     members
 }
 
-fn print_members(state: &State, own_account: &Did, out: Output<'_>) -> Result<()> {
+/// Maps each account with a profile to its name.
+fn names(replica: &Replica) -> BTreeMap<Text, String> {
+    let profiles = replica.profiles().into_iter();
+    let names = profiles.map(|(account, profile)| (account.to_string().into(), profile.name));
+    names.collect()
+}
+
+fn print_members(state: &State, replica: &Replica, out: Output<'_>) -> Result<()> {
+    let (names, own_account) = (names(replica), replica.device().account().did());
     let members = member_roles(state);
     print_heading(out, "Members", members.is_empty())?;
     for (account, roles) in members {
@@ -119,7 +133,10 @@ fn print_members(state: &State, own_account: &Did, out: Output<'_>) -> Result<()
         let roles = roles.collect::<Vec<_>>().join(", ");
         let is_own = *account == own_account.to_string().as_str();
         let marker = if is_own { " (this member)" } else { "" };
-        writeln!(out, "  {}  {roles}{marker}", display_text(account))?;
+        // Quoted and escaped, so that a name cannot imitate the rest of the output.
+        let name = names.get(account).map(|name| format!("  {name:?}"));
+        let name = name.unwrap_or_default();
+        writeln!(out, "  {}  {roles}{marker}{name}", display_text(account))?;
     }
     Ok(())
 }
@@ -249,12 +266,37 @@ fn print_network(state: &State, out: Output<'_>) -> Result<()> {
             )?;
         }
     }
+    Ok(())
+}
+
+/// Checks a named successor against its constitution, if the folder has it (03 §2.7).
+fn successor_status(replica: &Replica, id: &Text, known_spaces: &[SpaceEntry]) -> &'static str {
+    let mut known = known_spaces.iter().map(|entry| entry.space.constitution());
+    match known.find(|constitution| *id == *constitution.id().to_string()) {
+        Some(constitution) if replica.is_succeeded_by(constitution) => "verified",
+        Some(_) => "not a successor",
+        None => "unknown",
+    }
+}
+
+fn print_successors(
+    state: &State,
+    replica: &Replica,
+    known_spaces: &[SpaceEntry],
+    out: Output<'_>,
+) -> Result<()> {
     if !state.successors.is_empty() {
         print_heading(out, "Successors", false)?;
-        for (space, by) in &state.successors {
-            let by: Vec<String> = by.iter().map(display_text).collect();
-            writeln!(out, "  {}  named by {}", display_text(space), by.join(", "))?;
-        }
+    }
+    for (id, by) in &state.successors {
+        let status = successor_status(replica, id, known_spaces);
+        let by: Vec<String> = by.iter().map(display_text).collect();
+        writeln!(
+            out,
+            "  {}  {status}, named by {}",
+            display_text(id),
+            by.join(", ")
+        )?;
     }
     Ok(())
 }

@@ -5,6 +5,7 @@
 //! ([`batches`]) and requests those that it lacks itself ([`wants`]).
 
 mod batches;
+mod refusals;
 mod sessions;
 mod wants;
 
@@ -20,12 +21,14 @@ use minca_sync::message::{
 
 pub(super) use batches::MAX_BATCH_BYTES;
 pub(super) use sessions::respond_to_round;
+pub(super) use wants::Wanted;
 
 use super::context::Context;
 use super::event::{Event, SyncStatus};
 use crate::storage::local_store::{JournalError, LocalStore};
+use refusals::Refusals;
 use sessions::{SessionResult, Sessions};
-use wants::{Wanted, Wants};
+use wants::Wants;
 
 /// If no `stored` message arrives within this time, the peer is assumed to have finished ingesting
 /// the versions sent to it.
@@ -42,6 +45,7 @@ pub(super) struct RecordSync {
     in_progress: BTreeSet<Box<str>>,
     sessions: Sessions,
     wants: Wants,
+    refusals: Refusals,
     /// Versions sent but not yet acknowledged, with their collections.
     unacknowledged: BTreeMap<ContentId, Box<str>>,
     /// When versions were last sent after a session, or last acknowledged.
@@ -88,9 +92,12 @@ impl RecordSync {
         let mut names: BTreeSet<Box<str>> = hello.sums.keys().cloned().collect();
         names.extend(store.sums().map(|(name, _)| Box::from(name)));
         names.retain(|name| cx.holds.includes(name) && hello.holds.includes(name));
+        let pending = cx.pending.sent_by(cx.peer);
+        let if_stored = self.refusals.sums_if_stored(store, pending);
         let (level, differing): (BTreeSet<_>, _) = names.into_iter().partition(|name| {
-            let own = store.sum(name);
-            own.count() > 0 && hello.sums.get(name) == Some(&Some(own.fingerprint()))
+            let sums = [Some(store.sum(name)), if_stored.get(&**name).copied()];
+            let mut sums = sums.into_iter().flatten().filter(|sum| sum.count() > 0);
+            sums.any(|sum| hello.sums.get(name) == Some(&Some(sum.fingerprint())))
         });
         self.confirm_level(level, store, cx)?;
         self.holds = Some(hello.holds);
@@ -113,20 +120,10 @@ impl RecordSync {
         store: &mut LocalStore,
         cx: &mut Context,
     ) -> Result<(), JournalError> {
-        if level.is_empty() {
-            return Ok(());
-        }
         let peer = cx.peer;
-        let mut ids = store.unconfirmed(&cx.local);
-        ids.retain(|id| {
-            store
-                .get(id)
-                .is_some_and(|version| level.contains(version.collection()))
-        });
-        store.confirm(&ids, peer)?;
-        if !ids.is_empty() {
-            cx.outbox.emit(Event::Stored { by: peer, ids });
-        }
+        let versions = level.iter().flat_map(|name| store.versions_in(name));
+        let ids = versions.map(|version| version.id()).collect();
+        confirm_implicitly(ids, store, cx)?;
         self.unacknowledged
             .retain(|_, collection| !level.contains(collection));
         for collection in level {
@@ -147,14 +144,7 @@ impl RecordSync {
             self.unacknowledged.remove(id);
         }
         self.start_sessions(store, cx);
-        let author = cx.local.to_string();
-        let mut own = ids.clone();
-        own.retain(|id| {
-            store
-                .get(id)
-                .is_some_and(|version| *version.author() == *author)
-        });
-        store.confirm(&own, cx.peer)?;
+        confirm_own(ids.clone(), store, cx)?;
         cx.outbox.emit(Event::Stored { by: cx.peer, ids });
         Ok(())
     }
@@ -165,10 +155,12 @@ impl RecordSync {
         response: Reconciled,
         store: &mut LocalStore,
         cx: &mut Context,
-    ) {
-        if let Some(result) = self.sessions.on_response(response, cx) {
+    ) -> Result<(), JournalError> {
+        if let Some(mut result) = self.sessions.on_response(response, cx) {
+            confirm_implicitly(std::mem::take(&mut result.shared), store, cx)?;
             self.transfer_differences(result, store, cx);
         }
+        Ok(())
     }
 
     /// See [`Wants::on_response`].
@@ -185,9 +177,10 @@ impl RecordSync {
         self.wants.request(wanted, cx);
     }
 
-    /// See [`Wants::mark_refused`].
-    pub(super) fn mark_refused(&mut self, id: ContentId) {
-        self.wants.mark_refused(id);
+    /// Records that a version from the peer was refused. It is requested again only for a successor,
+    /// because the peer may then have it as a stub.
+    pub(super) fn mark_refused(&mut self, id: ContentId, collection: Box<str>) {
+        self.refusals.insert(id, collection);
     }
 
     /// Aborts the sessions and `want`s that have timed out, and starts queued ones.
@@ -250,12 +243,44 @@ impl RecordSync {
         }
         let pending = cx.pending;
         let need = result.need.into_iter().rev();
-        let need = need.filter(|id| !store.contains(id) && !pending.contains(id));
+        let need = need.filter(|id| {
+            !store.contains(id) && !pending.contains(id) && !self.refusals.contains(id)
+        });
         self.wants
             .request(need.map(|id| (collection.clone(), id)), cx);
         self.finish_collections(store, cx);
         self.start_sessions(store, cx);
     }
+}
+
+/// Records that the peer has those of `ids` that this device signed. Returns the newly confirmed.
+fn confirm_own(
+    mut ids: Vec<ContentId>,
+    store: &mut LocalStore,
+    cx: &Context,
+) -> Result<Vec<ContentId>, JournalError> {
+    let author = cx.local.to_string();
+    ids.retain(|id| {
+        let is_own = store
+            .get(id)
+            .is_some_and(|version| *version.author() == *author);
+        is_own && !store.is_stored_by(id, &cx.peer)
+    });
+    store.confirm(&ids, cx.peer)?;
+    Ok(ids)
+}
+
+/// Treats versions that a hello or a session found at the peer as acknowledged (05 §9).
+fn confirm_implicitly(
+    ids: Vec<ContentId>,
+    store: &mut LocalStore,
+    cx: &mut Context,
+) -> Result<(), JournalError> {
+    let ids = confirm_own(ids, store, cx)?;
+    if !ids.is_empty() {
+        cx.outbox.emit(Event::Stored { by: cx.peer, ids });
+    }
+    Ok(())
 }
 
 /// Sends the sums of the collections that this device syncs. The peer does not answer a `reply`.

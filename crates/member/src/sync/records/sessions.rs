@@ -30,6 +30,8 @@ pub(super) struct SessionResult {
     pub(super) have: Vec<ContentId>,
     /// Versions that this device lacks.
     pub(super) need: Vec<ContentId>,
+    /// Versions that both sides have. Empty unless the whole collection was compared.
+    pub(super) shared: Vec<ContentId>,
     /// Whether the session failed or timed out, so that the differences may be incomplete.
     pub(super) is_aborted: bool,
 }
@@ -52,7 +54,19 @@ impl Session {
             collection: self.collection,
             have: self.have.order,
             need: self.need.order,
+            shared: Vec::new(),
             is_aborted: false,
+        }
+    }
+
+    /// Finishes a session that has compared the whole collection.
+    fn complete(self) -> SessionResult {
+        let ids = self.items.as_slice().iter();
+        let ids = ids.map(|item| ContentId::from_digest(item.id));
+        let shared = ids.filter(|id| !self.have.known.contains(id)).collect();
+        SessionResult {
+            shared,
+            ..self.finish()
         }
     }
 
@@ -178,7 +192,7 @@ impl Sessions {
         session.have.add_all(found.have);
         session.need.add_all(found.need);
         let Some(next) = next else {
-            return Some(session.finish());
+            return Some(session.complete());
         };
         session.rounds += 1;
         if session.rounds > MAX_ROUNDS {

@@ -16,9 +16,6 @@ const MAX_IN_FLIGHT: usize = 64;
 /// No new `want` is sent while this many ids are in flight.
 const MAX_IDS_IN_FLIGHT: usize = 4 * MAX_IDS;
 
-/// Maximum number of refused version ids remembered per peer.
-const MAX_REFUSED: usize = 10_000;
-
 /// A version to request, and its collection.
 pub(in crate::sync) type Wanted = (Box<str>, ContentId);
 
@@ -37,7 +34,6 @@ pub(super) struct Wants {
     queue: VecDeque<Wanted>,
     /// All ids in `in_flight` and `queue`.
     ids: HashSet<ContentId>,
-    refused: HashSet<ContentId>,
 }
 
 impl Wants {
@@ -52,18 +48,10 @@ impl Wants {
         in_flight.chain(queued).any(|name| **name == *collection)
     }
 
-    /// Records that a version from this peer was refused, so that it is not requested again.
-    pub(super) fn mark_refused(&mut self, id: ContentId) {
-        if self.refused.len() < MAX_REFUSED {
-            self.refused.insert(id);
-        }
-    }
-
-    /// Queues versions, except those already wanted or refused, and sends requests up to the
-    /// in-flight limits.
+    /// Queues versions, except those already wanted, and sends requests up to the in-flight limits.
     pub(super) fn request(&mut self, wanted: impl IntoIterator<Item = Wanted>, cx: &mut Context) {
         for (collection, id) in wanted {
-            if !self.refused.contains(&id) && self.ids.insert(id) {
+            if self.ids.insert(id) {
                 self.queue.push_back((collection, id));
             }
         }

@@ -206,12 +206,11 @@ async fn removal_keeps_covered_records_and_key_change_locks_the_member_out() {
     group.sync(&[removed, remaining, 0]).await;
     let account = group.account(removed);
     let output = group.run(0, &["remove", &account]).await;
-    assert!(output.contains("holdfast member key change"));
+    assert!(output.contains("encrypted with a new key"), "{output}");
+    assert!(!output.contains("former member"), "{output}");
+    assert!(!output.contains("without the new key"), "{output}");
     group.write_note(removed, "concurrent").await;
     group.sync(&[removed]).await;
-    let output = group.run(0, &["key", "change"]).await;
-    assert!(!output.contains("Rotate it"), "{output}");
-    assert!(!output.contains("without the new key"), "{output}");
     group.write_note(0, "new").await;
     // The host no longer admits the removed member with the old key.
     group.sync(&[0]).await;
@@ -351,11 +350,9 @@ async fn revoking_a_lost_device_withdraws_its_later_writes() {
 }
 
 #[tokio::test]
-async fn proving_a_fork_withdraws_the_line_from_that_position() {
+async fn sync_proves_a_fork_and_withdraws_the_line_from_that_position() {
     let mut group = TestGroup::found(&["--public"]).await;
     let member = group.add_member("editor").await;
-    let output = group.run(0, &["prove-forks"]).await;
-    assert!(output.contains("No unproven forks"));
     group.write_note(member, "whole").await;
     // A copy of the folder writes at the same line position.
     let copy = group.temp_dir.path().join("copy");
@@ -364,10 +361,8 @@ async fn proving_a_fork_withdraws_the_line_from_that_position() {
     run_ok(&copy, &["write", "app.note", "\"other\""]).await;
     group.sync(&[member]).await;
     run_ok(&copy, &["sync"]).await;
-    group.sync(&[0]).await;
-    assert_eq!(group.notes(0).await, readable(&["one", "other", "whole"]));
-    let output = group.run(0, &["prove-forks"]).await;
-    assert!(output.contains("app.note at position 1"), "{output}");
+    let output = group.sync(&[0]).await;
+    assert!(output.contains("app.note from position 1"), "{output}");
     assert_eq!(group.notes(0).await, readable(&["whole"]));
     assert_eq!(array_field(&group.access(0).await, "forks").len(), 1);
     assert!(group.run(0, &["access"]).await.contains("Forked lines"));
@@ -442,6 +437,8 @@ async fn founder_steps_down_and_a_steward_declares_a_successor() {
         .and_then(Value::as_array)
         .unwrap();
     assert_eq!(by, [Value::from(group.account(steward))]);
+    let statuses = access.get("successorStatus").and_then(Value::as_object);
+    assert_eq!(str_field(statuses.unwrap(), &successor), "verified");
 
     // The former founder could now be removed, but leaves voluntarily.
     group.run(0, &["leave"]).await;
@@ -500,4 +497,65 @@ async fn a_collection_is_defined_and_written_by_its_rules() {
     group
         .run(0, &["write", "app.vote", "{\"for\":\"tea\"}"])
         .await;
+}
+
+#[tokio::test]
+async fn successor_is_checked_against_its_constitution_if_the_folder_has_it() {
+    let mut group = TestGroup::found(&["--public"]).await;
+    let member = group.add_member("editor").await;
+    let old = str_field(&group.access(0).await, "space").to_owned();
+    let mut unrelated = Vec::new();
+    for founder in [0, member] {
+        let founded = group.run(founder, &["found", "Other", "--json"]).await;
+        unrelated.push(str_field(&json_lines(&founded)[0], "id").to_owned());
+    }
+    let succeed = |index: usize| ["succeed", &*unrelated[index], "--space", &*old];
+    let error = group.run_err(0, &succeed(0)).await;
+    assert!(error.contains(&format!("--succeeds {old}")), "{error}");
+    group.run(0, &succeed(1)).await;
+    for (member, status) in [(0, "unknown"), (member, "not a successor")] {
+        group.run(member, &["sync", "--space", &old]).await;
+        let output = group.run(member, &["access", "--space", &old]).await;
+        let expected = format!("{}  {status}, named by", unrelated[1]);
+        assert!(output.contains(&expected), "{output}");
+    }
+}
+
+#[tokio::test]
+async fn access_shows_profile_names_escaped() {
+    let mut group = TestGroup::found(&[]).await;
+    let member = group.add_member("editor").await;
+    assert!(
+        group
+            .run_err(member, &["profile", " "])
+            .await
+            .contains("empty")
+    );
+    let name = "Bo\n\u{1b}[2J";
+    group.run(member, &["profile", name]).await;
+    group.sync(&[member, 0]).await;
+    let account = group.account(member);
+    let output = group.run(0, &["access"]).await;
+    let expected = format!("{account}  editor  \"Bo\\n\\u{{1b}}[2J\"\n");
+    assert!(output.contains(&expected), "{output}");
+    let access = group.access(0).await;
+    let names = access.get("names").and_then(Value::as_object).unwrap();
+    assert_eq!(str_field(names, &account), name);
+}
+
+#[tokio::test]
+async fn list_reports_a_write_as_confirmed_once_enough_keepers_have_it() {
+    let group = TestGroup::found(&["--public"]).await;
+    let confirmed = async || {
+        let listed = group.run(0, &["list", "--json"]).await;
+        json_lines(&listed)[0].get("confirmed") == Some(&true.into())
+    };
+    group.write_note(0, "note").await;
+    assert!(!confirmed().await);
+    group.sync(&[0]).await;
+    assert!(confirmed().await);
+    let (host, offline) = (group.host.node.to_string(), group.account(0));
+    group.run(0, &["keepers", &host, &offline]).await;
+    group.sync(&[0]).await;
+    assert!(!confirmed().await);
 }

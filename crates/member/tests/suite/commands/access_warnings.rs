@@ -2,7 +2,7 @@
 
 use minca_record::json::Value;
 
-use crate::support::cli::{run_err, run_ok};
+use crate::support::cli::run_err;
 use crate::support::group::TestGroup;
 
 const UNDEFINED_ROLE: &str = "is not defined yet";
@@ -145,16 +145,23 @@ async fn last_founder_is_warned_when_stepping_down() {
 }
 
 #[tokio::test]
-async fn no_rotation_reminder_after_a_key_change() {
+async fn member_that_cannot_change_the_key_is_told_who_must() {
     let mut group = TestGroup::found(&[]).await;
+    let define = ["role", "define", "mod", "--grant", "/role/unassign"];
+    group.run(0, &define).await;
     let editor = group.add_member("editor").await;
-    let removed = group.account(editor);
-    group.run(0, &["remove", &removed]).await;
-    let output = group.run(0, &["key", "change"]).await;
-    assert!(!output.contains("Rotate it"), "{output}");
-    group.sync(&[0]).await;
-    let own = run_ok(&group.folders[editor], &["access"]).await;
-    assert!(!own.contains("holdfast member key change"), "{own}");
+    let moderator = group.add_member("mod").await;
+    let unassign = ["role", "unassign", &group.account(editor), "editor"];
+    let output = group.run(moderator, &unassign).await;
+    assert!(output.contains("cannot change it"), "{output}");
+    assert!(
+        output.contains(&format!(": {}.", group.account(0))),
+        "{output}"
+    );
+    group.sync(&[moderator]).await;
+    let output = group.sync(&[0]).await;
+    assert!(output.contains("Changed the space's key"), "{output}");
+    assert!(!output.contains("former member"), "{output}");
 }
 
 #[tokio::test]

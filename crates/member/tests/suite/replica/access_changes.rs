@@ -3,13 +3,13 @@
 use member::identity::randomness::SeededRandomness;
 use member::replica::access::{self, RoleDraft};
 use member::replica::cutoff;
-use member::replica::forks;
-use member::replica::{Replica, Write, WriteError};
+use member::replica::{MaintenanceEvent, Replica, Write, WriteError};
 use member::space::draft::{Draft, Position};
 use member::space::{Space, Visibility};
 use member::storage::local_store::LocalStore;
 use minca_access::history::{Refusal, Verdict};
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
 use minca_record::version::Version;
 
@@ -327,11 +327,26 @@ fn key_change_without_the_first_key_is_reported_as_malformed() {
     assert_eq!(invited.space().space_keys().count(), 1);
 }
 
+/// Runs maintenance in a public space and returns the line and position of each fork it proved.
+fn prove_forks(replica: &mut Replica) -> Vec<(Did, String, u64)> {
+    let outcome = replica.maintain(at(30)).unwrap();
+    assert_eq!(outcome.written.len(), outcome.events.len());
+    let proven = outcome.events.into_iter().map(|event| match event {
+        MaintenanceEvent::ForkProven {
+            writer,
+            collection,
+            from,
+        } => (writer, collection.into(), from),
+        other => panic!("{other}"),
+    });
+    proven.collect()
+}
+
 #[test]
 fn forked_line_is_detected_proven_and_withdrawn() {
     let [mut founder, mut editor] = founder_and_editor(Visibility::Public);
     write_note(&mut editor, "whole");
-    assert!(forks::find_unproven(&editor).is_empty());
+    assert_eq!(prove_forks(&mut editor), []);
     // Simulate a copy of the device that writes at the same line position.
     let draft = |editor: &mut Replica, text: &str| {
         let write = Write {
@@ -342,17 +357,19 @@ fn forked_line_is_detected_proven_and_withdrawn() {
         let draft = editor.draft(write, at(25)).unwrap();
         Version::from_json(draft.sign(editor.device().key()).into()).unwrap()
     };
-    let (one, other) = (draft(&mut editor, "one"), draft(&mut editor, "other"));
-    editor.insert_own(one).unwrap();
-    editor.insert_own(other).unwrap();
+    for texts in [["a", "b"], ["c", "d"]] {
+        for version in texts.map(|text| draft(&mut editor, text)) {
+            editor.insert_own(version).unwrap();
+        }
+    }
     sync_pair(&mut founder, &mut editor);
-    assert_eq!(notes(&founder), ["one", "other", "whole"]);
-    let detected = forks::find_unproven(&founder);
-    assert_eq!(detected.len(), 1);
-    assert_eq!((&*detected[0].collection, detected[0].from), (NOTES, 1));
-    let proofs = forks::prove(&mut founder, &detected, at(30)).unwrap();
-    assert_eq!(proofs.len(), 1);
-    assert!(forks::find_unproven(&founder).is_empty());
+    assert_eq!(notes(&founder), ["a", "b", "c", "d", "whole"]);
+    let mut viewer = device(founder.space(), 3, 13);
+    sync_pair(&mut founder, &mut viewer);
+    assert_eq!(prove_forks(&mut viewer), []);
+    let fork = (editor.device().did(), NOTES.to_owned(), 1);
+    assert_eq!(prove_forks(&mut founder), [fork]);
+    assert_eq!(prove_forks(&mut founder), []);
     sync_pair(&mut founder, &mut editor);
     for replica in [&founder, &editor] {
         assert_eq!(notes(replica), ["whole"]);
@@ -360,6 +377,7 @@ fn forked_line_is_detected_proven_and_withdrawn() {
     let error = editor.create(NOTES, "x".into(), at(31)).unwrap_err();
     assert!(matches!(error, WriteError::Withdrawn));
     editor.rotate_device_key().unwrap();
+    assert_eq!(prove_forks(&mut editor), []);
     write_note(&mut editor, "under another key");
 }
 
@@ -379,13 +397,8 @@ fn line_broken_across_collections_is_detected() {
     let draft = draft.body("x".into()).set("seen", seen).set("proof", note);
     let signed = Version::from_json(draft.sign(editor.device().key()).into()).unwrap();
     editor.insert_own(signed).unwrap();
-    let detected = forks::find_unproven(&editor);
-    assert_eq!(detected.len(), 1);
-    assert_eq!(
-        (&*detected[0].collection, detected[0].from),
-        ("app.other", 1)
-    );
-    assert_eq!(detected[0].writer, editor.device().did());
+    let fork = (editor.device().did(), "app.other".to_owned(), 1);
+    assert_eq!(prove_forks(&mut editor), [fork]);
 }
 
 #[test]
@@ -492,6 +505,25 @@ fn declaring_a_successor_does_not_affect_the_space() {
         expect_refused(&mut founder, self_succession),
         WriteError::InvalidChange(_)
     ));
+}
+
+#[test]
+fn successor_needs_both_the_declaration_and_its_constitution() {
+    let [mut founder, _] = founder_and_editor(Visibility::Public);
+    let found = |name, succeeds: ContentId| {
+        let mut constitution = Space::default_constitution(name, &account_id(&founder));
+        constitution.insert("succeeds", succeeds.to_string());
+        Space::found_deterministic(constitution, None, at(5), [1; 12]).unwrap()
+    };
+    let successor = found("Successor", founder.space().id());
+    let undeclared = found("Undeclared", founder.space().id());
+    let unrelated = found("Unrelated", ContentId::of(b"another space"));
+    for space in [&successor, &unrelated] {
+        apply_change(&mut founder, access::succeed(space.id()));
+    }
+    assert!(founder.is_succeeded_by(successor.constitution()));
+    assert!(!founder.is_succeeded_by(undeclared.constitution()));
+    assert!(!founder.is_succeeded_by(unrelated.constitution()));
 }
 
 #[test]

@@ -11,7 +11,8 @@ use minca_record::rules::RuleError;
 use minca_record::version::Version;
 
 use crate::support::replicas::{
-    NOTES, account_id, apply_change, at, device, founder_and_editor, notes, sync_pair, write_note,
+    NOTES, account_id, apply_change, at, definition, device, forge, founder_and_editor, notes,
+    sync_pair, write_note,
 };
 
 #[test]
@@ -37,21 +38,10 @@ fn record_is_pending_until_its_seen_change_arrives() {
 fn non_member_record_is_refused_and_its_change_is_pending() {
     let [mut founder, _] = founder_and_editor(Visibility::Public);
     let mut stranger = device(founder.space(), 5, 15);
-    let write = |stranger: &mut Replica, write: Write| {
-        let draft = stranger.draft(write, at(25)).unwrap();
-        let version = draft.sign(stranger.device().key());
-        let version = Version::from_json(version.into()).unwrap();
-        stranger.insert_own(version.clone()).unwrap();
-        version
-    };
-    let record = Write {
-        collection: NOTES.to_owned(),
-        body: Some("spam".into()),
-        ..Write::default()
-    };
-    let record = write(&mut stranger, record);
+    let record = Write::new(NOTES, None, Some("spam".into()));
+    let record = forge(&mut stranger, record, |draft| draft);
     let change = access::assign(&account_id(&stranger), "editor");
-    let change = write(&mut stranger, change);
+    let change = forge(&mut stranger, change, |draft| draft);
     let events = sync_pair(&mut founder, &mut stranger);
     let refusal = Event::Refused {
         from: stranger.device().did(),
@@ -86,20 +76,6 @@ fn non_member_record_is_refused_and_its_change_is_pending() {
             .iter()
             .all(|record| record.body != OpenedBody::Unreadable)
     );
-}
-
-/// Returns a collection definition with these extra fields.
-fn definition(name: &str, fields: Object) -> Object {
-    let schema = Object::from([("type", "object")]);
-    let mut definition = Object::from([
-        ("name", Value::from(name)),
-        ("version", Value::from(1_u32)),
-        ("schema", schema.into()),
-    ]);
-    for (name, value) in fields.iter() {
-        definition.insert(name.clone(), value.clone());
-    }
-    definition
 }
 
 #[test]
@@ -147,10 +123,7 @@ fn version_that_breaks_a_definition_rule_is_refused() {
         body: Some(Object::from([("about", "lunch")]).into()),
         ..Write::default()
     };
-    let draft = editor.draft(write, at(20)).unwrap().without("tags");
-    let untagged = draft.sign(editor.device().key());
-    let untagged = Version::from_json(untagged.into()).unwrap();
-    editor.insert_own(untagged.clone()).unwrap();
+    let untagged = forge(&mut editor, write, |draft| draft.without("tags"));
     let events = sync_pair(&mut founder, &mut editor);
     let refusal = Event::Refused {
         from: editor.device().did(),

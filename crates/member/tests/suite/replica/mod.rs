@@ -1,4 +1,8 @@
 //! Tests of replicas that sync in memory, without a host.
 
 mod access_changes;
+mod confirmations;
 mod gatekeeping;
+mod key_rotation;
+mod profiles;
+mod reader_checks;

@@ -8,11 +8,12 @@ use member::identity::Account;
 use member::identity::randomness::SeededRandomness;
 use member::replica::access;
 use member::replica::{Replica, Write, WriteError};
+use member::space::draft::Draft;
 use member::space::{OpenedBody, Space, Visibility};
 use member::storage::local_store::LocalStore;
 use member::sync::{Effect, Event};
 use minca_record::did::Did;
-use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::version::Version;
 
 pub(crate) const NOTES: &str = "app.note";
@@ -66,11 +67,56 @@ pub(crate) fn write_note(replica: &mut Replica, text: &str) -> Version {
     replica.create(NOTES, text.into(), at(20)).unwrap()
 }
 
+/// Stores a version without validating it, after `tamper` has modified its draft.
+pub(crate) fn forge(
+    replica: &mut Replica,
+    write: Write,
+    tamper: impl FnOnce(Draft) -> Draft,
+) -> Version {
+    let draft = tamper(replica.draft(write, at(25)).unwrap());
+    let version = Version::from_json(draft.sign(replica.device().key()).into()).unwrap();
+    replica.insert_own(version.clone()).unwrap();
+    version
+}
+
+/// Returns a collection definition with these extra fields.
+pub(crate) fn definition(name: &str, fields: Object) -> Object {
+    let schema = Object::from([("type", "object")]);
+    let mut definition = Object::from([
+        ("name", Value::from(name)),
+        ("version", Value::from(1_u32)),
+        ("schema", schema.into()),
+    ]);
+    for (name, value) in fields.iter() {
+        definition.insert(name.clone(), value.clone());
+    }
+    definition
+}
+
 /// The simulated clock, in milliseconds.
 static CLOCK_MS: AtomicU64 = AtomicU64::new(10_000);
 
 /// Syncs two replicas to completion and returns the events of both.
 pub(crate) fn sync_pair(one: &mut Replica, other: &mut Replica) -> Vec<Event> {
+    let events = connect_and_sync(one, other);
+    one.on_disconnected(other.device().did());
+    other.on_disconnected(one.device().did());
+    events
+}
+
+/// Like [`sync_pair`], but leaves the replicas connected.
+pub(crate) fn connect_and_sync(one: &mut Replica, other: &mut Replica) -> Vec<Event> {
+    let (one_did, other_did) = (one.device().did(), other.device().did());
+    let effects = [one.on_connected(other_did), other.on_connected(one_did)];
+    deliver(one, other, effects)
+}
+
+/// Delivers the messages in the `effects` of two connected replicas, and all that follow from them.
+pub(crate) fn deliver(
+    one: &mut Replica,
+    other: &mut Replica,
+    effects: [Vec<Effect>; 2],
+) -> Vec<Event> {
     let mut queues = [VecDeque::new(), VecDeque::new()];
     let mut events = Vec::new();
     let mut route = |to: &mut VecDeque<Vec<u8>>, effects: Vec<Effect>| {
@@ -82,8 +128,9 @@ pub(crate) fn sync_pair(one: &mut Replica, other: &mut Replica) -> Vec<Event> {
         }
     };
     let devices = [one.device().did(), other.device().did()];
-    route(&mut queues[1], one.on_connected(devices[1]));
-    route(&mut queues[0], other.on_connected(devices[0]));
+    let [from_one, from_other] = effects;
+    route(&mut queues[1], from_one);
+    route(&mut queues[0], from_other);
     loop {
         let to_one = queues[0].pop_front();
         let to_other = queues[1].pop_front();
@@ -110,8 +157,6 @@ pub(crate) fn sync_pair(one: &mut Replica, other: &mut Replica) -> Vec<Event> {
             );
         }
     }
-    one.on_disconnected(devices[1]);
-    other.on_disconnected(devices[0]);
     events
 }
 
