@@ -48,8 +48,8 @@ pub struct WorkerConfig {
     pub compact_after: Duration,
     /// How often each space's database rows are verified against the bucket.
     pub scrub_interval: Duration,
-    /// How often an open space polls for other writers' segments; `None` if the host is the
-    /// bucket's only writer.
+    /// How often to poll for other writers' segments of open spaces, and for their copies of pending
+    /// files; `None` if the host is the bucket's only writer.
     pub pull_interval: Option<Duration>,
     /// Maximum concurrent peers in one space (04 §7.2).
     pub peers_per_space: usize,

@@ -189,8 +189,11 @@ impl Worker {
             bucket.clone(),
             pool.clone(),
             flush_queue,
+            queues.file_copies(),
             &metrics,
         );
+        let uploader = services.uploader.clone();
+        let upload_budget = services.upload_budget.clone();
         let opener = SpaceOpener::new(
             &config,
             node,
@@ -233,6 +236,8 @@ impl Worker {
             retention,
             router: router.clone(),
             open_spaces,
+            uploader,
+            upload_budget,
             hosting,
             passes,
             users,

@@ -121,20 +121,55 @@ impl Bucket {
         location: &FileLocation,
         range: Range<u64>,
     ) -> Result<Option<Vec<u8>>, BucketError> {
-        let Some(mut bytes) = self.read_file(location, range).await? else {
-            return Ok(None);
-        };
         let mut digests = Vec::new();
+        let visit = |chunk: &[u8]| digests.extend(sha256(chunk));
+        let is_found = self.for_each_chunk(location, range, visit).await?;
+        Ok(is_found.then_some(digests))
+    }
+
+    /// Reads the chunks in `range`, which is in bytes and must consist of whole chunks. Returns
+    /// `None` if the object is missing or too short, or a chunk does not match `list`.
+    ///
+    /// # Errors
+    /// [`BucketError`].
+    pub async fn verified_chunks(
+        &self,
+        location: &FileLocation,
+        list: &ChunkList,
+        range: Range<u64>,
+    ) -> Result<Option<Vec<Vec<u8>>>, BucketError> {
+        let (first, end) = (range.start / CHUNK_SIZE, range.end.div_ceil(CHUNK_SIZE));
+        let (mut chunks, mut index) = (Vec::new(), first);
+        let visit = |chunk: &[u8]| {
+            if list.matches_chunk(index, chunk) {
+                chunks.push(chunk.to_vec());
+            }
+            index += 1;
+        };
+        self.for_each_chunk(location, range, visit).await?;
+        Ok((first + chunks.len() as u64 == end).then_some(chunks))
+    }
+
+    /// Returns false if the object is missing or too short.
+    async fn for_each_chunk(
+        &self,
+        location: &FileLocation,
+        range: Range<u64>,
+        mut visit: impl FnMut(&[u8]),
+    ) -> Result<bool, BucketError> {
+        let Some(mut bytes) = self.read_file(location, range).await? else {
+            return Ok(false);
+        };
         let mut chunk = BytesMut::new();
         while let Some(piece) = bytes.try_next().await? {
             chunk.extend_from_slice(&piece);
             while chunk.len() as u64 >= CHUNK_SIZE {
-                digests.extend(sha256(&chunk.split_to(CHUNK_SIZE as usize)));
+                visit(&chunk.split_to(CHUNK_SIZE as usize));
             }
         }
         if !chunk.is_empty() {
-            digests.extend(sha256(&chunk));
+            visit(&chunk);
         }
-        Ok(Some(digests))
+        Ok(true)
     }
 }

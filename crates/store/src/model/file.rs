@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
 
 /// The progress of a file's upload to the bucket.
@@ -33,4 +34,13 @@ pub struct DroppedFile {
     pub writer: [u8; 16],
     /// The id of a multipart upload that must be aborted first.
     pub upload: Option<String>,
+}
+
+/// A space with files to fetch, and its position in the list of such spaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FetchingSpace {
+    /// The space's id.
+    pub space: ContentId,
+    /// When its oldest pending file became wanted, and the space's number.
+    pub(crate) position: (i64, i64),
 }

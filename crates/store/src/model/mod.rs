@@ -24,7 +24,7 @@ pub use backup::{
 pub use clock::ClockState;
 pub use cluster::{ClusterSnapshot, LeaseStatus, WorkerInfo, WorkerLoad, WorkerStatus};
 pub use control::{ChangeKind, FlushStatus, PauseState, Scope, SpaceChange};
-pub use file::{DroppedFile, FileUpload, StoredFile};
+pub use file::{DroppedFile, FetchingSpace, FileUpload, StoredFile};
 pub use hosting::review::Usage;
 pub use lease::{AcquireOutcome, Holder, LeaderLease, Lease, Shard};
 pub use line::{LineStatus, UserAction, UserEvent};

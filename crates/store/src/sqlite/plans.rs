@@ -92,6 +92,7 @@ async fn statements_read_only_the_requested_rows() {
         compaction::DROPPED_BODIES,
         compaction::REMOVED_VERSIONS,
         files::SPACES_WITH_DROPPED_FILES,
+        files::SPACES_WITH_FILES_TO_FETCH,
         files::STORED_FILE,
         files::UPLOAD,
         ledger::ENTRIES,

@@ -6,7 +6,7 @@ use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileRef};
 
 use crate::error::StoreResult;
-use crate::model::{DroppedFile, FileUpload, Lease, Shard, StoredFile};
+use crate::model::{DroppedFile, FetchingSpace, FileUpload, Lease, Shard, StoredFile};
 
 /// The upload, lookup and deletion of files. Commits maintain the references: dropping a version's
 /// body also drops its references.
@@ -20,6 +20,15 @@ pub trait FileStore: Send + Sync {
         after: Option<&PendingFile>,
         limit: usize,
     ) -> StoreResult<PendingFiles>;
+
+    /// At most `limit` hosted spaces with files to fetch, continuing after `after`. The space that
+    /// has waited longest comes first, and spaces that await a restore are omitted.
+    async fn spaces_with_files_to_fetch(
+        &self,
+        shard: Shard,
+        after: Option<FetchingSpace>,
+        limit: usize,
+    ) -> StoreResult<Vec<FetchingSpace>>;
 
     /// At most `limit` versions after `after`, in commit order, whose files are not fetched because
     /// the version did not stand when it was committed.

@@ -10,6 +10,7 @@
 mod breaker;
 mod compact;
 mod control;
+mod copy_files;
 mod flush;
 mod gc;
 mod lag;
@@ -33,6 +34,7 @@ use tokio::time::{Duration, timeout};
 use crate::config::WorkerConfig;
 use crate::connection::RouterHandle;
 use crate::database::StoreMonitor;
+use crate::files::{UploadBudget, Uploader};
 use crate::hosting::{HostingContext, PassApplier, UserRecorder};
 use crate::metrics::WorkerMetrics;
 use crate::shards::LeaseWatch;
@@ -41,6 +43,7 @@ use crate::space::OpenSpaces;
 use breaker::CircuitBreaker;
 use compact::Compactor;
 use control::{MaintenanceRequests, Outbox};
+use copy_files::FileCopier;
 use flush::{Flusher, SegmentCounter};
 use gc::GarbageCollector;
 use locks::SpaceLocks;
@@ -68,6 +71,8 @@ pub(crate) struct JobSetup {
     pub(crate) retention: Arc<RetentionClock>,
     pub(crate) router: RouterHandle,
     pub(crate) open_spaces: OpenSpaces,
+    pub(crate) uploader: Arc<Uploader>,
+    pub(crate) upload_budget: Arc<UploadBudget>,
     pub(crate) hosting: Option<Arc<HostingContext>>,
     pub(crate) passes: Option<Arc<PassApplier>>,
     pub(crate) users: Option<Arc<UserRecorder>>,
@@ -100,6 +105,8 @@ impl Jobs {
             retention,
             router,
             open_spaces,
+            uploader,
+            upload_budget,
             hosting,
             passes,
             users,
@@ -193,6 +200,20 @@ impl Jobs {
             files: queues.delete_files,
         };
         gc.spawn(&maintenance, &queues.expire_uploads);
+        let copier = FileCopier {
+            store: store.clone(),
+            bucket: bucket.clone(),
+            uploader,
+            budget: upload_budget,
+            hosting: hosting.clone(),
+            router: router.clone(),
+            file_quota: config.engine.file_quota,
+            interval: config.pull_interval,
+            cursors: Default::default(),
+        };
+        queues
+            .copy_files
+            .spawn(&maintenance, &leases, Arc::new(copier));
         let orphans = OrphanCollector {
             hosting,
             leases: leases.clone(),

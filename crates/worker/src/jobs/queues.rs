@@ -18,6 +18,7 @@ pub(crate) struct Queues {
     pub(super) passes: ScanQueue,
     pub(super) delete_space: ScanQueue,
     pub(super) delete_files: ScanQueue,
+    pub(super) copy_files: ScanQueue,
     pub(super) prune: ScanQueue,
     pub(super) compact: ScanQueue,
     pub(super) scrub: ScanQueue,
@@ -36,6 +37,7 @@ impl Queues {
             passes: ScanQueue::default(),
             delete_space: ScanQueue::default(),
             delete_files: ScanQueue::default(),
+            copy_files: ScanQueue::default(),
             prune: ScanQueue::default(),
             compact: ScanQueue::default(),
             scrub: ScanQueue::default(),
@@ -49,6 +51,11 @@ impl Queues {
     /// The carry spaces for which the passes job runs.
     pub(crate) fn carry_spaces(&self) -> Queue<ContentId> {
         self.passes.spaces()
+    }
+
+    /// The spaces whose pending files are looked for in the bucket.
+    pub(crate) fn file_copies(&self) -> Queue<ContentId> {
+        self.copy_files.spaces()
     }
 
     /// Finds the pending work of a shard whose lease was just acquired or resumed. Jobs drop the
@@ -65,6 +72,7 @@ impl Queues {
         self.passes.scan(shard);
         self.delete_space.scan(shard);
         self.delete_files.scan(shard);
+        self.copy_files.scan(shard);
         self.prune.scan(shard);
         self.expire.trigger(shard);
         self.compact.scan(shard);

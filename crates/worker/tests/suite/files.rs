@@ -1,5 +1,7 @@
 //! File uploads and downloads under faults and crashes.
 
+mod other_writers;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

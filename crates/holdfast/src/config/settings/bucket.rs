@@ -123,7 +123,7 @@ pub struct BucketConfig {
     )]
     pub segment_size: u64,
 
-    /// How often an open space polls the bucket for segments from other writers, as in a shared
+    /// How often to poll the bucket for segments and files from other writers, as in a shared
     /// folder; 0s disables polling [default: 5m if `bucket.folder` is set, else 0s]
     #[arg(
         id = "bucket.pull-interval",

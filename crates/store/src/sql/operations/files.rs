@@ -12,7 +12,7 @@ use crate::codec;
 use crate::error::{StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Backup, Read};
-use crate::model::{DroppedFile, FileUpload, Lease, Shard, StoredFile};
+use crate::model::{DroppedFile, FetchingSpace, FileUpload, Lease, Shard, StoredFile};
 use crate::sql::SqlStore;
 use crate::sql::commit::files::{Stage, counted_bytes};
 use crate::sql::dialect::Sql;
@@ -46,6 +46,11 @@ pub(crate) const TO_FETCH: Sql = Sql::PerDatabase {
         WHERE s.id = $1 AND s.is_hosted
         ORDER BY f.since DESC, f.id DESC, f.size DESC LIMIT $5",
 };
+
+pub(crate) const SPACES_WITH_FILES_TO_FETCH: &str = "SELECT id, files_to_fetch_since, space
+    FROM spaces WHERE shard = $1 AND is_hosted AND files_to_fetch_since IS NOT NULL
+        AND restore_priority IS NULL AND (files_to_fetch_since, space) > ($2, $3)
+    ORDER BY files_to_fetch_since, space LIMIT $4";
 
 /// Resolves the cursor once, then reads one page from the index.
 pub(crate) const WITHHELD: Sql = Sql::PerDatabase {
@@ -274,6 +279,19 @@ impl FileStore for SqlStore {
             Ok(pending)
         })
         .await
+    }
+
+    async fn spaces_with_files_to_fetch(
+        &self,
+        shard: Shard,
+        after: Option<FetchingSpace>,
+        limit: usize,
+    ) -> StoreResult<Vec<FetchingSpace>> {
+        let op = Operation::new("spaces_with_files_to_fetch", "maintenance").with_kind(Read);
+        let (since, number) = after.map_or((-1, 0), |after| after.position);
+        let params: Params = &[&shard, &since, &number, &limit];
+        self.run(op, self.read_all(SPACES_WITH_FILES_TO_FETCH, params))
+            .await
     }
 
     async fn withheld_versions(
@@ -528,6 +546,15 @@ impl FromRow for UploadState {
             stage: Stage::decode(row.get(0)?)?,
             upload: row.get(1)?,
             part_bytes: row.get(2)?,
+        })
+    }
+}
+
+impl FromRow for FetchingSpace {
+    fn from_row(row: Row) -> StoreResult<FetchingSpace> {
+        Ok(FetchingSpace {
+            space: row.get(0)?,
+            position: (row.get(1)?, row.get(2)?),
         })
     }
 }

@@ -546,3 +546,31 @@ pub(crate) async fn a_dropped_file_waits_for_its_cutoff(store: &dyn Store) {
         store.clamp_timestamps(1_000).await.unwrap();
     }
 }
+
+pub(crate) async fn spaces_with_files_to_fetch_are_paged(store: &dyn Store) {
+    let mut expected = Vec::new();
+    for number in 1..=4 {
+        let mut subject = ModeledSpace::host(store, number).await;
+        subject.commit(batch_with_files(1, &[file(1)])).await;
+        match number {
+            2 => assert!(subject.finish_upload(file(1), WRITER).await),
+            _ => expected.push(subject.space),
+        }
+    }
+    let mut found = Vec::new();
+    for shard in (0..store.shards()).map(Shard) {
+        let mut after = None;
+        while let [next] = store
+            .spaces_with_files_to_fetch(shard, after, 1)
+            .await
+            .unwrap()[..]
+        {
+            assert!(!found.contains(&next.space));
+            found.push(next.space);
+            after = Some(next);
+        }
+    }
+    found.sort_unstable();
+    expected.sort_unstable();
+    assert_eq!(found, expected);
+}

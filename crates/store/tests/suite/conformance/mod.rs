@@ -112,6 +112,7 @@ macro_rules! conformance_tests {
             files::a_lost_file_is_fetched_again_after_its_deletion,
             files::the_most_recently_wanted_file_is_fetched_first,
             files::a_dropped_file_waits_for_its_cutoff,
+            files::spaces_with_files_to_fetch_are_paged,
             files::the_space_with_the_oldest_dropped_file_comes_first,
             files::files_are_deleted_with_their_space,
             files::an_unknown_space_has_no_files,

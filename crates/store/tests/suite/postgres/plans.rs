@@ -208,6 +208,8 @@ async fn exercise_files(
     let wanted = store.files_to_fetch(&space_id, None, 5).await.unwrap();
     let after = wanted.files.last();
     store.files_to_fetch(&space_id, after, 5).await.unwrap();
+    let fetching = store.spaces_with_files_to_fetch(lease.shard, None, 5);
+    assert!(!fetching.await.unwrap().is_empty());
     for number in from..from + count {
         let file = file(number);
         let stored = store

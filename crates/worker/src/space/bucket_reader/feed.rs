@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bucket::{Bucket, ListedSegment, SegmentEntry};
 use engine::rows::RowQuery;
+use jobs::Queue;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use prometheus::{IntCounter, IntCounterVec};
@@ -25,6 +26,8 @@ pub(crate) struct BucketSource {
     pub(super) bucket: Bucket,
     pub(super) pool: Arc<CpuPool>,
     pub(super) flush_queue: Arc<FlushQueue>,
+    /// The queue of the job that copies other writers' files.
+    pub(super) file_copies: Queue<ContentId>,
     pub(super) segments_lost: IntCounter,
     pub(super) segments_pulled: IntCounterVec,
 }
@@ -35,6 +38,7 @@ impl BucketSource {
         bucket: Bucket,
         pool: Arc<CpuPool>,
         flush_queue: Arc<FlushQueue>,
+        file_copies: Queue<ContentId>,
         metrics: &WorkerMetrics,
     ) -> BucketSource {
         BucketSource {
@@ -42,6 +46,7 @@ impl BucketSource {
             bucket,
             pool,
             flush_queue,
+            file_copies,
             segments_lost: metrics.segments_lost.clone(),
             segments_pulled: metrics.segments_pulled.clone(),
         }

@@ -106,6 +106,7 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
     forget_missing_segments(store, &source.bucket, &feed.lease, space, segments.unlisted).await?;
     adopt_files(store, &source.bucket, &feed.lease, space, now).await?;
     store.mark_restored(&feed.lease, space).await?;
+    source.file_copies.trigger(*space);
     // Flush any stored versions that no recorded segment covers.
     source.flush_queue.record_commit(*space, 0);
     if let Ok(true) = are_all_restored(store, feed.lease.shard).await {

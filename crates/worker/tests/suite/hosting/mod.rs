@@ -1,7 +1,7 @@
 //! A space is hosted and served only while a subscription references it.
 
 mod control;
-mod fixture;
+pub(crate) mod fixture;
 mod passes;
 mod prune;
 mod state;
