@@ -5,15 +5,15 @@
 //! it can stop at any time and devices redial.
 //!
 //! One task owns each connection, first as HTTP and then as a WebSocket. Other tasks reach it
-//! through its mailbox and never block on it. Timers and rate limiters take the time as an
+//! through its inbox and never block on it. Timers and rate limiters take the time as an
 //! argument.
 
 mod config;
 mod connection;
 mod front;
 mod http;
+mod inbox;
 mod limits;
-mod mailbox;
 mod metrics;
 mod routing;
 mod shared;

@@ -24,7 +24,7 @@ where
         }
         Disconnect::ByPeer(code) => {
             closes.with_label_values(&["client"]).inc();
-            peer.permit.mailbox.discard_outgoing();
+            peer.permit.inbox.discard_outgoing();
             peer.socket.discard_output();
             peer.socket.queue_close(code.map(|code| (code, "")));
             false
@@ -34,7 +34,7 @@ where
             let label = known.map_or("other".to_owned(), |_| code.to_string());
             closes.with_label_values(&[&label]).inc();
             if !after_output {
-                peer.permit.mailbox.discard_outgoing();
+                peer.permit.inbox.discard_outgoing();
                 peer.socket.discard_output();
             }
             let reason = known.map_or("", Close::reason);
@@ -77,10 +77,10 @@ async fn flush<S>(peer: &mut Peer<S>, peer_has_closed: &mut bool) -> io::Result<
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    while peer.socket.has_output() || peer.permit.mailbox.unsent_bytes() > 0 {
+    while peer.socket.has_output() || peer.permit.inbox.unsent_bytes() > 0 {
         let socket = &mut peer.socket;
         let sent = poll_fn(|cx| {
-            if let Poll::Ready(sent) = socket.poll_send(cx, &peer.permit.mailbox) {
+            if let Poll::Ready(sent) = socket.poll_send(cx, &peer.permit.inbox) {
                 return Poll::Ready(sent.map(Some));
             }
             if !socket.has_output() {
@@ -96,7 +96,7 @@ where
         .await?;
         consume_budget_for(sent.map_or(MAX_READ, |sent| sent.bytes)).await;
         if let Some(bytes) = sent.and_then(|sent| sent.message) {
-            peer.permit.mailbox.record_written(bytes);
+            peer.permit.inbox.record_written(bytes);
             peer.report_closing_memory();
         }
     }

@@ -159,8 +159,8 @@ where
 
     // The worker performs steps 7 to 9.
     let address = shared.address_hasher.id(peer.permit.address);
-    let mailbox = Arc::clone(&peer.permit.mailbox);
-    let admission = router.admit(space, mailbox, |connection| ToWorker::Admit {
+    let inbox = Arc::clone(&peer.permit.inbox);
+    let admission = router.admit(space, inbox, |connection| ToWorker::Admit {
         connection,
         space,
         peer: proof.peer,
@@ -172,7 +172,7 @@ where
         peer.permit.mark_admitted();
         peer.socket.decoder.set_admitted(shared.limits.message);
         peer.socket.queue_text(proof.welcome);
-        peer.permit.mailbox.open();
+        peer.permit.inbox.open();
     }
     Ok(admission)
 }

@@ -1,11 +1,11 @@
 //! One socket's event loop, with its timeouts, rate limits and memory accounting.
 
 use crate::config::Timeouts;
+use crate::inbox::CloseCommand;
 use crate::limits::memory::{MemoryShare, MemoryUsage};
 use crate::limits::receive_timer::ReceiveTimer;
 use crate::limits::send_timer::SendTimer;
 use crate::limits::sockets::SocketPermit;
-use crate::mailbox::CloseCommand;
 use crate::shared::Shared;
 use crate::websocket::frame::{FrameError, Incoming};
 use crate::websocket::heartbeat::{Heartbeat, HeartbeatAction};
@@ -103,7 +103,7 @@ pub(crate) enum Event<'link> {
     Slot(Slot<'link, ToWorker>),
     /// A slot was requested, but the link is down.
     LinkDown,
-    /// The mailbox changed, a timer fired or I/O progressed.
+    /// The inbox changed, a timer fired or I/O progressed.
     Woken,
 }
 
@@ -152,7 +152,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             memory: shared.memory.share(
                 permit.connection,
                 permit.address,
-                Arc::clone(&permit.mailbox),
+                Arc::clone(&permit.inbox),
             ),
             permit,
             shared,
@@ -170,7 +170,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         link: Option<&'link LinkSender<ToWorker>>,
         until: Option<Instant>,
     ) -> Result<Event<'link>, Disconnect> {
-        if let Some(command) = self.permit.mailbox.close_command() {
+        if let Some(command) = self.permit.inbox.close_command() {
             return Err(command.into());
         }
         let now = Instant::now();
@@ -196,7 +196,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             .min()
             .unwrap_or(now);
 
-        let mailbox = Arc::clone(&self.permit.mailbox);
+        let inbox = Arc::clone(&self.permit.inbox);
         let socket = &mut self.socket;
         let send_timer = &mut self.send_timer;
         let may_poll_read = may_read && socket.is_drained();
@@ -204,10 +204,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         let mut slot = None;
         tokio::select! {
             biased;
-            () = mailbox.changed() => {}
+            () = inbox.changed() => {}
             reserved = reserve(link) => slot = Some(reserved),
             event = poll_fn(|cx| {
-                if let Poll::Ready(sent) = socket.poll_send(cx, &mailbox) {
+                if let Poll::Ready(sent) = socket.poll_send(cx, &inbox) {
                     return Poll::Ready(sent.map(Io::WriteProgress));
                 }
                 if !socket.has_output() {
@@ -249,10 +249,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     fn report_memory(&mut self, in_flight: usize) {
         self.memory.set(MemoryUsage {
             in_flight,
-            is_throttled: self.permit.mailbox.is_throttled(),
+            is_throttled: self.permit.inbox.is_throttled(),
             incomplete: self.socket.decoder.buffered_bytes(),
             incomplete_since: self.receive_timer.map(|(since, _)| since),
-            unsent: self.permit.mailbox.unsent_bytes(),
+            unsent: self.permit.inbox.unsent_bytes(),
         });
     }
 
@@ -321,7 +321,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             send_timer.record_write(now, sent.bytes, self.shared.timeouts.send, min_rate);
         }
         if let Some(bytes) = sent.message {
-            self.permit.mailbox.record_written(bytes);
+            self.permit.inbox.record_written(bytes);
             self.credit += bytes;
             self.shared.metrics.bytes_out.inc_by(bytes as u64);
         }
@@ -354,7 +354,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         {
             return Err(self.timed_out("receive_timeout", DropReason::ReceiveTimeout));
         }
-        if !self.socket.has_output() && self.permit.mailbox.unsent_bytes() == 0 {
+        if !self.socket.has_output() && self.permit.inbox.unsent_bytes() == 0 {
             self.send_timer = None;
             return Ok(());
         }
@@ -434,7 +434,7 @@ mod tests {
         ));
         let address = AddressKey::of([192, 0, 2, 1].into());
         let permit = shared.sockets.try_acquire(address, Instant::now()).unwrap();
-        permit.mailbox.open();
+        permit.inbox.open();
         (Peer::new(shared, permit, io, Vec::new()), worker)
     }
 
@@ -447,9 +447,7 @@ mod tests {
         // The pipe buffers only one read.
         let (io, mut client) = duplex(chunk_size);
         let (mut peer, _worker) = peer(&config, io);
-        peer.permit
-            .mailbox
-            .send(vec![0; MESSAGE_SIZE].into(), false);
+        peer.permit.inbox.send(vec![0; MESSAGE_SIZE].into(), false);
         let serving = async {
             loop {
                 if let Err(end) = peer.next_event(true, 0, None, None).await {

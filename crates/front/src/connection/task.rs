@@ -1,9 +1,9 @@
-//! A socket's lifecycle: handshake, relay and close.
+//! A socket's lifecycle: handshake, forwarding and close.
 
-use super::{closing, handshake, relay};
+use super::{closing, forward, handshake};
 use crate::connection::peer::{Disconnect, Peer};
 use crate::http::server::Upgrade;
-use crate::mailbox::CloseCommand;
+use crate::inbox::CloseCommand;
 use crate::routing::Route;
 use crate::shared::{Phase, Shared};
 use link::ToWorker;
@@ -42,10 +42,10 @@ where
     tracing::debug!(reason = ?end, "closing a socket");
     let _gauge = peer.shared.metrics.socket_in("closing");
     // Memory pressure can evict the socket before its output is written.
-    let mailbox = Arc::clone(&peer.permit.mailbox);
+    let inbox = Arc::clone(&peer.permit.inbox);
     tokio::select! {
         () = Box::pin(closing::close(peer, end)) => {}
-        () = mailbox.dropped() => {}
+        () = inbox.dropped() => {}
     }
 }
 
@@ -57,10 +57,10 @@ where
     if peer.shared.phase() >= Phase::Draining {
         // The welcome still goes out, which resets the client's redial backoff.
         peer.permit
-            .mailbox
+            .inbox
             .close(CloseCommand::AfterOutput(Close::ShuttingDown.code()));
     }
-    let end = relay::run(peer, route).await;
+    let end = forward::run(peer, route).await;
     let closed_with =
         |close: Close| matches!(end, Disconnect::Close { code, .. } if code == close.code());
     if closed_with(Close::ShuttingDown) || closed_with(Close::InternalError) {

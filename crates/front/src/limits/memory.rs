@@ -4,8 +4,8 @@
 //! messages delayed by the peer's rate limit. A backlog at the host causes only backpressure.
 
 use crate::config::Limits;
+use crate::inbox::{CloseCommand, Inbox};
 use crate::limits::address::AddressKey;
-use crate::mailbox::{CloseCommand, Mailbox};
 use crate::metrics::FrontMetrics;
 use link::ConnectionId;
 use parking_lot::{Mutex, MutexGuard};
@@ -41,7 +41,7 @@ struct AddressUsage {
     bytes: usize,
     backlog: usize,
     /// Sockets that pin at least a fair share. Only these are evicted.
-    heavy: HashMap<ConnectionId, (MemoryUsage, Arc<Mailbox>)>,
+    heavy: HashMap<ConnectionId, (MemoryUsage, Arc<Inbox>)>,
     /// Bytes that heavy sockets pin in incomplete messages.
     incomplete: usize,
     /// All other bytes that heavy sockets pin.
@@ -69,7 +69,7 @@ pub(crate) struct MemoryShare {
     memory: Arc<MemoryBudget>,
     connection: ConnectionId,
     address: AddressKey,
-    mailbox: Arc<Mailbox>,
+    inbox: Arc<Inbox>,
     usage: MemoryUsage,
 }
 
@@ -109,13 +109,13 @@ impl MemoryBudget {
         self: &Arc<Self>,
         connection: ConnectionId,
         address: AddressKey,
-        mailbox: Arc<Mailbox>,
+        inbox: Arc<Inbox>,
     ) -> MemoryShare {
         MemoryShare {
             memory: Arc::clone(self),
             connection,
             address,
-            mailbox,
+            inbox,
             usage: MemoryUsage::default(),
         }
     }
@@ -144,14 +144,14 @@ impl MemoryBudget {
             .and_then(|offender| inner.addresses.get(&offender))
             .filter(|usage| !will_drain(usage))
             .and_then(AddressUsage::eviction_candidate);
-        if let Some((connection, mailbox)) = victim {
+        if let Some((connection, inbox)) = victim {
             inner.evicting = Some(connection);
             let limit = match inner.total >= self.limit {
                 true => "message_memory",
                 false => "message_memory_per_address",
             };
             drop(inner);
-            mailbox.close(CloseCommand::Drop);
+            inbox.close(CloseCommand::Drop);
             self.metrics.record_limit(limit);
         }
     }
@@ -204,14 +204,14 @@ impl AddressUsage {
         if usage.pinned() >= share.memory.fair_share {
             self.incomplete += usage.incomplete;
             self.other_pinned += usage.other_pinned();
-            let entry = (usage, Arc::clone(&share.mailbox));
+            let entry = (usage, Arc::clone(&share.inbox));
             self.heavy.insert(share.connection, entry);
         }
     }
 
     /// The socket with the oldest incomplete message if those dominate, otherwise the one that pins
     /// the most.
-    fn eviction_candidate(&self) -> Option<(ConnectionId, Arc<Mailbox>)> {
+    fn eviction_candidate(&self) -> Option<(ConnectionId, Arc<Inbox>)> {
         let heavy = self.heavy.iter();
         let victim = if self.incomplete > self.other_pinned {
             heavy
@@ -220,7 +220,7 @@ impl AddressUsage {
         } else {
             heavy.max_by_key(|(connection, (usage, _))| (usage.pinned(), **connection))
         };
-        victim.map(|(connection, (_, mailbox))| (*connection, Arc::clone(mailbox)))
+        victim.map(|(connection, (_, inbox))| (*connection, Arc::clone(inbox)))
     }
 }
 
@@ -316,7 +316,7 @@ mod tests {
     }
 
     fn is_evicted(share: &MemoryShare) -> bool {
-        share.mailbox.close_command() == Some(CloseCommand::Drop)
+        share.inbox.close_command() == Some(CloseCommand::Drop)
     }
 
     #[test]

@@ -4,11 +4,11 @@
 //! other addresses, and a new socket evicts one when the process is full.
 
 use crate::config::Limits;
+use crate::inbox::{CloseCommand, Inbox};
 use crate::limits::address::AddressKey;
 use crate::limits::pending::PendingHandshakes;
 use crate::limits::rate::Throttle;
 use crate::limits::suspended::SuspendedAddresses;
-use crate::mailbox::{CloseCommand, Mailbox};
 use crate::metrics::FrontMetrics;
 use limits::Share;
 use link::ConnectionId;
@@ -39,7 +39,7 @@ pub(crate) struct SocketRegistry {
 #[derive(Debug, Default)]
 struct Inner {
     last_id: u64,
-    connections: HashMap<ConnectionId, (AddressKey, Arc<Mailbox>)>,
+    connections: HashMap<ConnectionId, (AddressKey, Arc<Inbox>)>,
     /// Pending handshakes that have not been evicted.
     pending: PendingHandshakes,
     admitted: usize,
@@ -72,7 +72,7 @@ pub(crate) struct SocketPermit {
     sockets: Arc<SocketRegistry>,
     pub(crate) connection: ConnectionId,
     pub(crate) address: AddressKey,
-    pub(crate) mailbox: Arc<Mailbox>,
+    pub(crate) inbox: Arc<Inbox>,
     address_limits: Arc<AddressLimits>,
     is_admitted: bool,
 }
@@ -137,8 +137,8 @@ impl SocketRegistry {
         let address_limits = Arc::clone(&per_address.address_limits);
         inner.last_id += 1;
         let connection = ConnectionId(inner.last_id);
-        let mailbox = Arc::new(Mailbox::default());
-        let entry = (address, Arc::clone(&mailbox));
+        let inbox = Arc::new(Inbox::default());
+        let entry = (address, Arc::clone(&inbox));
         inner.connections.insert(connection, entry);
         inner.pending.insert(address, connection);
         if admitted + inner.pending.len() > limits.sockets
@@ -153,7 +153,7 @@ impl SocketRegistry {
             sockets: Arc::clone(self),
             connection,
             address,
-            mailbox,
+            inbox,
             address_limits,
             is_admitted: false,
         })
@@ -162,7 +162,7 @@ impl SocketRegistry {
     /// Closes every admitted socket with `1001`, after its queued output.
     pub(crate) fn close_admitted(&self) {
         let command = CloseCommand::AfterOutput(Close::ShuttingDown.code());
-        self.close_matching(command, |_, mailbox| mailbox.is_open());
+        self.close_matching(command, |_, inbox| inbox.is_open());
     }
 
     /// Closes the sockets of suspended addresses.
@@ -171,18 +171,14 @@ impl SocketRegistry {
         self.close_matching(command, |address, _| self.suspended.contains(address));
     }
 
-    fn close_matching(
-        &self,
-        command: CloseCommand,
-        matches: impl Fn(AddressKey, &Mailbox) -> bool,
-    ) {
+    fn close_matching(&self, command: CloseCommand, matches: impl Fn(AddressKey, &Inbox) -> bool) {
         let inner = self.inner.lock();
         let matching = inner.connections.values();
-        let matching = matching.filter(|(address, mailbox)| matches(*address, mailbox));
-        let matching: Vec<_> = matching.map(|(_, mailbox)| Arc::clone(mailbox)).collect();
+        let matching = matching.filter(|(address, inbox)| matches(*address, inbox));
+        let matching: Vec<_> = matching.map(|(_, inbox)| Arc::clone(inbox)).collect();
         drop(inner);
-        for mailbox in matching {
-            mailbox.close(command);
+        for inbox in matching {
+            inbox.close(command);
         }
     }
 }
@@ -358,8 +354,8 @@ mod tests {
         suspended.set([address(1)]);
         sockets.close_suspended();
         let closed = Some(CloseCommand::Immediate(Close::TryAgainLater.code()));
-        assert_eq!(first.mailbox.close_command(), closed);
-        assert_eq!(other.mailbox.close_command(), None);
+        assert_eq!(first.inbox.close_command(), closed);
+        assert_eq!(other.inbox.close_command(), None);
         assert_eq!(
             sockets.try_acquire(address(1), now).unwrap_err(),
             Rejection::Address
@@ -377,7 +373,7 @@ mod tests {
         let early = dial(1);
         let flood = [2, 3, 2, 3, 2, 3, 2, 3, 2, 3].map(dial);
         let late = dial(4);
-        let is_evicted = |permit: &SocketPermit| permit.mailbox.close_command().is_some();
+        let is_evicted = |permit: &SocketPermit| permit.inbox.close_command().is_some();
         assert!(!is_evicted(&early) && !is_evicted(&late));
         assert_eq!(flood.iter().filter(|permit| is_evicted(permit)).count(), 3);
     }
@@ -390,9 +386,9 @@ mod tests {
         let pending = [2, 2, 2].map(|last| sockets.try_acquire(address(last), now).unwrap());
         assert_eq!(admit(&sockets, 3, 2, now).len(), 2);
         let dropped = Some(CloseCommand::Drop);
-        let commands = pending.map(|permit| permit.mailbox.close_command());
+        let commands = pending.map(|permit| permit.inbox.close_command());
         assert_eq!(commands, [dropped, dropped, None]);
-        assert_eq!(admitted[0].mailbox.close_command(), None);
+        assert_eq!(admitted[0].inbox.close_command(), None);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::session::{Route, Session};
 use super::{Directory, WorkerRef};
-use crate::mailbox::Mailbox;
+use crate::inbox::Inbox;
 use crate::metrics::FrontMetrics;
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use instrumentation::{GaugeGuard, child_span};
@@ -112,13 +112,13 @@ impl Router {
     pub(crate) async fn admit(
         self: &Arc<Self>,
         space: ContentId,
-        mailbox: Arc<Mailbox>,
+        inbox: Arc<Inbox>,
         message: impl Fn(ConnectionId) -> ToWorker,
     ) -> Result<Route, Refusal> {
         self.request(
             "admit",
             space,
-            Some(mailbox),
+            Some(inbox),
             message,
             |reply, route| match reply {
                 ToFront::Admitted { .. } => Some(Ok(route)),
@@ -137,7 +137,7 @@ impl Router {
         self: &Arc<Self>,
         operation: &'static str,
         space: ContentId,
-        mailbox: Option<Arc<Mailbox>>,
+        inbox: Option<Arc<Inbox>>,
         message: impl Fn(ConnectionId) -> ToWorker,
         accept: impl Fn(ToFront, Route) -> Option<T>,
     ) -> T {
@@ -146,7 +146,7 @@ impl Router {
             let mut retry = self.retry.subscribe();
             let attempt = async {
                 let worker = self.directory.owner(&space)?;
-                let (mut route, reply) = self.session(&worker)?.register(space, mailbox.clone())?;
+                let (mut route, reply) = self.session(&worker)?.register(space, inbox.clone())?;
                 // `run` may have handled a move just before the route was registered.
                 if self.has_moved(&space, &worker) {
                     return None;

@@ -1,6 +1,6 @@
 //! One link session and the sockets routed over it. Dispatching never waits for a socket.
 
-use crate::mailbox::{CloseCommand, Mailbox};
+use crate::inbox::{CloseCommand, Inbox};
 use link::{ConnectionId, LinkSender, ToFront, ToWorker, TrySendError};
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
@@ -20,13 +20,13 @@ struct RouteTable {
     is_closed: bool,
     /// Requests awaiting a reply. Removing one makes its handshake retry.
     pending: HashMap<ConnectionId, PendingRequest>,
-    admitted: HashMap<ConnectionId, (ContentId, Arc<Mailbox>)>,
+    admitted: HashMap<ConnectionId, (ContentId, Arc<Inbox>)>,
 }
 
 struct PendingRequest {
     space: ContentId,
     /// `None` for a lookup.
-    mailbox: Option<Arc<Mailbox>>,
+    inbox: Option<Arc<Inbox>>,
     reply: oneshot::Sender<ToFront>,
 }
 
@@ -51,7 +51,7 @@ impl Session {
     pub(super) fn register(
         self: Arc<Self>,
         space: ContentId,
-        mailbox: Option<Arc<Mailbox>>,
+        inbox: Option<Arc<Inbox>>,
     ) -> Option<(Route, oneshot::Receiver<ToFront>)> {
         let mut table = self.table.lock();
         if table.is_closed {
@@ -62,7 +62,7 @@ impl Session {
         let (reply, receiver) = oneshot::channel();
         let request = PendingRequest {
             space,
-            mailbox,
+            inbox,
             reply,
         };
         table.pending.insert(id, request);
@@ -89,11 +89,11 @@ impl Session {
             | ToFront::Close { connection, .. } => *connection,
         };
         let mut table = self.table.lock();
-        if let Some((_, mailbox)) = table.admitted.get(&id) {
-            deliver(mailbox, message);
+        if let Some((_, inbox)) = table.admitted.get(&id) {
+            deliver(inbox, message);
         } else if let Some(request) = table.pending.remove(&id) {
-            if let (ToFront::Admitted { .. }, Some(mailbox)) = (&message, request.mailbox) {
-                table.admitted.insert(id, (request.space, mailbox));
+            if let (ToFront::Admitted { .. }, Some(inbox)) = (&message, request.inbox) {
+                table.admitted.insert(id, (request.space, inbox));
             }
             let _ = request.reply.send(message);
         }
@@ -106,9 +106,9 @@ impl Session {
         table
             .pending
             .retain(|_, request| !has_moved(&request.space));
-        for (space, mailbox) in table.admitted.values() {
+        for (space, inbox) in table.admitted.values() {
             if has_moved(space) {
-                mailbox.detach();
+                inbox.detach();
             }
         }
     }
@@ -119,8 +119,8 @@ impl Session {
         let mut table = self.table.lock();
         table.is_closed = true;
         table.pending.clear();
-        for (_, mailbox) in table.admitted.values() {
-            mailbox.close(CloseCommand::AfterOutput(Close::InternalError.code()));
+        for (_, inbox) in table.admitted.values() {
+            inbox.close(CloseCommand::AfterOutput(Close::InternalError.code()));
         }
     }
 
@@ -129,18 +129,18 @@ impl Session {
     }
 }
 
-fn deliver(mailbox: &Mailbox, message: ToFront) {
+fn deliver(inbox: &Inbox, message: ToFront) {
     let has_priority = matches!(message, ToFront::SendPriority { .. });
     match message {
         ToFront::Send { bytes, .. } | ToFront::SendPriority { bytes, .. } => {
-            if !mailbox.send(bytes, has_priority) {
+            if !inbox.send(bytes, has_priority) {
                 tracing::error!("a worker exceeded a connection's flow-control window");
-                mailbox.close(CloseCommand::Immediate(Close::InternalError.code()));
+                inbox.close(CloseCommand::Immediate(Close::InternalError.code()));
             }
         }
-        ToFront::Credit { bytes, .. } => mailbox.add_credit(bytes as usize),
-        ToFront::Throttled { is_throttled, .. } => mailbox.set_throttled(is_throttled),
-        ToFront::Close { code, .. } => mailbox.close(CloseCommand::AfterOutput(code)),
+        ToFront::Credit { bytes, .. } => inbox.add_credit(bytes as usize),
+        ToFront::Throttled { is_throttled, .. } => inbox.set_throttled(is_throttled),
+        ToFront::Close { code, .. } => inbox.close(CloseCommand::AfterOutput(code)),
         ToFront::ReadPolicy { .. }
         | ToFront::Admitted { .. }
         | ToFront::Refused { .. }

@@ -1,6 +1,6 @@
 //! A poll-based WebSocket over a byte stream. An idle socket holds no buffers.
 
-use crate::mailbox::Mailbox;
+use crate::inbox::Inbox;
 use crate::websocket::frame::{
     Decoder, FrameError, Incoming, close_frame, data_frame_header, ping_frame, pong_frame,
 };
@@ -40,7 +40,7 @@ struct OutgoingFrame {
     header: Bytes,
     payload: Bytes,
     written: usize,
-    /// Whether the payload came from the mailbox.
+    /// Whether the payload came from the inbox.
     from_worker: bool,
 }
 
@@ -138,10 +138,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     pub(crate) fn poll_send(
         &mut self,
         cx: &mut Context<'_>,
-        mailbox: &Mailbox,
+        inbox: &Inbox,
     ) -> Poll<io::Result<WriteProgress>> {
         if self.writing.is_none() {
-            self.writing = self.next_frame(mailbox);
+            self.writing = self.next_frame(inbox);
         }
         let Some(frame) = &mut self.writing else {
             if !self.is_flushed {
@@ -176,7 +176,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     }
 
     /// Pongs and pings precede queued messages, and a close frame follows them.
-    fn next_frame(&mut self, mailbox: &Mailbox) -> Option<OutgoingFrame> {
+    fn next_frame(&mut self, inbox: &Inbox) -> Option<OutgoingFrame> {
         let control_frame = |header| OutgoingFrame {
             header,
             payload: Bytes::new(),
@@ -197,7 +197,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 from_worker: false,
             });
         }
-        if let Some(payload) = mailbox.next_outgoing() {
+        if let Some(payload) = inbox.next_outgoing() {
             return Some(OutgoingFrame {
                 header: data_frame_header(Data::Binary, payload.len()),
                 payload,
@@ -208,7 +208,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.close.take().map(control_frame)
     }
 
-    /// Whether there is unwritten output, excluding the mailbox.
+    /// Whether there is unwritten output, excluding the inbox.
     pub(crate) fn has_output(&self) -> bool {
         self.writing.is_some()
             || self.pong.is_some()

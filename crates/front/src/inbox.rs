@@ -21,7 +21,7 @@ pub(crate) enum CloseCommand {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Mailbox {
+pub(crate) struct Inbox {
     inner: Mutex<Inner>,
     changed: Notify,
 }
@@ -45,7 +45,7 @@ struct Inner {
 /// Maximum capacity retained by an empty queue.
 const MAX_IDLE_CAPACITY: usize = 8;
 
-impl Mailbox {
+impl Inbox {
     /// Waits for a change since the previous call returned.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;

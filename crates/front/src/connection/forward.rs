@@ -1,7 +1,7 @@
-//! Relays messages between an admitted socket and its worker.
+//! Forwards messages between an admitted socket and its worker.
 
 use crate::connection::peer::{Disconnect, Event, Peer};
-use crate::mailbox::CloseCommand;
+use crate::inbox::CloseCommand;
 use crate::routing::Route;
 use crate::websocket::frame::Incoming;
 use bytes::Bytes;
@@ -21,9 +21,9 @@ where
     let (connection, link) = (route.id(), route.link());
     let mut window = Window::new(INBOUND_WINDOW);
     let mut read_ahead: Option<Bytes> = None;
-    while !peer.permit.mailbox.is_detached() {
-        window.add_credit(peer.permit.mailbox.take_credit());
-        let reading = read_ahead.is_none() && peer.permit.mailbox.unsent_bytes() <= OUTBOUND_WINDOW;
+    while !peer.permit.inbox.is_detached() {
+        window.add_credit(peer.permit.inbox.take_credit());
+        let reading = read_ahead.is_none() && peer.permit.inbox.unsent_bytes() <= OUTBOUND_WINDOW;
         let in_flight = window.outstanding() + read_ahead.as_ref().map_or(0, Bytes::len);
         let may_send = read_ahead
             .as_ref()
@@ -70,7 +70,7 @@ where
         }
         if Instant::now() >= deadline {
             peer.permit
-                .mailbox
+                .inbox
                 .close(CloseCommand::AfterOutput(Close::ShuttingDown.code()));
         }
     }
