@@ -147,7 +147,7 @@ pub async fn prepare(
         .urls
         .iter()
         .map(|url| parse_node_url(url))
-        .collect::<Result<_>>()?;
+        .collect::<Result<_, _>>()?;
     let account = match &args.account {
         Some(path) => {
             open_account(path).with_context(|| format!("--account {}", path.display()))?
