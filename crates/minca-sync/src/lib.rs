@@ -5,6 +5,7 @@
 //! - [`message`] parses and serializes the sync messages.
 //! - [`negentropy`] reconciles sets of [items](item) by comparing their [sums](sum).
 //! - [`files`] transfers files in chunks.
+//! - [`relay`] parses and serializes the messages of a relay's mailbox.
 //!
 //! The crate is sans-I/O: callers supply the bytes, the time and any randomness.
 

@@ -41,8 +41,10 @@ fn evaluate(case: &Value) -> Option<Value> {
     let text = |name| field(case, name).as_str().unwrap();
     let list = |name| field(case, name).as_array().unwrap();
     Some(match text("kind") {
-        // There is no relay or mailbox.
-        "roomTopic" | "relayExchange" | "inboxSigningScalar" | "inboxTopic" => return None,
+        // Covered by the tests of the relay and the mailbox.
+        "roomTopic" | "relayExchange" | "inboxTopic" => return None,
+        // Only an inbox's owner derives its key, and the client has no inbox.
+        "inboxSigningScalar" => return None,
         // Covered by the tests of shallow sync.
         "shallowSet" | "inShallowSet" => return None,
         "room" => room(text("space")).into(),
