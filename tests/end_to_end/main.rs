@@ -7,5 +7,6 @@ mod deployment;
 mod durability;
 mod files;
 mod hosting;
+mod mailbox;
 mod support;
 mod sync;

@@ -4,6 +4,7 @@ use crate::http::proxy::TrustedProxy;
 use crate::http::tls::Tls;
 use crate::limits::rate::Rate;
 use crate::limits::suspended::SuspendedAddresses;
+use crate::mailbox::MailboxConfig;
 use minca_record::did::Did;
 use minca_record::signing::SigningKey;
 use std::time::Duration;
@@ -42,6 +43,8 @@ pub struct FrontConfig {
     pub suspended: SuspendedAddresses,
     /// Omits `readKey` from the challenge (04 §5.3).
     pub hide_read_key: bool,
+    /// Serves the relay mailbox at `/`.
+    pub mailbox: Option<MailboxConfig>,
     /// Resource limits.
     pub limits: Limits,
     /// Timeouts and intervals.
@@ -51,7 +54,8 @@ pub struct FrontConfig {
 /// Resource limits of one front-end.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Maximum connections that have not upgraded to WebSocket. Further ones get `503`.
+    /// Maximum connections that have not upgraded at `/peer`. Further ones get `503`. A quarter of
+    /// them may be mailbox sockets.
     pub http_connections: usize,
     /// Maximum HTTP connections per address, as a [`limits::Share`]; further ones get `429`. Behind
     /// a trusted proxy it limits each client's concurrent requests instead.

@@ -3,9 +3,11 @@
 use crate::config::{FrontConfig, HostIdentity};
 use crate::connection;
 use crate::http::listener::Rejector;
-use crate::http::server::{Accepted, routes, serve_http};
+use crate::http::server::{Accepted, Endpoint, routes, serve_http};
 use crate::http::tls::Tls;
 use crate::limits::address::AddressKey;
+use crate::limits::concurrency::AddressPermit;
+use crate::mailbox;
 use crate::metrics::FrontMetrics;
 use crate::routing::Directory;
 use crate::shared::{Phase, Shared};
@@ -17,7 +19,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
@@ -67,6 +69,8 @@ impl Front {
                 connections.clone(),
             ))
         }));
+        let mailbox = shared.mailbox.clone();
+        tasks.extend(mailbox.map(|mailbox| tokio::spawn(mailbox.deliver_new_mail())));
         tasks.extend(config.tls.map(|tls| tokio::spawn(tls.watch())));
         FrontHandle {
             shared,
@@ -91,7 +95,9 @@ impl FrontHandle {
     /// last.
     pub async fn shutdown(self) {
         self.shared.enter(Phase::Draining);
-        self.shared.sockets.close_admitted();
+        self.shared
+            .registries()
+            .for_each(|sockets| sockets.close_admitted());
         self.connections.close();
         let drain = self.shared.timeouts.drain;
         if timeout(drain, self.connections.wait()).await.is_err() {
@@ -115,7 +121,9 @@ impl Drop for FrontHandle {
 /// Closes the sockets of newly suspended addresses.
 async fn close_suspended(shared: Arc<Shared>, mut changes: watch::Receiver<HashSet<AddressKey>>) {
     while changes.changed().await.is_ok() {
-        shared.sockets.close_suspended();
+        shared
+            .registries()
+            .for_each(|sockets| sockets.close_suspended());
     }
 }
 
@@ -160,7 +168,7 @@ async fn accept<L>(
             from,
             predates_shutdown: shared.phase() == Phase::Serving,
         };
-        let permits = (permit, address_permit);
+        let permits = (permit, address_permit.flatten());
         match tls.clone() {
             None => connections.spawn(serve(io, accepted, permits, shared, router)),
             Some(tls) => connections.spawn(async move {
@@ -177,8 +185,13 @@ async fn accept<L>(
 }
 
 /// Serves a connection as HTTP, holding `permits`, and then as a WebSocket if it upgrades.
-async fn serve<S, P>(io: S, accepted: Accepted, permits: P, shared: Arc<Shared>, router: Router)
-where
+async fn serve<S>(
+    io: S,
+    accepted: Accepted,
+    permits: (OwnedSemaphorePermit, Option<AddressPermit>),
+    shared: Arc<Shared>,
+    router: Router,
+) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     // Boxed, so that the HTTP state is freed after the upgrade.
@@ -187,8 +200,17 @@ where
         upgrade = serving => upgrade,
         () = shared.reached(Phase::Stopped) => None,
     };
-    drop(permits);
-    if let Some(upgrade) = upgrade {
-        connection::serve(upgrade, shared).await;
+    let (permit, address_permit) = permits;
+    drop(address_permit);
+    match upgrade {
+        Some((upgrade, Endpoint::Peer(target))) => {
+            drop(permit);
+            connection::serve(upgrade, target, shared).await;
+        }
+        // The socket keeps its permit, so that it takes no file descriptor from sync sockets.
+        Some((upgrade, Endpoint::Mailbox(mailbox))) => {
+            Box::pin(mailbox::serve(upgrade, mailbox, shared)).await;
+        }
+        None => {}
     }
 }

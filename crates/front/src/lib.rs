@@ -2,7 +2,8 @@
 //!
 //! A front-end implements part 04 of the protocol and relays each socket's messages over a [`link`]
 //! to the worker that owns its space, found through a [`Directory`]. It stores no space state, so
-//! it can stop at any time and devices redial.
+//! it can stop at any time and devices redial. It also serves the relay mailbox at `/`, on top of a
+//! [`MailStore`].
 //!
 //! One task owns each connection, first as HTTP and then as a WebSocket. Other tasks reach it
 //! through its inbox and never block on it. Timers and rate limiters take the time as an
@@ -14,6 +15,7 @@ mod front;
 mod http;
 mod inbox;
 mod limits;
+mod mailbox;
 mod metrics;
 mod routing;
 mod shared;
@@ -28,5 +30,6 @@ pub use crate::http::tls::{Tls, TlsError};
 pub use crate::limits::address::AddressKey;
 pub use crate::limits::rate::Rate;
 pub use crate::limits::suspended::SuspendedAddresses;
+pub use crate::mailbox::{MailStore, MailboxConfig};
 pub use crate::metrics::{FrontMetrics, RouteLabel};
 pub use crate::routing::{ConnectError, Directory, SingleWorker, WorkerRef};

@@ -1,5 +1,6 @@
 //! Front-end metrics (08 §21). No label contains an id, a DID or an address.
 
+use crate::mailbox::MailboxMetrics;
 use crate::websocket::close_codes::CLOSES;
 use instrumentation::{GaugeGuard, OperationMetrics, Registry};
 use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
@@ -79,6 +80,7 @@ pub struct FrontMetrics {
     pub link_sessions: IntGauge,
     pub link_failures: IntCounterVec,
     pub link_requests: OperationMetrics,
+    pub(crate) mailbox: MailboxMetrics,
     pub(crate) bytes_in: IntCounter,
     pub(crate) bytes_out: IntCounter,
 }
@@ -108,7 +110,7 @@ impl FrontMetrics {
             )?,
             sockets: registry.gauges(
                 "minca_host_sockets",
-                "Current WebSockets.",
+                "Current WebSockets, except the mailbox's.",
                 &[("state", &["handshake", "open", "closing"])],
             )?,
             sockets_limit: registry.gauge(
@@ -144,8 +146,8 @@ impl FrontMetrics {
             )?,
             http_requests: registry.counters(
                 "minca_host_http_requests_total",
-                "HTTP requests on the public port, including upgrades. The routes are peer, host, \
-                 description, page, health, preflight and other.",
+                "HTTP requests on the public port, including upgrades. The routes are peer, mailbox, \
+                 host, description, page, health, preflight and other.",
                 &[("route", &["host"]), ("code", &["200", "500", "503"])],
             )?,
             http_duration: registry.latencies(
@@ -158,6 +160,7 @@ impl FrontMetrics {
                 "TLS handshakes on the public port that timed out or failed, for example because \
                  the client rejected the certificate.",
             )?,
+            mailbox: MailboxMetrics::register(registry)?,
             link_sessions: registry.gauge(
                 "minca_host_link_sessions",
                 "Open link sessions from this front-end to workers.",
@@ -191,6 +194,16 @@ impl FrontMetrics {
         }
         metrics.http_requests.with_label_values(&["peer", "101"]);
         Ok(metrics)
+    }
+
+    /// A copy for the mailbox's sockets, whose limits and memory are reported separately.
+    pub(crate) fn for_mailbox(&self) -> Self {
+        Self {
+            limit_hits: self.mailbox.limit_hits.clone(),
+            message_memory: self.mailbox.memory.clone(),
+            bytes_out: self.mailbox.sent_bytes.clone(),
+            ..self.clone()
+        }
     }
 
     pub(crate) fn record_handshake(&self, HandshakeResult(result, fault): HandshakeResult) {

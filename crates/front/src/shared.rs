@@ -4,9 +4,9 @@ use crate::config::{FrontConfig, HostIdentity, Limits, Timeouts};
 use crate::http::proxy::TrustedProxy;
 use crate::limits::address::{AddressHasher, AddressKey};
 use crate::limits::concurrency::{AddressLimiter, AddressPermit};
-use crate::limits::memory::MemoryBudget;
 use crate::limits::sockets::SocketRegistry;
 use crate::limits::suspended::SuspendedAddresses;
+use crate::mailbox::Mailbox;
 use crate::metrics::FrontMetrics;
 use crate::routing::{Directory, Router};
 use instrumentation::gauge_value;
@@ -36,7 +36,7 @@ pub(crate) struct Shared {
     pub(crate) router: Arc<Router>,
     pub(crate) metrics: FrontMetrics,
     pub(crate) sockets: Arc<SocketRegistry>,
-    pub(crate) memory: Arc<MemoryBudget>,
+    pub(crate) mailbox: Option<Arc<Mailbox>>,
     /// One permit per concurrent signature verification.
     pub(crate) signature_threads: Semaphore,
     /// One permit per HTTP connection.
@@ -74,7 +74,14 @@ impl Shared {
                 config.suspended.clone(),
                 metrics.clone(),
             )),
-            memory: Arc::new(MemoryBudget::new(&limits, metrics.clone())),
+            mailbox: config.mailbox.clone().map(|mailbox| {
+                Arc::new(Mailbox::new(
+                    mailbox,
+                    &limits,
+                    config.suspended.clone(),
+                    &metrics,
+                ))
+            }),
             signature_threads: Semaphore::new(limits.signature_threads.max(1)),
             http_connections: Arc::new(Semaphore::new(limits.http_connections)),
             http_per_address: Arc::default(),
@@ -94,6 +101,12 @@ impl Shared {
         let used = share.capacity - self.http_connections.available_permits();
         let allows = |own| share.allows(own, used.saturating_sub(own + 1));
         self.http_per_address.try_acquire(address, allows)
+    }
+
+    /// The registries of the sync sockets and of the mailbox's sockets.
+    pub(crate) fn registries(&self) -> impl Iterator<Item = &Arc<SocketRegistry>> {
+        let mailbox = self.mailbox.iter().map(|mailbox| mailbox.sockets());
+        mailbox.chain([&self.sockets])
     }
 
     /// Waits for shutdown, and then for the time that an accepted handshake has to finish.

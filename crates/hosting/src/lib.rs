@@ -29,6 +29,7 @@ pub mod description;
 pub mod device;
 mod json_writer;
 pub mod line;
+pub mod link;
 pub mod migration;
 pub mod pass;
 pub mod payment;

@@ -20,6 +20,7 @@ const GROUPS: &[&str] = &[
     "maintenance",
     "subscriptions",
     "rate_limit",
+    "mailbox",
     "audit",
     "recovery",
     "probe",

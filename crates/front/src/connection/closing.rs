@@ -7,12 +7,25 @@ use link::consume_budget_for;
 use minca_sync::close::Close;
 use std::future::poll_fn;
 use std::io;
+use std::sync::Arc;
 use std::task::{Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-/// Sends a close frame and awaits the peer's, or replies to the peer's. Each step has a timeout.
+/// Closes the socket. It can still be evicted before its output is written.
 pub(crate) async fn close<S>(peer: &mut Peer<S>, disconnect: Disconnect)
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let inbox = Arc::clone(&peer.permit.inbox);
+    tokio::select! {
+        () = Box::pin(exchange_close_frames(peer, disconnect)) => {}
+        () = inbox.dropped() => {}
+    }
+}
+
+/// Sends a close frame and awaits the peer's, or replies to the peer's. Each step has a timeout.
+async fn exchange_close_frames<S>(peer: &mut Peer<S>, disconnect: Disconnect)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {

@@ -3,8 +3,9 @@
 mod closing;
 mod forward;
 mod handshake;
-mod peer;
+pub(crate) mod peer;
 mod proof;
 mod task;
 
+pub(crate) use closing::close;
 pub(crate) use task::serve;

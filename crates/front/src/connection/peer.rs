@@ -149,11 +149,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             receive_timer: None,
             send_timer: None,
             throttled_until: None,
-            memory: shared.memory.share(
-                permit.connection,
-                permit.address,
-                Arc::clone(&permit.inbox),
-            ),
+            memory: permit.memory_share(),
             permit,
             shared,
         }
@@ -307,11 +303,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         }
     }
 
-    fn charge(&mut self, now: Instant, bytes: usize) {
+    /// Charges `bytes` to the address's rate limit, and pauses reading if that overdraws it.
+    pub(crate) fn charge(&mut self, now: Instant, bytes: usize) {
         let was_throttled = self.throttled_until.is_some();
         self.throttled_until = self.permit.charge_read(now, bytes);
         if self.throttled_until.is_some() && !was_throttled {
-            self.shared.metrics.record_limit("read_bytes");
+            self.permit.metrics().record_limit("read_bytes");
         }
     }
 
@@ -323,7 +320,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         if let Some(bytes) = sent.message {
             self.permit.inbox.record_written(bytes);
             self.credit += bytes;
-            self.shared.metrics.bytes_out.inc_by(bytes as u64);
+            self.permit.metrics().bytes_out.inc_by(bytes as u64);
         }
     }
 
@@ -366,7 +363,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     fn timed_out(&self, limit: &str, reason: DropReason) -> Disconnect {
-        self.shared.metrics.record_limit(limit);
+        self.permit.metrics().record_limit(limit);
         Disconnect::Dropped(reason)
     }
 

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
 /// Serves one socket from the `101` until it closes.
-pub(crate) async fn serve<S>(upgrade: Upgrade<S>, shared: Arc<Shared>)
+pub(crate) async fn serve<S>(upgrade: Upgrade<S>, target: String, shared: Arc<Shared>)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -24,7 +24,7 @@ where
         upgrade.unread,
     );
     tokio::select! {
-        () = run(&mut peer, upgrade.target) => {}
+        () = run(&mut peer, target) => {}
         () = shared.reached(Phase::Stopped) => {}
     }
 }
@@ -41,12 +41,7 @@ where
     };
     tracing::debug!(reason = ?end, "closing a socket");
     let _gauge = peer.shared.metrics.socket_in("closing");
-    // Memory pressure can evict the socket before its output is written.
-    let inbox = Arc::clone(&peer.permit.inbox);
-    tokio::select! {
-        () = Box::pin(closing::close(peer, end)) => {}
-        () = inbox.dropped() => {}
-    }
+    closing::close(peer, end).await;
 }
 
 async fn serve_admitted<S>(peer: &mut Peer<S>, route: &Route) -> Disconnect

@@ -4,6 +4,7 @@ use crate::http::cors;
 use crate::http::upgrade::{is_websocket_request, validate};
 use crate::limits::address::AddressKey;
 use crate::limits::sockets::{Rejection, SocketPermit};
+use crate::mailbox::Mailbox;
 use crate::metrics::{HandshakeResult, RouteLabel};
 use crate::shared::{Phase, Shared};
 use axum::Router;
@@ -44,21 +45,27 @@ const MAX_HEAD: usize = MAX_HEADERS + MAX_TARGET + 64;
 /// overtake the response.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// A connection that was upgraded at `/peer`.
+/// A connection that was upgraded.
 pub(crate) struct Upgrade<S> {
     pub(crate) io: S,
     /// Bytes read past the end of the request.
     pub(crate) unread: Vec<u8>,
     pub(crate) permit: SocketPermit,
-    /// The request's target, as sent.
-    pub(crate) target: String,
+}
+
+/// The protocol of an upgraded connection.
+pub(crate) enum Endpoint {
+    /// Sync, at `/peer`. Contains the request's target, as sent.
+    Peer(String),
+    /// The relay mailbox, at `/`.
+    Mailbox(Arc<Mailbox>),
 }
 
 /// State passed from the request handler to its connection.
 #[derive(Default)]
 struct Outcome {
     has_responded: bool,
-    upgraded: Option<(SocketPermit, String)>,
+    upgraded: Option<(SocketPermit, Endpoint)>,
 }
 
 /// Facts about a connection when it was accepted, before any TLS handshake.
@@ -121,7 +128,7 @@ pub(crate) async fn serve_http<S>(
     accepted: Accepted,
     shared: Arc<Shared>,
     router: Router,
-) -> Option<Upgrade<S>>
+) -> Option<(Upgrade<S>, Endpoint)>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -170,13 +177,9 @@ where
         let mut outcome = connection.outcome.lock();
         std::mem::take(&mut *outcome)
     };
-    if let (Ok(()), Some((permit, target))) = (&result, outcome.upgraded) {
-        return Some(Upgrade {
-            io,
-            unread: parts.read_buf.to_vec(),
-            permit,
-            target,
-        });
+    if let (Ok(()), Some((permit, endpoint))) = (&result, outcome.upgraded) {
+        let unread = parts.read_buf.to_vec();
+        return Some((Upgrade { io, unread, permit }, endpoint));
     }
     if let Err(error) = &result {
         tracing::debug!(%error, "an HTTP connection failed");
@@ -248,12 +251,21 @@ impl Connection {
         response.map(|_| Body::from(body))
     }
 
-    /// Handles a WebSocket upgrade request.
+    /// Routes a WebSocket upgrade request.
     fn upgrade(&self, request: &http::request::Parts) -> Response<Body> {
-        let shared = &self.shared;
-        if request.uri.path() != "/peer" {
-            return refusal(StatusCode::NOT_FOUND);
-        }
+        let target = request.uri.path_and_query();
+        let target = target.map_or("", |target| target.as_str());
+        let (endpoint, label) = match (request.uri.path(), &self.shared.mailbox) {
+            ("/peer", _) => (Endpoint::Peer(target.to_owned()), "peer"),
+            ("/", Some(mailbox)) => (Endpoint::Mailbox(Arc::clone(mailbox)), "mailbox"),
+            _ => return refusal(StatusCode::NOT_FOUND),
+        };
+        let mut response = self.upgrade_to(endpoint, request);
+        response.extensions_mut().insert(RouteLabel(label));
+        response
+    }
+
+    fn upgrade_to(&self, endpoint: Endpoint, request: &http::request::Parts) -> Response<Body> {
         let accept = match validate(request) {
             Ok(accept) => accept,
             Err(status) => {
@@ -263,23 +275,21 @@ impl Connection {
                 return response;
             }
         };
-        let is_full = shared.memory.is_full();
-        if is_full {
-            shared.metrics.record_limit("message_memory");
-        }
-        if !self.accepted.predates_shutdown || is_full {
-            return self.reject_upgrade(Rejection::Full);
-        }
         let address = self.client_address(&request.headers);
-        let permit = match shared.sockets.try_acquire(address, Instant::now()) {
-            Ok(permit) => permit,
-            Err(rejection) => return self.reject_upgrade(rejection),
+        let permit = match &endpoint {
+            _ if !self.accepted.predates_shutdown => Err(Rejection::Full),
+            Endpoint::Peer(_) if self.shared.sockets.memory.is_full() => {
+                self.shared.metrics.record_limit("message_memory");
+                Err(Rejection::Full)
+            }
+            Endpoint::Peer(_) => self.shared.sockets.try_acquire(address, Instant::now()),
+            Endpoint::Mailbox(mailbox) => mailbox.sockets().try_acquire(address, Instant::now()),
         };
-        let target = request
-            .uri
-            .path_and_query()
-            .map_or("", |target| target.as_str());
-        self.outcome.lock().upgraded = Some((permit, target.to_owned()));
+        match (permit, endpoint) {
+            (Ok(permit), endpoint) => self.outcome.lock().upgraded = Some((permit, endpoint)),
+            (Err(rejection), Endpoint::Peer(_)) => return self.reject_upgrade(rejection),
+            (Err(rejection), Endpoint::Mailbox(_)) => return self.rejection(rejection),
+        }
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         let headers = response.headers_mut();
@@ -350,11 +360,7 @@ async fn respond(
     } else if headers_size(&parts.headers) > MAX_HEADERS {
         refusal(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
     } else if is_websocket_request(&parts.headers) {
-        let mut response = connection.upgrade(&parts);
-        if parts.uri.path() == "/peer" {
-            response.extensions_mut().insert(RouteLabel("peer"));
-        }
-        response
+        connection.upgrade(&parts)
     } else {
         connection
             .route(Request::from_parts(parts, Body::new(body)))

@@ -21,6 +21,17 @@ impl AddressKey {
         }
     }
 
+    /// The key of the enclosing IPv6 /48, because one customer often has many /64s.
+    pub(crate) fn site(self) -> Self {
+        match self.0 {
+            IpAddr::V4(_) => self,
+            IpAddr::V6(address) => {
+                let [a, b, c, ..] = address.segments();
+                Self(IpAddr::V6(Ipv6Addr::new(a, b, c, 0, 0, 0, 0, 0)))
+            }
+        }
+    }
+
     /// The IPv4 address, or the first address of the /64.
     pub fn address(self) -> IpAddr {
         self.0

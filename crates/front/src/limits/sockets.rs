@@ -6,6 +6,7 @@
 use crate::config::Limits;
 use crate::inbox::{CloseCommand, Inbox};
 use crate::limits::address::AddressKey;
+use crate::limits::memory::{MemoryBudget, MemoryShare};
 use crate::limits::pending::PendingHandshakes;
 use crate::limits::rate::Throttle;
 use crate::limits::suspended::SuspendedAddresses;
@@ -32,6 +33,7 @@ pub(crate) enum Rejection {
 pub(crate) struct SocketRegistry {
     limits: Limits,
     suspended: SuspendedAddresses,
+    pub(crate) memory: Arc<MemoryBudget>,
     inner: Mutex<Inner>,
     metrics: FrontMetrics,
 }
@@ -89,6 +91,7 @@ impl SocketRegistry {
         Self {
             limits,
             suspended,
+            memory: Arc::new(MemoryBudget::new(&limits, metrics.clone())),
             inner: Mutex::default(),
             metrics,
         }
@@ -211,14 +214,32 @@ impl AddressUsage {
 }
 
 impl SocketPermit {
+    /// The metrics of the socket's registry.
+    pub(crate) fn metrics(&self) -> &FrontMetrics {
+        &self.sockets.metrics
+    }
+
+    /// Adds the socket to its registry's memory budget.
+    pub(crate) fn memory_share(&self) -> MemoryShare {
+        let inbox = Arc::clone(&self.inbox);
+        (self.sockets.memory).share(self.connection, self.address, inbox)
+    }
+
     /// Waits, in arrival order, until the address may run another handshake.
     pub(crate) fn handshake_slot(
         &self,
     ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
-        let handshakes = Arc::clone(&self.address_limits.handshakes);
-        if handshakes.available_permits() == 0 {
+        if self.address_limits.handshakes.available_permits() == 0 {
             self.sockets.metrics.record_limit("handshakes_per_address");
         }
+        self.address_slot()
+    }
+
+    /// Like [`Self::handshake_slot`], but waiting does not count as a limit hit.
+    pub(crate) fn address_slot(
+        &self,
+    ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
+        let handshakes = Arc::clone(&self.address_limits.handshakes);
         async move { handshakes.acquire_owned().await.ok() }
     }
 

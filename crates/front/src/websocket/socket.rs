@@ -21,6 +21,8 @@ pub(crate) const MAX_READ: usize = MAX_FRAME_READ + MAX_READ_AHEAD;
 pub(crate) struct Socket<S> {
     io: S,
     pub(crate) decoder: Decoder,
+    /// The frame type of the inbox's messages.
+    pub(crate) inbox_frames: Data,
     /// Buffered input. The bytes from `unread_offset` onward have not been decoded.
     unread: Vec<u8>,
     unread_offset: usize,
@@ -59,6 +61,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         Self {
             io,
             decoder: Decoder::new(message_limit),
+            inbox_frames: Data::Binary,
             unread,
             unread_offset: 0,
             writing: None,
@@ -199,7 +202,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         }
         if let Some(payload) = inbox.next_outgoing() {
             return Some(OutgoingFrame {
-                header: data_frame_header(Data::Binary, payload.len()),
+                header: data_frame_header(self.inbox_frames, payload.len()),
                 payload,
                 written: 0,
                 from_worker: true,

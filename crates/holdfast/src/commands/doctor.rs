@@ -174,6 +174,7 @@ fn check_configuration(loaded: &LoadedConfig) -> Result<Finding> {
     loaded.config.check_cluster()?;
     loaded.config.tls()?;
     loaded.config.smtp()?;
+    loaded.config.turn()?;
     if loaded.config.admin_token_file.is_some() {
         access::token(&loaded.config)?;
     }

@@ -16,6 +16,7 @@ const SECRETS: &[&str] = &[
     "store.url",
     "bucket.secret",
     "mail.url",
+    "mailbox.turn-secret",
     "stripe.secret-key",
     "stripe.webhook-secret",
 ];

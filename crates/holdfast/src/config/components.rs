@@ -15,7 +15,7 @@ use super::settings::{Config, ProxyConfig};
 const MIN_SEND_QUEUE: usize = 8 * link::CREDIT_BATCH;
 
 impl Config {
-    /// The front-end's configuration, without extra routes or suspended addresses.
+    /// The front-end's configuration, without extra routes, suspended addresses or mailbox.
     pub fn front(&self) -> FrontConfig {
         FrontConfig {
             extra_routes: None,
@@ -23,6 +23,7 @@ impl Config {
             trusted_proxy: trusted_proxy(&self.proxy),
             suspended: SuspendedAddresses::default(),
             hide_read_key: !self.challenge_read_key,
+            mailbox: None,
             limits: limits(&self.limits),
             timeouts: timeouts(&self.limits, self.lease_ttl),
         }

@@ -16,6 +16,7 @@ const HEADINGS: &[(&str, &[&str])] = &[
     ("Billing", &["billing.", "stripe."]),
     ("Free tier", &["free-tier."]),
     ("Email reminders", &["mail."]),
+    ("Relay mailbox", &["mailbox."]),
     ("Cluster", &["link.", "lease-ttl"]),
     ("Admin API", &["admin-"]),
     ("Monitoring", &["metrics-listen", "log.", "tracing."]),

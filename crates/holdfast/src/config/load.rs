@@ -154,7 +154,7 @@ fn check(key: &str, text: &str, source: Source) -> Result<(), &'static str> {
         "bucket.secret" if is_exposed => {
             "other users could read the secret; use HOLDFAST_BUCKET_SECRET or `bucket.secret-file`"
         }
-        "stripe.secret-key" | "stripe.webhook-secret" if is_exposed => {
+        "stripe.secret-key" | "stripe.webhook-secret" | "mailbox.turn-secret" if is_exposed => {
             "other users could read the secret; use its environment variable or its `-file` setting"
         }
         _ => return Ok(()),

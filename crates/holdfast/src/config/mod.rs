@@ -35,6 +35,7 @@ pub use settings::files::FilesConfig;
 pub use settings::hosting::{HostingConfig, HostingConfigError};
 pub use settings::limits::LimitsConfig;
 pub use settings::mail::{MailConfig, MailConfigError};
+pub use settings::mailbox::{MailboxConfig, TurnConfigError};
 pub use settings::store::{StoreConfig, StoreConfigError};
 pub use settings::stripe::{StripeConfig, StripeConfigError};
 pub use settings::sync::SyncConfig;

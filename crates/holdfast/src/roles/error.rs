@@ -7,6 +7,7 @@ use worker::StartError;
 use crate::admin::access::TokenError;
 use crate::config::{
     ClusterConfigError, HostingConfigError, MailConfigError, StripeConfigError, TlsConfigError,
+    TurnConfigError,
 };
 use crate::storage::{StorageError, is_store_outage};
 
@@ -22,6 +23,9 @@ pub enum HostError {
     /// The mail settings are invalid.
     #[error(transparent)]
     Mail(#[from] MailConfigError),
+    /// The TURN settings are invalid.
+    #[error(transparent)]
+    Turn(#[from] TurnConfigError),
     /// The Stripe settings are invalid.
     #[error(transparent)]
     Stripe(#[from] StripeConfigError),

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use api::web::{Site, public_routes};
 use axum::Router;
-use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity, Tls};
+use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity, MailboxConfig};
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::directory::ShardDirectory;
 use super::services::Services;
 use super::transport::Connector;
-use crate::config::Config;
+use crate::config::{Config, TurnConfigError};
 use crate::telemetry::metrics_server::ReadyCheck;
 
 pub(super) struct FrontRole {
@@ -21,12 +21,26 @@ pub(super) struct FrontRole {
 }
 
 impl FrontRole {
+    /// The front-end's mailbox, unless it is turned off.
+    pub(super) fn mailbox(
+        config: &Config,
+        services: &Services,
+    ) -> Result<Option<MailboxConfig>, TurnConfigError> {
+        let turn = config.turn()?;
+        let store = services.mail.clone().filter(|_| config.mailbox.enabled);
+        Ok(store.map(|store| MailboxConfig {
+            store,
+            is_shared: services.database.is_shared(),
+            turn,
+        }))
+    }
+
     pub(super) async fn start(
         config: &Config,
         api: &api::hosting::Settings,
         services: &Services,
         listener: TcpListener,
-        tls: Option<Tls>,
+        front: FrontConfig,
         connector: Connector,
         metrics: FrontMetrics,
     ) -> FrontRole {
@@ -45,16 +59,15 @@ impl FrontRole {
                 settings: api.clone(),
                 policy,
                 has_checkout: api.payments.is_some(),
-                has_tls: tls.is_some(),
+                has_tls: front.tls.is_some(),
             })
         });
         let front = Front::start(
             vec![front::tcp(listener)],
             FrontConfig {
                 extra_routes: extra_routes.into_iter().chain(pages).reduce(Router::merge),
-                tls,
                 suspended: services.addresses.front(),
-                ..config.front()
+                ..front
             },
             HostIdentity::new(services.key.clone()),
             Arc::clone(&directory) as _,

@@ -5,6 +5,7 @@ use bucket::BucketMetrics;
 use front::FrontMetrics;
 use instrumentation::Registry;
 use jobs::JobMetrics;
+use prometheus::IntGauge;
 use store::{PoolMetrics, StoreMetrics};
 use worker::WorkerMetrics;
 
@@ -20,6 +21,8 @@ pub(super) struct Metrics {
     pub(super) billing: BillingMetrics,
     pub(super) jobs: JobMetrics,
     pub(super) front: Option<FrontMetrics>,
+    /// `None` without a front-end.
+    pub(super) mailbox_bytes: Option<IntGauge>,
     pub(super) worker: Option<(WorkerMetrics, TotalsMetrics)>,
 }
 
@@ -46,6 +49,13 @@ impl Metrics {
         process.register(registry)?;
         let pool = uses_postgres.then(|| PoolMetrics::register(registry));
         let front = role.has_front().then(|| FrontMetrics::register(registry));
+        let mailbox_bytes = role.has_front().then(|| {
+            registry.gauge(
+                "minca_host_mailbox_stored_bytes",
+                "Size of the mail in the database, which `mailbox.storage` limits. Updated once a \
+                 minute. Aggregate with max.",
+            )
+        });
         let worker = match role.has_worker() {
             true => Some((
                 WorkerMetrics::register(registry)?,
@@ -63,6 +73,7 @@ impl Metrics {
                 None => JobMetrics::register(registry)?,
             },
             front: front.transpose()?,
+            mailbox_bytes: mailbox_bytes.transpose()?,
             worker,
         })
     }

@@ -4,6 +4,7 @@ mod admin_server;
 mod directory;
 mod error;
 mod front_role;
+mod mail_store;
 mod metrics;
 mod operator;
 mod process;
@@ -19,6 +20,7 @@ use std::time::Duration;
 
 use api::admin::AdminToken;
 use backon::{ExponentialBuilder, Retryable};
+use front::FrontConfig;
 use minca_record::did::Did;
 use process::ProcessState;
 use store::{Control, Holder};
@@ -63,6 +65,7 @@ impl Host {
         config.check_cluster()?;
         config.hosting()?;
         config.smtp()?;
+        config.turn()?;
         let should_retry = |error: &HostError| config.uses_postgres() && error.is_outage();
         // Bind this port first, so that health probes are answered however long start-up takes.
         let port = MetricsPort::bind(config).await?;
@@ -123,6 +126,11 @@ impl Host {
         let token = access::token(config)?;
         let admin_files = AdminFiles::write(config, &token, operator.admin_address())?;
         let credentials = link_credentials(config)?;
+        let front = FrontConfig {
+            tls,
+            mailbox: FrontRole::mailbox(config, &services)?,
+            ..config.front()
+        };
 
         // This must be the last fallible step, because a later failure would abandon the worker's
         // leases.
@@ -144,7 +152,7 @@ impl Host {
                     .map(|worker| worker.local_link(process.link()));
                 let connector = Connector::new(credentials, process.holder(), local);
                 Some(
-                    FrontRole::start(config, &api, &services, listener, tls, connector, metrics)
+                    FrontRole::start(config, &api, &services, listener, front, connector, metrics)
                         .await,
                 )
             }

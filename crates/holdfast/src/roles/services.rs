@@ -16,6 +16,7 @@ use jobs::Runner;
 use minca_record::signing::SigningKey;
 use store::Control;
 
+use super::mail_store::DatabaseMailStore;
 use super::metrics::Metrics;
 use super::operator::OperatorPorts;
 use super::process::ProcessState;
@@ -36,6 +37,8 @@ pub(super) struct Services {
     /// `policy` and `subscriptions` are `None` if hosting is disabled.
     pub(super) policy: Option<Policy>,
     pub(super) subscriptions: Option<Arc<SubscriptionService>>,
+    /// `None` without a front-end.
+    pub(super) mail: Option<Arc<DatabaseMailStore>>,
     jobs: Runner,
 }
 
@@ -108,7 +111,15 @@ impl Services {
         let addresses = Arc::new(AddressList::load(Arc::clone(hosting)).await?);
         let jobs = Runner::new(metrics.jobs.clone());
         addresses.spawn_reload(&jobs, &**store);
+        let mut mail = None;
+        if let Some(stored_bytes) = metrics.mailbox_bytes.clone() {
+            let opened = DatabaseMailStore::open(Arc::clone(store), config.mailbox.storage).await?;
+            // Mail also expires after the mailbox is turned off.
+            opened.spawn_expiry(&jobs, stored_bytes);
+            mail = Some(opened);
+        }
         Ok(Services {
+            mail,
             control: Control::new(Arc::clone(store)),
             database,
             bucket,

@@ -14,14 +14,15 @@ use minca_record::version::{VerifiedVersion, Version, check_scope_in_own_space};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use crate::constants::{CARRY_CLOSED, PASS_VERSIONS, PASSES};
+use crate::constants::{CARRY_CLOSED, LINKS, PASS_VERSIONS, PASSES};
+use crate::link::HostedLink;
 use crate::pass::{Pass, PassError, pass_key};
 
-/// Reads the passes and the close marker of one carry space.
+/// Reads the passes, the short links and the close marker of one carry space.
 ///
 /// It can only be constructed from an invite (see [`attach`](crate::attach::attach)). It retains
 /// only the seal key derived from the space key, never exposes it, and decrypts only `sys.pass`
-/// records.
+/// and `sys.link` records.
 pub struct CarrySpaceReader {
     space: ContentId,
     account: Did,
@@ -45,7 +46,7 @@ pub enum CarryEntryError {
     /// The version belongs to a different space.
     #[error("the version does not belong to the carry space")]
     WrongSpace,
-    /// The record is not in `sys.pass`.
+    /// The record is in another collection.
     #[error("the record is not a pass")]
     WrongCollection,
     /// The record is deleted.
@@ -90,23 +91,8 @@ impl CarrySpaceReader {
     /// # Errors
     /// Returns the first check that failed.
     pub fn read(&self, current: &VerifiedVersion) -> Result<CarryEntry, CarryEntryError> {
-        let version = &current.version;
-        if version.space() != Some(self.space) {
-            return Err(CarryEntryError::WrongSpace);
-        }
-        let (collection, key) = (version.collection(), version.key());
-        if collection != PASSES {
-            return Err(CarryEntryError::WrongCollection);
-        }
-        if version.deleted() {
-            return Err(CarryEntryError::Deleted);
-        }
-        if current.root != self.account || !may_write_in_carry_space(current) {
-            return Err(CarryEntryError::WrongAuthor);
-        }
-        let body = self
-            .decrypt_body(version)
-            .ok_or(CarryEntryError::Undecryptable)?;
+        let body = self.open(current, PASSES)?;
+        let key = current.version.key();
         if key == CARRY_CLOSED {
             return is_close_marker(&body)
                 .then_some(CarryEntry::Closed)
@@ -120,6 +106,30 @@ impl CarrySpaceReader {
             return Err(PassError::RecordKey.into());
         }
         Ok(CarryEntry::Pass(Box::new(pass)))
+    }
+
+    /// Like [`Self::read`], for a short link. `None` if the record is not a valid one.
+    pub fn read_link(&self, current: &VerifiedVersion) -> Option<HostedLink> {
+        HostedLink::parse(&current.version, &self.open(current, LINKS).ok()?)
+    }
+
+    /// Decrypts a record that the account wrote in `collection`.
+    fn open(&self, current: &VerifiedVersion, collection: &str) -> Result<Value, CarryEntryError> {
+        let version = &current.version;
+        if version.space() != Some(self.space) {
+            return Err(CarryEntryError::WrongSpace);
+        }
+        if version.collection() != collection {
+            return Err(CarryEntryError::WrongCollection);
+        }
+        if version.deleted() {
+            return Err(CarryEntryError::Deleted);
+        }
+        if current.root != self.account || !may_write_in_carry_space(current) {
+            return Err(CarryEntryError::WrongAuthor);
+        }
+        self.decrypt_body(version)
+            .ok_or(CarryEntryError::Undecryptable)
     }
 
     /// Decrypts a sealed body (03 §8.3).

@@ -8,6 +8,7 @@ mod control;
 mod file;
 mod lease;
 mod line;
+mod mailbox;
 mod notification;
 mod rate_limit;
 mod recipient;
@@ -28,6 +29,7 @@ pub use file::{DroppedFile, FetchingSpace, FileUpload, StoredFile};
 pub use hosting::review::Usage;
 pub use lease::{AcquireOutcome, Holder, LeaderLease, Lease, Shard};
 pub use line::{LineStatus, UserAction, UserEvent};
+pub use mailbox::{MailboxUsage, NewMail};
 pub use notification::{Listener, Topic};
 pub use rate_limit::RateLimit;
 pub use recipient::{Enrollment, ListedRecipient, RecipientLimits, RecipientRow};
@@ -43,5 +45,6 @@ pub use subscription::{
     AcceptedRequest, DueReview, OverdueSubscription, SubscriptionChange, WriteOutcome,
 };
 
+pub(crate) use mailbox::MailUsage;
 pub(crate) use notification::Notifier;
 pub(crate) use recovery::CounterRow;

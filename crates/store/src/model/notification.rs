@@ -21,6 +21,8 @@ pub enum Topic {
     Subscriptions,
     /// The suspended client addresses changed.
     Addresses,
+    /// The mailbox has new blobs.
+    Mailbox,
 }
 
 impl Topic {
@@ -32,6 +34,7 @@ impl Topic {
             Topic::Maintenance => "maintenance",
             Topic::Subscriptions => "subscriptions",
             Topic::Addresses => "addresses",
+            Topic::Mailbox => "mailbox",
         }
     }
 }

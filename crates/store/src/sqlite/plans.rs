@@ -7,8 +7,8 @@ use super::{SqliteBackend, list, read, transaction};
 use crate::sql::commit;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::{
-    attachments, audit, backup, compaction, files, hosting_state, ledger, line, passes, prune,
-    quota, recipients, references, restore, reviews, scrub, search, spaces, subscriptions,
+    attachments, audit, backup, compaction, files, hosting_state, ledger, line, mailbox, passes,
+    prune, quota, recipients, references, restore, reviews, scrub, search, spaces, subscriptions,
     suspensions, versions,
 };
 
@@ -103,6 +103,14 @@ async fn statements_read_only_the_requested_rows() {
         line::RECORD_USER,
         line::REMOVE_WRITER,
         line::STATUSES,
+        mailbox::AFTER,
+        mailbox::EXPIRE,
+        mailbox::FETCH,
+        mailbox::HAS_EXPIRED,
+        mailbox::HOSTED_LINK,
+        mailbox::PURGE,
+        mailbox::SOURCE_BYTES,
+        mailbox::TOPIC_BLOBS,
         passes::CHANGED_IN_CARRY_SPACE,
         passes::SPACE_BY_KEY,
         prune::FIRST_RUN,

@@ -7,6 +7,7 @@ mod files;
 mod host;
 mod ledger;
 mod line;
+mod mailbox;
 mod reader;
 mod recipients;
 mod references;
@@ -30,6 +31,7 @@ pub use files::FileStore;
 pub use host::{AuditStore, ClockStore, RateLimitStore, RecoveryStore};
 pub use ledger::LedgerStore;
 pub use line::LineStore;
+pub use mailbox::MailboxStore;
 pub use reader::SpaceReader;
 pub use recipients::RecipientStore;
 pub use references::{PassStore, QuotaStore, SpaceRefStore, SuspensionStore};
@@ -51,6 +53,7 @@ pub trait Store:
     + ClusterStore
     + ControlStore
     + HostingStore
+    + MailboxStore
     + AuditStore
     + ClockStore
     + RecoveryStore

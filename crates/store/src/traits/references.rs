@@ -13,6 +13,7 @@
 //! [`Subscription::referrer_id`]: hosting::subscription::Subscription::referrer_id
 
 use async_trait::async_trait;
+use hosting::link::HostedLink;
 use hosting::review::PassChange;
 use hosting::status::QuotaNotice;
 use minca_record::content_id::ContentId;
@@ -106,6 +107,15 @@ pub trait PassStore: Send + Sync {
         changed: &ChangedPass,
         target: Option<&PassTarget>,
         delete_at: u64,
+    ) -> StoreResult<()>;
+
+    /// Like [`Self::apply_pass`], for a record at a short link's key. Those share the queue of
+    /// passes. The mailbox serves the newest links of hosted carry spaces.
+    async fn apply_link(
+        &self,
+        lease: &Lease,
+        changed: &ChangedPass,
+        link: Option<&HostedLink>,
     ) -> StoreResult<()>;
 
     /// The space that a pass at record key `key` names, for when the pass itself is unreadable.

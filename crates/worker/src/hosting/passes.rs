@@ -6,13 +6,15 @@
 //! A carry space applies its pending passes when it opens and after each commit, before any peer
 //! learns of the commit ([`PassApplier::apply`]). A background job applies those left by a
 //! crash or added by an attach.
+//!
+//! Short links (06 §4.2) share this queue, and are copied to where the mailbox finds them.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use backon::Retryable;
 use engine::rows::{Batch, OpenedSpace, VersionRow};
-use hosting::constants::PASSES;
+use hosting::constants::{LINK_KEY_PREFIX, PASSES};
 use hosting::quota::Limits;
 use hosting::references::EndReason;
 use hosting::subscription::{Carry, Subscription};
@@ -47,7 +49,9 @@ type ReaderCache = HashMap<ContentId, (Vec<Carry>, Readers)>;
 /// Whether a commit in a carry space may change the effect of its passes.
 pub(crate) fn may_change_passes(batch: &Batch) -> bool {
     let is_relevant = |row: &VersionRow| {
-        row.collection == PASSES || is_access_collection(&row.collection.as_str().into())
+        row.collection == PASSES
+            || row.key.starts_with(LINK_KEY_PREFIX)
+            || is_access_collection(&row.collection.as_str().into())
     };
     // A filled-in body does not name its collection, so it may belong to a pass.
     !batch.add_bodies.is_empty() || batch.inserts.iter().any(is_relevant)
@@ -252,6 +256,11 @@ impl PassApplier {
     ) -> Result<(), StoreError> {
         let (result, space) = match record {
             PassRecord::Pass(parsed) => ("valid", Some(NewSpace::from(parsed.space()))),
+            PassRecord::Link(link) => {
+                let store = self.hosting.store();
+                let written = store.apply_link(context.lease, pass, link.as_ref());
+                return self.hosting.write(written).await;
+            }
             // The record key still identifies the space.
             PassRecord::Unreadable => {
                 let store = self.hosting.store();

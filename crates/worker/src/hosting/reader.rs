@@ -6,7 +6,8 @@ use engine::Judge;
 use engine::rows::{OpenedSpace, StoredVersion};
 use hosting::attach::open_carry;
 use hosting::carry_space::{CarryEntry, CarrySpaceReader};
-use hosting::constants::PASSES;
+use hosting::constants::{LINK_KEY_PREFIX, PASSES};
+use hosting::link::HostedLink;
 use hosting::pass::Pass;
 use hosting::subscription::Carry;
 use minca_record::content_id::ContentId;
@@ -29,7 +30,7 @@ pub(super) struct OpenedCarrySpace {
     readers: Readers,
 }
 
-/// The meaning of a record in the passes collection.
+/// The meaning of a queued record.
 pub(super) enum PassRecord {
     /// A request to host a space.
     Pass(Box<Pass>),
@@ -39,6 +40,8 @@ pub(super) enum PassRecord {
     Unreadable,
     /// The pass was deleted or withdrawn.
     Removed,
+    /// A record at a short link's key. `None` if it has no link to serve.
+    Link(Option<HostedLink>),
 }
 
 impl OpenedCarrySpace {
@@ -58,6 +61,13 @@ impl OpenedCarrySpace {
         let Some((current, stands)) = self.judge.judge_stored(current) else {
             return PassRecord::Unreadable;
         };
+        if current.version.key().starts_with(LINK_KEY_PREFIX) {
+            let link = self
+                .readers
+                .iter()
+                .find_map(|each| each.read_link(&current));
+            return PassRecord::Link(link.filter(|_| stands));
+        }
         if !stands || current.version.deleted() || current.version.collection() != PASSES {
             return PassRecord::Removed;
         }

@@ -7,6 +7,7 @@ pub(super) mod files;
 pub(super) mod hosting;
 pub(super) mod limits;
 pub(super) mod mail;
+pub(super) mod mailbox;
 pub(super) mod store;
 pub(super) mod stripe;
 pub(super) mod sync;
@@ -29,6 +30,7 @@ use self::files::FilesConfig;
 use self::hosting::HostingConfig;
 use self::limits::LimitsConfig;
 use self::mail::MailConfig;
+use self::mailbox::MailboxConfig;
 use self::store::StoreConfig;
 use self::stripe::StripeConfig;
 use self::sync::SyncConfig;
@@ -223,6 +225,10 @@ pub struct Config {
     /// The table `[mail]`.
     #[command(flatten)]
     pub mail: MailConfig,
+
+    /// The table `[mailbox]`.
+    #[command(flatten)]
+    pub mailbox: MailboxConfig,
 }
 
 /// Trusted reverse proxies.

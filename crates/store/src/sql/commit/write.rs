@@ -1,6 +1,6 @@
 //! The statements that write the rows planned for a wave.
 
-use hosting::constants::PASSES;
+use hosting::constants::{LINK_KEY_PREFIX, PASSES};
 use minca_sync::shallow::Sums;
 
 use super::plan::{CollectionWrite, Writes};
@@ -57,7 +57,8 @@ const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
         read_key = coalesce(requested.read_key, s.read_key)
     FROM $rows WHERE s.space = requested.space";
 
-/// Queues the current version of each record, if it is a pass or was one before.
+/// Queues the current version of each record, if it is a pass, was one before, or has a short
+/// link's key.
 const QUEUE_PASSES: Sql = Sql::PerDatabase {
     postgres:
         "INSERT INTO changed_passes AS queued (shard, carry_space, key, version)
@@ -66,7 +67,7 @@ const QUEUE_PASSES: Sql = Sql::PerDatabase {
         JOIN spaces s ON s.space = r.space
         JOIN versions v ON v.space = r.space AND v.no = r.current
         JOIN collections c ON c.space = v.space AND c.collection = v.collection
-        WHERE c.name = requested.passes
+        WHERE c.name = requested.passes OR requested.is_link
             OR (SELECT true FROM passes p WHERE p.carry_space = s.id AND p.key = r.key) IS NOT NULL
         ON CONFLICT (carry_space, key)
         DO UPDATE SET is_requeued = (queued.version = excluded.version), version = excluded.version",
@@ -76,7 +77,7 @@ const QUEUE_PASSES: Sql = Sql::PerDatabase {
         CROSS JOIN spaces s ON s.space = r.space
         CROSS JOIN versions v ON v.no = r.current
         CROSS JOIN collections c ON c.space = v.space AND c.collection = v.collection
-        WHERE c.name = requested.passes
+        WHERE c.name = requested.passes OR requested.is_link
             OR EXISTS (SELECT 1 FROM passes p WHERE p.carry_space = s.id AND p.key = r.key)
         ON CONFLICT (carry_space, key)
         DO UPDATE SET is_requeued = (version = excluded.version), version = excluded.version",
@@ -100,7 +101,8 @@ impl Writes<'_> {
         let passes = List::of(&self.changed_passes)
             .with("space", |(space, _)| *space)
             .with("key", |(_, key)| key)
-            .with("passes", |_| PASSES);
+            .with("passes", |_| PASSES)
+            .with("is_link", |(_, key)| key.starts_with(LINK_KEY_PREFIX));
         [self.files.update_spaces(), passes.statement(QUEUE_PASSES)]
     }
 

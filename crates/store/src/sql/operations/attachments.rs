@@ -37,6 +37,8 @@ pub(crate) const DETACH: Sql = Sql::PerDatabase {
             DELETE FROM passes WHERE carry_space = $1 RETURNING space, key, is_waiting, keep_until
         ), dequeued AS (
             DELETE FROM changed_passes WHERE carry_space = $1
+        ), unlinked AS (
+            DELETE FROM hosted_links WHERE carry_space = $1
         ), detached AS (
             DELETE FROM carry_spaces WHERE carry_space = $1 RETURNING carry_space
         )
@@ -64,6 +66,7 @@ pub(crate) const DETACH: Sql = Sql::PerDatabase {
         );
         DELETE FROM passes WHERE carry_space = $1;
         DELETE FROM changed_passes WHERE carry_space = $1;
+        DELETE FROM hosted_links WHERE carry_space = $1;
         DELETE FROM carry_spaces WHERE carry_space = $1",
 };
 

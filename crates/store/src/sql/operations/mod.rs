@@ -16,6 +16,7 @@ pub(crate) mod host;
 pub(crate) mod hosting_state;
 pub(crate) mod ledger;
 pub(crate) mod line;
+pub(crate) mod mailbox;
 pub(crate) mod outbox;
 pub(crate) mod passes;
 pub(crate) mod prune;

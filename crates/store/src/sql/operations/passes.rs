@@ -1,7 +1,8 @@
-//! [`PassStore`]: the queue of changed passes, and the spaces that valid passes reference.
+//! [`PassStore`]: the queue of changed passes and short links, and the rows derived from them.
 
 use async_trait::async_trait;
-use hosting::constants::PASSES;
+use hosting::constants::{LINKS, PASSES};
+use hosting::link::HostedLink;
 use minca_record::content_id::ContentId;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 
@@ -114,6 +115,13 @@ const UPSERT_PASS: &str = "INSERT INTO passes AS p
     ON CONFLICT (carry_space, key) DO UPDATE
     SET is_waiting = p.is_waiting AND (excluded.is_waiting OR p.withheld_bytes IS NOT NULL)";
 
+const DELETE_LINK: &str = "DELETE FROM hosted_links WHERE carry_space = $1 AND key = $2";
+
+/// Inserts nothing unless the carry space is attached.
+const INSERT_LINK: &str =
+    "INSERT INTO hosted_links (carry_space, key, written_at, until, topic, blob)
+    SELECT carry_space, $2, $3, $4, $5, $6 FROM carry_spaces WHERE carry_space = $1";
+
 #[async_trait]
 impl PassStore for SqlStore {
     async fn changed_passes(&self, shard: Shard, limit: usize) -> StoreResult<Vec<ChangedPass>> {
@@ -186,6 +194,43 @@ impl PassStore for SqlStore {
         .await
     }
 
+    async fn apply_link(
+        &self,
+        lease: &Lease,
+        changed: &ChangedPass,
+        link: Option<&HostedLink>,
+    ) -> StoreResult<()> {
+        self.run(Operation::new("apply_link", "subscriptions"), async {
+            let ChangedPass {
+                carry_space,
+                key,
+                version,
+            } = changed;
+            self.check_shard(lease, carry_space)?;
+            let kind = TransactionKind::ChangeReferences;
+            let mut tx = self.begin_fenced(kind, lease, &[]).await?;
+            tx.lock_carry_spaces(&[*carry_space]).await?;
+            tx.lock_spaces(&[*carry_space]).await?;
+            let is_latest: bool = tx.fetch_one(DEQUEUE, &[carry_space, key, version]).await?;
+            if !is_latest {
+                return tx.roll_back().await;
+            }
+            tx.execute(DELETE_LINK, &[carry_space, key]).await?;
+            if let Some(link) = link {
+                let HostedLink {
+                    topic,
+                    blob,
+                    written_at,
+                    until,
+                } = link;
+                let params: Params = &[carry_space, key, written_at, until, topic, blob];
+                tx.execute(INSERT_LINK, params).await?;
+            }
+            tx.commit().await
+        })
+        .await
+    }
+
     async fn space_by_pass_key(
         &self,
         carry_space: &ContentId,
@@ -222,13 +267,15 @@ pub(super) async fn upsert(
     Ok(())
 }
 
-/// Queues all passes of an attached carry space.
+/// Queues all passes and short links of an attached carry space.
 pub(in crate::sql) async fn queue_all(
     tx: &mut Transaction<'_>,
     carry_space: ContentId,
 ) -> StoreResult<()> {
-    tx.execute_batch(QUEUE_ALL, &[&vec![carry_space], &PASSES])
-        .await?;
+    for collection in [PASSES, LINKS] {
+        tx.execute_batch(QUEUE_ALL, &[&vec![carry_space], &collection])
+            .await?;
+    }
     Ok(())
 }
 

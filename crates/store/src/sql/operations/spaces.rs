@@ -250,6 +250,8 @@ impl SpaceStore for SqlStore {
             tx.execute(sql, &[&number]).await?;
             let sql = "DELETE FROM changed_passes WHERE carry_space = $1";
             tx.execute(sql, &[space]).await?;
+            let sql = "DELETE FROM hosted_links WHERE carry_space = $1";
+            tx.execute(sql, &[space]).await?;
             // If the space was referenced during the deletion, it is now hosted again, empty.
             hosting_state::recompute(&mut tx, &[*space], &HashSet::new()).await?;
             tx.commit().await

@@ -15,6 +15,7 @@ pub(crate) mod leases;
 pub(crate) mod ledger;
 pub(crate) mod ledger_listing;
 pub(crate) mod line;
+pub(crate) mod mailbox;
 pub(crate) mod maintenance;
 pub(crate) mod metadata_backup;
 pub(crate) mod model;
@@ -125,6 +126,11 @@ macro_rules! conformance_tests {
             ledger::entries_are_pending_until_they_are_backed_up,
             ledger::the_billing_heartbeat_is_replaced,
             ledger::totals_and_the_sweep_follow_balances,
+            mailbox::mail_is_stored_once_paged_purged_and_expired,
+            mailbox::mail_quotas_hold_under_concurrent_drops,
+            mailbox::the_mail_feed_has_stored_and_recently_published_blobs,
+            mailbox::only_the_newest_published_blobs_are_kept,
+            mailbox::the_newest_links_of_a_hosted_carry_space_are_served,
             maintenance::every_write_of_a_stale_leader_is_fenced,
             maintenance::pending_passes_delay_deletions_for_an_hour,
             maintenance::a_rate_limit_is_atomic_refills_and_expires,

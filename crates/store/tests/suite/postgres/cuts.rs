@@ -51,6 +51,9 @@ const CLEAR_TABLES: &str = "DO $$
         DELETE FROM rate_limits;
         DELETE FROM recipients;
         DELETE FROM audit_log;
+        DELETE FROM mail;
+        DELETE FROM hosted_links;
+        UPDATE mailbox SET bytes = 0;
         DELETE FROM carry_spaces;
         DELETE FROM changed_passes;
         DELETE FROM deleted_subscriptions;

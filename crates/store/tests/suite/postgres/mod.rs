@@ -10,6 +10,7 @@ mod failures;
 mod fencing;
 mod file_cuts;
 mod line_cuts;
+mod mailbox_cuts;
 mod plans;
 mod processes;
 mod recipient_cuts;

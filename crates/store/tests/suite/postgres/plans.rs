@@ -32,9 +32,9 @@ use crate::conformance::hosting_helpers::{
 };
 use crate::conformance::ledger::pay;
 use crate::conformance::model::{commit, did, insert_batch, stub, version, waiting_writes};
-use crate::conformance::recipients;
 use crate::conformance::subscriptions::{at_revision, id, request, write};
 use crate::conformance::{AN_HOUR, holder, host_space, new_space, space};
+use crate::conformance::{mailbox, recipients};
 use testkit::postgres_server::Server;
 
 /// Runs every statement on spaces, using `count` versions starting at number `from`.
@@ -343,6 +343,21 @@ async fn exercise_recipients(store: &dyn Store) {
     store.recipients(None, 3).await.unwrap();
 }
 
+/// Runs every statement on mail, using `count` topics starting at number `from`.
+async fn exercise_mailbox(store: &dyn Store, from: i64, count: i64) {
+    let after = store.mailbox_usage().await.unwrap().last_seq;
+    for number in from..from + count {
+        let topic = number.to_string();
+        mailbox::put(store, &topic, "1", number).await.unwrap();
+        assert_eq!(mailbox::blobs(store, &topic, 0).await, ["1"]);
+    }
+    let post = mailbox::mail("a", "1", 0).post;
+    store.publish_mail(&post, 0).await.unwrap();
+    store.mail_after(after, 3, 0).await.unwrap();
+    store.purge_mail(&from.to_string(), None).await.unwrap();
+    assert!(store.expire_mail(mailbox::NOW).await.unwrap());
+}
+
 /// Runs every statement on ledgers, using `count` of them starting at number `from`.
 async fn exercise_ledgers(store: &dyn Store, from: u32, count: u32) {
     for number in from..from + count {
@@ -551,6 +566,7 @@ async fn every_data_table_is_accessed_by_index() {
     exercise_recipients(&*store).await;
     exercise_ledgers(&*store, 100, 20).await;
     exercise_audit_log(&*store, 20).await;
+    exercise_mailbox(&*store, 0, 20).await;
     exercise_hosting(&*store, 6_000, 20).await;
     store.unhost_space(&lease, &space_id).await.unwrap();
     store.release_lease(&lease).await.unwrap();
@@ -568,7 +584,7 @@ async fn every_data_table_is_accessed_by_index() {
     .fetch_all(&mut session.0)
     .await
     .unwrap();
-    assert_eq!(searched.len(), 42);
+    assert_eq!(searched.len(), 45);
     let counts = searched
         .iter()
         .map(|row| (row.get(0), row.get(1), row.get(2)));
@@ -584,8 +600,9 @@ fn migration_scans(table: &str) -> i64 {
     match table {
         "spaces" => 14,
         "subscriptions" => 6,
+        "mail" => 5,
         "files" | "outbox" => 4,
-        "versions" | "passes" | "recipients" => 3,
+        "versions" | "passes" | "recipients" | "hosted_links" => 3,
         "carry_spaces" | "reviews" | "usage_history" | "quota_notices" | "space_users" => 2,
         "accepted_requests" | "audit_log" | "changed_passes" | "suspensions" => 2,
         "ledger_entries" => 2,
@@ -617,6 +634,7 @@ async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
     }
     exercise_subscriptions(&*store, 0, 2_000).await;
     exercise_ledgers(&*store, 7_000, 200).await;
+    exercise_mailbox(&*store, 1_000, 200).await;
     exercise_hosting(&*store, 5_000, TOUCHED as u32).await;
     // Add background data: one carry space with passes for 200 spaces.
     let lease_of_many = attach_and_lease(&*store, 6_000, 6_000).await;
@@ -647,6 +665,7 @@ async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
     exercise_files(&*store, space_id, &lease, 11_000, TOUCHED).await;
     exercise_subscriptions(&*store, 3_000, TOUCHED as u32).await;
     exercise_ledgers(&*store, 8_000, TOUCHED as u32).await;
+    exercise_mailbox(&*store, 2_000, TOUCHED as i64).await;
     exercise_hosting(&*store, 5_500, TOUCHED as u32).await;
     for passed in 6_100..6_100 + TOUCHED as u32 {
         add_pass(&*store, &lease_of_many, 6_000, &pass_target(passed)).await;

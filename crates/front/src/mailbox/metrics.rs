@@ -1,0 +1,56 @@
+//! The metrics of the mailbox's sockets.
+
+use instrumentation::Registry;
+use minca_sync::relay::Refusal;
+use prometheus::{IntCounter, IntCounterVec, IntGauge};
+
+#[derive(Clone, Debug)]
+pub(crate) struct MailboxMetrics {
+    pub(crate) sockets: IntGauge,
+    pub(crate) limit_hits: IntCounterVec,
+    pub(crate) memory: IntGauge,
+    pub(crate) sent_bytes: IntCounter,
+    requests: IntCounterVec,
+}
+
+impl MailboxMetrics {
+    pub(crate) fn register(registry: &Registry) -> prometheus::Result<Self> {
+        Ok(Self {
+            sockets: registry.gauge(
+                "minca_host_mailbox_sockets",
+                "Current WebSockets of the relay mailbox.",
+            )?,
+            limit_hits: registry.counters(
+                "minca_host_mailbox_limit_hits_total",
+                "Times a limit or timeout was enforced on a mailbox socket.",
+                &[("limit", &[])],
+            )?,
+            memory: registry.gauge(
+                "minca_host_mailbox_memory_bytes",
+                "Memory used by the buffered messages of mailbox sockets.",
+            )?,
+            sent_bytes: registry.counter(
+                "minca_host_mailbox_sent_bytes_total",
+                "Payload bytes sent on mailbox sockets.",
+            )?,
+            requests: registry.counters(
+                "minca_host_mailbox_requests_total",
+                "Mailbox requests. The type is drop, publish, fetch, purge or other. The result is \
+                 ok, invalid, topic_full, address_quota, mailbox_full or unavailable.",
+                &[("type", &[]), ("result", &[])],
+            )?,
+        })
+    }
+
+    pub(super) fn record_request(&self, kind: &str, result: Result<(), Refusal>) {
+        let result = match result {
+            Ok(()) => "ok",
+            Err(Refusal::InvalidBlob | Refusal::NoChallenge | Refusal::NotOwner) => "invalid",
+            Err(Refusal::TopicFull) => "topic_full",
+            Err(Refusal::AddressQuota) => "address_quota",
+            Err(Refusal::MailboxFull) => "mailbox_full",
+            Err(Refusal::Unavailable) => "unavailable",
+        };
+        self.requests.with_label_values(&[kind, result]).inc();
+    }
+}

@@ -1,0 +1,248 @@
+//! [`MailboxStore`]. Every write first locks the single row of `mailbox`.
+
+use async_trait::async_trait;
+use hosting::link::MAX_LINKS;
+use minca_record::hash::sha256;
+use minca_sync::relay::{Delivery, Item, Post, Refusal};
+
+use crate::error::StoreResult;
+use crate::middleware::Operation;
+use crate::model::{MailUsage, MailboxUsage, NewMail};
+use crate::sql::SqlStore;
+use crate::sql::backend::TransactionKind;
+use crate::sql::param::Params;
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+use crate::traits::MailboxStore;
+
+/// The lifetime of a published blob, in seconds. It covers a lost notification and clock skew.
+const PUBLISHED_TTL: u64 = 30;
+const MAX_PUBLISHED: usize = 1024;
+const EXPIRY_BATCH: usize = 256;
+
+const USAGE: &str = "SELECT bytes, last_seq FROM mailbox WHERE id = 1";
+const LOCK: &str = "SELECT bytes FROM mailbox WHERE id = 1 FOR UPDATE";
+
+/// Sequence numbers follow the clock, so that they still increase after a database is restored.
+const ALLOCATE: &str = "UPDATE mailbox
+    SET last_seq = greatest(last_seq + 1, $2 * 1000), bytes = bytes + $1
+    WHERE id = 1 RETURNING last_seq";
+
+const RELEASE: &str = "UPDATE mailbox SET bytes = bytes - $1 WHERE id = 1";
+
+const INSERT: &str = "INSERT INTO mail (seq, expires_at, sender, source, size, id, topic, blob)
+    VALUES ($1, $2, $3, $4, $5, $6, $7, $8)";
+
+// `expires_at - $n > 0` keeps the planner from using the expiry index.
+
+/// For each blob of a topic, whether it has the hash `$2` and whether it has the source `$3`.
+pub(crate) const TOPIC_BLOBS: &str = "SELECT id = $2, source = $3 FROM mail
+    WHERE topic = $1 AND id IS NOT NULL AND expires_at - $4 > 0";
+
+pub(crate) const SOURCE_BYTES: &str =
+    "SELECT coalesce(sum(size), 0) FROM mail WHERE source = $1 AND size > 0";
+
+/// With `topic = $1`, Postgres could scan the primary key for its order.
+pub(crate) const FETCH: &str = "SELECT seq, blob FROM mail
+    WHERE (topic, seq) > ($1, $2) AND topic <= $1 AND id IS NOT NULL AND expires_at - $4 > 0
+    ORDER BY topic, seq LIMIT $3";
+
+/// Selects the link unless its carry space has `$3` newer ones.
+pub(crate) const HOSTED_LINK: &str = "SELECT l.blob FROM hosted_links l
+    INNER JOIN carry_spaces c ON c.carry_space = l.carry_space
+    INNER JOIN spaces s ON s.id = l.carry_space
+    WHERE l.topic = $1 AND (l.until IS NULL OR l.until > $2) AND s.is_hosted AND NOT c.is_suspended
+        AND (
+            SELECT 1 FROM hosted_links newer
+            WHERE newer.carry_space = l.carry_space
+                AND (newer.written_at, newer.key) > (l.written_at, l.key)
+            LIMIT 1 OFFSET $3 - 1
+        ) IS NULL
+    LIMIT 1";
+
+pub(crate) const AFTER: &str = "SELECT seq, id IS NOT NULL, sender, topic, blob FROM mail
+    WHERE seq > $1 AND expires_at - $3 > 0 ORDER BY seq LIMIT $2";
+
+/// Deletes the published blob that has `$1` newer ones.
+const TRIM_PUBLISHED: &str = "DELETE FROM mail WHERE seq = (
+    SELECT seq FROM mail WHERE id IS NULL ORDER BY seq DESC LIMIT 1 OFFSET $1)";
+
+pub(crate) const PURGE: &str = "DELETE FROM mail
+    WHERE topic = $1 AND id IS NOT NULL AND ($3 OR id = ANY ($2)) RETURNING size";
+
+pub(crate) const HAS_EXPIRED: &str =
+    "SELECT expires_at FROM mail WHERE expires_at <= $1 ORDER BY expires_at LIMIT 1";
+
+pub(crate) const EXPIRE: &str = "DELETE FROM mail WHERE seq IN (
+        SELECT seq FROM mail WHERE expires_at <= $1 ORDER BY expires_at LIMIT $2
+    ) RETURNING size";
+
+#[async_trait]
+impl MailboxStore for SqlStore {
+    async fn store_mail(
+        &self,
+        mail: &NewMail,
+        capacity: usize,
+        now: u64,
+    ) -> StoreResult<Result<(), Refusal>> {
+        self.run(Operation::new("store_mail", "mailbox"), async {
+            let NewMail { post, source, ttl } = mail;
+            let (id, size) = (sha256(post.blob.as_bytes()), mail.size());
+            let (mut tx, total_bytes) = self.lock_mailbox().await?;
+            let blobs: Vec<(bool, bool)> = tx
+                .fetch_all(TOPIC_BLOBS, &[&post.topic, &id, source, &now])
+                .await?;
+            if blobs.iter().any(|(is_same, _)| *is_same) {
+                return tx.roll_back().await.map(Ok);
+            }
+            let source_bytes: u64 = tx.fetch_one(SOURCE_BYTES, &[source]).await?;
+            let usage = MailUsage {
+                total_bytes: total_bytes as usize,
+                source_bytes: source_bytes as usize,
+                topic_blobs: blobs.len(),
+                source_blobs_in_topic: blobs.iter().filter(|(_, is_own)| *is_own).count(),
+            };
+            if let Err(refusal) = mail.check(&usage, capacity) {
+                return tx.roll_back().await.map(|()| Err(refusal));
+            }
+            insert(&mut tx, post, Some(id), *source, size, *ttl, now).await?;
+            tx.commit().await.map(Ok)
+        })
+        .await
+    }
+
+    async fn publish_mail(&self, post: &Post, now: u64) -> StoreResult<()> {
+        self.run(Operation::new("publish_mail", "mailbox"), async {
+            // Allocating the sequence number takes the lock.
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            insert(&mut tx, post, None, 0, 0, PUBLISHED_TTL, now).await?;
+            tx.execute(TRIM_PUBLISHED, &[&MAX_PUBLISHED]).await?;
+            tx.commit().await
+        })
+        .await
+    }
+
+    async fn fetch_mail(
+        &self,
+        topic: &str,
+        after: u64,
+        limit: usize,
+        now: u64,
+    ) -> StoreResult<Vec<Item>> {
+        self.run(Operation::new("fetch_mail", "mailbox"), async {
+            let mut rows: Vec<(u64, String)> = Vec::new();
+            if after == 0 {
+                let params: Params = &[&topic, &now, &MAX_LINKS];
+                let link: Option<String> = self.read_optional(HOSTED_LINK, params).await?;
+                rows.extend(link.map(|blob| (0, blob)));
+            }
+            let params: Params = &[&topic, &after, &limit, &now];
+            rows.append(&mut self.read_all(FETCH, params).await?);
+            let item = |(seq, blob)| Item {
+                seq: Some(seq),
+                blob,
+            };
+            Ok(rows.into_iter().map(item).collect())
+        })
+        .await
+    }
+
+    async fn mail_after(
+        &self,
+        after: u64,
+        limit: usize,
+        now: u64,
+    ) -> StoreResult<Vec<(u64, Delivery)>> {
+        let op = Operation::new("mail_after", "mailbox");
+        self.run(op, async {
+            let rows: Vec<Row> = self.read_all(AFTER, &[&after, &limit, &now]).await?;
+            rows.iter().map(delivery).collect()
+        })
+        .await
+    }
+
+    async fn purge_mail(&self, topic: &str, ids: Option<&[[u8; 32]]>) -> StoreResult<u64> {
+        self.run(Operation::new("purge_mail", "mailbox"), async {
+            let params: Params = &[&topic, &ids.unwrap_or_default(), &ids.is_none()];
+            self.delete_mail(PURGE, params).await
+        })
+        .await
+    }
+
+    async fn expire_mail(&self, now: u64) -> StoreResult<bool> {
+        self.run(Operation::new("expire_mail", "mailbox"), async {
+            // An idle mailbox takes no lock.
+            let expired: Option<u64> = self.read_optional(HAS_EXPIRED, &[&now]).await?;
+            Ok(expired.is_some() && self.delete_mail(EXPIRE, &[&now, &EXPIRY_BATCH]).await? > 0)
+        })
+        .await
+    }
+
+    async fn mailbox_usage(&self) -> StoreResult<MailboxUsage> {
+        let op = Operation::new("mailbox_usage", "mailbox");
+        self.run(op, self.read_one(USAGE, &[])).await
+    }
+}
+
+impl SqlStore {
+    /// Begins a write. Also returns the mailbox's size in bytes.
+    async fn lock_mailbox(&self) -> StoreResult<(Transaction<'_>, u64)> {
+        let mut tx = self.begin(TransactionKind::Plain).await?;
+        let bytes = tx.fetch_one(LOCK, &[]).await?;
+        Ok((tx, bytes))
+    }
+
+    /// Runs a `DELETE` that returns each blob's size. Returns the number of blobs.
+    async fn delete_mail(&self, sql: &'static str, params: Params<'_>) -> StoreResult<u64> {
+        let (mut tx, _) = self.lock_mailbox().await?;
+        let sizes: Vec<u64> = tx.fetch_all(sql, params).await?;
+        if sizes.is_empty() {
+            return tx.roll_back().await.map(|()| 0);
+        }
+        let bytes: u64 = sizes.iter().sum();
+        tx.execute_and_commit(RELEASE, &[&bytes]).await?;
+        Ok(sizes.len() as u64)
+    }
+}
+
+async fn insert(
+    tx: &mut Transaction<'_>,
+    post: &Post,
+    id: Option<[u8; 32]>,
+    source: i64,
+    size: usize,
+    ttl: u64,
+    now: u64,
+) -> StoreResult<()> {
+    let Post {
+        topic,
+        blob,
+        sender,
+    } = post;
+    let seq: u64 = tx.fetch_one(ALLOCATE, &[&size, &now]).await?;
+    let params: Params = &[&seq, &(now + ttl), sender, &source, &size, &id, topic, blob];
+    tx.execute(INSERT, params).await?;
+    Ok(())
+}
+
+fn delivery(row: &Row) -> StoreResult<(u64, Delivery)> {
+    let (seq, is_stored): (u64, bool) = (row.get(0)?, row.get(1)?);
+    let delivery = Delivery {
+        sender: row.get(2)?,
+        topic: row.get(3)?,
+        item: Item {
+            seq: is_stored.then_some(seq),
+            blob: row.get(4)?,
+        },
+    };
+    Ok((seq, delivery))
+}
+
+impl FromRow for MailboxUsage {
+    fn from_row(row: Row) -> StoreResult<MailboxUsage> {
+        Ok(MailboxUsage {
+            bytes: row.get(0)?,
+            last_seq: row.get(1)?,
+        })
+    }
+}
