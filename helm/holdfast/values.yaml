@@ -1,6 +1,6 @@
 # Instructions: docs/operations/kubernetes.md. Complete examples: examples/.
 # The chart creates no Secrets. Changes to a mounted Secret apply without a restart, except for
-# stripe and mail.
+# stripe, mail and turn.
 
 image:
   # Required, without a tag. Build it from docker/Dockerfile and push it to your registry.
@@ -55,6 +55,12 @@ mail:
   ca:
     existingSecret: ""
     key: ca.crt
+
+# TURN credentials for the relay mailbox (docs/operations/mailbox.md). Needs settings.mailbox.turn-urls.
+turn:
+  # Holds coturn's static-auth-secret. Not mounted in the workers.
+  existingSecret: ""
+  key: secret
 
 # Server settings, nested as in the TOML file (docs/reference/settings.md). A change replaces the pods.
 settings:

@@ -43,6 +43,7 @@ rollback restores the old values, and commands run by `kubectl exec` see them.
   {{- if eq $role "front" -}}
     {{- $_ := set $files "HOLDFAST_TLS_CERTIFICATE_FILE" (list $values.tls.existingSecret "tls.crt") -}}
     {{- $_ := set $files "HOLDFAST_TLS_KEY_FILE" (list $values.tls.existingSecret "tls.key") -}}
+    {{- $_ := set $files "HOLDFAST_MAILBOX_TURN_SECRET_FILE" (list $values.turn.existingSecret $values.turn.key) -}}
   {{- end -}}
   {{- if eq $component "front" -}}
     {{- $_ := set $files "HOLDFAST_STRIPE_SECRET_KEY_FILE" (list $values.stripe.existingSecret $values.stripe.secretKey) -}}

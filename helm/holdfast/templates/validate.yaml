@@ -29,6 +29,10 @@
 {{- if and (eq (get $settings "free-tier.enabled") "true") (not $price) -}}
   {{- $errors = append $errors "settings.free-tier.enabled needs settings.billing.price-per-gb, so that users can pay for more" -}}
 {{- end -}}
+{{- $frontSettings := include "holdfast.flatten" (list .Values.settings .Values.front.settings) | fromYaml -}}
+{{- if ne (empty .Values.turn.existingSecret) (empty (get $frontSettings "mailbox.turn-urls")) -}}
+  {{- $errors = append $errors "TURN needs both turn.existingSecret and settings.mailbox.turn-urls" -}}
+{{- end -}}
 {{- if .Values.stripe.existingSecret -}}
   {{- if not $price -}}
     {{- $errors = append $errors "stripe.existingSecret needs settings.billing.price-per-gb" -}}
@@ -91,6 +95,7 @@
       "^bucket\\.(secret|secret-file|key-id-file)$" "use bucket.existingSecret"
       "^bucket\\.ca-file$" "use bucket.ca.existingSecret"
       "^stripe\\.(secret-key|webhook-secret)(-file)?$" "use stripe.existingSecret"
+      "^mailbox\\.turn-secret(-file)?$" "use turn.existingSecret"
       "^mail\\.url(-file)?$" "use mail.existingSecret"
       "^mail\\.ca-file$" "use mail.ca.existingSecret"
       "^tls\\.(certificate|key)-file$" "use tls.existingSecret" -}}
@@ -107,7 +112,7 @@
 {{- if hasKey $secrets "items" -}}
   {{- $data := dict -}}
   {{- range $secrets.items }}{{ $_ := set $data .metadata.name (.data | default dict) }}{{ end -}}
-  {{- range $name, $source := dict "hostKey" .Values.hostKey "postgres" .Values.postgres "postgres.ca" .Values.postgres.ca "bucket" .Values.bucket "bucket.ca" .Values.bucket.ca "stripe" .Values.stripe "mail" .Values.mail "mail.ca" .Values.mail.ca -}}
+  {{- range $name, $source := dict "hostKey" .Values.hostKey "postgres" .Values.postgres "postgres.ca" .Values.postgres.ca "bucket" .Values.bucket "bucket.ca" .Values.bucket.ca "stripe" .Values.stripe "mail" .Values.mail "mail.ca" .Values.mail.ca "turn" .Values.turn -}}
     {{- range $key := compact (list $source.key $source.secretKey $source.webhookSecretKey) -}}
       {{- if and $source.existingSecret (not (dig $source.existingSecret $key "" $data)) -}}
         {{- $errors = append $errors (printf "%s.existingSecret: namespace %s has no Secret %q with the key %q" $name $.Release.Namespace $source.existingSecret $key) -}}
