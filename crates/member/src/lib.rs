@@ -7,10 +7,10 @@
 //! | --- | --- |
 //! | [`identity`] | Accounts, devices and random bytes |
 //! | [`space`] | A space's constitution and keys, body encryption and version signing |
-//! | [`storage`] | A space's versions and files on this device |
+//! | [`storage`] | Versions, files and the sealed registry on disk |
 //! | [`sync`] | The sync state machine and its gatekeeper |
 //! | [`replica`] | Reading and writing records, access changes and key management |
-//! | [`folder`] | The data directory with an account and its spaces |
+//! | [`folder`] | The data folder with an account and its spaces, and the device's state |
 //! | [`client`] | The WebSocket connection between a replica and a host |
 //! | [`hosts`] | Subscriptions to hosts |
 //! | [`api`] | [`Member`]: subscribing, syncing, inviting, joining, leaving and recovery |

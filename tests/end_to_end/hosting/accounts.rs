@@ -6,7 +6,6 @@ use holdfast::roles::LinkKind;
 use holdfast::storage::recovery;
 use hosting::constants::PASSES;
 use hyper::Method;
-use member::folder::MemberFolder;
 use member::folder::entry::Purpose;
 use member::hosts::account_spaces;
 use member::hosts::api::HostClient;
@@ -15,8 +14,8 @@ use member::hosts::registry::list_hosts;
 use minca_record::json::Object;
 
 use crate::support::{
-    FREE_HOSTING, Kit, delete_database, edit_carry_space, member, now, register_secrets, sweep,
-    try_member,
+    FREE_HOSTING, Kit, delete_database, edit_carry_space, member, now, open_folder,
+    register_secrets, sweep, try_member,
 };
 
 async fn sync_two_devices(link: LinkKind) {
@@ -49,7 +48,7 @@ async fn sync_two_devices(link: LinkKind) {
     }
 
     member(&first, &["host", "leave", &url]).await;
-    let notes = MemberFolder::open(&first).unwrap().spaces().unwrap();
+    let notes = open_folder(&first).spaces().unwrap();
     let mut notes = notes
         .iter()
         .filter(|entry| entry.purpose == Purpose::Records);
@@ -107,7 +106,7 @@ async fn subscriptions_and_their_spaces_are_restored_from_the_key_and_bucket() {
         ..SweepReport::default()
     };
     assert_eq!(report, nothing);
-    let folder = MemberFolder::open(&first).unwrap();
+    let folder = open_folder(&first);
     let registry = account_spaces::registry(folder.account()).unwrap().id();
     let registry = folder.replica(&folder.space(registry).unwrap()).unwrap();
     let [used] = &list_hosts(&registry)[..] else {
@@ -202,7 +201,7 @@ async fn a_closed_carry_space_is_replaced_by_the_next_generation() {
     member(&device, &["init"]).await;
     let use_host = async |generation| {
         member(&device, &["host", "use", &url]).await;
-        let folder = MemberFolder::open(&device).unwrap();
+        let folder = open_folder(&device);
         let carry = account_spaces::carry_space(folder.account(), &kit.host().did(), generation)
             .unwrap()
             .id();

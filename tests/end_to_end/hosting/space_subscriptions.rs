@@ -1,10 +1,10 @@
 //! Spaces with their own subscription, created by `holdfast member host keep-space`.
 
 use holdfast::storage::recovery;
-use member::folder::MemberFolder;
 
 use crate::support::{
-    FREE_HOSTING, Kit, Operator, delete_database, member, register_secrets, sweep, try_member,
+    FREE_HOSTING, Kit, Operator, delete_database, member, open_folder, register_secrets, sweep,
+    try_member,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,7 +64,7 @@ async fn an_operator_sets_the_paid_until_date_and_quota_of_a_space() {
     let folder = temporary.path().join("first");
     member(&folder, &["init"]).await;
     member(&folder, &["found", "Notes"]).await;
-    let space = MemberFolder::open(&folder).unwrap().spaces().unwrap();
+    let space = open_folder(&folder).spaces().unwrap();
     let space = space[0].space.id().to_string();
     let keep = ["host", "keep-space", &url];
     let refused = try_member(&folder, &keep).await.unwrap_err().to_string();

@@ -1,6 +1,6 @@
 //! Runs `holdfast member` commands in this process.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use member::client::{Connection, Options};
@@ -18,9 +18,31 @@ struct Cli {
     member: MemberArgs,
 }
 
+/// Returns the state directory of the device that uses `folder`.
+pub fn state_dir(folder: &Path) -> PathBuf {
+    folder.with_added_extension("state")
+}
+
+/// Returns the flags for a device without a passphrase. They keep tests out of the home directory.
+pub fn folder_flags(folder: &Path) -> [String; 3] {
+    [
+        format!("--folder={}", folder.display()),
+        format!("--state={}", state_dir(folder).display()),
+        "--passphrase-file=/dev/null".to_owned(),
+    ]
+}
+
+/// Opens the account that the commands created in `folder`.
+pub fn open_folder(folder: &Path) -> MemberFolder {
+    MemberFolder::open(folder, &state_dir(folder), None).unwrap()
+}
+
 pub async fn try_member(folder: &Path, line: &[&str]) -> anyhow::Result<String> {
-    let start = ["member", "--folder", folder.to_str().unwrap()];
-    let line = start.iter().chain(line);
+    let flags = folder_flags(folder);
+    let start = ["member"]
+        .into_iter()
+        .chain(flags.iter().map(String::as_str));
+    let line = start.chain(line.iter().copied());
     let mut out = Vec::new();
     run(Cli::try_parse_from(line)?.member, &mut out).await?;
     Ok(String::from_utf8(out)?)
@@ -33,7 +55,7 @@ pub async fn member(folder: &Path, line: &[&str]) -> String {
 
 /// Registers the device's DIDs, space ids and read keys as strings that must not be logged.
 pub fn register_secrets(kit: &mut Kit, folder: &Path) {
-    let folder = MemberFolder::open(folder).unwrap();
+    let folder = open_folder(folder);
     kit.register_secret(folder.account().did().to_string());
     kit.register_secret(folder.device().did().to_string());
     for entry in folder.spaces().unwrap() {
@@ -45,7 +67,7 @@ pub fn register_secrets(kit: &mut Kit, folder: &Path) {
 
 /// Changes the device's first carry space and sends the result to the host.
 pub async fn edit_carry_space(kit: &Kit, device: &Path, edit: impl FnOnce(&mut Replica)) {
-    let folder = MemberFolder::open(device).unwrap();
+    let folder = open_folder(device);
     let carry = account_spaces::carry_space(folder.account(), &kit.host().did(), 0).unwrap();
     let mut carry = folder.replica(&folder.space(carry.id()).unwrap()).unwrap();
     edit(&mut carry);

@@ -1,12 +1,12 @@
 //! The `holdfast member` command-line client: the subcommands and their dispatch.
 
 mod access;
-mod account;
 mod args;
 mod files;
 mod hints;
 mod hosts;
 mod join;
+mod mirrors;
 mod output;
 mod records;
 mod spaces;
@@ -34,8 +34,15 @@ pub struct MemberArgs {
 /// Subcommands of `holdfast member`.
 #[derive(Clone, Debug, Subcommand)]
 enum Command {
-    /// Create an account and a device.
-    Init(account::InitArgs),
+    /// Create an account and print its recovery code.
+    Init(unlock::JsonArgs),
+    /// Set, change or remove the account's passphrase.
+    Passphrase(unlock::PassphraseArgs),
+    /// Print the account's recovery code.
+    RecoveryCode(unlock::JsonArgs),
+    /// Keep copies of the spaces in other directories.
+    #[command(subcommand)]
+    Mirror(mirrors::MirrorCommand),
     /// Create a space.
     Found(spaces::FoundArgs),
     /// List this member's spaces.
@@ -108,7 +115,10 @@ async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
     let folder = || location.open();
     let member = || folder().map(Member::new);
     match &args.command {
-        Command::Init(args) => account::init(&location.folder, args, out),
+        Command::Init(args) => unlock::init(location, args, out),
+        Command::Passphrase(args) => unlock::set_passphrase(&folder()?, args, out),
+        Command::RecoveryCode(args) => unlock::recovery_code(&folder()?, args, out),
+        Command::Mirror(args) => mirrors::run(&folder()?, args, out),
         Command::Join(args) => join::join(location, args, out).await,
         Command::Recover(args) => join::recover(location, args, out).await,
         Command::Found(args) => spaces::found(member()?, args, out),

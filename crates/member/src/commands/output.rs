@@ -15,6 +15,10 @@ pub(super) type Output<'a> = &'a mut (dyn std::io::Write + Send + 'a);
 /// Printed after every local write.
 pub(super) const SAVED_LOCALLY: &str = "Saved locally. Run `holdfast member sync` to upload it.";
 
+/// The error context for a write that reached the journal but not the data folder.
+pub(super) const NOT_IN_FOLDER: &str = "the change is saved on this device, and the next command \
+     will try again to write it to the data folder";
+
 /// Prints `object` as one line of JSON.
 pub(super) fn print_json(out: Output<'_>, object: &Object) -> Result<()> {
     out.write_all(&object.canonical())?;

@@ -1,13 +1,15 @@
 //! Record commands: `write`, `edit`, `delete` and `list`.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::Args;
 use clock::UnixTime;
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 
 use super::args::{CommonArgs, SpaceSelector, find_key, parse_body};
-use super::output::{Output, SAVED_LOCALLY, app_records, escape_control, print_json, with_hint};
+use super::output::{
+    NOT_IN_FOLDER, Output, SAVED_LOCALLY, app_records, escape_control, print_json, with_hint,
+};
 use crate::folder::MemberFolder;
 use crate::replica::Record;
 use crate::space::OpenedBody;
@@ -59,7 +61,9 @@ pub(super) fn write(folder: &MemberFolder, args: &WriteArgs, out: Output<'_>) ->
     let body = parse_body(&args.body)?;
     let mut replica = folder.replica(&args.common.selector.find(folder)?)?;
     let version = replica.create(&args.collection, body, UnixTime::now());
-    print_version("Wrote", &with_hint(version)?, args.common.json, out)
+    let version = with_hint(version)?;
+    replica.sync_mirrors().context(NOT_IN_FOLDER)?;
+    print_version("Wrote", &version, args.common.json, out)
 }
 
 pub(super) fn edit(folder: &MemberFolder, args: &EditArgs, out: Output<'_>) -> Result<()> {
@@ -67,14 +71,18 @@ pub(super) fn edit(folder: &MemberFolder, args: &EditArgs, out: Output<'_>) -> R
     let mut replica = folder.replica(&args.common.selector.find(folder)?)?;
     let key = find_key(&replica, &args.key)?;
     let version = replica.edit(&key, body, UnixTime::now());
-    print_version("Edited", &with_hint(version)?, args.common.json, out)
+    let version = with_hint(version)?;
+    replica.sync_mirrors().context(NOT_IN_FOLDER)?;
+    print_version("Edited", &version, args.common.json, out)
 }
 
 pub(super) fn delete(folder: &MemberFolder, args: &DeleteArgs, out: Output<'_>) -> Result<()> {
     let mut replica = folder.replica(&args.common.selector.find(folder)?)?;
     let key = find_key(&replica, &args.key)?;
     let version = replica.delete(&key, UnixTime::now());
-    print_version("Deleted", &with_hint(version)?, args.common.json, out)
+    let version = with_hint(version)?;
+    replica.sync_mirrors().context(NOT_IN_FOLDER)?;
+    print_version("Deleted", &version, args.common.json, out)
 }
 
 pub(super) fn list(folder: &MemberFolder, args: &ListArgs, out: Output<'_>) -> Result<()> {

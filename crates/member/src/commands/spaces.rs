@@ -116,8 +116,16 @@ pub(super) fn list(folder: &MemberFolder, args: &SpacesArgs, out: Output<'_>) ->
     if spaces.is_empty() && !args.json {
         writeln!(out, "This member has no spaces yet.")?;
     }
+    // One damaged space must not hide the others.
+    let mut failure = Ok(());
     for entry in spaces {
-        let replica = folder.replica(&entry)?;
+        let replica = match folder.replica(&entry) {
+            Ok(replica) => replica,
+            Err(error) => {
+                failure = Err(error);
+                continue;
+            }
+        };
         let (versions, records) = (replica.store().len(), app_records(&replica).len());
         if args.json {
             let nodes: Vec<Value> = entry
@@ -158,7 +166,7 @@ pub(super) fn list(folder: &MemberFolder, args: &SpacesArgs, out: Output<'_>) ->
             writeln!(out, "  host     {}", escape_control(node))?;
         }
     }
-    Ok(())
+    Ok(failure?)
 }
 
 pub(super) fn show(folder: &MemberFolder, selector: &SpaceSelector, out: Output<'_>) -> Result<()> {

@@ -1,16 +1,14 @@
-//! Per-space settings in a member's folder (keys, hosts and invite data), saved as a space card.
+//! A space with its settings (keys, hosts and invite data), and its exported form, the space card.
 
-use minca_record::base64url;
 use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
 
 use crate::space::{Space, SpaceError};
 
-const NODES: &str = "nodes";
-const INVITED_NODES: &str = "inviteNodes";
-const INVITE_SECRET: &str = "inviteSecret";
-const PURPOSE: &str = "purpose";
+pub(super) const NODES: &str = "nodes";
+pub(super) const INVITED_NODES: &str = "inviteNodes";
+pub(super) const PURPOSE: &str = "purpose";
 
 /// The role that a space plays for the account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,7 +33,7 @@ impl Purpose {
         }
     }
 
-    fn parse(name: Option<&str>) -> Purpose {
+    pub(super) fn parse(name: Option<&str>) -> Purpose {
         let candidates = [Purpose::Registry, Purpose::Carry];
         let found = candidates
             .into_iter()
@@ -107,47 +105,24 @@ impl SpaceEntry {
         self.nodes.len() < before
     }
 
-    /// Serializes the entry for local storage: [`Space::to_card`] plus this entry's settings.
-    pub fn to_card(&self) -> Object {
+    /// Serializes the entry for another device: [`Space::to_card`] plus the nodes and the purpose.
+    pub fn to_exported_card(&self) -> Object {
         let mut card = self.space.to_card();
         card.insert(NODES, to_json_strings(&self.nodes));
-        if !self.invited_nodes.is_empty() {
-            card.insert(INVITED_NODES, to_json_strings(&self.invited_nodes));
-        }
-        if let Some(secret) = &self.invite_secret {
-            card.insert(INVITE_SECRET, base64url::encode(secret));
-        }
         if let Some(purpose) = self.purpose.as_str() {
             card.insert(PURPOSE, purpose);
         }
         card
     }
 
-    /// Serializes the entry for another device, leaving out the invite data.
-    pub fn to_exported_card(&self) -> Object {
-        let exported = SpaceEntry {
-            purpose: self.purpose,
-            ..SpaceEntry::new(self.space.clone(), self.nodes.clone())
-        };
-        exported.to_card()
-    }
-
-    /// Parses a local or exported card. Unknown fields and non-string nodes are ignored.
+    /// Parses a card. Unknown fields and non-string nodes are ignored.
     ///
     /// # Errors
     /// [`SpaceError`].
     pub fn from_card(card: &Object) -> Result<SpaceEntry, SpaceError> {
-        let secret = card.get(INVITE_SECRET).map(|secret| {
-            let secret = secret.as_str();
-            let secret = secret.and_then(|secret| base64url::decode_exact(secret).ok());
-            secret.ok_or(SpaceError::InvalidCard)
-        });
         Ok(SpaceEntry {
-            space: Space::from_card(card)?,
-            nodes: string_list(card, NODES),
-            invited_nodes: string_list(card, INVITED_NODES),
-            invite_secret: secret.transpose()?,
-            purpose: Purpose::parse(card.get(PURPOSE).and_then(Value::as_str)),
+            purpose: Purpose::parse(card.str_member(PURPOSE)),
+            ..SpaceEntry::new(Space::from_card(card)?, string_list(card.get(NODES)))
         })
     }
 }
@@ -175,12 +150,12 @@ pub fn is_same_node(a: &str, b: &str) -> bool {
     a.address() == b.address() || (a.pin().is_some() && a.pin() == b.pin())
 }
 
-fn to_json_strings(list: &[String]) -> Vec<Value> {
+pub(super) fn to_json_strings(list: &[String]) -> Vec<Value> {
     list.iter().map(|text| text.as_str().into()).collect()
 }
 
-fn string_list(card: &Object, name: &str) -> Vec<String> {
-    let list = card.get(name).and_then(Value::as_array);
+pub(super) fn string_list(list: Option<&Value>) -> Vec<String> {
+    let list = list.and_then(Value::as_array);
     let texts = list.unwrap_or_default().iter().filter_map(Value::as_str);
     texts.map(str::to_owned).collect()
 }
@@ -193,7 +168,7 @@ mod tests {
     use clock::UnixTime;
 
     #[test]
-    fn invite_data_is_saved_but_not_exported() {
+    fn invite_data_is_not_exported() {
         let founder = crate::identity::Account::from_seed([5; 16])
             .did()
             .to_string();
@@ -206,20 +181,10 @@ mod tests {
             purpose: Purpose::Registry,
             ..SpaceEntry::new(space.unwrap(), vec!["wss://ours.example/peer".to_owned()])
         };
-        let restored = SpaceEntry::from_card(&entry.to_card()).unwrap();
-        assert_eq!(restored.to_card(), entry.to_card());
-        assert_eq!(restored.invited_nodes, entry.invited_nodes);
-        assert_eq!(restored.invite_secret, entry.invite_secret);
-        assert_eq!(restored.purpose, Purpose::Registry);
         let exported = SpaceEntry::from_card(&entry.to_exported_card()).unwrap();
         assert_eq!(exported.nodes, entry.nodes);
         assert!(exported.invited_nodes.is_empty() && exported.invite_secret.is_none());
-        let mut invalid = entry.to_card();
-        invalid.insert("inviteSecret", "short");
-        assert!(matches!(
-            SpaceEntry::from_card(&invalid),
-            Err(SpaceError::InvalidCard)
-        ));
+        assert_eq!(exported.purpose, Purpose::Registry);
     }
 
     #[test]

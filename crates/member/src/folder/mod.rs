@@ -1,66 +1,96 @@
-//! A member's data directory, which contains its account and spaces.
+//! An account in the standard data folder (05 §14), which several clients can share without locks.
 //!
 //! ```text
-//! account.json                      the account's seed and the device's key
-//! lock                              locked by the process that has the folder open
-//! spaces/<space id>/card.json       the constitution, keys, node URLs and invite data
-//! spaces/<space id>/versions.jsonl  the journal of stored versions
-//! spaces/<space id>/files/          encrypted files, see `DiskFileStore`
+//! accounts.json                                        the accounts
+//! accounts/<id>/account.json                           the vault, with the encrypted seed
+//! accounts/<id>/stores/registry/kv/                    the sealed list of spaces, and their keys
+//! accounts/<id>/stores/spaces/<space>/<writer>/        segments
+//! accounts/<id>/stores/spaces/files/<space>/<writer>/  files
 //! ```
 //!
-//! Keys are stored unencrypted, so **anyone who can read the folder controls the account and can
-//! read its spaces.** The folder and the files with secrets are created with owner-only
-//! permissions.
+//! The folder contains no plaintext secret, and its contents are not trusted. Each device keeps its
+//! signing key, journals and caches in a separate state directory, which can be rebuilt from the
+//! folder.
 
+mod accounts;
+mod data_folder;
 pub mod entry;
+mod spaces;
+mod state;
+mod vault;
 
-use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
-use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
+use minca_record::derive::{account_key, hkdf};
+use minca_record::json::Object;
 use minca_record::signing::SigningKey;
 use thiserror::Error;
+
+pub use accounts::AccountSummary;
+pub use data_folder::DataFolder;
 
 use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness};
 use crate::identity::{Account, Device};
 use crate::replica::Replica;
-use crate::space::SpaceError;
-use crate::storage::files::DiskFileStore;
-use crate::storage::fs::{ignore_not_found, write_atomic};
-use crate::storage::local_store::{JournalError, LocalStore};
+use crate::replica::mirrors::{FOLDER_NOT_SYNCED, MirrorConfig};
+use crate::storage::StorageError;
+use crate::storage::directory::Directory;
+use crate::storage::files::FileMirror;
+use crate::storage::fs::{create_private_dir, write_atomic};
+use crate::storage::registry::{LocalKey, Registry, parse_object};
+use data_folder::resolve;
 use entry::SpaceEntry;
+use state::DeviceState;
+use vault::Vault;
 
-const ACCOUNT: &str = "account.json";
-const LOCK: &str = "lock";
-const SPACES: &str = "spaces";
-const CARD: &str = "card.json";
-const VERSIONS: &str = "versions.jsonl";
-const FILES: &str = "files";
-
-/// An error accessing a member's folder.
+/// An error accessing a data folder.
 #[derive(Debug, Error)]
 pub enum FolderError {
-    /// Reading or writing failed.
-    #[error("{path}: {error}")]
-    Io {
-        /// The file or folder.
-        path: PathBuf,
-        /// The underlying error.
-        error: io::Error,
-    },
+    /// Reading or writing failed, or a file is damaged.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
     /// The folder has no account.
     #[error("{0}: this folder has no account")]
     NoAccount(PathBuf),
-    /// The folder already has an account.
-    #[error("{0}: this folder already has an account")]
+    /// The folder already has the account.
+    #[error("{0}: this folder already has this account")]
     AccountExists(PathBuf),
-    /// Another process has the folder open.
-    #[error("{0}: another process has this folder open")]
+    /// The selector does not match exactly one of these accounts.
+    #[error("select one of the folder's accounts by its id, name or DID")]
+    AmbiguousAccount(Vec<AccountSummary>),
+    /// This device cannot unlock the account without a secret.
+    #[error(
+        "the account is locked: {}",
+        if *has_passphrase {
+            "its passphrase or recovery code is required"
+        } else {
+            "it has no passphrase and this device has no key for it, so its recovery code is required"
+        }
+    )]
+    Locked {
+        /// Whether a passphrase can unlock it.
+        has_passphrase: bool,
+    },
+    /// The secret is neither the passphrase nor the recovery code.
+    #[error(
+        "wrong passphrase or recovery code: try again, or enter the recovery code in place of a forgotten passphrase"
+    )]
+    WrongSecret,
+    /// The state directory would be shared with the data folder's other clients.
+    #[error("{0}: the state directory must be outside the data folder")]
+    StateInsideFolder(PathBuf),
+    /// Another process has locked the state directory.
+    #[error(
+        "{0}: another process is using this state directory: stop it, or use another directory"
+    )]
     InUse(PathBuf),
-    /// A file in the folder is malformed.
+    /// A directory cannot be used as a mirror.
+    #[error("{0}: a mirror must be outside the data folder, and its path must be valid UTF-8")]
+    InvalidMirror(PathBuf),
+    /// A file is malformed.
     #[error("{path}: expected {expected}")]
     Malformed {
         /// The file.
@@ -74,78 +104,57 @@ pub enum FolderError {
     /// The space is already in the folder.
     #[error("this member has already joined the space {0}")]
     SpaceExists(ContentId),
-    /// A space's card is invalid.
-    #[error(transparent)]
-    Space(#[from] SpaceError),
-    /// A space's journal cannot be read or written.
-    #[error(transparent)]
-    Journal(#[from] JournalError),
     /// Generating a key failed.
     #[error(transparent)]
     Randomness(#[from] RandomnessError),
 }
 
-/// An open member folder, locked against other processes.
+/// An unlocked account in a data folder. It holds the lock on this device's state directory.
 #[derive(Debug)]
 pub struct MemberFolder {
-    path: PathBuf,
+    data: DataFolder,
+    summary: AccountSummary,
     account: Account,
     device_key: SigningKey,
-    _lock: File,
+    registry: Registry,
+    state: DeviceState,
 }
 
 impl MemberFolder {
-    /// Creates a folder for `account` with a new device key.
+    /// Opens the only account in the folder at `path`. `secret` is its passphrase or recovery code,
+    /// and is not needed on a device with a wrap. [`DataFolder`] offers the individual steps.
     ///
     /// # Errors
     /// [`FolderError`].
-    pub fn init(
+    pub fn open(
         path: &Path,
-        account: Account,
-        randomness: &mut dyn Randomness,
+        state: &Path,
+        secret: Option<&str>,
     ) -> Result<MemberFolder, FolderError> {
-        create_private_dir(path).map_err(|error| io_error(path, error))?;
-        let lock = lock(path)?;
-        let file = path.join(ACCOUNT);
-        if fs::exists(&file).map_err(|error| io_error(&file, error))? {
-            return Err(FolderError::AccountExists(path.to_owned()));
-        }
-        let device_key = account.new_device(randomness)?.key().clone();
-        let folder = MemberFolder {
-            path: path.to_owned(),
-            account,
-            device_key,
-            _lock: lock,
-        };
-        folder.save_account()?;
-        Ok(folder)
+        let data = DataFolder::new(path, state)?;
+        let summary = data.select(None)?;
+        data.open(&summary, data.unlock(&summary, secret)?)
     }
 
-    /// Opens a folder.
-    ///
-    /// # Errors
-    /// [`FolderError`].
-    pub fn open(path: &Path) -> Result<MemberFolder, FolderError> {
-        let file = path.join(ACCOUNT);
-        if !fs::exists(&file).map_err(|error| io_error(&file, error))? {
-            return Err(FolderError::NoAccount(path.to_owned()));
-        }
-        let lock = lock(path)?;
-        let expected = "an account: JSON with a seed and a deviceKey";
-        let malformed = || FolderError::Malformed {
-            path: file.clone(),
-            expected,
+    fn new(
+        data: &DataFolder,
+        summary: &AccountSummary,
+        account: Account,
+    ) -> Result<MemberFolder, FolderError> {
+        let key = LocalKey::new(&account);
+        let state = DeviceState::open(data.state_of(summary), key.clone())?;
+        let device_key = match state.device_key()? {
+            Some(key) => key,
+            None => new_device_key(&account, &state, &mut SystemRandomness)?,
         };
-        let object = read_object(&file, expected)?;
-        let text = |name| object.get(name).and_then(Value::as_str);
-        let seed = text("seed").and_then(|seed| base64url::decode_exact(seed).ok());
-        let scalar = text("deviceKey").and_then(|key| base64url::decode_exact(key).ok());
-        let device_key = SigningKey::from_scalar(&scalar.ok_or_else(malformed)?);
+        let entries = summary.stores(&data.root).join("registry").join("kv");
         Ok(MemberFolder {
-            path: path.to_owned(),
-            account: Account::from_seed(seed.ok_or_else(malformed)?),
-            device_key: device_key.map_err(|_| malformed())?,
-            _lock: lock,
+            data: data.clone(),
+            summary: summary.clone(),
+            account,
+            device_key,
+            registry: Registry::new(entries, key),
+            state,
         })
     }
 
@@ -159,6 +168,11 @@ impl MemberFolder {
         Device::with_key(self.account.clone(), self.device_key.clone())
     }
 
+    /// Returns this device's state directory for the account.
+    pub fn state_path(&self) -> &Path {
+        self.state.path()
+    }
+
     /// Replaces the device key, which all spaces share.
     ///
     /// # Errors
@@ -167,266 +181,204 @@ impl MemberFolder {
         &mut self,
         randomness: &mut dyn Randomness,
     ) -> Result<(), FolderError> {
-        self.device_key = self.account.new_device(randomness)?.key().clone();
-        self.save_account()
+        self.device_key = new_device_key(&self.account, &self.state, randomness)?;
+        Ok(())
+    }
+
+    /// Sets or replaces the passphrase, which every Holdfast client of the folder then needs.
+    ///
+    /// `None` removes the passphrase. This device then unlocks the account with a key in its state
+    /// directory, and a new device needs the recovery code.
+    ///
+    /// # Errors
+    /// [`FolderError::Storage`].
+    pub fn set_passphrase(&self, passphrase: Option<&str>) -> Result<(), FolderError> {
+        let mut vault = Vault::read(&self.data.root, &self.summary)?;
+        match passphrase {
+            Some(passphrase) => vault.set_passphrase(&self.account, passphrase)?,
+            None => vault.set_device_key(&self.account, &self.state.ensure_wrap_key()?)?,
+        }
+        vault.write()?;
+        if passphrase.is_some() {
+            self.state.remove_wrap_key()?;
+        }
+        Ok(())
     }
 
     /// Adds a space.
     ///
     /// # Errors
-    /// [`FolderError::SpaceExists`] or [`FolderError::Io`].
+    /// [`FolderError::SpaceExists`] or [`FolderError::Storage`].
     pub fn add_space(&self, entry: &SpaceEntry) -> Result<(), FolderError> {
-        let id = entry.space.id();
-        let folder = self.space_folder(id);
-        if fs::exists(folder.join(CARD)).map_err(|error| io_error(&folder, error))? {
-            return Err(FolderError::SpaceExists(id));
+        if self.is_listed(entry)? {
+            return Err(FolderError::SpaceExists(entry.space.id()));
         }
-        fs::create_dir_all(&folder).map_err(|error| io_error(&folder, error))?;
-        self.save_space(entry)
+        Ok(spaces::save(&self.registry, entry)?)
     }
 
-    /// Overwrites a space's card.
+    /// Overwrites a space's settings, and adds its keys to those in the folder.
     ///
     /// # Errors
-    /// [`FolderError`].
+    /// [`FolderError::NoSpace`] if another client has removed the space, or
+    /// [`FolderError::Storage`].
     pub fn save_space(&self, entry: &SpaceEntry) -> Result<(), FolderError> {
-        let card = self.space_folder(entry.space.id()).join(CARD);
-        write_secret(&card, &entry.to_card())
+        if !self.is_listed(entry)? {
+            return Err(FolderError::NoSpace(entry.space.id()));
+        }
+        Ok(spaces::save(&self.registry, entry)?)
     }
 
-    /// Returns all spaces, sorted by id.
+    /// Returns all spaces, sorted by id. A damaged space is left out with a warning.
     ///
     /// # Errors
-    /// [`FolderError`].
+    /// [`FolderError::Storage`] if the registry cannot be listed.
     pub fn spaces(&self) -> Result<Vec<SpaceEntry>, FolderError> {
-        let folder = self.path.join(SPACES);
-        let mut ids = Vec::new();
-        let entries = ignore_not_found(fs::read_dir(&folder));
-        let entries = entries.map_err(|error| io_error(&folder, error))?;
-        for entry in entries.into_iter().flatten() {
-            let name = entry.map_err(|error| io_error(&folder, error))?.file_name();
-            ids.extend(name.to_str().and_then(|name| ContentId::parse(name).ok()));
-        }
-        ids.sort_unstable();
-        let mut spaces = Vec::with_capacity(ids.len());
-        for id in ids {
-            match self.space(id) {
-                // Left over from an interrupted add or removal.
-                Err(FolderError::NoSpace(_)) => {}
-                space => spaces.push(space?),
+        // Other clients list the account's contacts space, but hide it from the user (03 §13.1).
+        let contacts = hkdf::<12>(&account_key(self.account.seed()), "minca/contacts/nonce/v1");
+        let contacts = base64url::encode(&contacts);
+        let is_shown = |entry: &SpaceEntry| {
+            entry.space.constitution().object().str_member("nonce") != Some(&contacts)
+        };
+        let mut entries = Vec::new();
+        for id in spaces::ids(&self.registry)? {
+            match spaces::load(&self.registry, id) {
+                Ok(entry) => entries.extend(entry.filter(is_shown)),
+                Err(error) => self.data.warnings.report("a space was skipped", &error),
             }
         }
-        Ok(spaces)
+        Ok(entries)
     }
 
     /// Loads one space's entry.
     ///
     /// # Errors
-    /// [`FolderError::NoSpace`] if the space is not in the folder.
+    /// [`FolderError::NoSpace`] if the space is not in the folder, or [`FolderError::Storage`].
     pub fn space(&self, id: ContentId) -> Result<SpaceEntry, FolderError> {
-        let file = self.space_folder(id).join(CARD);
-        if !fs::exists(&file).map_err(|error| io_error(&file, error))? {
+        spaces::load(&self.registry, id)?.ok_or(FolderError::NoSpace(id))
+    }
+
+    /// Deletes a space from the folder, for all of its clients, and from this device. Extra mirrors
+    /// keep their copies. Repeating the call completes an interrupted removal.
+    ///
+    /// # Errors
+    /// [`FolderError::Storage`].
+    pub fn remove_space(&self, id: ContentId) -> Result<(), FolderError> {
+        spaces::remove(&self.registry, id)?;
+        self.blob_store().remove_tree(&id.to_string(), 1)?;
+        FileMirror::delete_space(&self.blob_store(), id)?;
+        Ok(self.state.remove_space(id, self.device_key.did())?)
+    }
+
+    /// Opens the local replica of a space, and [syncs](Replica::sync_mirrors) it with the folder and
+    /// the extra mirrors. A folder that cannot be written only causes a warning.
+    ///
+    /// # Errors
+    /// [`FolderError::NoSpace`] or [`FolderError::Storage`].
+    pub fn replica(&self, entry: &SpaceEntry) -> Result<Replica, FolderError> {
+        let id = entry.space.id();
+        if !self.is_listed(entry)? {
             return Err(FolderError::NoSpace(id));
         }
-        let card = read_object(&file, "a space card as JSON")?;
-        Ok(SpaceEntry::from_card(&card)?)
-    }
-
-    /// Deletes a space and all of its local data.
-    ///
-    /// # Errors
-    /// [`FolderError::Io`].
-    pub fn remove_space(&self, id: ContentId) -> Result<(), FolderError> {
-        let folder = self.space_folder(id);
-        // Remove the card first: a directory without one is ignored.
-        let removed = fs::remove_file(folder.join(CARD)).and_then(|()| fs::remove_dir_all(&folder));
-        ignore_not_found(removed).map_err(|error| io_error(&folder, error))?;
-        Ok(())
-    }
-
-    /// Opens the local replica of a space.
-    ///
-    /// # Errors
-    /// [`FolderError`].
-    pub fn replica(&self, entry: &SpaceEntry) -> Result<Replica, FolderError> {
-        let folder = self.space_folder(entry.space.id());
-        let store = LocalStore::open(&folder.join(VERSIONS))?;
+        let local = self.state.open_space(id)?;
         let randomness = Box::new(SystemRandomness);
-        let mut replica = Replica::new(entry.space.clone(), self.device(), store, randomness);
-        let path = folder.join(FILES);
-        let files = DiskFileStore::open(path.clone()).map_err(|error| io_error(&path, error))?;
-        replica.sync_mut().set_file_store(Box::new(files));
-        replica
-            .remove_unreferenced_files()
-            .map_err(|error| io_error(&path, error))?;
+        let mut replica = Replica::new(entry.space.clone(), self.device(), local.store, randomness);
+        if self.state.is_retired(id, self.device_key.did())? {
+            replica.require_key_rotation();
+        }
+        let config = MirrorConfig {
+            folder: self.blob_store(),
+            extra: self.state.mirrors()?,
+            writer: local.writer,
+            registry: self.registry.clone(),
+            listed_by: spaces::listed_by(entry),
+            warnings: self.data.warnings.clone(),
+        };
+        replica.attach_mirrors(config, local.files);
+        match replica.sync_mirrors() {
+            Ok(_) => {}
+            Err(error @ StorageError::Journal(_)) => return Err(error.into()),
+            Err(error) => self.data.warnings.report(FOLDER_NOT_SYNCED, &error),
+        }
+        let removed = replica.remove_unreferenced_files();
+        removed.map_err(StorageError::at(self.state.path()))?;
         Ok(replica)
     }
 
-    fn space_folder(&self, id: ContentId) -> PathBuf {
-        self.path.join(SPACES).join(id.to_string())
+    /// Returns this device's extra mirror directories.
+    ///
+    /// # Errors
+    /// [`FolderError::Storage`].
+    pub fn mirrors(&self) -> Result<Vec<PathBuf>, FolderError> {
+        Ok(self.state.mirrors()?)
     }
 
-    fn save_account(&self) -> Result<(), FolderError> {
-        let account = Object::from([
-            ("seed", base64url::encode(self.account.seed())),
-            ("deviceKey", base64url::encode(&self.device_key.scalar())),
-        ]);
-        write_secret(&self.path.join(ACCOUNT), &account)
+    /// Adds a mirror for the replicas that this device opens from now on, and creates its directory.
+    /// Adding it again does nothing.
+    ///
+    /// # Errors
+    /// [`FolderError::InvalidMirror`] or [`FolderError::Storage`].
+    pub fn add_mirror(&self, path: &Path) -> Result<(), FolderError> {
+        let (path, mut mirrors) = (resolve(path)?, self.mirrors()?);
+        if path.starts_with(&self.data.path) || path.to_str().is_none() {
+            return Err(FolderError::InvalidMirror(path));
+        }
+        create_private_dir(&path).map_err(StorageError::at(&path))?;
+        if !mirrors.contains(&path) {
+            mirrors.push(path);
+        }
+        Ok(self.state.set_mirrors(&mirrors)?)
     }
+
+    /// Stops using a mirror, without deleting its contents. Returns whether it was in use.
+    ///
+    /// # Errors
+    /// [`FolderError::Storage`].
+    pub fn remove_mirror(&self, path: &Path) -> Result<bool, FolderError> {
+        let (path, mut mirrors) = (resolve(path)?, self.mirrors()?);
+        let was_used = mirrors.contains(&path);
+        mirrors.retain(|mirror| *mirror != path);
+        self.state.set_mirrors(&mirrors)?;
+        Ok(was_used)
+    }
+
+    fn is_listed(&self, entry: &SpaceEntry) -> Result<bool, StorageError> {
+        self.registry
+            .contains(spaces::listed_by(entry), entry.space.id())
+    }
+
+    fn blob_store(&self) -> Directory {
+        self.summary.stores(&self.data.root).join("spaces")
+    }
+}
+
+fn new_device_key(
+    account: &Account,
+    state: &DeviceState,
+    randomness: &mut dyn Randomness,
+) -> Result<SigningKey, StorageError> {
+    let key = account.new_device(randomness)?.key().clone();
+    state.set_device_key(&key)?;
+    Ok(key)
 }
 
 /// Reads a file that contains a JSON object.
 ///
 /// # Errors
-/// [`FolderError::Io`], or [`FolderError::Malformed`] with the description `expected`.
+/// [`FolderError::Storage`], or [`FolderError::Malformed`] with the description `expected`.
 pub fn read_object(path: &Path, expected: &'static str) -> Result<Object, FolderError> {
-    let bytes = fs::read(path).map_err(|error| io_error(path, error))?;
-    from_slice(&bytes, MAX_MESSAGE_DEPTH)
-        .ok()
-        .and_then(Value::into_object)
-        .ok_or_else(|| FolderError::Malformed {
-            path: path.to_owned(),
-            expected,
-        })
+    let bytes = fs::read(path).map_err(StorageError::at(path))?;
+    parse_object(&bytes).ok_or_else(|| FolderError::Malformed {
+        path: path.to_owned(),
+        expected,
+    })
 }
 
 /// Atomically writes a file that only its owner can read.
 ///
 /// # Errors
-/// [`FolderError::Io`].
+/// [`FolderError::Storage`].
 pub fn write_secret(path: &Path, object: &Object) -> Result<(), FolderError> {
     let mut bytes = object.canonical();
     bytes.push(b'\n');
-    write_atomic(path, &bytes, 0o600).map_err(|error| io_error(path, error))
-}
-
-/// Creates a directory and its parents with owner-only permissions. An existing directory is left
-/// unchanged.
-fn create_private_dir(path: &Path) -> io::Result<()> {
-    let mut builder = fs::DirBuilder::new();
-    builder.recursive(true);
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.create(path)
-}
-
-fn lock(path: &Path) -> Result<File, FolderError> {
-    let file = path.join(LOCK);
-    let options = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(&file);
-    let lock = options.map_err(|error| io_error(&file, error))?;
-    match lock.try_lock() {
-        Ok(()) => Ok(lock),
-        Err(TryLockError::WouldBlock) => Err(FolderError::InUse(path.to_owned())),
-        Err(TryLockError::Error(error)) => Err(io_error(&file, error)),
-    }
-}
-
-fn io_error(path: &Path, error: io::Error) -> FolderError {
-    FolderError::Io {
-        path: path.to_owned(),
-        error,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::identity::randomness::SeededRandomness;
-    use crate::space::{Space, Visibility};
-    use clock::UnixTime;
-
-    fn now() -> UnixTime {
-        UnixTime::from_milliseconds(1_790_424_000_000)
-    }
-
-    #[test]
-    fn reopened_folder_keeps_account_key_spaces_and_records() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("member");
-        let mut randomness = SeededRandomness::new(1);
-        let account = Account::new(&mut randomness).unwrap();
-        let did = account.did().to_string();
-        let created = MemberFolder::init(&path, account, &mut randomness).unwrap();
-        let space =
-            Space::found("Notes", Visibility::Private, &did, now(), &mut randomness).unwrap();
-        let nodes = vec!["ws://localhost:1/peer".to_owned()];
-        created
-            .add_space(&SpaceEntry::new(space.clone(), nodes.clone()))
-            .unwrap();
-        let entry = created.space(space.id()).unwrap();
-        let mut replica = created.replica(&entry).unwrap();
-        let first = replica
-            .create("app.note", Value::from("one"), now())
-            .unwrap();
-        let device = created.device().did();
-        drop((replica, created));
-
-        let reopened = MemberFolder::open(&path).unwrap();
-        assert_eq!(
-            (
-                reopened.account().did().to_string(),
-                reopened.device().did()
-            ),
-            (did, device)
-        );
-        let spaces = reopened.spaces().unwrap();
-        assert_eq!(spaces.len(), 1);
-        assert_eq!(
-            (spaces[0].space.id(), &spaces[0].nodes),
-            (space.id(), &nodes)
-        );
-        let mut replica = reopened.replica(&spaces[0]).unwrap();
-        assert!(!replica.needs_key_rotation());
-        assert_eq!(replica.records(None).len(), 1);
-        let second = replica
-            .create("app.note", Value::from("two"), now())
-            .unwrap();
-        assert_eq!((second.log().n, second.log().prev), (1, Some(first.id())));
-    }
-
-    #[test]
-    fn folder_is_locked_and_cannot_be_initialized_twice() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut randomness = SeededRandomness::new(1);
-        let account = Account::new(&mut randomness).unwrap();
-        let missing = MemberFolder::open(folder.path());
-        assert!(matches!(missing, Err(FolderError::NoAccount(_))));
-        let created = MemberFolder::init(folder.path(), account.clone(), &mut randomness).unwrap();
-        assert!(matches!(
-            MemberFolder::open(folder.path()),
-            Err(FolderError::InUse(_))
-        ));
-        drop(created);
-        let again = MemberFolder::init(folder.path(), account, &mut randomness);
-        assert!(matches!(again, Err(FolderError::AccountExists(_))));
-    }
-
-    #[cfg(unix)]
-    #[test]
-    fn secret_files_have_owner_only_permissions() {
-        use std::os::unix::fs::PermissionsExt;
-        let folder = tempfile::tempdir().unwrap();
-        let mut randomness = SeededRandomness::new(1);
-        let account = Account::new(&mut randomness).unwrap();
-        let did = account.did().to_string();
-        let path = folder.path().join("member");
-        let created = MemberFolder::init(&path, account, &mut randomness).unwrap();
-        let space =
-            Space::found("Notes", Visibility::Private, &did, now(), &mut randomness).unwrap();
-        created
-            .add_space(&SpaceEntry::new(space.clone(), Vec::new()))
-            .unwrap();
-        let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-        assert_eq!(mode(&path), 0o700);
-        for file in [
-            path.join(ACCOUNT),
-            created.space_folder(space.id()).join(CARD),
-        ] {
-            assert_eq!(mode(&file), 0o600, "{}", file.display());
-        }
-    }
+    Ok(write_atomic(path, &bytes, 0o600).map_err(StorageError::at(path))?)
 }

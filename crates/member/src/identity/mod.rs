@@ -1,6 +1,7 @@
 //! Accounts, their devices, and the notes that let a device sign for its account (01 §2, §7.7).
 
 pub mod randomness;
+mod recovery_code;
 
 use std::fmt;
 
@@ -13,6 +14,7 @@ use minca_record::note::sign_note;
 use minca_record::signing::SigningKey;
 
 use randomness::{Randomness, RandomnessError, random_bytes};
+pub use recovery_code::RecoveryCodeError;
 
 /// A note's `nbf` is backdated by this much, because verifiers allow no clock skew (01 §7.6).
 const NOTE_BACKDATE_SECS: u64 = 300;

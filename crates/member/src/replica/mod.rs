@@ -10,6 +10,7 @@ mod forks;
 mod invitation;
 mod keys;
 mod maintenance;
+pub(crate) mod mirrors;
 mod prepare;
 mod profiles;
 mod records;
@@ -44,6 +45,8 @@ pub struct Replica {
     sync: SyncMachine,
     randomness: Box<dyn Randomness + Send>,
     device_key_reused: bool,
+    /// `None` unless the replica was opened from a data folder.
+    mirrors: Option<Box<mirrors::Mirrors>>,
 }
 
 impl Replica {
@@ -84,6 +87,7 @@ impl Replica {
             sync,
             randomness,
             device_key_reused,
+            mirrors: None,
         };
         replica.learn_keys();
         replica
@@ -141,8 +145,9 @@ impl Replica {
     }
 
     /// Consumes the replica and returns its store.
-    pub fn into_store(self) -> LocalStore {
-        self.store
+    pub fn into_store(mut self) -> LocalStore {
+        self.close_mirrors();
+        std::mem::take(&mut self.store)
     }
 
     /// Returns the effects that push a locally written version to the connected peers.
@@ -171,6 +176,12 @@ impl Replica {
     /// [`JournalError`]; see [`SyncMachine::on_message`].
     pub fn on_message(&mut self, from: Did, payload: Value) -> Result<Vec<Effect>, JournalError> {
         let effects = self.sync.on_message(from, payload, &mut self.store)?;
+        self.after_ingest(&effects);
+        Ok(effects)
+    }
+
+    /// Reacts to versions from a peer or a mirror.
+    fn after_ingest(&mut self, effects: &[Effect]) {
         self.device_key_reused |= effects
             .iter()
             .any(|effect| matches!(effect, Effect::Event(Event::DeviceKeyReused { .. })));
@@ -178,7 +189,6 @@ impl Replica {
         if effects.iter().any(is_ingest) {
             self.learn_keys();
         }
-        Ok(effects)
     }
 
     /// Advances the sync clock to `now`, in monotonic milliseconds.
@@ -190,6 +200,11 @@ impl Replica {
     /// rotated.
     pub fn needs_key_rotation(&self) -> bool {
         self.device_key_reused
+    }
+
+    /// Makes writes fail until the key is rotated, because the store lacks versions that it signed.
+    pub(crate) fn require_key_rotation(&mut self) {
+        self.device_key_reused = true;
     }
 
     /// Switches to a newly generated session key.

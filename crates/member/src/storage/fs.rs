@@ -20,6 +20,20 @@ pub(crate) fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<(
     rename_durably(&temp_path, path)
 }
 
+/// Durably creates a directory and its parents with owner-only permissions. Existing directories
+/// are left unchanged.
+pub(crate) fn create_private_dir(path: &Path) -> io::Result<()> {
+    if path.as_os_str().is_empty() || path.is_dir() {
+        return Ok(());
+    }
+    path.parent().map_or(Ok(()), create_private_dir)?;
+    let mut builder = fs::DirBuilder::new();
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    // `recursive` tolerates a concurrent creation.
+    builder.recursive(true).create(path)?;
+    sync_parent_dir(path)
+}
+
 /// Renames a file within its directory and makes the new name durable.
 pub(crate) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;

@@ -1,5 +1,12 @@
-//! A space's data on this device: its versions and its encrypted files.
+//! Persistent data: a space's versions and files on this device, and access to the directories that
+//! other clients share.
 
+pub(crate) mod directory;
+mod error;
 pub mod files;
 pub(crate) mod fs;
 pub mod local_store;
+pub(crate) mod registry;
+
+pub use error::StorageError;
+pub(crate) use error::Warnings;

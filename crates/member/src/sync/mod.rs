@@ -151,6 +151,27 @@ impl SyncMachine {
         Ok(self.outbox.take())
     }
 
+    /// Ingests versions from a mirror, with this device as their sender. Returns only events: a
+    /// peer whose pending version this unblocks is acknowledged by the next hello.
+    pub(crate) fn ingest_mirrored(
+        &mut self,
+        batch: Vec<Value>,
+        store: &mut LocalStore,
+    ) -> Result<Vec<Effect>, JournalError> {
+        let (pending, mut outbox) = (&mut self.pending, Outbox::default());
+        let ingest = Ingest::new(&self.author, &self.gatekeeper, pending, store, &mut outbox);
+        ingest.run(self.did, batch, &self.holds)?;
+        self.remove_freed_files(store);
+        let mut effects = outbox.take();
+        effects.retain(|effect| matches!(effect, Effect::Event(_)));
+        Ok(effects)
+    }
+
+    /// Returns whether a version is waiting for a dependency.
+    pub(crate) fn is_pending(&self, id: &ContentId) -> bool {
+        self.pending.contains(id)
+    }
+
     /// Pushes a committed local version to the peers that hold its collection (05 §7).
     pub fn push(&mut self, version: &Version) -> Vec<Effect> {
         let encoded = version.canonical();

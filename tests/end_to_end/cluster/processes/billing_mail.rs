@@ -14,7 +14,7 @@ use testkit::smtp_server::{ReceivedMail, Security, SmtpServer};
 use testkit::stripe_server::{Payment, SECRET_KEY, StripeServer, WEBHOOK_SECRET, deliver};
 
 use crate::cluster::{TIMEOUT, log, until};
-use crate::support::{BINARY, http_get, member, try_member};
+use crate::support::{BINARY, http_get, member, open_folder, try_member};
 
 const PUBLIC_URL: &str = "https://host.example";
 const ALICE: &str = "alice@mail.example";
@@ -169,7 +169,7 @@ async fn create_account(device: &Path, name: &str) -> String {
     member(device, &["init"]).await;
     member(device, &["found", name]).await;
     member(device, &["write", "app.note", "\"first note\""]).await;
-    let spaces = member::folder::MemberFolder::open(device).unwrap().spaces();
+    let spaces = open_folder(device).spaces();
     spaces.unwrap()[0].space.id().to_string()
 }
 

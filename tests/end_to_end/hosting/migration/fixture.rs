@@ -11,7 +11,6 @@ use hosting::document::{decode, document_name};
 use hosting::pass::pass_key;
 use hosting::status::Status;
 use hosting::subscription::SubscriptionId;
-use member::folder::MemberFolder;
 use member::hosts::account_spaces;
 use member::hosts::api::HostClient;
 use member::hosts::registry::list_hosts;
@@ -25,7 +24,7 @@ use testkit::stripe_server::{Payment, SECRET_KEY, StripeServer, WEBHOOK_SECRET, 
 
 use crate::support::{
     FREE_HOSTING, Kit, content, delete_database, edit_carry_space, files_below, member, now,
-    register_secrets,
+    open_folder, register_secrets,
 };
 
 pub const FILE_BYTES: usize = 300_000;
@@ -234,12 +233,12 @@ impl ReferenceHost {
 }
 
 fn space_ids(device: &Path) -> Vec<ContentId> {
-    let spaces = MemberFolder::open(device).unwrap().spaces().unwrap();
+    let spaces = open_folder(device).spaces().unwrap();
     spaces.iter().map(|entry| entry.space.id()).collect()
 }
 
 async fn status(kit: &Kit, device: &Path) -> Status {
-    let folder = MemberFolder::open(device).unwrap();
+    let folder = open_folder(device);
     let registry = account_spaces::registry(folder.account()).unwrap().id();
     let registry = folder.replica(&folder.space(registry).unwrap()).unwrap();
     let used = &list_hosts(&registry)[0];

@@ -8,7 +8,7 @@ use minca_record::version::Version;
 
 use crate::commands::args::CommonArgs;
 use crate::commands::output::{
-    Output, SAVED_LOCALLY, escape_control, print_json, warn_if_key_due, with_hint,
+    NOT_IN_FOLDER, Output, SAVED_LOCALLY, escape_control, print_json, warn_if_key_due, with_hint,
 };
 use crate::folder::MemberFolder;
 use crate::folder::entry::SpaceEntry;
@@ -81,7 +81,7 @@ impl SpaceEditor {
 
     /// Prints the versions that an action wrote, followed by any warnings.
     pub(super) fn report(
-        &self,
+        &mut self,
         action: &Action,
         result: Result<Vec<Version>, WriteError>,
         out: Output<'_>,
@@ -112,13 +112,15 @@ impl SpaceEditor {
         warn_if_key_due(&self.replica, out)
     }
 
-    /// Prints the written versions. JSON output has one line per version.
+    /// Saves the written versions in the data folder and prints them. JSON output has one line per
+    /// version.
     pub(super) fn print_written(
-        &self,
+        &mut self,
         message: &str,
         versions: &[Version],
         out: Output<'_>,
     ) -> Result<()> {
+        self.replica.sync_mirrors().context(NOT_IN_FOLDER)?;
         if self.json {
             for version in versions {
                 let summary = Object::from([

@@ -19,7 +19,7 @@ use minca_record::json::{Object, Value};
 use crate::Member;
 use crate::api::nodes_to_dial;
 use crate::commands::args::{CommonArgs, find_key};
-use crate::commands::output::{Output, display_error, escape_control, print_json};
+use crate::commands::output::{NOT_IN_FOLDER, Output, display_error, escape_control, print_json};
 use crate::folder::entry::SpaceEntry;
 use crate::replica::Replica;
 use crate::storage::files::{SealedFile, chunks_for_range, content_length};
@@ -89,7 +89,7 @@ pub(super) async fn run(member: &Member, command: &FileCommand, out: Output<'_>)
 async fn put(member: &Member, args: &PutArgs, out: Output<'_>) -> Result<()> {
     let mut entry = args.common.selector.find(member.folder())?;
     let mut replica = member.folder().replica(&entry)?;
-    let nodes = host_urls(&entry, &replica)?;
+    let nodes = nodes_to_dial(&entry, &replica);
     let content = File::open(&args.path).with_context(|| args.path.display().to_string())?;
     if sealed_size(content.metadata()?.len()) > MAX_FILE_SIZE {
         bail!(
@@ -101,6 +101,7 @@ async fn put(member: &Member, args: &PutArgs, out: Output<'_>) -> Result<()> {
     let mut content = BufReader::new(content);
     let now = UnixTime::now();
     let (version, file) = replica.write_file(&args.collection, &name, &mut content, now)?;
+    replica.sync_mirrors().context(NOT_IN_FOLDER)?;
     if !args.common.json {
         writeln!(out, "Wrote {}", version.key())?;
         writeln!(out, "  version  {}", version.id())?;
@@ -212,7 +213,9 @@ async fn get(member: &Member, args: &GetArgs, out: Output<'_>) -> Result<()> {
 fn host_urls(entry: &SpaceEntry, replica: &Replica) -> Result<Vec<String>> {
     let nodes = nodes_to_dial(entry, replica);
     match nodes.is_empty() {
-        true => bail!("this space has no host: add one with `holdfast member sync --node`"),
+        true => bail!(
+            "the data folder lacks part of the file, and this space has no host: add one with `holdfast member sync --node`"
+        ),
         false => Ok(nodes),
     }
 }

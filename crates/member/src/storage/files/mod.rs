@@ -4,6 +4,7 @@ mod decrypt;
 mod disk;
 mod encrypt;
 mod memory;
+mod mirrored;
 mod sealed_file;
 
 #[cfg(test)]
@@ -20,6 +21,7 @@ pub use decrypt::{OpenError, chunks_for_range, content_length, open_range};
 pub use disk::DiskFileStore;
 pub use encrypt::seal_into;
 pub use memory::MemoryFileStore;
+pub(crate) use mirrored::{FileMirror, MirroredFileStore};
 pub use sealed_file::{SealedFile, files_entry};
 
 use crate::identity::randomness::RandomnessError;

@@ -219,6 +219,16 @@ impl LocalStore {
         self.files.contains_key(file)
     }
 
+    /// Returns the files that whole versions reference, in arbitrary order.
+    pub(crate) fn referenced_files(&self) -> impl Iterator<Item = &FileId> {
+        self.files.keys()
+    }
+
+    /// Returns whether staging `version` would change the store.
+    pub(crate) fn lacks(&self, version: &Version) -> bool {
+        !self.placement(version).is_noop()
+    }
+
     /// Takes the files referenced by bodies dropped since the last call. Other versions may still
     /// reference them.
     pub(crate) fn take_freed_files(&mut self) -> Vec<FileId> {

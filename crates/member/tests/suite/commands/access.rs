@@ -1,9 +1,8 @@
 //! Tests of the commands that change access, with a separate folder for each member.
 
-use member::folder::MemberFolder;
 use minca_record::json::{Object, Text, Value};
 
-use crate::support::cli::{copy_folder, json_lines, run_ok, str_field};
+use crate::support::cli::{copy_folder, json_lines, open_folder, run_ok, str_field};
 use crate::support::group::TestGroup;
 
 fn readable(notes: &[&str]) -> Vec<Option<String>> {
@@ -148,8 +147,7 @@ async fn invite_admits_members_until_it_is_closed() {
     group.sync(&[0]).await;
     assert!(group.sync(&[early]).await.contains("Joined as editor"));
     assert!(!group.sync(&[early]).await.contains("Joined"));
-    let card = MemberFolder::open(&group.folders[early])
-        .unwrap()
+    let card = open_folder(&group.folders[early])
         .spaces()
         .unwrap()
         .remove(0);
@@ -293,7 +291,7 @@ async fn sync_writes_a_key_box_for_a_reader_without_one() {
     assert!(output.contains("has the current key"));
     assert_eq!(array_field(&group.access(0).await, "keys").len(), 2);
     // The host no longer admits the member's old key, so check the box in the founder's folder.
-    let folder = MemberFolder::open(&group.folders[0]).unwrap();
+    let folder = open_folder(&group.folders[0]);
     let entry = folder.spaces().unwrap().remove(0);
     let replica = folder.replica(&entry).unwrap();
     assert!(replica.readers_without_box().is_empty());
@@ -313,11 +311,7 @@ async fn revoking_a_lost_device_withdraws_its_later_writes() {
     run_ok(&lost, &["write", "app.note", "\"known\""]).await;
     run_ok(&lost, &["sync"]).await;
     group.sync(&[member]).await;
-    let key = MemberFolder::open(&lost)
-        .unwrap()
-        .device()
-        .did()
-        .to_string();
+    let key = open_folder(&lost).device().did().to_string();
     run_ok(&lost, &["write", "app.note", "\"by the thief\""]).await;
     run_ok(&lost, &["sync"]).await;
     group.run(member, &["key", "revoke", &key]).await;
@@ -465,7 +459,7 @@ async fn invite_nodes_are_limited_to_keepers_once_keepers_are_set() {
     group.sync(&[0, member]).await;
     let output = group.run_err(member, &["sync"]).await;
     assert!(output.contains("has no host"), "{output}");
-    let folder = MemberFolder::open(&group.folders[member]).unwrap();
+    let folder = open_folder(&group.folders[member]);
     let entry = folder.spaces().unwrap().remove(0);
     let replica = folder.replica(&entry).unwrap();
     let state = replica.gatekeeper().history().current();

@@ -1,9 +1,8 @@
 //! Tests of the basic commands against a fake host.
 
-use member::folder::MemberFolder;
 use minca_record::json::{Object, Value};
 
-use crate::support::cli::{json_lines, run_err, run_ok, str_field};
+use crate::support::cli::{json_lines, open_folder, run_err, run_ok, str_field};
 use crate::support::fake_host::{Behavior, FakeHost};
 
 #[tokio::test]
@@ -24,12 +23,7 @@ async fn space_syncs_between_two_folders_through_a_host() {
     run_ok(&first, &["edit", suffix, "{\"text\":\"two again\"}"]).await;
     run_ok(&first, &["delete", &keys[2]]).await;
 
-    let space = MemberFolder::open(&first)
-        .unwrap()
-        .spaces()
-        .unwrap()
-        .remove(0)
-        .space;
+    let space = open_folder(&first).spaces().unwrap().remove(0).space;
     let host = FakeHost::start(space.constitution_json(), Behavior::Normal).await;
     let unpinned = format!("ws://{}/peer", host.address);
     let synced = run_ok(&first, &["sync", "--node", &unpinned, "--json"]).await;
@@ -37,12 +31,7 @@ async fn space_syncs_between_two_folders_through_a_host() {
     assert_eq!(str_field(synced, "node"), host.node.to_string());
     assert_eq!(synced.get("unconfirmed"), Some(&Value::from(0u32)));
     // The node's DID was pinned on first use.
-    let nodes = MemberFolder::open(&first)
-        .unwrap()
-        .spaces()
-        .unwrap()
-        .remove(0)
-        .nodes;
+    let nodes = open_folder(&first).spaces().unwrap().remove(0).nodes;
     assert_eq!(nodes, [host.url()]);
 
     let card = temp_dir.path().join("card.json");
@@ -124,15 +113,12 @@ async fn errors_explain_the_cause_and_the_remedy() {
 #[tokio::test]
 async fn exported_constitution_contains_no_key() {
     let temp_dir = tempfile::tempdir().unwrap();
-    run_ok(temp_dir.path(), &["init"]).await;
-    let founded = run_ok(temp_dir.path(), &["found", "Secret", "--json"]).await;
-    let space = run_ok(temp_dir.path(), &["space"]).await;
+    let folder = temp_dir.path().join("member");
+    run_ok(&folder, &["init"]).await;
+    let founded = run_ok(&folder, &["found", "Secret", "--json"]).await;
+    let space = run_ok(&folder, &["space"]).await;
     assert_eq!(founded, space);
-    let key = MemberFolder::open(temp_dir.path())
-        .unwrap()
-        .spaces()
-        .unwrap()
-        .remove(0);
+    let key = open_folder(&folder).spaces().unwrap().remove(0);
     let key = minca_record::base64url::encode(key.space.current_key().unwrap().bytes());
     assert!(!space.contains(&key) && !space.contains("spaceKey"));
 }

@@ -3,11 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use member::folder::MemberFolder;
 use minca_record::json::Value;
 use tempfile::TempDir;
 
-use crate::support::cli::{json_lines, run_err, run_ok, str_field};
+use crate::support::cli::{json_lines, open_folder, run_err, run_ok, str_field};
 use crate::support::fake_host::{Behavior, FakeHost};
 
 /// Two devices of one account in a hosted space, and a file to upload.
@@ -30,7 +29,7 @@ impl Devices {
         fs::write(&file, &content).unwrap();
         run_ok(&first, &["init"]).await;
         run_ok(&first, &["found", "Our films"]).await;
-        let space = MemberFolder::open(&first).unwrap().spaces().unwrap();
+        let space = open_folder(&first).spaces().unwrap();
         let host = FakeHost::start(space[0].space.constitution_json(), behavior).await;
         run_ok(&first, &["sync", "--node", &host.url()]).await;
         let card = path("card.json");
@@ -188,8 +187,9 @@ async fn put_and_get_errors_explain_the_cause() {
             .await
             .contains("no matching file")
     );
+    let state = open_folder(first).state_path().to_owned();
     let files = || {
-        let space = fs::read_dir(first.join("spaces")).unwrap().next();
+        let space = fs::read_dir(state.join("spaces")).unwrap().next();
         let files = fs::read_dir(space.unwrap().unwrap().path().join("files"));
         files.unwrap().count()
     };

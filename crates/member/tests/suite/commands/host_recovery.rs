@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 
 use hosting::call::Call;
 use hosting::constants::{CARRY_CLOSED, PASSES};
-use member::folder::MemberFolder;
 use member::folder::entry::Purpose;
 use member::hosts::account_spaces;
 use member::hosts::registry::list_hosts;
 use member::space::OpenedBody;
 use minca_record::content_id::ContentId;
 
-use crate::support::cli::{copy_folder, device_with_notes, json_lines, run_err, run_ok, str_field};
+use crate::support::cli::{
+    copy_folder, device_with_notes, json_lines, open_folder, run_err, run_ok, stores_dir, str_field,
+};
 use crate::support::subscription_host::{Fault, SubscriptionHost};
 
 /// Asserts that there is exactly one subscription and that no pass was written twice.
@@ -34,7 +35,7 @@ async fn assert_subscribed_once(folder: &Path, host: &SubscriptionHost) {
     let seqs: Vec<u64> = passes.map(|verified| verified.version.seq()).collect();
     assert_eq!(seqs, [0, 0]);
     drop(state);
-    let spaces = MemberFolder::open(folder).unwrap().spaces().unwrap();
+    let spaces = open_folder(folder).spaces().unwrap();
     assert_eq!(spaces.len(), 3);
     for entry in spaces {
         assert_eq!(entry.nodes.len(), 1);
@@ -74,14 +75,18 @@ async fn use_resumes_after_any_dropped_connection() {
     }
 }
 
-fn space_folder(folder: &Path, space: &ContentId) -> PathBuf {
-    folder.join("spaces").join(space.to_string())
+/// Returns the path of a space's registry entry, which lists it if it is an account space.
+fn settings_entry(folder: &Path, space: &ContentId) -> PathBuf {
+    stores_dir(folder).join(format!("registry/kv/holdfast%3A{space}"))
 }
 
 /// Removes the last `lines` lines of a space's journal, simulating a crash before they were
 /// written.
 fn truncate_journal(folder: &Path, space: &ContentId, lines: usize) {
-    let path = space_folder(folder, space).join("versions.jsonl");
+    // Segments are written after the journal. The next command writes the remaining ones again.
+    let _ = fs::remove_dir_all(stores_dir(folder).join(format!("spaces/{space}")));
+    let state = open_folder(folder).state_path().to_owned();
+    let path = state.join(format!("spaces/{space}/versions.jsonl"));
     let journal = fs::read_to_string(&path).unwrap();
     let remaining = journal.lines().count().checked_sub(lines).unwrap();
     let remaining: String = journal
@@ -94,7 +99,7 @@ fn truncate_journal(folder: &Path, space: &ContentId, lines: usize) {
 
 /// Returns the ids of the account registry and the only carry space.
 fn account_space_ids(folder: &Path) -> (ContentId, ContentId) {
-    let folder = MemberFolder::open(folder).unwrap();
+    let folder = open_folder(folder);
     let spaces = folder.spaces().unwrap();
     let carry = spaces.iter().find(|entry| entry.purpose == Purpose::Carry);
     let registry = account_spaces::registry(folder.account()).unwrap();
@@ -117,15 +122,14 @@ async fn use_resumes_after_a_crash_at_any_write() {
             truncate_journal(&snapshot, &registry, 1);
         }
         if cut < 3 {
-            // The directory is created before the card.
-            fs::remove_file(space_folder(&snapshot, &carry).join("card.json")).unwrap();
+            fs::remove_file(settings_entry(&snapshot, &carry)).unwrap();
         }
         if cut < 2 {
-            fs::remove_dir_all(space_folder(&snapshot, &carry)).unwrap();
+            open_folder(&snapshot).remove_space(carry).unwrap();
             truncate_journal(&snapshot, &registry, 1);
         }
         if cut < 1 {
-            fs::remove_file(space_folder(&snapshot, &registry).join("card.json")).unwrap();
+            fs::remove_file(settings_entry(&snapshot, &registry)).unwrap();
         }
         run_ok(&snapshot, &["host", "use", &host.url]).await;
         assert_subscribed_once(&snapshot, &host).await;
@@ -139,7 +143,7 @@ async fn assert_left(folder: &Path) {
             .await
             .contains("has no host")
     );
-    let folder = MemberFolder::open(folder).unwrap();
+    let folder = open_folder(folder);
     for entry in folder.spaces().unwrap() {
         assert!(entry.nodes.is_empty());
         assert_ne!(entry.purpose, Purpose::Carry);
@@ -222,11 +226,8 @@ async fn leave_resumes_after_a_crash_at_any_write() {
         let unwritten = (carry_writes + registry_writes - written).min(registry_writes);
         truncate_journal(&snapshot, &registry, unwritten);
         if written <= carry_writes {
-            for space in fs::read_dir(before.join("spaces")).unwrap() {
-                let card = Path::new("spaces")
-                    .join(space.unwrap().file_name())
-                    .join("card.json");
-                fs::copy(before.join(&card), snapshot.join(&card)).unwrap();
+            for entry in open_folder(&before).spaces().unwrap() {
+                open_folder(&snapshot).save_space(&entry).unwrap();
             }
         }
         if unwritten > 0 {

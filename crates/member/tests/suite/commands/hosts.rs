@@ -6,7 +6,6 @@ use clock::UnixTime;
 use hosting::call::Call;
 use hosting::pass::{pass_body, pass_key};
 use hosting::policy::Policy;
-use member::folder::MemberFolder;
 use member::hosts::passes::close_carry_space;
 use member::space::OpenedBody;
 use minca_record::content_id::ContentId;
@@ -14,7 +13,7 @@ use minca_record::json::Value;
 use tempfile::TempDir;
 
 use crate::support::cli::{
-    device_with_notes, json_lines, run_err, run_ok, run_with_output, str_field,
+    device_with_notes, json_lines, open_folder, run_err, run_ok, run_with_output, str_field,
 };
 use crate::support::subscription_host::{Fault, SubscriptionHost};
 
@@ -29,7 +28,7 @@ pub(super) async fn second_device(temp_dir: &TempDir, first: &Path) -> PathBuf {
 
 /// Returns the id of the space with this name.
 pub(super) fn space_id(folder: &Path, name: &str) -> ContentId {
-    let spaces = MemberFolder::open(folder).unwrap().spaces().unwrap();
+    let spaces = open_folder(folder).spaces().unwrap();
     let mut spaces = spaces.into_iter();
     let found = spaces.find(|entry| entry.space.constitution().name().as_str() == Some(name));
     found.unwrap().space.id()
@@ -138,7 +137,7 @@ async fn key_change_updates_the_pass() {
     let notes = space_id(&first, "Notes");
     run_ok(&first, &["key", "change"]).await;
     run_ok(&first, &["sync"]).await;
-    let folder = MemberFolder::open(&first).unwrap();
+    let folder = open_folder(&first);
     let replica = folder.replica(&folder.space(notes).unwrap()).unwrap();
     let expected = pass_body(
         replica.space().constitution(),
@@ -225,7 +224,7 @@ async fn status_falls_back_to_the_last_receipt_if_the_host_fails() {
 async fn host_rejections_include_a_hint() {
     let (_temp_dir, first) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
-    let account = MemberFolder::open(&first).unwrap().account().did();
+    let account = open_folder(&first).account().did();
     for (fault, expected) in [
         (Fault::Reject(401, None), "clock"),
         (Fault::Reject(429, Some(7)), "in 7 s"),
@@ -330,7 +329,7 @@ async fn no_passes_are_written_to_a_closed_carry_space() {
     let host = SubscriptionHost::start().await;
     run_ok(&first, &["host", "use", &host.url]).await;
     // Simulate a close from another device that the host has not seen yet.
-    let folder = MemberFolder::open(&first).unwrap();
+    let folder = open_folder(&first);
     let carry = ContentId::parse(&host.state().only_carry()).unwrap();
     let mut replica = folder.replica(&folder.space(carry).unwrap()).unwrap();
     close_carry_space(&mut replica, UnixTime::now()).unwrap();

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use member::commands::{MemberArgs, run};
+use member::folder::MemberFolder;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use tempfile::TempDir;
 
@@ -14,15 +15,42 @@ struct Cli {
     member: MemberArgs,
 }
 
+/// Returns the state directory of the device that uses `folder`.
+pub(crate) fn state_dir(folder: &Path) -> PathBuf {
+    folder.with_added_extension("state")
+}
+
+/// Returns the flags for a device without a passphrase. They keep tests out of the home directory.
+pub(crate) fn folder_flags(folder: &Path) -> [String; 3] {
+    [
+        format!("--folder={}", folder.display()),
+        format!("--state={}", state_dir(folder).display()),
+        "--passphrase-file=/dev/null".to_owned(),
+    ]
+}
+
+/// Opens the account that the commands created in `folder`.
+pub(crate) fn open_folder(folder: &Path) -> MemberFolder {
+    MemberFolder::open(folder, &state_dir(folder), None).unwrap()
+}
+
 /// Runs a command and returns its output and result.
 pub(crate) async fn run_with_output(
     folder: &Path,
     arguments: &[&str],
 ) -> (String, anyhow::Result<()>) {
-    let folder = folder.to_str().unwrap();
-    let argv = ["member", "--folder", folder]
+    run_with_flags(&folder_flags(folder), arguments).await
+}
+
+/// Like [`run_with_output`], with these global flags.
+pub(crate) async fn run_with_flags(
+    flags: &[String],
+    arguments: &[&str],
+) -> (String, anyhow::Result<()>) {
+    let argv = ["member"]
         .into_iter()
-        .chain(arguments.iter().copied());
+        .chain(flags.iter().map(String::as_str));
+    let argv = argv.chain(arguments.iter().copied());
     let mut out = Vec::new();
     let result = match Cli::try_parse_from(argv) {
         Ok(cli) => run(cli.member, &mut out).await,
@@ -75,17 +103,28 @@ pub(crate) async fn device_with_notes() -> (TempDir, PathBuf) {
     (temp_dir, folder)
 }
 
-/// Copies a member folder recursively.
+/// Clones a device by copying its data folder and its state directory.
 pub(crate) fn copy_folder(from: &Path, to: &Path) {
+    copy_tree(from, to);
+    copy_tree(&state_dir(from), &state_dir(to));
+}
+
+fn copy_tree(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let to = to.join(entry.file_name());
         match entry.file_type().unwrap().is_dir() {
-            true => copy_folder(&entry.path(), &to),
+            true => copy_tree(&entry.path(), &to),
             false => drop(fs::copy(entry.path(), to).unwrap()),
         }
     }
+}
+
+/// Returns the directory with the only account's registry and spaces.
+pub(crate) fn stores_dir(folder: &Path) -> PathBuf {
+    let account = fs::read_dir(folder.join("accounts")).unwrap().next();
+    account.unwrap().unwrap().path().join("stores")
 }
 
 #[test]

@@ -2,11 +2,10 @@
 
 use std::path::PathBuf;
 
-use member::folder::MemberFolder;
 use minca_record::json::Object;
 use tempfile::TempDir;
 
-use crate::support::cli::{json_lines, run_err, run_ok, str_field};
+use crate::support::cli::{json_lines, open_folder, run_err, run_ok, str_field};
 use crate::support::fake_host::{Behavior, FakeHost};
 
 /// The members of one space and their host. Member 0 is the founder.
@@ -22,7 +21,7 @@ impl TestGroup {
         let first = temp_dir.path().join("0");
         run_ok(&first, &["init"]).await;
         run_ok(&first, &[&["found", "Club"], arguments].concat()).await;
-        let space = MemberFolder::open(&first).unwrap().spaces().unwrap();
+        let space = open_folder(&first).spaces().unwrap();
         let space = space[0].space.constitution_json();
         let host = FakeHost::start(space, Behavior::Normal).await;
         run_ok(&first, &["sync", "--node", &host.url()]).await;
@@ -84,12 +83,12 @@ impl TestGroup {
     }
 
     pub(crate) fn account(&self, member: usize) -> String {
-        let folder = MemberFolder::open(&self.folders[member]).unwrap();
+        let folder = open_folder(&self.folders[member]);
         folder.account().did().to_string()
     }
 
     pub(crate) fn device(&self, member: usize) -> String {
-        let folder = MemberFolder::open(&self.folders[member]).unwrap();
+        let folder = open_folder(&self.folders[member]);
         folder.device().did().to_string()
     }
 

@@ -1,0 +1,188 @@
+//! A data folder before an account is unlocked: lists, creates, unlocks and opens accounts.
+
+use std::io;
+use std::path::{Component, Path, PathBuf};
+
+use super::accounts::{self, AccountSummary};
+use super::state::DeviceState;
+use super::vault::Vault;
+use super::{FolderError, MemberFolder};
+use crate::identity::Account;
+use crate::storage::directory::Directory;
+use crate::storage::fs::create_private_dir;
+use crate::storage::{StorageError, Warnings};
+
+/// A data folder and this device's state directory. Neither needs to exist yet.
+#[derive(Clone, Debug)]
+pub struct DataFolder {
+    pub(super) path: PathBuf,
+    pub(super) root: Directory,
+    state: PathBuf,
+    pub(super) warnings: Warnings,
+}
+
+impl DataFolder {
+    /// Refers to the data folder at `path`. Each account gets a subdirectory of `state`, named by
+    /// its id in the folder.
+    ///
+    /// # Errors
+    /// [`FolderError::StateInsideFolder`], or an I/O error.
+    pub fn new(path: &Path, state: &Path) -> Result<DataFolder, FolderError> {
+        let (path, state) = (resolve(path)?, resolve(state)?);
+        if state.starts_with(&path) {
+            return Err(FolderError::StateInsideFolder(state));
+        }
+        Ok(DataFolder {
+            root: Directory::new(&path),
+            path,
+            state,
+            warnings: Warnings::default(),
+        })
+    }
+
+    /// Returns the platform's directory for application state, with `holdfast` appended. Returns
+    /// `None` if the user has no home directory.
+    pub fn default_state() -> Option<PathBuf> {
+        let in_home = match cfg!(target_os = "macos") {
+            true => "Library/Application Support",
+            false => ".local/state",
+        };
+        let configured = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
+        let base = configured.filter(|path| path.is_absolute());
+        let base = base.or_else(|| Some(std::env::home_dir()?.join(in_home)))?;
+        Some(base.join("holdfast"))
+    }
+
+    /// Sets the handler for problems that do not fail an operation, such as a damaged space or an
+    /// unplugged mirror. It gets each distinct message once. Messages may quote untrusted names.
+    pub fn on_warning(mut self, handler: impl Fn(&str) + Send + 'static) -> DataFolder {
+        self.warnings = Warnings::new(handler);
+        self
+    }
+
+    /// Returns the folder's accounts, most recently used first.
+    ///
+    /// # Errors
+    /// [`FolderError::Storage`].
+    pub fn accounts(&self) -> Result<Vec<AccountSummary>, FolderError> {
+        match self.path.try_exists() {
+            Ok(false) => Ok(Vec::new()),
+            _ => Ok(accounts::list(&self.root)?),
+        }
+    }
+
+    /// Finds the account with this id, name or DID, or the only account.
+    ///
+    /// # Errors
+    /// [`FolderError::NoAccount`], [`FolderError::AmbiguousAccount`] or [`FolderError::Storage`].
+    pub fn select(&self, selector: Option<&str>) -> Result<AccountSummary, FolderError> {
+        let accounts = self.accounts()?;
+        let mut matching = accounts
+            .iter()
+            .filter(|account| selector.is_none_or(|s| account.matches(s)));
+        match (matching.next(), matching.next()) {
+            (Some(account), None) => Ok(account.clone()),
+            _ if accounts.is_empty() => Err(FolderError::NoAccount(self.path.clone())),
+            _ => Err(FolderError::AmbiguousAccount(accounts)),
+        }
+    }
+
+    /// Unlocks an account with this device's wrap, or else with `secret`, which is the passphrase
+    /// or the recovery code. Writes nothing.
+    ///
+    /// # Errors
+    /// [`FolderError::Locked`], [`FolderError::WrongSecret`] or [`FolderError::Storage`].
+    pub fn unlock(
+        &self,
+        summary: &AccountSummary,
+        secret: Option<&str>,
+    ) -> Result<Account, FolderError> {
+        let vault = Vault::read(&self.root, summary)?;
+        let key = DeviceState::wrap_key(&self.state_of(summary))?;
+        if let Some(account) = key.and_then(|key| vault.open_with_device_key(&key)) {
+            return Ok(account);
+        }
+        let has_passphrase = vault.has_passphrase();
+        let secret = secret.ok_or(FolderError::Locked { has_passphrase })?;
+        let recovered = Account::from_recovery_code(secret).ok();
+        let recovered = recovered.filter(|account| account.did() == summary.did());
+        let account = recovered.or_else(|| vault.open_with_passphrase(secret));
+        account.ok_or(FolderError::WrongSecret)
+    }
+
+    /// Opens an unlocked account, and locks its state directory.
+    ///
+    /// # Errors
+    /// [`FolderError::WrongSecret`] if `account` is not the one in `summary`,
+    /// [`FolderError::InUse`] or [`FolderError::Storage`].
+    pub fn open(
+        &self,
+        summary: &AccountSummary,
+        account: Account,
+    ) -> Result<MemberFolder, FolderError> {
+        if account.did() != summary.did() {
+            return Err(FolderError::WrongSecret);
+        }
+        let folder = MemberFolder::new(self, summary, account)?;
+        // A read-only folder can still be read.
+        if let Err(error) = self.complete_layout(summary) {
+            self.warnings
+                .report("the data folder was not repaired", &error);
+        }
+        Ok(folder)
+    }
+
+    /// Adds an account, creating the folder if necessary. See [`MemberFolder::set_passphrase`] for
+    /// the meaning of `passphrase`.
+    ///
+    /// # Errors
+    /// [`FolderError::AccountExists`] or [`FolderError::Storage`].
+    pub fn create(
+        &self,
+        name: &str,
+        account: Account,
+        passphrase: Option<&str>,
+    ) -> Result<MemberFolder, FolderError> {
+        if self
+            .accounts()?
+            .iter()
+            .any(|other| other.did() == account.did())
+        {
+            return Err(FolderError::AccountExists(self.path.clone()));
+        }
+        create_private_dir(&self.path).map_err(StorageError::at(&self.path))?;
+        let summary = AccountSummary::new(name, account.did())?;
+        let folder = MemberFolder::new(self, &summary, account)?;
+        // The account exists once its vault does.
+        folder.set_passphrase(passphrase)?;
+        self.complete_layout(&summary)?;
+        Ok(folder)
+    }
+
+    pub(super) fn state_of(&self, summary: &AccountSummary) -> PathBuf {
+        self.state.join(summary.id())
+    }
+
+    fn complete_layout(&self, summary: &AccountSummary) -> Result<(), StorageError> {
+        let registry = summary.stores(&self.root).join("registry");
+        registry.join("kv").create()?;
+        registry.join("versions").create()?;
+        accounts::add_row(&self.root, summary)
+    }
+}
+
+/// Makes a path absolute and resolves the symbolic links in the part that exists.
+pub(super) fn resolve(path: &Path) -> Result<PathBuf, StorageError> {
+    let resolve = || -> io::Result<PathBuf> {
+        let mut resolved = PathBuf::new();
+        for component in std::path::absolute(path)?.components() {
+            match component {
+                Component::ParentDir => _ = resolved.pop(),
+                other => resolved.push(other),
+            }
+            resolved = resolved.canonicalize().unwrap_or(resolved);
+        }
+        Ok(resolved)
+    };
+    resolve().map_err(StorageError::at(path))
+}

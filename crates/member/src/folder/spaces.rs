@@ -1,0 +1,115 @@
+//! Stores a [`SpaceEntry`] as registry entries (05 §12).
+//!
+//! Settings without a standard entry are in `holdfast:<id>`, which other clients ignore. Other
+//! clients derive the account registry and the carry spaces, and would mistake a `space:` entry for
+//! an ordinary space. The constitutions of those spaces are therefore in `holdfast:<id>` as well.
+
+use std::collections::BTreeSet;
+
+use minca_record::base64url;
+use minca_record::constitution::Constitution;
+use minca_record::content_id::ContentId;
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
+
+use super::entry::{
+    INVITED_NODES, NODES, PURPOSE, Purpose, SpaceEntry, string_list, to_json_strings,
+};
+use crate::space::Space;
+use crate::storage::StorageError;
+use crate::storage::registry::{KEYS, Registry, parse_object};
+
+const SPACE: &str = "space:";
+const SETTINGS: &str = "holdfast:";
+const INVITE: &str = "spaceinvite:";
+/// Read if sealed, and never written. 05 §12 says that it is sealed, but §15 and the reference
+/// client leave it in the clear, and that client hides a space whose entry it cannot parse.
+const NODE_HINTS: &str = "spacenodes:";
+/// Every entry of a space, beginning with those that list it.
+const PREFIXES: [&str; 8] = [
+    SPACE,
+    SETTINGS,
+    KEYS,
+    INVITE,
+    NODE_HINTS,
+    "spacerole:",
+    "spacememberkey:",
+    "spacerelays:",
+];
+
+/// The field of the settings with an account space's constitution.
+const CONSTITUTION: &str = "space";
+
+/// Returns the prefix of the entry whose presence lists the space.
+pub(super) fn listed_by(entry: &SpaceEntry) -> &'static str {
+    match entry.purpose {
+        Purpose::Records => SPACE,
+        _ => SETTINGS,
+    }
+}
+
+/// Returns the ids for which [`load`] may find a space.
+pub(super) fn ids(registry: &Registry) -> Result<BTreeSet<ContentId>, StorageError> {
+    let ids = registry.list(SPACE)?.into_iter();
+    Ok(ids.chain(registry.list(SETTINGS)?).collect())
+}
+
+pub(super) fn load(registry: &Registry, id: ContentId) -> Result<Option<SpaceEntry>, StorageError> {
+    let check = |json: Value| {
+        Constitution::check(json)
+            .ok()
+            .filter(|space| space.id() == id)
+    };
+    let listed = registry.get(SPACE, id, |bytes| check(parse_object(bytes)?.into()))?;
+    let mut settings = registry
+        .get(SETTINGS, id, parse_object)?
+        .unwrap_or_default();
+    let Some(constitution) = listed.or_else(|| check(settings.remove(CONSTITUTION)?)) else {
+        return Ok(None);
+    };
+    let hints = || {
+        let hints = registry.get(NODE_HINTS, id, |bytes| {
+            from_slice(bytes, MAX_MESSAGE_DEPTH).ok()
+        });
+        hints.ok().flatten()
+    };
+    let secret = |bytes: &[u8]| base64url::decode_exact(str::from_utf8(bytes).ok()?).ok();
+    Ok(Some(SpaceEntry {
+        space: Space::with_keys(constitution, registry.keys(id)?),
+        nodes: string_list(settings.get(NODES)),
+        invited_nodes: string_list(settings.remove(INVITED_NODES).or_else(hints).as_ref()),
+        invite_secret: registry.get(INVITE, id, secret)?,
+        purpose: Purpose::parse(settings.str_member(PURPOSE)),
+    }))
+}
+
+/// Writes the entries that differ. The entry that lists the space is written last, so that a client
+/// that finds the space also finds its keys.
+pub(super) fn save(registry: &Registry, entry: &SpaceEntry) -> Result<(), StorageError> {
+    let id = entry.space.id();
+    let mut settings: Object = registry
+        .get(SETTINGS, id, parse_object)?
+        .unwrap_or_default();
+    registry.merge_keys(&entry.space)?;
+    match &entry.invite_secret {
+        Some(secret) => registry.put(INVITE, id, base64url::encode(secret).as_bytes())?,
+        None => registry.remove(INVITE, id)?,
+    }
+    settings.insert(NODES, to_json_strings(&entry.nodes));
+    settings.insert(INVITED_NODES, to_json_strings(&entry.invited_nodes));
+    let constitution = entry.space.constitution_json();
+    if let Some(purpose) = entry.purpose.as_str() {
+        settings.insert(PURPOSE, purpose);
+        settings.insert(CONSTITUTION, constitution.clone());
+    }
+    registry.put(SETTINGS, id, &settings.canonical())?;
+    if listed_by(entry) == SPACE && !registry.contains(SPACE, id)? {
+        registry.put(SPACE, id, &constitution.canonical())?;
+    }
+    Ok(())
+}
+
+pub(super) fn remove(registry: &Registry, id: ContentId) -> Result<(), StorageError> {
+    PREFIXES
+        .iter()
+        .try_for_each(|prefix| registry.remove(prefix, id))
+}

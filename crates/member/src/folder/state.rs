@@ -1,0 +1,218 @@
+//! The state directory: one device's private data for one account. It is never in the data folder
+//! (05 §14.5).
+//!
+//! ```text
+//! lock                              locked by the process that has the account open
+//! device.key                        the signing key, sealed under the local key
+//! wrap.key                          opens this device's wrap of the seed; absent with a passphrase
+//! mirrors.json                      the extra mirror directories
+//! spaces/<space id>/versions.jsonl  the journal
+//! spaces/<space id>/files/          the file cache
+//! spaces/<space id>/writer          the store writer id
+//! retired/<space id>                the DID of a key whose versions in that space were deleted
+//! ```
+
+use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_record::hex;
+use minca_record::json::{Object, Value};
+use minca_record::signing::SigningKey;
+
+use super::FolderError;
+use super::entry::string_list;
+use super::vault::WrapKey;
+use crate::identity::randomness::{SystemRandomness, random_bytes};
+use crate::storage::StorageError;
+use crate::storage::files::DiskFileStore;
+use crate::storage::fs::{create_private_dir, ignore_not_found, write_atomic};
+use crate::storage::local_store::{JournalError, LocalStore};
+use crate::storage::registry::{LocalKey, parse_object};
+
+const LOCK: &str = "lock";
+const DEVICE_KEY: &str = "device.key";
+const WRAP_KEY: &str = "wrap.key";
+const MIRRORS: &str = "mirrors.json";
+const JOURNAL: &str = "versions.jsonl";
+/// The entry name that the sealed device key is bound to.
+const DEVICE_KEY_ENTRY: &str = "holdfast:device-key";
+
+/// A locked state directory.
+#[derive(Debug)]
+pub(super) struct DeviceState {
+    path: PathBuf,
+    key: LocalKey,
+    _lock: File,
+}
+
+/// The local data of one space.
+pub(super) struct SpaceState {
+    pub(super) store: LocalStore,
+    pub(super) files: DiskFileStore,
+    pub(super) writer: String,
+}
+
+impl DeviceState {
+    /// Locks the directory, creating it if necessary.
+    pub(super) fn open(path: PathBuf, key: LocalKey) -> Result<DeviceState, FolderError> {
+        let open = || {
+            create_private_dir(&path)?;
+            if fs::metadata(&path)?.permissions().mode() & 0o077 != 0 {
+                fs::set_permissions(&path, Permissions::from_mode(0o700))?;
+            }
+            OpenOptions::new()
+                .append(true)
+                .create(true)
+                .open(path.join(LOCK))
+        };
+        let lock = open().map_err(StorageError::at(&path))?;
+        match lock.try_lock() {
+            Ok(()) => Ok(DeviceState {
+                path,
+                key,
+                _lock: lock,
+            }),
+            Err(TryLockError::WouldBlock) => Err(FolderError::InUse(path)),
+            Err(TryLockError::Error(error)) => Err(StorageError::at(&path)(error).into()),
+        }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(super) fn device_key(&self) -> Result<Option<SigningKey>, StorageError> {
+        let remedy = "delete it, and this device will generate a new key";
+        read_parsed(&self.path.join(DEVICE_KEY), remedy, |sealed| {
+            let scalar = self.key.open(DEVICE_KEY_ENTRY, sealed)?;
+            SigningKey::from_scalar(scalar.as_slice().try_into().ok()?).ok()
+        })
+    }
+
+    pub(super) fn set_device_key(&self, key: &SigningKey) -> Result<(), StorageError> {
+        let path = self.path.join(DEVICE_KEY);
+        let sealed = self.key.seal(DEVICE_KEY_ENTRY, &key.scalar());
+        write(&path, &sealed.map_err(StorageError::at(&path))?)
+    }
+
+    /// Reads the key of this device's wrap from the state directory at `path`, without locking it.
+    /// A damaged key counts as absent.
+    pub(super) fn wrap_key(path: &Path) -> Result<Option<WrapKey>, StorageError> {
+        let bytes = read(&path.join(WRAP_KEY))?;
+        Ok(bytes
+            .and_then(|bytes| bytes.try_into().ok())
+            .map(WrapKey::new))
+    }
+
+    pub(super) fn ensure_wrap_key(&self) -> Result<WrapKey, StorageError> {
+        if let Some(key) = DeviceState::wrap_key(&self.path)? {
+            return Ok(key);
+        }
+        let key = WrapKey::new(random_bytes(&mut SystemRandomness)?);
+        write(&self.path.join(WRAP_KEY), &*key)?;
+        Ok(key)
+    }
+
+    pub(super) fn remove_wrap_key(&self) -> Result<(), StorageError> {
+        let path = self.path.join(WRAP_KEY);
+        let removed = ignore_not_found(fs::remove_file(&path));
+        removed.map(drop).map_err(StorageError::at(&path))
+    }
+
+    pub(super) fn mirrors(&self) -> Result<Vec<PathBuf>, StorageError> {
+        let remedy = "delete it and add the mirrors again";
+        let list = read_parsed(&self.path.join(MIRRORS), remedy, parse_object)?;
+        let paths = string_list(list.unwrap_or_default().get("mirrors"));
+        Ok(paths.into_iter().map(PathBuf::from).collect())
+    }
+
+    /// Saves the mirror directories, whose paths must be valid UTF-8.
+    pub(super) fn set_mirrors(&self, paths: &[PathBuf]) -> Result<(), StorageError> {
+        let paths = Value::array(paths.iter().filter_map(|path| path.to_str()));
+        let list = Object::from([("mirrors", paths)]);
+        write(&self.path.join(MIRRORS), &list.canonical())
+    }
+
+    /// Opens the local data of a space, creating it if necessary.
+    pub(super) fn open_space(&self, id: ContentId) -> Result<SpaceState, StorageError> {
+        let path = self.space_path(id);
+        create_private_dir(&path).map_err(StorageError::at(&path))?;
+        let (journal, writer_path) = (path.join(JOURNAL), path.join("writer"));
+        // A writer deletes the files that its journal does not reference, so a new journal needs a
+        // new writer id.
+        let stored = read(&writer_path)?.and_then(|id| String::from_utf8(id).ok());
+        let writer = match stored.filter(|id| hex::is_hex(id, 32) && journal.exists()) {
+            Some(writer) => writer,
+            None => {
+                let writer = hex::encode(&random_bytes::<16>(&mut SystemRandomness)?);
+                write(&writer_path, writer.as_bytes())?;
+                writer
+            }
+        };
+        let store = LocalStore::open(&journal).map_err(|error| match error {
+            JournalError::InvalidLine { path, .. } => StorageError::Damaged {
+                path,
+                remedy: "delete it, and its versions will be read from the data folder",
+            },
+            other => other.into(),
+        })?;
+        let files = DiskFileStore::open(path.join("files")).map_err(StorageError::at(&path))?;
+        Ok(SpaceState {
+            store,
+            files,
+            writer,
+        })
+    }
+
+    /// Deletes the local data of a space. If `device` has written there, the key is retired for
+    /// that space, because the next free positions in its lines are lost (02 §4.10).
+    pub(super) fn remove_space(&self, id: ContentId, device: Did) -> Result<(), StorageError> {
+        let (path, author) = (self.space_path(id), device.to_string());
+        let has_written = |store: LocalStore| {
+            let mut versions = store.versions();
+            versions.any(|version| version.author().as_str() == Some(&author))
+        };
+        let journal = path.join(JOURNAL);
+        if journal.exists() && LocalStore::open(&journal).map_or(true, has_written) {
+            let retired = self.path.join("retired");
+            create_private_dir(&retired).map_err(StorageError::at(&retired))?;
+            write(&retired.join(id.to_string()), author.as_bytes())?;
+        }
+        let removed = ignore_not_found(fs::remove_dir_all(&path));
+        removed.map(drop).map_err(StorageError::at(&path))
+    }
+
+    /// Returns whether `device` must no longer write in a space.
+    pub(super) fn is_retired(&self, id: ContentId, device: Did) -> Result<bool, StorageError> {
+        let retired = read(&self.path.join("retired").join(id.to_string()))?;
+        Ok(retired == Some(device.to_string().into_bytes()))
+    }
+
+    fn space_path(&self, id: ContentId) -> PathBuf {
+        self.path.join("spaces").join(id.to_string())
+    }
+}
+
+fn read(path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
+    ignore_not_found(fs::read(path)).map_err(StorageError::at(path))
+}
+
+fn read_parsed<T>(
+    path: &Path,
+    remedy: &'static str,
+    parse: impl FnOnce(&[u8]) -> Option<T>,
+) -> Result<Option<T>, StorageError> {
+    let damaged = || StorageError::Damaged {
+        path: path.to_owned(),
+        remedy,
+    };
+    let parsed = read(path)?.map(|bytes| parse(&bytes).ok_or_else(damaged));
+    parsed.transpose()
+}
+
+fn write(path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
+    write_atomic(path, bytes, 0o600).map_err(StorageError::at(path))
+}

@@ -1,0 +1,256 @@
+//! Access to a directory that other, possibly hostile, writers share (05 §14.3, §14.4).
+//!
+//! Every operation resolves the path from the root, one name at a time and with `O_NOFOLLOW`.
+//! Symbolic links and special files count as absent. No handle stays open, so a drive can be
+//! unplugged between operations.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+
+use minca_record::hex;
+use rustix::fs::{self, AtFlags, Dir, FileType, Mode, OFlags};
+use rustix::io::Errno;
+
+use super::StorageError;
+use crate::identity::randomness::{SystemRandomness, random_bytes};
+
+const TEMP_SUFFIX: &str = ".tmp";
+const READ: OFlags = OFlags::RDONLY.union(OFlags::CLOEXEC);
+const SUBDIRECTORY: OFlags = READ.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW);
+
+/// The path of a directory, which need not exist, below a root that the user chose.
+#[derive(Clone, Debug)]
+pub(crate) struct Directory {
+    root: PathBuf,
+    names: Vec<String>,
+}
+
+impl Directory {
+    /// Refers to `root`, which may contain symbolic links. Operations fail while it is missing.
+    pub(crate) fn new(root: &Path) -> Directory {
+        Directory {
+            root: root.to_owned(),
+            names: Vec::new(),
+        }
+    }
+
+    pub(crate) fn join(&self, name: impl ToString) -> Directory {
+        let mut child = self.clone();
+        child.names.push(name.to_string());
+        child
+    }
+
+    /// Returns the path of an entry, for messages.
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        let mut path = self.root.clone();
+        path.extend(&self.names);
+        path.join(name)
+    }
+
+    /// Creates the directory and its parents below the root.
+    pub(crate) fn create(&self) -> Result<(), StorageError> {
+        let created = self.open_or_create().map(drop);
+        created.map_err(StorageError::at(&self.path("")))
+    }
+
+    /// Returns the sorted names of the regular files, except temporary ones.
+    pub(crate) fn files(&self) -> Result<Vec<String>, StorageError> {
+        let mut names = self.list(FileType::RegularFile)?;
+        names.retain(|name| !name.ends_with(TEMP_SUFFIX));
+        Ok(names)
+    }
+
+    /// Returns the sorted names of the subdirectories, except temporary ones.
+    pub(crate) fn subdirectories(&self) -> Result<Vec<String>, StorageError> {
+        let mut names = self.list(FileType::Directory)?;
+        names.retain(|name| !name.ends_with(TEMP_SUFFIX));
+        Ok(names)
+    }
+
+    /// Opens a regular file for reading.
+    pub(crate) fn open_file(&self, name: &str) -> Result<Option<File>, StorageError> {
+        self.if_present(name, |directory| {
+            // Without NONBLOCK, opening a FIFO would block until it has a writer.
+            let flags = READ | OFlags::NOFOLLOW | OFlags::NONBLOCK;
+            let opened = fs::openat(directory, checked(name)?, flags, Mode::empty());
+            let Some(file) = none_if_absent(opened)?.map(File::from) else {
+                return Ok(None);
+            };
+            Ok(file.metadata()?.is_file().then_some(file))
+        })
+    }
+
+    /// Reads a regular file. Fails if it is larger than `max_bytes`.
+    pub(crate) fn read(&self, name: &str, max_bytes: u64) -> Result<Option<Vec<u8>>, StorageError> {
+        let read = |file: File| {
+            if file.metadata()?.len() > max_bytes {
+                let message = format!("the file exceeds the limit of {max_bytes} bytes");
+                return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+            }
+            let mut bytes = Vec::new();
+            file.take(max_bytes).read_to_end(&mut bytes)?;
+            Ok(bytes)
+        };
+        let bytes = self.open_file(name)?.map(read).transpose();
+        bytes.map_err(StorageError::at(&self.path(name)))
+    }
+
+    /// Atomically and durably replaces a file, creating the directory if necessary.
+    pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
+        self.write_with(name, |file| file.write_all(bytes))
+    }
+
+    /// Like [`write`](Directory::write), with the content that `fill` writes.
+    pub(crate) fn write_with(
+        &self,
+        name: &str,
+        fill: impl FnOnce(&mut File) -> io::Result<()>,
+    ) -> Result<(), StorageError> {
+        // Another client may be replacing the same file.
+        let unique = hex::encode(&random_bytes::<8>(&mut SystemRandomness)?);
+        let write = || -> io::Result<()> {
+            let temp = format!("{}.{unique}{TEMP_SUFFIX}", checked(name)?);
+            let directory = self.open_or_create()?;
+            let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+            let mode = Mode::RUSR | Mode::WUSR;
+            let mut file = File::from(fs::openat(&directory, &temp, flags, mode)?);
+            let written = fill(&mut file)
+                .and_then(|()| file.sync_all())
+                .and_then(|()| Ok(fs::renameat(&directory, &temp, &directory, name)?));
+            if written.is_err() {
+                // Report the original error, not a cleanup failure.
+                let _ = fs::unlinkat(&directory, &temp, AtFlags::empty());
+            }
+            written.and_then(|()| Ok(fs::fsync(&directory)?))
+        };
+        write().map_err(StorageError::at(&self.path(name)))
+    }
+
+    /// Durably removes a file, if it exists.
+    pub(crate) fn remove(&self, name: &str) -> Result<(), StorageError> {
+        let removed = self.if_present(name, |directory| {
+            let removed = fs::unlinkat(directory, checked(name)?, AtFlags::empty());
+            let synced = none_if_absent(removed)?.map(|()| fs::fsync(directory));
+            Ok(synced.transpose()?)
+        });
+        removed.map(drop)
+    }
+
+    /// Removes the temporary files left by a crash. Only the directory's sole writer may call this.
+    pub(crate) fn remove_temp_files(&self) -> Result<(), StorageError> {
+        let names = self.list(FileType::RegularFile)?;
+        let mut names = names.iter().filter(|name| name.ends_with(TEMP_SUFFIX));
+        names.try_for_each(|name| self.remove(name))
+    }
+
+    /// Removes a subdirectory and `depth` levels of directories below it. Directories that contain
+    /// anything else are left in place.
+    pub(crate) fn remove_tree(&self, name: &str, depth: usize) -> Result<(), StorageError> {
+        let child = self.join(name);
+        for file in child.list(FileType::RegularFile)? {
+            child.remove(&file)?;
+        }
+        if let Some(depth) = depth.checked_sub(1) {
+            for directory in child.subdirectories()? {
+                child.remove_tree(&directory, depth)?;
+            }
+        }
+        let removed = self.if_present(name, |directory| {
+            Ok(fs::unlinkat(directory, checked(name)?, AtFlags::REMOVEDIR).ok())
+        });
+        removed.map(drop)
+    }
+
+    fn list(&self, wanted: FileType) -> Result<Vec<String>, StorageError> {
+        let names = self.if_present("", |directory| {
+            let mut names = Vec::new();
+            for entry in Dir::read_from(directory)? {
+                let entry = entry?;
+                let name = entry.file_name().to_str().ok();
+                let Some(name) = name.filter(|name| checked(name).is_ok()) else {
+                    continue;
+                };
+                let kind = match entry.file_type() {
+                    FileType::Unknown => {
+                        let stat = fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW);
+                        none_if_absent(stat)?.map(|stat| FileType::from_raw_mode(stat.st_mode))
+                    }
+                    kind => Some(kind),
+                };
+                if kind == Some(wanted) {
+                    names.push(name.to_owned());
+                }
+            }
+            names.sort_unstable();
+            Ok(Some(names))
+        });
+        Ok(names?.unwrap_or_default())
+    }
+
+    /// Runs an operation on the entry `name`. Returns `None` if the directory is absent.
+    fn if_present<T>(
+        &self,
+        name: &str,
+        operation: impl FnOnce(&OwnedFd) -> io::Result<Option<T>>,
+    ) -> Result<Option<T>, StorageError> {
+        let mut directory = self.open_root().map_err(StorageError::at(&self.root))?;
+        let run = || {
+            for name in &self.names {
+                let child = fs::openat(&directory, checked(name)?, SUBDIRECTORY, Mode::empty());
+                match none_if_absent(child)? {
+                    Some(child) => directory = child,
+                    None => return Ok(None),
+                }
+            }
+            operation(&directory)
+        };
+        run().map_err(StorageError::at(&self.path(name)))
+    }
+
+    fn open_root(&self) -> io::Result<OwnedFd> {
+        Ok(fs::open(
+            &self.root,
+            READ | OFlags::DIRECTORY,
+            Mode::empty(),
+        )?)
+    }
+
+    fn open_or_create(&self) -> io::Result<OwnedFd> {
+        let mut directory = self.open_root()?;
+        for name in &self.names {
+            let name = checked(name)?;
+            let open = || fs::openat(&directory, name, SUBDIRECTORY, Mode::empty());
+            let child = match open() {
+                Err(Errno::NOENT) => match fs::mkdirat(&directory, name, Mode::RWXU) {
+                    Ok(()) | Err(Errno::EXIST) => fs::fsync(&directory).and_then(|()| open()),
+                    Err(error) => Err(error),
+                },
+                opened => opened,
+            };
+            directory = none_if_absent(child)?.ok_or_else(|| {
+                io::Error::other(format!(
+                    "{name} is a link or a file: move it out of the folder"
+                ))
+            })?;
+        }
+        Ok(directory)
+    }
+}
+
+/// Rejects a name that could reach outside its directory (05 §14.4).
+fn checked(name: &str) -> io::Result<&str> {
+    match matches!(name, "" | "." | "..") || name.contains(['/', '\\', '\0']) {
+        true => Err(io::ErrorKind::InvalidFilename.into()),
+        false => Ok(name),
+    }
+}
+
+/// Maps the errors for a missing entry, a symbolic link and a socket to `None`.
+fn none_if_absent<T>(result: rustix::io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NXIO) => Ok(None),
+        other => Ok(Some(other?)),
+    }
+}

@@ -1,0 +1,191 @@
+//! The registry store of a data folder: one file per entry, sealed under the account's local key
+//! (05 §12, §14.3, §15).
+
+use std::fmt;
+use std::io;
+
+use clock::UnixTime;
+use minca_record::base64url;
+use minca_record::content_id::ContentId;
+use minca_record::derive::{SpaceKey, local_key};
+use minca_record::envelope::{self, AT_REST};
+use minca_record::file_name::{decode_file_name, encode_file_name};
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
+use zeroize::Zeroizing;
+
+use super::StorageError;
+use super::directory::Directory;
+use crate::identity::Account;
+use crate::identity::randomness::{SystemRandomness, random_bytes};
+use crate::space::Space;
+
+/// The prefix of the entry with a space's keys.
+pub(crate) const KEYS: &str = "spacekey:";
+
+const MAX_ENTRY_BYTES: u64 = 4 << 20;
+
+/// The key that seals an account's entries at rest (01 §11.1).
+#[derive(Clone)]
+pub(crate) struct LocalKey(Zeroizing<[u8; 32]>);
+
+impl LocalKey {
+    pub(crate) fn new(account: &Account) -> LocalKey {
+        LocalKey(Zeroizing::new(local_key(account.seed())))
+    }
+
+    /// Encrypts the value of the entry `entry`.
+    pub(crate) fn seal(&self, entry: &str, value: &[u8]) -> io::Result<Vec<u8>> {
+        let nonce = random_bytes(&mut SystemRandomness).map_err(io::Error::other)?;
+        let bound = Object::from([("entry", entry)]);
+        envelope::seal(&self.0, AT_REST, &bound, value, nonce).map_err(io::Error::other)
+    }
+
+    /// Decrypts a value. Returns `None` unless this account sealed it for `entry`.
+    pub(crate) fn open(&self, entry: &str, sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+        let opened = envelope::open(&self.0, AT_REST, &Object::from([("entry", entry)]), sealed);
+        opened.ok().map(Zeroizing::new)
+    }
+}
+
+impl fmt::Debug for LocalKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("LocalKey(..)")
+    }
+}
+
+/// An account's registry store. An entry is addressed by a prefix and a space id.
+#[derive(Clone, Debug)]
+pub(crate) struct Registry {
+    entries: Directory,
+    key: LocalKey,
+}
+
+impl Registry {
+    pub(crate) fn new(entries: Directory, key: LocalKey) -> Registry {
+        Registry { entries, key }
+    }
+
+    /// Returns the spaces that have an entry with this prefix.
+    pub(crate) fn list(&self, prefix: &str) -> Result<Vec<ContentId>, StorageError> {
+        let id =
+            |name: &String| ContentId::parse(decode_file_name(name)?.strip_prefix(prefix)?).ok();
+        Ok(self.entries.files()?.iter().filter_map(id).collect())
+    }
+
+    pub(crate) fn contains(&self, prefix: &str, id: ContentId) -> Result<bool, StorageError> {
+        Ok(self.entries.open_file(&file_name(prefix, id))?.is_some())
+    }
+
+    /// Reads, decrypts and parses an entry. It is damaged if `parse` returns `None`.
+    pub(crate) fn get<T>(
+        &self,
+        prefix: &str,
+        id: ContentId,
+        parse: impl FnOnce(&[u8]) -> Option<T>,
+    ) -> Result<Option<T>, StorageError> {
+        let name = file_name(prefix, id);
+        let Some(sealed) = self.entries.read(&name, MAX_ENTRY_BYTES)? else {
+            return Ok(None);
+        };
+        let opened = self.key.open(&format!("{prefix}{id}"), &sealed);
+        match opened.and_then(|opened| parse(&opened)) {
+            None => Err(StorageError::Damaged {
+                path: self.entries.path(&name),
+                remedy: "restore it from a backup, or delete it and join the space again",
+            }),
+            value => Ok(value),
+        }
+    }
+
+    /// Seals and writes an entry, unless it already has this value.
+    pub(crate) fn put(
+        &self,
+        prefix: &str,
+        id: ContentId,
+        value: &[u8],
+    ) -> Result<(), StorageError> {
+        if let Ok(Some(true)) = self.get(prefix, id, |stored| Some(stored == value)) {
+            return Ok(());
+        }
+        let name = file_name(prefix, id);
+        let sealed = self.key.seal(&format!("{prefix}{id}"), value);
+        let sealed = sealed.map_err(StorageError::at(&self.entries.path(&name)))?;
+        self.entries.write(&name, &sealed)
+    }
+
+    pub(crate) fn remove(&self, prefix: &str, id: ContentId) -> Result<(), StorageError> {
+        self.entries.remove(&file_name(prefix, id))
+    }
+
+    /// Returns a space's keys, with the current one last.
+    pub(crate) fn keys(&self, id: ContentId) -> Result<Vec<SpaceKey>, StorageError> {
+        let ring = self.get(KEYS, id, KeyRing::parse)?.unwrap_or_default();
+        let current = ring.object.str_member("current");
+        let mut keys: Vec<SpaceKey> = ring.keys.into_iter().map(|(key, _)| key).collect();
+        keys.sort_by_cached_key(|key| current == Some(&key.key_id()));
+        Ok(keys)
+    }
+
+    /// Adds the keys of `space` to the stored ones. No key is ever removed.
+    pub(crate) fn merge_keys(&self, space: &Space) -> Result<(), StorageError> {
+        let ring = self.get(KEYS, space.id(), KeyRing::parse)?;
+        let KeyRing {
+            mut object,
+            mut keys,
+        } = ring.unwrap_or_default();
+        let stored_count = keys.len();
+        for key in space.space_keys() {
+            if !keys.iter().any(|(stored, _)| stored == key) {
+                keys.push((key.clone(), key_json(key)));
+            }
+        }
+        let newest = space.space_keys().last();
+        let Some(newest) = newest.filter(|_| keys.len() > stored_count) else {
+            return Ok(());
+        };
+        // A current key that this client lacks comes from a client that is further ahead.
+        let current = object.str_member("current");
+        if current.is_none_or(|current| space.key_by_id(current).is_some()) {
+            object.insert("current", newest.key_id());
+        }
+        object.insert("keys", Value::array(keys.into_iter().map(|(_, json)| json)));
+        self.put(KEYS, space.id(), &Zeroizing::new(object.canonical()))
+    }
+}
+
+/// A `spacekey:` entry. The JSON is kept so that unknown fields survive a rewrite.
+#[derive(Default)]
+struct KeyRing {
+    object: Object,
+    keys: Vec<(SpaceKey, Value)>,
+}
+
+impl KeyRing {
+    fn parse(bytes: &[u8]) -> Option<KeyRing> {
+        let object = parse_object(bytes)?;
+        let keys = object.get("keys")?.as_array()?.iter().map(|json| {
+            let key = SpaceKey::parse(json.as_object()?.str_member("raw")?)?;
+            Some((key, json.clone()))
+        });
+        let keys = keys.collect::<Option<_>>()?;
+        Some(KeyRing { object, keys })
+    }
+}
+
+/// Parses a JSON object.
+pub(crate) fn parse_object(bytes: &[u8]) -> Option<Object> {
+    from_slice(bytes, MAX_MESSAGE_DEPTH).ok()?.into_object()
+}
+
+fn key_json(key: &SpaceKey) -> Value {
+    Value::from(Object::from([
+        ("id", Value::from(key.key_id())),
+        ("raw", base64url::encode(key.bytes()).into()),
+        ("createdAt", UnixTime::now().to_string().into()),
+        ("version", 1_u32.into()),
+    ]))
+}
+
+fn file_name(prefix: &str, id: ContentId) -> String {
+    encode_file_name(&format!("{prefix}{id}"))
+}
