@@ -5,6 +5,7 @@
 mod client;
 mod commands;
 mod demo;
+mod folder;
 mod host_vectors;
 mod replica;
 mod support;

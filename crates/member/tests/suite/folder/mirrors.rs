@@ -1,0 +1,148 @@
+//! Tests of pushing, compaction and extra mirrors.
+
+use std::fs;
+
+use clock::UnixTime;
+
+use crate::support::cli::{device_with_notes, json_lines, run_err, run_ok, str_field};
+use crate::support::folders::{
+    SharedFolder, film, notes, plant, read_file, snapshot, write_film, write_note,
+};
+
+#[test]
+fn segments_do_not_pile_up() {
+    let shared = SharedFolder::new();
+    write_note(&mut shared.replica("b"), "other");
+    let others = shared.segments();
+    let mut replica = shared.replica("a");
+    for number in 0..30 {
+        write_note(&mut replica, &number.to_string());
+        replica.sync_mirrors().unwrap();
+        assert!(shared.segments().len() <= 9);
+    }
+    assert!(others[0].exists());
+    assert_eq!(notes(&shared.replica("new")).len(), 31);
+}
+
+#[test]
+fn large_push_is_split_and_not_rewritten() {
+    let shared = SharedFolder::new();
+    let mut replica = shared.replica("a");
+    for _ in 0..3 {
+        write_note(&mut replica, &"x".repeat(400_000));
+    }
+    drop(replica);
+    let large = shared.segments();
+    assert_eq!(large.len(), 2);
+    let mut replica = shared.replica("a");
+    for _ in 0..10 {
+        write_note(&mut replica, "small");
+        replica.sync_mirrors().unwrap();
+    }
+    assert!(large.iter().all(|path| path.exists()));
+    assert_eq!(notes(&shared.replica("new")).len(), 13);
+}
+
+#[test]
+fn deleted_body_and_file_are_removed_by_their_writer() {
+    let shared = SharedFolder::new();
+    let (version, _) = write_film(&mut shared.replica("a"));
+    let body = str::from_utf8(version.body_canonical().unwrap()).unwrap();
+    let has_body = || {
+        shared
+            .segments()
+            .iter()
+            .any(|path| fs::read_to_string(path).unwrap().contains(body))
+    };
+    let file_count = || snapshot(&shared.stored("spaces/files")).len();
+    shared
+        .replica("b")
+        .delete(version.key(), UnixTime::now())
+        .unwrap();
+    assert!(has_body() && file_count() == 2);
+    shared.replica("a");
+    assert!(!has_body() && file_count() == 0);
+    assert_eq!(shared.replica("new").store().len(), 2);
+}
+
+#[test]
+fn lost_or_damaged_data_is_pushed_again() {
+    let shared = SharedFolder::new();
+    let mut replica = shared.replica("a");
+    let (_, file) = write_film(&mut replica);
+    replica.sync_mirrors().unwrap();
+    fs::remove_dir_all(shared.stored("spaces")).unwrap();
+    drop(replica);
+    let segment = shared.segments().remove(0);
+    fs::write(&segment, "{\"v\":8,").unwrap();
+    let leftover = segment.with_extension("tmp");
+    plant(&leftover, "from a crash");
+    shared.replica("a");
+    assert!(!segment.exists() && !leftover.exists());
+    let mut new = shared.replica("new");
+    assert_eq!(new.store().len(), 1);
+    assert_eq!(read_file(&mut new, &file).unwrap(), film());
+}
+
+#[test]
+fn unplugged_mirror_warns_and_catches_up() {
+    let shared = SharedFolder::new();
+    let (drive, unplugged) = (shared.path("drive"), shared.path("unplugged"));
+    shared.open("a").add_mirror(&drive).unwrap();
+    let mut replica = shared.replica("a");
+    fs::rename(&drive, &unplugged).unwrap();
+    // The mirror also gets a file that this device has never read.
+    let (_, file) = write_film(&mut shared.replica("b"));
+    write_note(&mut replica, "offline");
+    replica.sync_mirrors().unwrap();
+    replica.sync_mirrors().unwrap();
+    let warnings = shared.take_warnings();
+    assert!(
+        warnings.len() == 1 && warnings[0].contains("drive"),
+        "{warnings:?}"
+    );
+    assert!(!drive.exists());
+
+    fs::rename(&unplugged, &drive).unwrap();
+    drop(replica);
+    fs::remove_dir_all(shared.stored("spaces")).unwrap();
+    shared.open("restorer").add_mirror(&drive).unwrap();
+    shared.replica("restorer");
+    let mut new = shared.replica("new");
+    assert_eq!(notes(&new), ["offline"]);
+    assert_eq!(read_file(&mut new, &file).unwrap(), film());
+}
+
+#[tokio::test]
+async fn two_folders_sync_through_a_mirror() {
+    let (temp_dir, first) = device_with_notes().await;
+    let path = |name: &str| temp_dir.path().join(name).display().to_string();
+    let [mirror, card, original, copy] = ["mirror", "card", "film", "copy"].map(path);
+    let second = temp_dir.path().join("second");
+    fs::write(&original, film()).unwrap();
+    run_ok(&first, &["card", &card, "--with-account"]).await;
+    run_ok(&second, &["join", &card]).await;
+    for folder in [&first, &first, &second] {
+        run_ok(folder, &["mirror", "add", &mirror]).await;
+    }
+    assert_eq!(run_ok(&first, &["mirror", "list"]).await.lines().count(), 1);
+    assert!(run_ok(&second, &["list"]).await.contains("from the first"));
+    let put = json_lines(&run_ok(&second, &["file", "put", &original, "--json"]).await);
+    run_ok(&first, &["file", "get", str_field(&put[0], "key"), &copy]).await;
+    assert_eq!(fs::read(&copy).unwrap(), film());
+
+    run_ok(&first, &["mirror", "remove", &mirror]).await;
+    run_ok(&first, &["write", "app.note", "\"not mirrored\""]).await;
+    assert!(!run_ok(&second, &["list"]).await.contains("not mirrored"));
+    assert!(
+        run_err(&first, &["mirror", "remove", &mirror])
+            .await
+            .contains("not a mirror")
+    );
+    let inside = path("first/mirror");
+    assert!(
+        run_err(&first, &["mirror", "add", &inside])
+            .await
+            .contains("outside the data folder")
+    );
+}

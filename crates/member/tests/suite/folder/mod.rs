@@ -1,0 +1,7 @@
+//! Tests of the data folder, the state directory and mirrors.
+
+mod accounts;
+mod format;
+mod hostile;
+mod mirrors;
+mod sharing;
