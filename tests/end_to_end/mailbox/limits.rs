@@ -112,3 +112,22 @@ async fn oversized_messages_and_suspended_addresses_are_disconnected() {
     drop(client);
     kit.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fast_sender_is_throttled_but_stays_connected() {
+    let kit = Kit::start().await;
+    let mut client = Client::connect(kit.host(), 1).await;
+    let mut is_throttled = async || {
+        for _ in 0..10 {
+            client.socket.send_binary(&[0; 60_000]).await.unwrap();
+        }
+        client.assert_idle().await;
+        let series = r#"minca_host_mailbox_limit_hits_total{limit="read_bytes"}"#;
+        kit.metrics().await.contains(series)
+    };
+    eventually!(is_throttled().await);
+    let sync_series = r#"minca_host_connection_limit_hits_total{limit="read_bytes"} 0"#;
+    assert!(kit.metrics().await.contains(sync_series));
+    drop(client);
+    kit.finish().await;
+}
