@@ -5,5 +5,6 @@ mod doctor;
 mod explain;
 mod export_import;
 mod load;
+mod member_crashes;
 mod operator;
 mod verify;

@@ -220,3 +220,31 @@ async fn a_closed_carry_space_is_replaced_by_the_next_generation() {
     register_secrets(&mut kit, &device);
     kit.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_reads_a_folder_bucket_as_a_mirror() {
+    let mut kit = Kit::start_with(FREE_HOSTING).await;
+    let temporary = tempfile::tempdir().unwrap();
+    let path = |name: &str| temporary.path().join(name);
+    let [card, film, copy] = ["card", "film", "copy"].map(|name| path(name).display().to_string());
+    let (first, second) = (path("first"), path("second"));
+    std::fs::write(&film, vec![7; 300_000]).unwrap();
+    member(&first, &["init"]).await;
+    member(&first, &["found", "Notes"]).await;
+    member(&first, &["card", &card]).await;
+    member(&first, &["host", "use", &kit.http_url()]).await;
+    let put = member(&first, &["file", "put", &film, "--json"]).await;
+    let put: serde_json::Value = serde_json::from_str(&put).unwrap();
+    kit.stop().await;
+
+    member(&second, &["join", &card]).await;
+    member(&second, &["mirror", "add", kit.bucket().to_str().unwrap()]).await;
+    member(
+        &second,
+        &["file", "get", put["key"].as_str().unwrap(), &copy],
+    )
+    .await;
+    assert_eq!(std::fs::read(&copy).unwrap(), std::fs::read(&film).unwrap());
+    kit.restart().await;
+    kit.finish().await;
+}

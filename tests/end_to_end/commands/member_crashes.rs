@@ -1,0 +1,388 @@
+//! Kills `holdfast member` at each of its file system changes, and checks that the folder stays
+//! usable.
+//!
+//! A first run under strace lists the command's changes. Then, for each one, strace kills the command
+//! on a fresh copy of the device just before that system call. A killed `write` is also checked with
+//! half of its bytes written. To cover another command, prepare a [`Device`] and call
+//! [`Device::kill_at_every_change`]. This simulates a crash of the process, not a power failure.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::fs::{self, OpenOptions};
+use std::io::Write;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use member::folder::entry::Purpose;
+use member::folder::{DataFolder, FolderError, MemberFolder};
+use member::replica::Replica;
+use member::space::OpenedBody;
+use member::storage::files::content_length;
+use minca_record::hex;
+use tempfile::TempDir;
+
+use crate::support::{BINARY, folder_flags, member, now, open_folder, state_dir};
+
+/// Names that the platform lacks are ignored because of the `?`.
+const SYSTEM_CALLS: &str = "openat,write,ftruncate,?mkdir,mkdirat,?rename,?renameat,renameat2,\
+                            ?unlink,unlinkat,?rmdir,?chmod,fchmodat";
+const SIGKILL: i32 = 9;
+
+/// A data folder, its state directory and any input files, in the commands' working directory.
+struct Device(TempDir);
+
+impl Device {
+    fn empty() -> Device {
+        Device(tempfile::tempdir().unwrap())
+    }
+
+    /// Creates a device with a private space that contains the note `kept`.
+    async fn with_note() -> Device {
+        let device = Device::empty();
+        device.run(&["init"]).await;
+        device.run(&["found", "Notes"]).await;
+        device.run(&["write", "app.note", "\"kept\""]).await;
+        fs::write(device.path("film"), vec![7; 300_000]).unwrap();
+        device
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().canonicalize().unwrap().join(name)
+    }
+
+    fn folder(&self) -> PathBuf {
+        self.path("folder")
+    }
+
+    async fn run(&self, arguments: &[&str]) -> String {
+        member(&self.folder(), arguments).await
+    }
+
+    fn copy(&self) -> Device {
+        let copy = Device::empty();
+        let mut command = Command::new("cp");
+        command.arg("-a").arg(self.path(".")).arg(copy.0.path());
+        assert!(command.status().unwrap().success());
+        copy
+    }
+
+    /// Runs the binary under strace. Returns the log, and whether the command was killed.
+    fn trace(&self, arguments: &[&str], kill_at: Option<&str>) -> (String, bool) {
+        let mut strace = Command::new("strace");
+        strace.args(["-o", "trace", "-y", "-xx", "-s", "1000000"]);
+        strace.arg(format!("--trace={SYSTEM_CALLS}"));
+        strace.args(kill_at.map(|call| format!("--inject={call}:signal=KILL")));
+        strace
+            .args([BINARY, "member"])
+            .args(folder_flags(&self.folder()));
+        let output = strace.args(arguments).current_dir(self.0.path()).output();
+        let output = output.expect("strace must be installed");
+        let is_killed = output.status.signal() == Some(SIGKILL);
+        assert!(is_killed || output.status.success(), "{output:?}");
+        (fs::read_to_string(self.path("trace")).unwrap(), is_killed)
+    }
+
+    /// Returns the file and the bytes of a logged `write` to a file of this device.
+    fn parse_write(&self, line: &str) -> Option<(PathBuf, Vec<u8>)> {
+        let decode = |text: &str| hex::decode(&text.replace("\\x", ""));
+        let (_, rest) = line.strip_prefix("write(")?.split_once('<')?;
+        let (path, rest) = rest.split_once(">, \"")?;
+        let path = PathBuf::from(String::from_utf8(decode(path)?).ok()?);
+        let bytes = decode(rest.split_once('"')?.0)?;
+        path.starts_with(self.path("")).then_some((path, bytes))
+    }
+
+    /// Returns the logged changes and the first output, as `name:when=N`.
+    fn kill_points(&self, log: &str) -> Vec<String> {
+        let (mut counts, mut points, mut has_output) = (HashMap::new(), Vec::new(), false);
+        for line in log.lines() {
+            let Some((name, _)) = line.split_once('(') else {
+                continue;
+            };
+            let count = counts
+                .entry(name)
+                .and_modify(|count| *count += 1)
+                .or_insert(1);
+            let is_point = match name {
+                "write" if line.starts_with("write(1<") => {
+                    !std::mem::replace(&mut has_output, true)
+                }
+                "write" => self.parse_write(line).is_some(),
+                "openat" => line.contains("O_CREAT"),
+                _ => line.ends_with("= 0"),
+            };
+            points.extend(is_point.then(|| format!("{name}:when={count}")));
+        }
+        points
+    }
+
+    /// Calls `check` on a copy of this device for each way of interrupting the command, and for a
+    /// complete run. Its second argument is whether the command got as far as reporting success.
+    async fn kill_at_every_change(&self, arguments: &[&str], check: impl AsyncFn(&Device, bool)) {
+        testkit::services::assert_declared("strace");
+        let complete = self.copy();
+        let points = complete.kill_points(&complete.trace(arguments, None).0);
+        check(&complete, true).await;
+        let (mut kills, mut torn_writes) = (0, 0);
+        for point in &points {
+            println!("killing at {point}");
+            let device = self.copy();
+            // A command that uses the network may make fewer calls this time.
+            let (log, is_killed) = device.trace(arguments, Some(point));
+            kills += usize::from(is_killed);
+            let is_acknowledged = log.contains("\nwrite(1<");
+            let last_call = log.lines().rfind(|line| line.ends_with("= ?"));
+            if let Some((path, bytes)) = last_call.and_then(|line| device.parse_write(line)) {
+                let torn = device.copy();
+                let path = torn
+                    .0
+                    .path()
+                    .join(path.strip_prefix(device.path("")).unwrap());
+                let mut file = OpenOptions::new().append(true).open(path).unwrap();
+                file.write_all(&bytes[..bytes.len() / 2]).unwrap();
+                check(&torn, is_acknowledged).await;
+                torn_writes += 1;
+            }
+            check(&device, is_acknowledged).await;
+        }
+        println!("{kills} kills, {torn_writes} torn writes");
+        assert!(kills > points.len() / 2, "{kills} of {points:?}");
+    }
+
+    /// Like [`kill_at_every_change`](Device::kill_at_every_change), for a command after which
+    /// `is_done` holds for the [`contents`]. It may remove only the contents in `removed`.
+    async fn assert_survives(
+        &self,
+        arguments: &[&str],
+        removed: &[&str],
+        is_done: impl Fn(&BTreeSet<String>) -> bool,
+    ) {
+        let folder = open_folder(&self.folder());
+        let (code, key) = (folder.account().recovery_code(), folder.device().did());
+        let mut kept = contents(&folder);
+        assert!(!is_done(&kept));
+        kept.retain(|item| !removed.contains(&item.as_str()));
+        drop(folder);
+        let check = async |device: &Device, is_acknowledged: bool| {
+            // The folder alone has everything that was acknowledged.
+            let found = contents(&device.open("new-state", &code));
+            assert!(found.is_superset(&kept), "{found:?}");
+            assert!(is_done(&found) || !is_acknowledged, "{found:?}");
+
+            // The device continues with its key, and publishes any write in its journal.
+            let folder = device.open("folder.state", &code);
+            assert_eq!(folder.device().did(), key);
+            for mut replica in replicas(&folder) {
+                replica.create("app.note", "after".into(), now()).unwrap();
+                replica.maintain(now()).unwrap();
+            }
+            let other = device.open("new-state", &code);
+            assert_eq!(contents(&other), contents(&folder));
+            replicas(&other).for_each(|replica| assert_no_fork(&replica));
+        };
+        self.kill_at_every_change(arguments, check).await;
+    }
+
+    /// Opens the folder with a state directory. Any warning fails the test.
+    fn open(&self, state: &str, secret: &str) -> MemberFolder {
+        let data = DataFolder::new(&self.folder(), &self.path(state)).unwrap();
+        let data = data.on_warning(|message| panic!("{message}"));
+        let summary = data.select(None).unwrap();
+        let account = data.unlock(&summary, Some(secret)).unwrap();
+        data.open(&summary, account).unwrap()
+    }
+}
+
+/// Opens the spaces other than the account's own.
+fn replicas(folder: &MemberFolder) -> impl Iterator<Item = Replica> {
+    let entries = folder.spaces().unwrap().into_iter();
+    let entries = entries.filter(|entry| entry.purpose == Purpose::Records);
+    entries.map(|entry| folder.replica(&entry).unwrap())
+}
+
+/// Describes the spaces, their numbers of keys, their notes and their files. All must be readable.
+fn contents(folder: &MemberFolder) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for mut replica in replicas(folder) {
+        let space = replica.space();
+        assert!(space.current_key().is_some());
+        found.insert(format!(
+            "space {}",
+            space.constitution().name().to_string_lossy()
+        ));
+        found.extend((1..=space.space_keys().count()).map(|number| format!("key {number}")));
+        let records = ["app.note", "app.file"].map(|name| replica.records(Some(name)));
+        for record in records.into_iter().flatten() {
+            let OpenedBody::Body(body) = &record.body else {
+                panic!("unreadable record in {}", record.collection);
+            };
+            found.extend(body.as_str().map(|text| format!("note {text}")));
+            for file in replica.attached_files(&record.id) {
+                let (range, mut bytes) = (0..content_length(file.reference.size), Vec::new());
+                replica.read_file(&file, &range, &mut bytes).unwrap();
+                found.insert(format!("file of {} bytes", bytes.len()));
+            }
+        }
+    }
+    found
+}
+
+fn assert_no_fork(replica: &Replica) {
+    let mut positions = HashSet::new();
+    for version in replica.store().versions() {
+        assert!(positions.insert((version.author(), version.collection(), version.log().n)));
+    }
+}
+
+fn segment_count(directory: &Path) -> usize {
+    let paths = fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let count = |path: PathBuf| match path.is_dir() {
+        true => segment_count(&path),
+        false => usize::from(path.extension().is_some_and(|extension| extension == "seg")),
+    };
+    paths.map(count).sum()
+}
+
+#[tokio::test]
+async fn init_leaves_no_account_or_a_usable_one() {
+    let check = async |device: &Device, is_acknowledged: bool| {
+        let folder = device.folder();
+        if let Err(error) = MemberFolder::open(&folder, &state_dir(&folder), None) {
+            assert!(
+                matches!(error, FolderError::NoAccount(_)) && !is_acknowledged,
+                "{error}"
+            );
+            device.run(&["init"]).await;
+        }
+        device.run(&["found", "Notes"]).await;
+        let account = open_folder(&folder).account().clone();
+        let list = fs::read_to_string(folder.join("accounts.json")).unwrap();
+        assert!(list.contains(&account.did().to_string()));
+        let found = contents(&device.open("new-state", &account.recovery_code()));
+        assert!(found.contains("space Notes"));
+    };
+    Device::empty().kill_at_every_change(&["init"], check).await;
+}
+
+#[tokio::test]
+async fn found_survives() {
+    let device = Device::with_note().await;
+    let is_done = |found: &BTreeSet<String>| found.contains("space Films");
+    device
+        .assert_survives(&["found", "Films"], &[], is_done)
+        .await;
+}
+
+#[tokio::test]
+async fn first_write_in_a_space_survives() {
+    let device = Device::empty();
+    device.run(&["init"]).await;
+    device.run(&["found", "Notes"]).await;
+    let is_done = |found: &BTreeSet<String>| found.contains("note new");
+    device
+        .assert_survives(&["write", "app.note", "\"new\""], &[], is_done)
+        .await;
+}
+
+#[tokio::test]
+async fn write_with_compaction_survives() {
+    let device = Device::with_note().await;
+    for number in 2..8 {
+        device
+            .run(&["write", "app.note", &format!("\"{number}\"")])
+            .await;
+    }
+    let (write, compacted) = (["write", "app.note", "\"new\""], device.copy());
+    compacted.run(&write).await;
+    assert_eq!(
+        [&device, &compacted].map(|device| segment_count(&device.folder())),
+        [7, 1]
+    );
+    device
+        .assert_survives(&write, &[], |found| found.contains("note new"))
+        .await;
+}
+
+#[tokio::test]
+async fn file_put_survives() {
+    let device = Device::with_note().await;
+    let is_done = |found: &BTreeSet<String>| found.contains("file of 300000 bytes");
+    device
+        .assert_survives(&["file", "put", "film"], &[], is_done)
+        .await;
+}
+
+#[tokio::test]
+async fn deletion_of_a_file_survives() {
+    let device = Device::with_note().await;
+    let film = device.path("film");
+    let put = device
+        .run(&["file", "put", film.to_str().unwrap(), "--json"])
+        .await;
+    let put: serde_json::Value = serde_json::from_str(&put).unwrap();
+    let (delete, file) = (
+        ["delete", put["key"].as_str().unwrap()],
+        "file of 300000 bytes",
+    );
+    device
+        .assert_survives(&delete, &[file], |found| !found.contains(file))
+        .await;
+}
+
+#[tokio::test]
+async fn key_change_survives() {
+    let device = Device::with_note().await;
+    device
+        .assert_survives(&["key", "change"], &[], |found| found.contains("key 2"))
+        .await;
+}
+
+#[tokio::test]
+async fn space_removal_survives() {
+    let device = Device::with_note().await;
+    device.run(&["found", "Old"]).await;
+    let spaces = open_folder(&device.folder()).spaces().unwrap();
+    let old = spaces
+        .iter()
+        .find(|entry| *entry.space.constitution().name() == *"Old");
+    let old = old.unwrap().space.id().to_string();
+    device
+        .run(&["write", "app.note", "\"old\"", "--space", &old])
+        .await;
+    let (leave, removed) = (
+        ["leave", "--force", "--space", &old],
+        ["space Old", "note old"],
+    );
+    device
+        .assert_survives(&leave, &removed, |found| !found.contains("space Old"))
+        .await;
+}
+
+#[tokio::test]
+async fn passphrase_change_leaves_the_old_or_the_new_way_to_unlock() {
+    let device = Device::with_note().await;
+    let account = open_folder(&device.folder()).account().clone();
+    fs::write(device.path("new"), "correct horse\n").unwrap();
+    let check = async |device: &Device, is_acknowledged: bool| {
+        let (folder, state) = (device.folder(), device.path("folder.state"));
+        let opened = match MemberFolder::open(&folder, &state, None) {
+            Ok(opened) if !is_acknowledged => opened,
+            locked => {
+                assert!(matches!(
+                    locked,
+                    Err(FolderError::Locked {
+                        has_passphrase: true
+                    })
+                ));
+                device.open("folder.state", "correct horse")
+            }
+        };
+        assert_eq!(opened.account().did(), account.did());
+        assert!(contents(&opened).contains("note kept"));
+    };
+    device
+        .kill_at_every_change(&["passphrase", "--new-passphrase-file", "new"], check)
+        .await;
+}
