@@ -110,6 +110,14 @@ impl Note {
         (self.not_before..self.expires_at).contains(&at)
     }
 
+    /// Whether neither the subject nor the policy excludes `space` (01 §8). The command and any
+    /// restriction to collections are ignored, because they do not limit reading.
+    pub fn applies_to(&self, space: &str) -> bool {
+        let arguments = Object::from([("space", space)]);
+        self.space.as_deref().is_none_or(|subject| subject == space)
+            && self.policy.holds_without("collection", &arguments)
+    }
+
     /// Whether the note satisfies `required` (01 §7.5). Time bounds are not checked.
     pub fn grants(&self, required: &Requirement<'_>) -> bool {
         (self.space.is_none() || self.space.as_deref() == required.space)

@@ -51,13 +51,15 @@ impl Policy {
     pub fn holds_for_any_body(&self, arguments: &Object) -> bool {
         self.statements
             .iter()
-            .all(|statement| statement.outcome_without_body(arguments) == Outcome::True)
+            .all(|statement| statement.outcome_without(BODY_ARGUMENT, arguments) == Outcome::True)
     }
 
     /// Whether any selector reads [`BODY_ARGUMENT`]. Selectors inside `all` or `any` are relative
     /// to an element and do not count.
     pub fn reads_body(&self) -> bool {
-        self.statements.iter().any(Statement::reads_body)
+        self.statements
+            .iter()
+            .any(|statement| statement.reads(BODY_ARGUMENT))
     }
 
     /// The outcome of each statement, in order.
@@ -79,11 +81,16 @@ impl Policy {
     /// `arguments` has for it. A statement that reads the body and yields no data is treated as
     /// holding.
     pub fn holds_without_body(&self, arguments: &Object) -> bool {
+        self.holds_without(BODY_ARGUMENT, arguments)
+    }
+
+    /// Like [`Policy::holds_without_body`], with `name` as the unknown argument.
+    pub(crate) fn holds_without(&self, name: &str, arguments: &Object) -> bool {
         self.statements.iter().all(
-            |statement| match statement.outcome_without_body(arguments) {
+            |statement| match statement.outcome_without(name, arguments) {
                 Outcome::True => true,
                 Outcome::False => false,
-                Outcome::NoData => statement.reads_body(),
+                Outcome::NoData => statement.reads(name),
             },
         )
     }

@@ -2,7 +2,6 @@
 
 use thiserror::Error;
 
-use super::BODY_ARGUMENT;
 use super::pattern::Pattern;
 use super::selector::{Selection, Selector, SelectorError};
 use crate::json::{Object, Value};
@@ -176,8 +175,8 @@ fn compare(selector: &Value, comparison: Comparison, number: &Value) -> Result<K
 #[derive(Clone, Copy)]
 enum Scope<'a> {
     Arguments(&'a Object),
-    /// Like `Arguments`, but [`BODY_ARGUMENT`] is unreadable.
-    WithoutBody(&'a Object),
+    /// Like `Arguments`, but the named argument is unknown.
+    Without(&'a str, &'a Object),
     /// The current element inside `all` or `any`.
     Element(&'a Selection<'a>),
 }
@@ -186,8 +185,8 @@ impl<'a> Scope<'a> {
     fn find(self, selector: &Selector) -> Option<Selection<'a>> {
         match self {
             Scope::Arguments(arguments) => selector.find(Selection::Object(arguments)),
-            Scope::WithoutBody(_) if selector.reads(BODY_ARGUMENT) => None,
-            Scope::WithoutBody(arguments) => selector.find(Selection::Object(arguments)),
+            Scope::Without(name, _) if selector.reads(name) => None,
+            Scope::Without(_, arguments) => selector.find(Selection::Object(arguments)),
             Scope::Element(element) => selector.find(element.clone()),
         }
     }
@@ -199,8 +198,8 @@ impl Statement {
         self.evaluate(Scope::Arguments(arguments))
     }
 
-    pub(super) fn outcome_without_body(&self, arguments: &Object) -> Outcome {
-        self.evaluate(Scope::WithoutBody(arguments))
+    pub(super) fn outcome_without(&self, name: &str, arguments: &Object) -> Outcome {
+        self.evaluate(Scope::Without(name, arguments))
     }
 
     /// The number of statements and selector steps, including this statement.
@@ -219,18 +218,18 @@ impl Statement {
         1 + nested
     }
 
-    /// Whether any selector reads [`BODY_ARGUMENT`]. Selectors inside `all` or `any` are relative
+    /// Whether any selector reads the argument `name`. Selectors inside `all` or `any` are relative
     /// to an element and do not count.
-    pub(super) fn reads_body(&self) -> bool {
+    pub(super) fn reads(&self, name: &str) -> bool {
         match &self.0 {
             Kind::Equal(selector, _)
             | Kind::Unequal(selector, _)
             | Kind::Compare(selector, _, _)
             | Kind::Like(selector, _)
             | Kind::All(selector, _)
-            | Kind::Any(selector, _) => selector.reads(BODY_ARGUMENT),
-            Kind::And(list) | Kind::Or(list) => list.iter().any(Statement::reads_body),
-            Kind::Not(inner) => inner.reads_body(),
+            | Kind::Any(selector, _) => selector.reads(name),
+            Kind::And(list) | Kind::Or(list) => list.iter().any(|inner| inner.reads(name)),
+            Kind::Not(inner) => inner.reads(name),
         }
     }
 
