@@ -145,7 +145,7 @@ impl Judge {
         Ok(judge)
     }
 
-    fn space(&self) -> ContentId {
+    pub(crate) fn space(&self) -> ContentId {
         self.constitution.id()
     }
 

@@ -156,7 +156,8 @@ impl ReadAccess {
             return None;
         }
         // A former member cannot escape by sending another `who`.
-        let peer = presence.describe(self.barred_account(&presence.session(), judge))?;
+        let barred_as = self.barred_account(&presence.session(), judge);
+        let peer = presence.describe(barred_as, judge, now)?;
         let mut members = Members {
             judge,
             read_key,

@@ -1,8 +1,10 @@
 //! The identity that one peer has proved, and the read access that follows from it (04 §6.3, §6.4).
 
 use limits::RateLimiter;
+use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Value;
+use minca_record::note::Note;
 use minca_sync::close::Close;
 use minca_sync::peer_state::{self, PeerIdentity, PeerState, WHO_TIMEOUT_MS};
 
@@ -25,7 +27,11 @@ enum Who {
     Overdue,
     /// The `who` proved no account.
     Anonymous,
-    Account(Did),
+    /// The `who` had a valid note from this account.
+    Account {
+        account: Did,
+        applies_to_space: bool,
+    },
 }
 
 /// A [`PeerState`] with its timers.
@@ -126,17 +132,27 @@ impl Presence {
     }
 
     /// Applies the result of a `who`. The latest one counts (04 §6.4).
-    pub(crate) fn on_who_checked(&mut self, account: Option<Did>, out: &mut Outbox) {
+    pub(crate) fn on_who_checked(
+        &mut self,
+        note: Option<&Note>,
+        space: ContentId,
+        out: &mut Outbox,
+    ) {
         self.is_checking_who = false;
-        self.who = account.map_or(Who::Anonymous, Who::Account);
-        if account.is_none() {
+        self.who = note.map_or(Who::Anonymous, |note| Who::Account {
+            account: note.root(),
+            applies_to_space: note.applies_to(&space.to_string()),
+        });
+        if note.is_none() {
             out.record_limit("invalid_who");
         }
     }
 
     pub(crate) fn next_wake(&self) -> Option<Millis> {
         match self.state {
-            State::Held if self.who == Who::Awaited => Some(self.admitted_at + WHO_TIMEOUT_MS),
+            State::Held if self.who == Who::Awaited && !self.is_checking_who => {
+                Some(self.admitted_at + WHO_TIMEOUT_MS)
+            }
             State::Silent { close_at, .. } => Some(close_at),
             _ => None,
         }
@@ -164,15 +180,37 @@ impl Presence {
     }
 
     /// The input for [`peer_state::peer_state`], in which `barred_as` overrides the peer's `who`.
-    pub(super) fn describe(&self, barred_as: Option<Did>) -> Option<peer_state::Peer> {
-        let who = match barred_as.or(self.account()) {
-            Some(account) => Some(PeerIdentity::Account(account)),
-            None => (self.who == Who::Anonymous).then_some(PeerIdentity::Anonymous),
+    pub(super) fn describe(
+        &self,
+        barred_as: Option<Did>,
+        judge: &mut Judge,
+        now: Millis,
+    ) -> Option<peer_state::Peer> {
+        let who = match (barred_as, self.who) {
+            (Some(account), _) => Some(PeerIdentity::Account(account)),
+            (None, Who::Awaited | Who::Overdue) => None,
+            // A note for other spaces cannot end a probation, but still identifies a former member.
+            (
+                None,
+                Who::Account {
+                    account,
+                    applies_to_space,
+                },
+            ) if applies_to_space || !self.is_on_probation || judge.is_former_member(&account) => {
+                Some(PeerIdentity::Account(account))
+            }
+            (None, Who::Account { .. } | Who::Anonymous) => Some(PeerIdentity::Anonymous),
         };
+        // A `who` that has arrived does not time out during its verification.
+        let is_timeout_suspended = self.who == Who::Awaited && self.is_checking_who;
         Some(peer_state::Peer {
             session: self.session,
             read_key: self.read_key?,
-            admitted_at_ms: self.admitted_at,
+            admitted_at_ms: if is_timeout_suspended {
+                now
+            } else {
+                self.admitted_at
+            },
             who,
         })
     }
@@ -201,7 +239,7 @@ impl Presence {
 
     fn account(&self) -> Option<Did> {
         match self.who {
-            Who::Account(account) => Some(account),
+            Who::Account { account, .. } => Some(account),
             _ => None,
         }
     }

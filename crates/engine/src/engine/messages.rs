@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use minca_record::did::Did;
 use minca_record::json::Value;
+use minca_record::note::Note;
 use minca_sync::message::Message;
 
 use super::Engine;
@@ -85,6 +86,8 @@ impl Engine {
                     .connection
                     .on_malformed(self.config.max_malformed_messages, out);
             }
+            // The size limits are shared by all peers, so only a reader may lower them.
+            PeerMessage::Oversized if peer.connection.presence().is_on_probation() => return,
             PeerMessage::Oversized => {
                 return self
                     .sizes
@@ -121,11 +124,11 @@ impl Engine {
         }
     }
 
-    pub(super) fn on_who_checked(&mut self, id: PeerId, account: Option<Did>) {
+    pub(super) fn on_who_checked(&mut self, id: PeerId, note: Option<&Note>) {
         if let Some(peer) = self.peers.get_mut(id) {
             peer.connection
                 .presence_mut()
-                .on_who_checked(account, &mut self.out);
+                .on_who_checked(note, self.judge.space(), &mut self.out);
             self.access.invalidate([id]);
             self.out.wake(id);
         }

@@ -130,7 +130,7 @@ impl Engine {
                 bytes,
             } => self.on_message(peer, message, bytes, now),
             Event::Credit { peer, bytes } => self.on_credit(peer, bytes),
-            Event::WhoChecked { peer, account } => self.on_who_checked(peer, account),
+            Event::WhoChecked { peer, note } => self.on_who_checked(peer, note.as_deref()),
             Event::Verified {
                 job,
                 outcomes,

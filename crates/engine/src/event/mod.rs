@@ -8,6 +8,7 @@ use bytes::Bytes;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Value;
+use minca_record::note::Note;
 use minca_record::version::VersionError;
 use minca_sync::item::Item;
 use minca_sync::message::Message;
@@ -81,8 +82,11 @@ pub enum Event {
     Restore { versions: Vec<Value>, bytes: usize },
     /// Ends the restore that [`Engine::begin_restore`](crate::Engine::begin_restore) started.
     RestoreComplete,
-    /// The result of [`Effect::CheckWho`]: the account that the note proves, if it is valid.
-    WhoChecked { peer: PeerId, account: Option<Did> },
+    /// The result of [`Effect::CheckWho`]: the note, if it is valid.
+    WhoChecked {
+        peer: PeerId,
+        note: Option<Box<Note>>,
+    },
     /// The peer's socket accepted `bytes` bytes of the messages sent to it.
     Credit { peer: PeerId, bytes: usize },
     /// The result of [`Effect::Verify`]: one outcome per version, in order, and the value of

@@ -4,7 +4,8 @@ use crate::support::host::Host;
 use engine::{Effect, EngineConfig, Event, PeerId, PeerMessage, PeerRank};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use minca_record::json::Object;
+use minca_record::json::{self, Object};
+use minca_record::note::sign_note;
 use minca_record::signing::SigningKey;
 use minca_sync::envelope::write_who;
 use minca_sync::message::{Hello, Holds, Message, Want};
@@ -99,6 +100,19 @@ impl Fixture {
         let note = note(account, &session.did(), command);
         let message = write_who(&session.did(), Some(&note));
         self.host.receive(from, &message);
+        while self.host.step() {}
+    }
+
+    /// Sends a `who` message with a note that has this subject and this policy, in JSON.
+    fn send_scoped_note(&mut self, from: u64, account: u64, subject: &str, policy: &str) {
+        let (account, session) = (key(account), key(from).did());
+        let note = note(&account, &session, "/record");
+        let payload = note.as_object().unwrap().get("payload").unwrap();
+        let mut payload = payload.as_object().unwrap().clone();
+        payload.insert("sub", subject);
+        payload.insert("pol", json::from_slice(policy.as_bytes(), 8).unwrap());
+        let who = write_who(&session, Some(&sign_note(payload, &account)));
+        self.host.receive(from, &who);
         while self.host.step() {}
     }
 
@@ -522,4 +536,111 @@ fn no_earlier_key_is_admitted_while_the_history_lacks_the_current_key() {
         .host
         .restart(key(900).did(), EngineConfig::default());
     assert!(!fixture.join_with_first_key(BOB, &key(BOB)));
+}
+
+#[test]
+fn an_earlier_key_needs_a_note_that_applies_to_the_space() {
+    let mut fixture = Fixture::new();
+    fixture.change_key();
+    let (id, bob) = (fixture.space.id(), key(BOB).did().to_string());
+    let (here, elsewhere) = (
+        format!(r#"["==",".space","{id}"]"#),
+        r#"["==",".space","other"]"#,
+    );
+    let collection = r#"["==",".collection","app.note"]"#;
+    let cases = [
+        (format!("space:{id}"), "[]".to_owned(), true),
+        ("space:other".to_owned(), "[]".to_owned(), false),
+        (
+            bob.clone(),
+            format!(r#"[["or",[{elsewhere},{here}]]]"#),
+            true,
+        ),
+        (bob.clone(), format!("[{elsewhere}]"), false),
+        (bob.clone(), format!("[{here},{collection}]"), true),
+        (
+            bob,
+            format!(r#"[["and",[{elsewhere},{collection}]]]"#),
+            false,
+        ),
+    ];
+    for (peer, (subject, policy, applies)) in (70..).zip(cases) {
+        assert!(fixture.join_with_first_key(peer, &key(peer)));
+        fixture.send_scoped_note(peer, BOB, &subject, &policy);
+        let is_served = is_greeted(&fixture.host.take_sent(peer));
+        assert_eq!(is_served, applies, "{subject} {policy}");
+        let is_closed = fixture.host.closed.contains(&(PeerId(peer), NOT_A_READER));
+        assert_eq!(is_closed, !applies);
+        assert_eq!(fixture.join_with_first_key(peer + 100, &key(peer)), applies);
+    }
+}
+
+#[test]
+fn a_note_for_another_space_still_identifies_connected_peers_and_former_members() {
+    let mut fixture = Fixture::new();
+    for (peer, account) in [(70, BOB), (71, CAROL)] {
+        fixture.host.join(peer, key(peer).did());
+        fixture.host.take_sent(peer);
+        fixture.send_scoped_note(peer, account, "space:other", "[]");
+    }
+    fixture.remove_carol();
+    fixture.change_key();
+    let record = fixture.write();
+    assert!(pushed(&fixture.host.take_sent(70)).contains(&record));
+    assert!(fixture.host.take_sent(71).is_empty());
+
+    assert!(fixture.join_with_first_key(72, &key(72)));
+    fixture.send_scoped_note(72, CAROL, "space:other", "[]");
+    fixture.advance(60_000);
+    assert!(!fixture.join_with_first_key(73, &key(72)));
+}
+
+#[test]
+fn a_who_does_not_time_out_while_it_is_being_verified() {
+    let mut fixture = Fixture::new();
+    fixture.change_key();
+    let device = key(70);
+    assert!(fixture.join_with_first_key(7, &device));
+    let who = write_who(&device.did(), Some(&note(&key(BOB), &device.did(), "/")));
+    fixture.host.receive(7, &who);
+    fixture.host.now += 10_000;
+    fixture.host.event(Event::Tick);
+    // An access change also re-evaluates the peer.
+    let seen = &fixture.changes;
+    let assignment = fixture.founder.assign(&key(4).did(), "guest", true, seen);
+    fixture.host.receive_versions(1, &[assignment]);
+    let is_check = |effect: &Effect| matches!(effect, Effect::CheckWho { .. });
+    fixture.host.run_except(is_check);
+    assert_eq!(fixture.host.closed, []);
+    assert_eq!(fixture.host.limit_hits("who_timeout"), 0);
+    while fixture.host.step() {}
+    assert!(is_greeted(&fixture.host.take_sent(7)));
+}
+
+#[test]
+fn an_oversized_message_on_probation_does_not_shrink_requests_to_others() {
+    let mut fixture = Fixture::new();
+    fixture.change_key();
+    assert!(fixture.join_with_first_key(7, &key(70)));
+    fixture.host.event(Event::Message {
+        peer: PeerId(7),
+        message: PeerMessage::Oversized,
+        bytes: 0,
+    });
+    fixture.host.join(8, key(71).did());
+    // The host requests the access changes that this version cites.
+    let unsent = (100..132).map(|n| fixture.founder.assign(&key(n).did(), "guest", true, &[]));
+    let mut seen: Vec<_> = unsent.map(|change| version_id(&change)).collect();
+    seen.sort_unstable_by_key(ContentId::to_string);
+    let mut bob = VersionSigner::new(key(BOB), &fixture.space);
+    let version = bob.write_with_seen(&Draft::first("his", "x"), &seen);
+    fixture.host.receive_versions(8, &[version]);
+    while fixture.host.step() {}
+    fixture.advance(5_000);
+    let sent = fixture.host.take_sent(8);
+    let requested = sent.iter().find_map(|message| match message {
+        PeerMessage::Sync(Message::Want(want)) => Some(want.ids.len()),
+        _ => None,
+    });
+    assert_eq!(requested, Some(seen.len()));
 }

@@ -173,8 +173,8 @@ impl Executor {
             } => {
                 let notes = Arc::clone(&self.notes);
                 self.start(async move {
-                    let account = notes.verified_account(session, payload).await;
-                    Event::WhoChecked { peer, account }
+                    let note = notes.verify(session, payload).await.map(Box::new);
+                    Event::WhoChecked { peer, note }
                 })
             }
             Effect::ReadRows { job, query } => self.start(async move {

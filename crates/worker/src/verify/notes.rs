@@ -2,6 +2,7 @@
 
 use minca_record::did::Did;
 use minca_record::json::Value;
+use minca_record::note::Note;
 use minca_sync::who::verify_who_note;
 use tokio::sync::Semaphore;
 
@@ -18,13 +19,10 @@ impl Default for NoteVerifier {
 }
 
 impl NoteVerifier {
-    /// The account that delegates to `session`, if the note is valid by this machine's clock.
-    pub(crate) async fn verified_account(&self, session: Did, payload: Value) -> Option<Did> {
+    /// The note in `payload`, if it is valid for `session` by this machine's clock.
+    pub(crate) async fn verify(&self, session: Did, payload: Value) -> Option<Note> {
         let _permit = self.0.acquire().await.ok()?;
-        let check = move || {
-            let now = clock::unix_seconds();
-            verify_who_note(&payload, &session, now).map(|note| note.root())
-        };
+        let check = move || verify_who_note(&payload, &session, clock::unix_seconds());
         tokio::task::spawn_blocking(check).await.ok()?
     }
 }

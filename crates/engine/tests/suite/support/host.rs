@@ -313,8 +313,8 @@ impl Host {
                 payload,
             } => {
                 let note = verify_who_note(&payload, &session, NOTE_CHECK_TIME);
-                let account = note.map(|note| note.root());
-                Event::WhoChecked { peer, account }
+                let note = note.map(Box::new);
+                Event::WhoChecked { peer, note }
             }
             Effect::ReadRows { job, query } => {
                 self.max_bodies_read = self.max_bodies_read.max(query.bodies.len());
