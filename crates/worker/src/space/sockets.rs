@@ -9,6 +9,10 @@ use tokio::time::{Duration, Instant};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
+/// Slots above `max_peers` for peers on probation, so that anonymous readers cannot lock out a
+/// member that missed a key change.
+const PROBATION_SLOTS: usize = 8;
+
 /// The sockets of one space.
 #[derive(Debug)]
 pub(super) struct Sockets {
@@ -35,7 +39,7 @@ pub(super) enum Admission {
     Replaces(ConnectionId),
     /// Admitted; this non-member's socket must close.
     Evicts(ConnectionId),
-    /// Refused: the space is full of peers with a higher rank.
+    /// Refused: the space is full of members.
     Full,
     /// Refused: the DID replaced its socket too often. The older socket stays.
     RateLimited,
@@ -63,7 +67,8 @@ impl Sockets {
     }
 
     /// Decides on a joining peer. A full space evicts the longest-connected peer of the lowest
-    /// rank, unless that is above `rank`.
+    /// rank, unless that is a member. A peer on probation therefore evicts a reader only if readers
+    /// and members also occupy all [`PROBATION_SLOTS`].
     pub(super) fn admit(
         &mut self,
         did: Did,
@@ -86,12 +91,17 @@ impl Sockets {
             return Admission::Replaces(older);
         }
         let mut admission = Admission::Admitted;
-        if self.by_did.len() >= self.max_peers {
+        let limit = match rank {
+            PeerRank::Probation => self.max_peers.saturating_add(PROBATION_SLOTS),
+            PeerRank::Reader | PeerRank::Named => self.max_peers,
+        };
+        if self.by_did.len() >= limit {
             let sockets = self.by_did.values();
             let weakest = sockets
                 .map(|it| (rank_of(it.connection), it.since, it.connection))
                 .min();
-            let Some((.., evicted)) = weakest.filter(|(lowest, ..)| *lowest <= rank) else {
+            let Some((.., evicted)) = weakest.filter(|(lowest, ..)| *lowest < PeerRank::Named)
+            else {
                 return Admission::Full;
             };
             self.remove(evicted);
@@ -126,6 +136,8 @@ impl Sockets {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use super::*;
     use PeerRank::{Named, Probation, Reader};
     use minca_record::hash::sha256;
@@ -198,20 +210,42 @@ mod tests {
         assert_eq!(admit(6), Admission::Full);
     }
 
-    #[test]
-    fn peers_on_probation_are_evicted_first_and_evict_only_each_other() {
-        let (mut sockets, now) = (Sockets::new(2, 10), Instant::now());
+    /// Admits the peers with these numbers. Peers from 100 on are on probation.
+    fn admit_all(sockets: &mut Sockets, numbers: Range<u8>, others: PeerRank) -> Vec<Admission> {
         let rank_of = |connection: ConnectionId| match connection.0 {
-            1 | 4 => Reader,
-            _ => Probation,
+            100.. => Probation,
+            _ => others,
         };
-        let mut admit = |number: u8| {
-            let connection = ConnectionId(number.into());
-            sockets.admit(did(number), connection, rank_of(connection), now, rank_of)
+        let admit = |number: u8| {
+            let (connection, now) = (ConnectionId(number.into()), Instant::now());
+            let rank = rank_of(connection).min(Reader);
+            sockets.admit(did(number), connection, rank, now, rank_of)
         };
-        assert_eq!([admit(1), admit(2)], [Admission::Admitted; 2]);
-        assert_eq!(admit(3), Admission::Evicts(ConnectionId(2)));
-        assert_eq!(admit(4), Admission::Evicts(ConnectionId(3)));
-        assert_eq!(admit(5), Admission::Full);
+        numbers.map(admit).collect()
+    }
+
+    #[test]
+    fn peers_on_probation_have_extra_slots_and_are_evicted_first() {
+        let mut sockets = Sockets::new(2, 10);
+        admit_all(&mut sockets, 1..3, Reader);
+        let admissions = admit_all(&mut sockets, 100..108, Reader);
+        assert_eq!(admissions, [Admission::Admitted; PROBATION_SLOTS]);
+        let evicts = |number| [Admission::Evicts(ConnectionId(number))];
+        assert_eq!(admit_all(&mut sockets, 108..109, Reader), evicts(100));
+        assert_eq!(admit_all(&mut sockets, 3..4, Reader), evicts(101));
+    }
+
+    #[test]
+    fn a_peer_on_probation_reclaims_an_extra_slot_from_a_non_member_only() {
+        for (rank, expected) in [
+            (Reader, Admission::Evicts(ConnectionId(1))),
+            (Named, Admission::Full),
+        ] {
+            let mut sockets = Sockets::new(2, 10);
+            admit_all(&mut sockets, 1..3, rank);
+            admit_all(&mut sockets, 100..108, rank);
+            admit_all(&mut sockets, 3..11, rank);
+            assert_eq!(admit_all(&mut sockets, 108..109, rank), [expected]);
+        }
     }
 }
