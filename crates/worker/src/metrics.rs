@@ -85,6 +85,7 @@ pub struct WorkerMetrics {
     pub memory_reclaims: IntCounterVec,
     pub stalled_spaces: IntGaugeVec,
     pub file_fetches: IntCounterVec,
+    pub damaged_file_copies: IntCounter,
     pub file_bytes: IntCounterVec,
     pub pending_files: IntGauge,
     pub oldest_pending_file: IntGauge,
@@ -226,6 +227,11 @@ impl WorkerMetrics {
                 "minca_host_file_fetches_total",
                 "Attempts to fetch a referenced file from a device. Failures are retried.",
                 &[("result", FETCH_RESULTS)],
+            )?,
+            damaged_file_copies: registry.counter(
+                "minca_host_damaged_file_copies_total",
+                "Reads of another store writer's file that found a chunk or the chunk list corrupt \
+                 or missing.",
             )?,
             file_bytes: registry.counters(
                 "minca_host_file_bytes_total",

@@ -11,9 +11,11 @@ use bucket::{Bucket, BucketError, FILE_PART_BYTES, FileLocation, ListedFile};
 use engine::rows::{IngestMode, PendingFile, part_bytes};
 use engine::{StoreFailure, UploadOutcome};
 use jobs::{Error, Job, Next};
+use limits::Cache;
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
 use parking_lot::Mutex;
+use prometheus::IntCounter;
 use store::{FetchingSpace, Lease, Shard, Store, StoreError};
 
 use super::scan::{ScanResult, SpaceJob};
@@ -23,6 +25,61 @@ use crate::hosting::HostingContext;
 
 /// Pending files per store query.
 const PAGE_SIZE: usize = 1_000;
+
+/// The longest backoff between listings of one space, in pull intervals. A power of two.
+const MAX_BACKOFF_INTERVALS: u64 = 32;
+
+/// Spaces whose backoff is remembered. An evicted space is listed at its next run.
+const MAX_BACKOFFS: usize = 16_384;
+
+/// Where each unfinished scan continues. A space whose files are unavailable stays in the results,
+/// so a scan cannot start from the top for each page. Clones share the cursors.
+#[derive(Clone, Default)]
+pub(super) struct ScanCursors(Arc<Mutex<HashMap<Shard, Option<FetchingSpace>>>>);
+
+impl ScanCursors {
+    /// Makes the next page the first one, even if a query is in flight.
+    pub(super) fn rewind(&self, shard: Shard) {
+        self.0.lock().insert(shard, None);
+    }
+
+    fn take(&self, shard: Shard) -> Option<FetchingSpace> {
+        self.0.lock().remove(&shard).flatten()
+    }
+
+    fn advance(&self, shard: Shard, last: FetchingSpace) {
+        self.0.lock().entry(shard).or_insert(Some(last));
+    }
+}
+
+/// A summary of a space's files that changes when a file becomes pending or a part is stored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Progress {
+    newest_pending: FileRef,
+    pending_files: usize,
+    stored_bytes: u64,
+}
+
+/// Counts each space's consecutive runs without progress.
+pub(super) struct IdleRuns(Mutex<Cache<ContentId, (Progress, u64)>>);
+
+impl Default for IdleRuns {
+    fn default() -> IdleRuns {
+        IdleRuns(Mutex::new(Cache::new(MAX_BACKOFFS)))
+    }
+}
+
+impl IdleRuns {
+    fn get(&self, space: &ContentId, progress: Progress) -> u64 {
+        let entry = self.0.lock().get(space);
+        let entry = entry.filter(|(earlier, _)| *earlier == progress);
+        entry.map_or(0, |(_, runs)| runs)
+    }
+
+    fn set(&self, space: ContentId, progress: Progress, runs: u64) {
+        self.0.lock().insert(space, (progress, runs), 1);
+    }
+}
 
 /// The job that copies files.
 pub(super) struct FileCopier {
@@ -34,11 +91,12 @@ pub(super) struct FileCopier {
     pub(super) router: RouterHandle,
     /// The limit on one space's file bytes.
     pub(super) file_quota: Option<u64>,
-    /// `None` if the bucket is not shared, in which case only a restore triggers the job.
+    /// `None` if the bucket is not shared. The job then runs only after a restore and once per
+    /// lease, which repeats a copy that a restart or a handover interrupted.
     pub(super) interval: Option<Duration>,
-    /// Where each unfinished scan continues. A space whose files are unavailable stays in the
-    /// results, so a scan cannot start from the top for each page.
-    pub(super) cursors: Mutex<HashMap<Shard, FetchingSpace>>,
+    pub(super) cursors: ScanCursors,
+    pub(super) idle_runs: IdleRuns,
+    pub(super) damaged_copies: IntCounter,
 }
 
 impl SpaceJob for FileCopier {
@@ -46,7 +104,11 @@ impl SpaceJob for FileCopier {
 
     fn settings(&self) -> Job {
         let (initial, max) = (Duration::from_secs(15), Duration::from_secs(3_600));
-        Job::new("copy_files").concurrency(4).backoff(initial, max)
+        // An unshared bucket rarely has anything to copy, so keep its load low after a start.
+        let concurrency = if self.interval.is_some() { 4 } else { 1 };
+        Job::new("copy_files")
+            .concurrency(concurrency)
+            .backoff(initial, max)
     }
 
     fn scan_interval(&self) -> Duration {
@@ -54,16 +116,13 @@ impl SpaceJob for FileCopier {
     }
 
     async fn find(&self, lease: &Lease, limit: usize) -> ScanResult {
-        if self.interval.is_none() {
-            return Ok(Vec::new());
-        }
-        let after = self.cursors.lock().remove(&lease.shard);
+        let after = self.cursors.take(lease.shard);
         let page = self
             .store
             .spaces_with_files_to_fetch(lease.shard, after, limit)
             .await?;
         if let Some(last) = page.last().filter(|_| page.len() == limit) {
-            self.cursors.lock().insert(lease.shard, *last);
+            self.cursors.advance(lease.shard, *last);
         }
         Ok(page.into_iter().map(|found| found.space).collect())
     }
@@ -74,15 +133,39 @@ impl SpaceJob for FileCopier {
     }
 
     async fn run(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
-        let mut page = self
-            .store
-            .files_to_fetch(&space, None, PAGE_SIZE)
-            .await?
-            .files;
-        if page.is_empty() {
+        let pending = self.store.files_to_fetch(&space, None, PAGE_SIZE).await?;
+        let Some(newest) = pending.files.first() else {
             return Ok(Next::Done);
+        };
+        let progress = Progress {
+            newest_pending: newest.file_ref,
+            pending_files: pending.files.len(),
+            stored_bytes: pending.stored_bytes,
+        };
+        // A version may name a file that does not exist, so listings back off exponentially.
+        let runs = self.idle_runs.get(&space, progress) + 1;
+        if runs.is_power_of_two() || runs.is_multiple_of(MAX_BACKOFF_INTERVALS) {
+            self.copy_all(lease, space, pending.files).await?;
         }
-        let listed = self.bucket.list_files(&space).await?;
+        if self.interval.is_some() {
+            self.idle_runs.set(space, progress, runs);
+        }
+        Ok(Next::Done)
+    }
+}
+
+impl FileCopier {
+    /// Lists the space's files and copies the pending ones, of which `page` is the first page.
+    async fn copy_all(
+        &self,
+        lease: &Lease,
+        space: ContentId,
+        mut page: Vec<PendingFile>,
+    ) -> Result<(), Error> {
+        let mut listed = self.bucket.list_files(&space).await?;
+        // An own object of a pending file is damaged, or belongs to an upload that will be resumed.
+        let own = self.store.store_writers(&space).await?;
+        listed.retain(|file| !own.contains(&file.location.writer));
         let mut copies: HashMap<FileRef, Vec<FileLocation>> = HashMap::new();
         // The size is part of the key, so a truncated copy matches no pending file.
         for ListedFile { location, size, .. } in listed {
@@ -92,7 +175,7 @@ impl SpaceJob for FileCopier {
                 .or_default()
                 .push(location);
         }
-        let mut result = Ok(Next::Done);
+        let mut result = Ok(());
         loop {
             for file in &page {
                 if let Some(copies) = copies.get(&file.file_ref)
@@ -113,9 +196,7 @@ impl SpaceJob for FileCopier {
                 .files;
         }
     }
-}
 
-impl FileCopier {
     /// Applies the same limits as a fetch from a peer. A partly stored file has already passed the
     /// subscribers' quota.
     async fn fits_quota(&self, space: &ContentId, file: &PendingFile) -> Result<bool, StoreError> {
@@ -151,7 +232,9 @@ impl FileCopier {
         copies: &[FileLocation],
     ) -> Result<(), Error> {
         let (bucket, file) = (&self.bucket, pending.file_ref);
-        let Some(list) = first_intact(copies, |copy| bucket.chunk_list(copy, file.size)).await?
+        let Some(list) = self
+            .first_intact(copies, |copy| bucket.chunk_list(copy, file.size))
+            .await?
         else {
             return Ok(());
         };
@@ -168,7 +251,7 @@ impl FileCopier {
                 .reserve(bytes.try_into()?, FirstPartSlot::default())
                 .await;
             let read = |copy| bucket.verified_chunks(copy, &list, start..start + bytes);
-            let Some(chunks) = first_intact(copies, read).await? else {
+            let Some(chunks) = self.first_intact(copies, read).await? else {
                 return Ok(());
             };
             if !is_stored(upload.upload_part(part, chunks).await)? {
@@ -181,25 +264,26 @@ impl FileCopier {
         }
         Ok(())
     }
-}
 
-/// The first value that `read` finds in `copies`. Fails only if there is none and a read failed.
-async fn first_intact<'a, T, R>(
-    copies: &'a [FileLocation],
-    read: impl Fn(&'a FileLocation) -> R,
-) -> Result<Option<T>, BucketError>
-where
-    R: Future<Output = Result<Option<T>, BucketError>>,
-{
-    let mut result = Ok(None);
-    for copy in copies {
-        match read(copy).await {
-            Ok(Some(found)) => return Ok(Some(found)),
-            Ok(None) => {}
-            Err(error) => result = Err(error),
+    /// The first value that `read` finds in `copies`. Fails only if there is none and a read failed.
+    async fn first_intact<'a, T, R>(
+        &self,
+        copies: &'a [FileLocation],
+        read: impl Fn(&'a FileLocation) -> R,
+    ) -> Result<Option<T>, BucketError>
+    where
+        R: Future<Output = Result<Option<T>, BucketError>>,
+    {
+        let mut result = Ok(None);
+        for copy in copies {
+            match read(copy).await {
+                Ok(Some(found)) => return Ok(Some(found)),
+                Ok(None) => self.damaged_copies.inc(),
+                Err(error) => result = Err(error),
+            }
         }
+        result
     }
-    result
 }
 
 /// Whether an upload step succeeded. If not, the file is no longer wanted or its upload restarted.

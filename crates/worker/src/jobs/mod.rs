@@ -209,7 +209,9 @@ impl Jobs {
             router: router.clone(),
             file_quota: config.engine.file_quota,
             interval: config.pull_interval,
-            cursors: Default::default(),
+            cursors: queues.copy_cursors,
+            idle_runs: Default::default(),
+            damaged_copies: metrics.damaged_file_copies.clone(),
         };
         queues
             .copy_files

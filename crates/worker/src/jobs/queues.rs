@@ -6,6 +6,7 @@ use jobs::Queue;
 use minca_record::content_id::ContentId;
 use store::Shard;
 
+use super::copy_files::ScanCursors;
 use super::scan::ScanQueue;
 use crate::flush_queue::FlushQueue;
 
@@ -19,6 +20,7 @@ pub(crate) struct Queues {
     pub(super) delete_space: ScanQueue,
     pub(super) delete_files: ScanQueue,
     pub(super) copy_files: ScanQueue,
+    pub(super) copy_cursors: ScanCursors,
     pub(super) prune: ScanQueue,
     pub(super) compact: ScanQueue,
     pub(super) scrub: ScanQueue,
@@ -38,6 +40,7 @@ impl Queues {
             delete_space: ScanQueue::default(),
             delete_files: ScanQueue::default(),
             copy_files: ScanQueue::default(),
+            copy_cursors: ScanCursors::default(),
             prune: ScanQueue::default(),
             compact: ScanQueue::default(),
             scrub: ScanQueue::default(),
@@ -72,6 +75,7 @@ impl Queues {
         self.passes.scan(shard);
         self.delete_space.scan(shard);
         self.delete_files.scan(shard);
+        self.copy_cursors.rewind(shard);
         self.copy_files.scan(shard);
         self.prune.scan(shard);
         self.expire.trigger(shard);

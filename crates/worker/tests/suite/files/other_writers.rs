@@ -118,6 +118,7 @@ async fn a_peer_supplies_a_file_whose_only_copy_is_corrupt() {
     put_intact(&root, 1, &intact);
     fixture.reference_and_leave(&[&damaged, &intact]).await;
     eventually!(is_stored(&fixture.host, &intact).await);
+    eventually!(fixture.host.metrics.damaged_file_copies.get() > 0);
     let device = key(1).did();
     fixture.host.front.join(2, fixture.space.id(), device).await;
     let front = &mut fixture.host.front;
@@ -172,7 +173,7 @@ async fn nothing_is_copied_while_the_subscriber_is_over_quota() {
     fixture.pause_files(&account, true).await;
     put_intact(fixture.host.folder.path(), 1, &file);
     metered.take();
-    // Each run of the job lists the bucket once.
+    // A run that considers the file lists the bucket once.
     let mut runs = 0;
     eventually!({
         runs += metered.take().lists;
@@ -228,6 +229,39 @@ async fn a_restore_copies_files_even_if_the_bucket_is_not_polled() {
     eventually!(is_stored(&host, &file).await);
 }
 
+#[tokio::test]
+async fn a_new_lease_copies_files_even_if_the_bucket_is_not_polled() {
+    let file = file_contents(10, 12);
+    let config = || WorkerConfig {
+        pull_interval: None,
+        ..config()
+    };
+    let mut fixture = Fixture::start(config(), &[]).await;
+    fixture.reference_and_leave(&[&file]).await;
+    let (_, store, folder) = fixture.host.stop().await;
+    store.close().await;
+    put_intact(folder.path(), 1, &file);
+    let fixture = Fixture::restart(folder, config(), &[]).await;
+    eventually!(is_stored(&fixture.host, &file).await);
+}
+
+#[tokio::test]
+async fn listings_back_off_while_no_file_is_found() {
+    let (file, folder) = (file_contents(10, 13), tempfile::tempdir().unwrap());
+    let metered = Arc::new(MeteredBucket::new(objects(&folder).await));
+    let provider = FlakyBucket::without_faults(metered.clone() as Arc<dyn bucket::ObjectBackend>);
+    let mut fixture = Fixture::start_with_bucket(folder, config(), provider, &[]).await;
+    fixture.reference_and_leave(&[&file]).await;
+    let runs = || fixture.host.metrics.jobs.runs("copy_files", "ok");
+    let before = runs();
+    metered.take();
+    eventually!(runs() >= before + 30);
+    let lists = metered.take().lists;
+    assert!(lists < (runs() - before) / 2, "{lists}");
+    put_intact(fixture.host.folder.path(), 1, &file);
+    eventually!(is_stored(&fixture.host, &file).await);
+}
+
 #[test]
 fn a_copy_survives_a_crash_at_any_bucket_request() {
     let file = file_contents(10, 10);
@@ -240,10 +274,10 @@ fn a_copy_survives_a_crash_at_any_bucket_request() {
                 ..config()
             };
             let mut fixture = Fixture::start(unshared, &[]).await;
-            put_intact(fixture.host.folder.path(), 1, &file);
             fixture.reference_and_leave(&[&file]).await;
             let (_, store, folder) = fixture.host.stop().await;
             store.close().await;
+            put_intact(folder.path(), 1, &file);
             let provider = FlakyBucket::without_faults(objects(&folder).await);
             provider.hang_after(steps, true);
             let objects = Arc::new(provider.clone());
