@@ -20,7 +20,11 @@ pub(crate) enum KeyCommand {
     Change(CommonArgs),
     /// Share the current key with readers that lack it. `sync` also does this.
     Share(CommonArgs),
-    /// Revoke one of this account's keys, such as a lost device's, in a space.
+    /// Revoke one of this account's keys in a space.
+    ///
+    /// This stops only a key whose holder lacks the account's seed. Every `holdfast member` device
+    /// has the seed and can authorize a new key. If the seed may be exposed, remove the account
+    /// from the space and change the space's key.
     Revoke(RevokeArgs),
 }
 
