@@ -3,6 +3,7 @@
 mod accounts;
 mod discovery;
 mod expiry;
+mod invite_links;
 mod local;
 mod migration;
 mod quota;

@@ -53,6 +53,12 @@ pub async fn member(folder: &Path, line: &[&str]) -> String {
     result.unwrap_or_else(|error| panic!("{line:?}: {error:#}"))
 }
 
+/// Runs `invite` with these arguments and returns the short link.
+pub async fn create_link(folder: &Path, line: &[&str]) -> String {
+    let output = member(folder, &[&["invite"], line, &["--link"]].concat()).await;
+    output.lines().last().unwrap().to_owned()
+}
+
 /// Registers the device's DIDs, space ids and read keys as strings that must not be logged.
 pub fn register_secrets(kit: &mut Kit, folder: &Path) {
     let folder = open_folder(folder);

@@ -2,6 +2,7 @@
 //!
 //! nextest runs the tests in modules named `processes` one at a time.
 
+mod account_life_cycle;
 mod billing_mail;
 mod one_host;
 mod prometheus;
