@@ -6,7 +6,6 @@ use holdfast::roles::LinkKind;
 use holdfast::storage::recovery;
 use hosting::constants::PASSES;
 use hyper::Method;
-use member::folder::entry::Purpose;
 use member::hosts::account_spaces;
 use member::hosts::api::HostClient;
 use member::hosts::passes::close_carry_space;
@@ -26,7 +25,9 @@ async fn sync_two_devices(link: LinkKind) {
     let card = card.to_str().unwrap();
 
     member(&first, &["init"]).await;
-    member(&first, &["found", "Notes"]).await;
+    let founded = member(&first, &["found", "Notes", "--json"]).await;
+    let founded: serde_json::Value = serde_json::from_str(&founded).unwrap();
+    let notes = founded["id"].as_str().unwrap();
     member(&first, &["write", "app.note", "\"from the first\""]).await;
     member(&first, &["card", card, "--with-account"]).await;
     member(&first, &["host", "use", &url]).await;
@@ -40,7 +41,9 @@ async fn sync_two_devices(link: LinkKind) {
     member(&second, &["host", "use", &url]).await;
 
     member(&first, &["sync"]).await;
-    assert!(member(&first, &["list"]).await.contains("from the second"));
+    let listed = member(&first, &["list", "--space", notes]).await;
+    assert!(listed.contains("from the second"), "{listed}");
+    assert!(member(&first, &["spaces"]).await.contains("Films"));
     let status = member(&first, &["host", "status"]).await;
     assert!(status.contains("spaces   3"), "{status}");
     for folder in [&first, &second] {
@@ -48,12 +51,7 @@ async fn sync_two_devices(link: LinkKind) {
     }
 
     member(&first, &["host", "leave", &url]).await;
-    let notes = open_folder(&first).spaces().unwrap();
-    let mut notes = notes
-        .iter()
-        .filter(|entry| entry.purpose == Purpose::Records);
-    let notes = notes.next().unwrap().space.id().to_string();
-    let refused = try_member(&second, &["sync", "--space", &notes]).await;
+    let refused = try_member(&second, &["sync", "--space", notes]).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("1 of 1 hosts"), "{refused}");
     kit.finish().await;

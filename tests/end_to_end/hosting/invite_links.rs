@@ -23,7 +23,11 @@ impl Fixture {
         member(&owner, &["found", "Notes"]).await;
         member(&owner, &["write", "app.note", "\"hello\""]).await;
         member(&owner, &["host", "use", &kit.http_url()]).await;
-        Fixture { kit, folders, owner }
+        Fixture {
+            kit,
+            folders,
+            owner,
+        }
     }
 
     fn folder(&self, name: &str) -> PathBuf {
@@ -33,7 +37,10 @@ impl Fixture {
     /// Asserts that joining fails with this message and leaves no folder behind.
     async fn assert_rejected(&self, link: &str, expected: &str) {
         let late = self.folder("late");
-        let error = try_member(&late, &["join", link]).await.unwrap_err().to_string();
+        let error = try_member(&late, &["join", link])
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(error.contains(expected), "{error}");
         assert!(!late.exists());
     }
@@ -62,7 +69,11 @@ async fn open_invites(folder: &Path) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn link_admits_guests_until_it_is_closed_or_the_key_changes() {
     let fixture = Box::pin(Fixture::start(&[])).await;
-    let (owner, guest, viewer) = (&fixture.owner, fixture.folder("guest"), fixture.folder("viewer"));
+    let (owner, guest, viewer) = (
+        &fixture.owner,
+        fixture.folder("guest"),
+        fixture.folder("viewer"),
+    );
     let link = create_link(owner, &["open", "editor"]).await;
     assert!(link.len() < 70, "{link}");
     let in_url = format!("https://app.example/#invite={link}");
@@ -72,7 +83,11 @@ async fn link_admits_guests_until_it_is_closed_or_the_key_changes() {
     assert!(!join(&viewer, &view_link).await.contains("Joined"));
     assert!(member(&viewer, &["list"]).await.contains("hello"));
 
-    let mistyped = format!("{}{}", if link.starts_with('A') { 'B' } else { 'A' }, &link[1..]);
+    let mistyped = format!(
+        "{}{}",
+        if link.starts_with('A') { 'B' } else { 'A' },
+        &link[1..]
+    );
     fixture.assert_rejected(&mistyped, "invalid link").await;
     member(owner, &["invite", "close", &link]).await;
     member(owner, &["sync"]).await;
@@ -105,7 +120,10 @@ async fn no_invite_is_opened_if_the_host_has_no_mailbox() {
     let fixture = Box::pin(Fixture::start(&["--mailbox-enabled=false"])).await;
     let created = try_member(&fixture.owner, &["invite", "open", "editor", "--link"]).await;
     let error = created.unwrap_err().to_string();
-    assert!(error.contains("HTTP 404") && error.contains("long invite"), "{error}");
+    assert!(
+        error.contains("HTTP 404") && error.contains("long invite"),
+        "{error}"
+    );
     assert_eq!(open_invites(&fixture.owner).await, 0);
     fixture.finish().await;
 }

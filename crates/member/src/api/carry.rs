@@ -12,9 +12,10 @@ use minca_record::time::parse_date_time;
 use super::sync::Hosting;
 use super::{Member, MemberError, Notice, Result};
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
-use crate::hosts::passes::{KnownSpace, close_carry_space, update_passes};
+use crate::hosts::passes::{close_carry_space, update_passes};
 use crate::hosts::registry::{RegisteredHost, list_hosts, remove_carrier};
-use crate::hosts::{account_spaces, links};
+use crate::hosts::{account_spaces, links, memberships};
+use crate::space::Space;
 
 /// How long to keep trying to notify a host that the account has left it (08 §10.4).
 const CLOSE_RETRY_PERIOD_MS: u64 = 30 * 24 * 3600 * 1000;
@@ -51,12 +52,8 @@ impl Member {
         let node = self.endpoint(host)?;
         let is_fetched = self.fetch_registry(&node).await?;
         let fetched_len = self.open_registry()?.store().len();
-        let (mut spaces, departed) = self.follow_registry().await?;
+        self.follow_registry().await?;
         let registry = self.open_registry()?;
-        spaces.push(KnownSpace {
-            space: registry.space().clone(),
-            has_left: false,
-        });
 
         let mut entry = self.carry_entry(host, &node)?;
         let mut carry = self.open(&entry)?;
@@ -70,16 +67,23 @@ impl Member {
             return Err(ended());
         }
         let now = UnixTime::now();
+        let memberships = memberships::list(&registry, now).into_iter();
+        let mut spaces: Vec<Space> = memberships.map(|listed| listed.space).collect();
+        spaces.push(registry.space().clone());
         let mut written = update_passes(&mut carry, &spaces, now)?;
         if !written.is_empty() {
             hosting = Hosting::Starting;
         }
-        for space in &departed {
+        for (space, _) in &memberships::departures(&registry) {
+            // Keep the pass while this device may still have to deliver the account's removal.
+            if self.entry(*space)?.is_some() {
+                continue;
+            }
             written.extend(carry.write_if_changed(PASSES, &pass_key(space), None, now)?);
         }
         written.extend(links::copy_to_carry_space(&registry, &mut carry, now)?);
         self.push(connection, &mut carry, &written).await?;
-        self.update_space_nodes(&node, &spaces)?;
+        self.add_node_to_spaces(&node)?;
 
         let needs_upload = !is_fetched || registry.store().len() != fetched_len;
         drop(registry);
@@ -131,30 +135,33 @@ impl Member {
         Ok(entry)
     }
 
-    /// Adds `node` to each current space and removes it from each space that the account has left.
-    pub(super) fn update_space_nodes(&self, node: &str, spaces: &[KnownSpace]) -> Result<()> {
-        for known in spaces {
-            let mut entry = self.folder.space(known.space.id())?;
-            let is_changed = match known.has_left {
-                true => entry.remove_node(node),
-                false => entry.add_node(node),
-            };
-            if is_changed {
-                self.folder.save_space(&entry)?;
-            }
-        }
-        Ok(())
+    /// Adds a host of the account to every space except carry spaces.
+    pub(super) fn add_node_to_spaces(&self, node: &str) -> Result<()> {
+        self.edit_entries(|entry| entry.add_node(node))
     }
 
-    /// Removes `node` from every space except carry spaces, or replaces it by `replacement`.
-    pub(super) fn replace_node(&self, node: &str, replacement: Option<&str>) -> Result<()> {
+    /// Has every space that syncs with the host of `node` use that address.
+    pub(super) fn prefer_address(&self, node: &str) -> Result<()> {
+        self.edit_entries(|entry| {
+            !entry.nodes.iter().any(|known| known == node)
+                && entry.remove_node(node)
+                && entry.add_node(node)
+        })
+    }
+
+    /// Removes a former host from every space that does not have its own subscription there.
+    pub(super) fn remove_node_from_spaces(&mut self, node: &str) -> Result<()> {
+        let (registry, now) = (self.open_registry()?, UnixTime::now());
+        self.edit_entries(|entry| {
+            let listed = memberships::find(&registry, entry.space.id(), now);
+            !listed.is_some_and(|listed| listed.is_synced_with(node)) && entry.remove_node(node)
+        })
+    }
+
+    /// Applies `edit` to every space except carry spaces, and saves those for which it returns true.
+    fn edit_entries(&self, mut edit: impl FnMut(&mut SpaceEntry) -> bool) -> Result<()> {
         for mut entry in self.folder.spaces()? {
-            let is_unchanged = entry
-                .nodes
-                .iter()
-                .any(|known| Some(&**known) == replacement);
-            if entry.purpose != Purpose::Carry && !is_unchanged && entry.remove_node(node) {
-                entry.nodes.extend(replacement.map(str::to_owned));
+            if entry.purpose != Purpose::Carry && edit(&mut entry) {
                 self.folder.save_space(&entry)?;
             }
         }
@@ -185,7 +192,7 @@ impl Member {
         for mut carry in unused {
             for node in &carry.nodes {
                 if !used.iter().any(|used| is_same_node(used, node)) {
-                    self.replace_node(node, None)?;
+                    self.remove_node_from_spaces(node)?;
                 }
             }
             self.close_and_notify(&mut carry).await?;

@@ -113,6 +113,9 @@ pub enum MemberError {
     /// The text is not a valid invite or link.
     #[error("invalid invite: {0}")]
     InvalidInvite(#[from] InviteError),
+    /// The space was added, but the account did not get the invite's role.
+    #[error("the invite is closed, or has not reached a reachable host yet")]
+    NotJoined,
     /// The invite belongs to another space.
     #[error("the invite is for a different space")]
     OtherSpace,

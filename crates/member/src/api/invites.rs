@@ -41,6 +41,17 @@ impl fmt::Debug for CreatedInvite {
     }
 }
 
+/// The result of [`Member::close_invite`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Closing {
+    /// The invite with this key was closed.
+    Closed(String),
+    /// The invite was closed earlier.
+    AlreadyClosed,
+    /// The account stopped serving a view-only link. Copies of it work until the key changes.
+    LinkWithdrawn,
+}
+
 impl Member {
     /// Creates a long, self-contained invite for `role`, or a view-only one. This needs no network,
     /// but a role invite works only after the next sync. It stays open until it is closed.
@@ -50,7 +61,7 @@ impl Member {
     pub fn invite(&mut self, space: ContentId, role: Option<&str>) -> Result<CreatedInvite> {
         let entry = self.user_space(space)?;
         let mut replica = self.open(&entry)?;
-        let invitation = sign_invitation(&entry, &mut replica, role)?;
+        let invitation = self.sign_invitation(&entry, &mut replica, role)?;
         let secret = role
             .map(|_| random_bytes(&mut SystemRandomness))
             .transpose()?;
@@ -96,7 +107,7 @@ impl Member {
                 .saturating_add(lifetime_ms)
                 .min(MAX_SAFE_INTEGER),
         );
-        let invitation = sign_invitation(&entry, &mut replica, role)?;
+        let invitation = self.sign_invitation(&entry, &mut replica, role)?;
         let link = LinkRecord {
             space,
             sealed: seal_invite(
@@ -109,7 +120,7 @@ impl Member {
             key_id: replica.space().current_key().map(SpaceKey::key_id),
             until,
         };
-        let places = self
+        let (places, refusals) = self
             .store_link(&link, relays(&entry, &replica), lifetime)
             .await?;
         // The record goes first, so that no invite is opened without an expiry.
@@ -118,31 +129,52 @@ impl Member {
             replica.write(opening, now)?;
         }
         drop(replica);
+        let earlier_notices = self.notices.len();
         self.sync_with_any_host(space).await?;
+        let is_failure = |notice: &Notice| matches!(notice, Notice::Failed(_));
+        if places.len() == refusals.len() && self.notices[earlier_notices..].iter().any(is_failure)
+        {
+            return Err(MemberError::NoMailbox(refusals));
+        }
         let text = ShortLink::new(secret, link.sealed.pin, &places).to_string();
         Ok(CreatedInvite { text, key })
     }
 
-    /// Closes an invite, given as its text, its short link or its key. Returns its key and whether
-    /// it was open. It takes effect with the next sync.
+    /// Closes an invite, given as its text, its short link or its key. This takes effect with the next
+    /// sync.
     ///
     /// # Errors
     /// [`MemberError::Write`] if the account may not close it, or an error about `invite`.
-    pub fn close_invite(&mut self, space: ContentId, invite: &str) -> Result<(String, bool)> {
-        let key = match invite.trim() {
-            key if key.starts_with("did:key:") => key.to_owned(),
-            text => invite_key(&invite_secret(space, text)?).did().to_string(),
+    pub fn close_invite(&mut self, space: ContentId, invite: &str) -> Result<Closing> {
+        let invite = invite.trim();
+        let (key, topic) = match parse_any_invite(invite) {
+            _ if invite.starts_with("did:key:") => (invite.to_owned(), None),
+            Ok(AnyInvite::Short(link)) => (key_of(&link.invite_secret()), Some(link.topic())),
+            Ok(AnyInvite::Long(invite)) if invite.space_id() != space.to_string() => {
+                return Err(MemberError::OtherSpace);
+            }
+            Ok(AnyInvite::Long(invite)) => (
+                key_of(invite.secret().ok_or(MemberError::ViewOnlyInvite)?),
+                None,
+            ),
+            Err(error) => return Err(error.into()),
         };
         let mut replica = self.open(&self.user_space(space)?)?;
-        let was_open = close(&mut replica, &key)?.is_some();
-        if let Some(mut registry) = self.registry()? {
-            let mut links = links::list(&registry, space);
-            links.retain(|link| link.invite.as_ref() == Some(&key));
-            for link in links {
-                link.delete(&mut registry, UnixTime::now())?;
-            }
+        let mut registry = self.registry()?;
+        let links = registry
+            .iter()
+            .flat_map(|registry| links::list(registry, space));
+        let link = { links }
+            .find(|link| link.invite.as_ref() == Some(&key) || Some(link.topic()) == topic);
+        let closing = match &link {
+            Some(link) if link.invite.is_none() => Closing::LinkWithdrawn,
+            _ if close(&mut replica, &key)?.is_some() => Closing::Closed(key),
+            _ => Closing::AlreadyClosed,
+        };
+        if let Some((link, registry)) = link.zip(registry.as_mut()) {
+            link.delete(registry, UnixTime::now())?;
         }
-        Ok((key, was_open))
+        Ok(closing)
     }
 
     /// Closes the invites of the links that expired or whose key was replaced, and deletes their
@@ -213,20 +245,48 @@ impl Member {
         Ok(())
     }
 
-    /// Stores a link's sealed invite, and returns the relays that serve it.
+    /// Signs an invitation with the space's current key, relays and nodes.
+    fn sign_invitation(
+        &mut self,
+        entry: &SpaceEntry,
+        replica: &mut Replica,
+        role: Option<&str>,
+    ) -> Result<Object> {
+        let space = replica.space().clone();
+        if space.is_private() && space.current_key().is_none() {
+            return Err(WriteError::Space(SpaceError::CurrentKeyMissing).into());
+        }
+        let relays = replica.gatekeeper().history().current().relays;
+        let relays: Vec<&str> = relays.iter().filter_map(Text::as_str).collect();
+        // Invitations list only pinned nodes. An unpinned node has never been contacted.
+        let mut nodes = entry.nodes.clone();
+        nodes.retain(|node| NodeUrl::parse(node).is_ok());
+        nodes.truncate(MAX_URLS);
+        if nodes.is_empty() && !entry.invited_nodes.is_empty() {
+            self.notices.push(Notice::InviteWithoutHost);
+        }
+        let (key, now) = (space.current_key(), UnixTime::now());
+        Ok(replica.sign_invitation(space.constitution(), key, role, &relays, &nodes, now)?)
+    }
+
+    /// Stores a link's sealed invite, and returns the relays that serve it. Also returns the
+    /// refusals of those that will serve it only once they have the carry space's copy.
     async fn store_link(
         &mut self,
         link: &LinkRecord,
         relays: Vec<RelayUrl>,
         ttl: Duration,
-    ) -> Result<Vec<RelayUrl>> {
+    ) -> Result<(Vec<RelayUrl>, Vec<(RelayUrl, MailboxError)>)> {
         let own_relays = self.own_relays()?;
-        let (mut places, mut failures) = (Vec::new(), Vec::new());
+        let (mut places, mut refusals, mut failures) = (Vec::new(), Vec::new(), Vec::new());
         for relay in relays {
             match mailbox::store(&relay, &link.topic(), &link.sealed.blob, ttl).await {
                 Ok(()) => places.push(relay),
                 // The account's hosts serve its links even if their mailboxes are full.
-                Err(MailboxError::Refused(_)) if own_relays.contains(&relay) => places.push(relay),
+                Err(error @ MailboxError::Refused(_)) if own_relays.contains(&relay) => {
+                    places.push(relay.clone());
+                    refusals.push((relay, error));
+                }
                 Err(error) => failures.push((relay, error)),
             }
             if places.len() == MAX_LINK_PLACES {
@@ -235,7 +295,7 @@ impl Member {
         }
         match places.is_empty() {
             true => Err(MemberError::NoMailbox(failures)),
-            false => Ok(places),
+            false => Ok((places, refusals)),
         }
     }
 
@@ -271,34 +331,8 @@ fn close(replica: &mut Replica, key: &str) -> Result<Option<Version>> {
     Ok(Some(replica.write(closing, UnixTime::now())?))
 }
 
-fn invite_secret(space: ContentId, text: &str) -> Result<[u8; 32]> {
-    match parse_any_invite(text)? {
-        AnyInvite::Short(link) => Ok(link.invite_secret()),
-        AnyInvite::Long(invite) if invite.space_id() != space.to_string() => {
-            Err(MemberError::OtherSpace)
-        }
-        AnyInvite::Long(invite) => invite.secret().copied().ok_or(MemberError::ViewOnlyInvite),
-    }
-}
-
-/// Signs an invitation with the space's current key, relays and nodes.
-fn sign_invitation(
-    entry: &SpaceEntry,
-    replica: &mut Replica,
-    role: Option<&str>,
-) -> Result<Object> {
-    let space = replica.space().clone();
-    if space.is_private() && space.current_key().is_none() {
-        return Err(WriteError::Space(SpaceError::CurrentKeyMissing).into());
-    }
-    let relays = replica.gatekeeper().history().current().relays;
-    let relays: Vec<&str> = relays.iter().filter_map(Text::as_str).collect();
-    // Invitations list only pinned nodes. An unpinned node has never been contacted.
-    let mut nodes = entry.nodes.clone();
-    nodes.retain(|node| NodeUrl::parse(node).is_ok());
-    nodes.truncate(MAX_URLS);
-    let (key, now) = (space.current_key(), UnixTime::now());
-    Ok(replica.sign_invitation(space.constitution(), key, role, &relays, &nodes, now)?)
+fn key_of(secret: &[u8; 32]) -> String {
+    invite_key(secret).did().to_string()
 }
 
 /// Returns the relays of the space's hosts, then those that the space lists.

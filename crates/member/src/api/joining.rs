@@ -14,6 +14,7 @@ use minca_record::url::RelayUrl;
 use minca_record::version::Version;
 use minca_sync::message::Holds;
 
+use super::registry::record_membership;
 use super::sync::close_after_error;
 use super::{DEFAULT_TIMEOUT, Member, MemberError, Notice, Result, parse_node_url};
 use crate::client::{Connection, Options, mailbox};
@@ -131,30 +132,38 @@ impl Member {
     /// Joins a space with an invite or a short link, and syncs it.
     ///
     /// # Errors
-    /// The errors of [`resolve_invite`], which change nothing, or a sync error. After a sync error,
-    /// a later sync completes the join.
+    /// The errors of [`resolve_invite`], which change nothing, a sync error, or
+    /// [`MemberError::NotJoined`]. Unless the invite is closed, a later sync completes the join.
     pub async fn join(&mut self, invite: &str) -> Result<ContentId> {
         let entry = resolve_invite(invite, &[], &self.own_relays()?).await?;
-        let space = entry.space.id();
+        let (space, has_role) = (entry.space.id(), entry.invite_secret.is_some());
         self.add_space(entry)?;
         self.sync_with_any_host(space).await?;
-        Ok(space)
+        match !has_role
+            || self
+                .replica(space)?
+                .readers()
+                .contains(&self.folder.account().did())
+        {
+            true => Ok(space),
+            false => Err(MemberError::NotJoined),
+        }
     }
 
     /// Adds a space, such as the result of [`resolve_invite`], without using the network. If the
     /// device has the space, its keys, hosts and invite secret are merged. Returns whether it is new.
     ///
     /// # Errors
-    /// [`MemberError::Folder`] or [`MemberError::Write`].
+    /// [`MemberError::AccountSpace`], [`MemberError::Folder`] or [`MemberError::Write`].
     pub fn add_space(&mut self, entry: SpaceEntry) -> Result<bool> {
         let id = entry.space.id();
+        if entry.purpose != Purpose::Records {
+            return Err(MemberError::AccountSpace);
+        }
         let is_new = self.add_or_merge(entry)?;
-        let entry = self.folder.space(id)?;
         // This supersedes the membership's deletion, if the account left the space earlier.
-        if entry.purpose == Purpose::Records
-            && let Some(mut registry) = self.registry()?
-        {
-            self.record_membership(&mut registry, &entry)?;
+        if let Some(mut registry) = self.registry()? {
+            record_membership(&mut registry, &self.folder.space(id)?, None)?;
         }
         Ok(is_new)
     }
@@ -164,6 +173,9 @@ impl Member {
             self.folder.add_space(&incoming)?;
             return Ok(true);
         };
+        if entry.purpose != Purpose::Records {
+            return Err(MemberError::AccountSpace);
+        }
         let mut is_changed = incoming.invite_secret.is_some();
         entry.invite_secret = incoming.invite_secret.or(entry.invite_secret);
         for key in incoming.space.space_keys() {
@@ -184,8 +196,8 @@ impl Member {
         Ok(false)
     }
 
-    /// Joins with the saved invite secret once the invite has synced and is open, then discards the
-    /// secret (03 §7.3).
+    /// Joins with the saved invite secret once the invite has synced. Discards the secret
+    /// afterwards, or if the invite is closed (03 §7.3).
     pub(super) fn complete_join(
         &mut self,
         entry: &mut SpaceEntry,
@@ -194,7 +206,7 @@ impl Member {
         let Some(secret) = entry.invite_secret else {
             return Ok(None);
         };
-        let Some((role, _)) = find_invite(entry, replica) else {
+        let Some((role, is_open)) = find_invite(entry, replica) else {
             self.notices.push(Notice::InviteNotSynced);
             return Ok(None);
         };
@@ -205,14 +217,18 @@ impl Member {
         if !roles.is_some_and(|roles| roles.contains_key(&Text::from(&*role))) {
             let write = access::join(entry.space.id(), &account, &role, &secret);
             match replica.write(write, UnixTime::now()) {
-                Ok(version) => written = Some(version),
+                Ok(version) => {
+                    written = Some(version);
+                    self.notices.push(Notice::Joined(role));
+                }
                 Err(WriteError::Journal(error)) => return Err(error.into()),
                 Err(error) => {
                     self.notices.push(Notice::JoinFailed(error));
-                    return Ok(None);
+                    if is_open {
+                        return Ok(None);
+                    }
                 }
             }
-            self.notices.push(Notice::Joined(role));
         }
         entry.invite_secret = None;
         self.folder.save_space(entry)?;

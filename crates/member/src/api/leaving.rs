@@ -4,11 +4,13 @@ use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::json::Text;
 
+use super::registry::record_membership;
 use super::sync::{Hosting, close_after_error};
 use super::{Member, MemberError, Notice, Result, nodes_to_dial};
 use crate::client::reconnect::DisconnectReason;
-use crate::folder::entry::{Purpose, SpaceEntry};
+use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::hosts::{links, memberships};
+use crate::identity::randomness::SystemRandomness;
 use crate::replica::{Replica, access, cutoff};
 
 /// The close code with which a host disconnects a former member (04 §6.3).
@@ -43,11 +45,10 @@ impl Member {
                 link.delete(&mut registry, now)?;
             }
             // Write the membership if no sync has yet, so that its deletion is recorded.
-            memberships::save(&mut registry, &replica, (&[], &[]), now)?;
+            record_membership(&mut registry, &entry, None)?;
             memberships::delete(&mut registry, space, now)?;
         }
-        drop(replica);
-        self.folder.remove_space(space)?;
+        self.forget(replica)?;
         self.sync_account().await.map(drop)
     }
 
@@ -68,83 +69,105 @@ impl Member {
         }
         // The other device may not have been able to deliver the removal.
         match self.resign(&mut entry, &mut replica).await {
-            Err(MemberError::DepartureUnconfirmed(error))
-                if !error.is_admission_denied() && !matches!(*error, MemberError::NoHost) =>
-            {
-                return Err(MemberError::DepartureUnconfirmed(error));
-            }
-            _ => drop(replica),
+            // The only member leaves only by force.
+            Ok(()) | Err(MemberError::SoleMember) => {}
+            Err(MemberError::DepartureUnconfirmed(cause))
+                if cause.is_admission_denied() || matches!(*cause, MemberError::NoHost) => {}
+            Err(error) => return Err(error),
         }
-        self.folder.remove_space(space)?;
+        self.forget(replica)?;
         self.notices.push(Notice::SpaceLeft(space));
         Ok(true)
     }
 
-    /// Writes the account's removal and delivers it to at least one host, unless the account is not
-    /// a member.
+    fn forget(&mut self, replica: Replica) -> Result<()> {
+        let space = replica.space().id();
+        drop(replica);
+        // Without its earlier versions, the device key would fork its lines after a rejoin.
+        self.folder.rotate_device_key(&mut SystemRandomness)?;
+        Ok(self.folder.remove_space(space)?)
+    }
+
+    /// Writes the account's removal and delivers it, unless the account is not a member.
     async fn resign(&self, entry: &mut SpaceEntry, replica: &mut Replica) -> Result<()> {
         let account = self.folder.account().did();
-        let is_settled = |replica: &Replica| {
-            !replica.readers().contains(&account)
-                && replica
-                    .store()
-                    .unconfirmed(&replica.device().did())
-                    .is_empty()
-        };
-        if is_settled(replica) {
-            return Ok(());
-        }
-        let mut result = Err(MemberError::NoHost);
+        let unconfirmed = |error| MemberError::DepartureUnconfirmed(Box::new(error));
+        // Sync with every host first: the removal withdraws the account's versions that it has not
+        // seen, and the list of members may be outdated.
+        let (mut reached, mut failure) = (Vec::new(), MemberError::NoHost);
         for node in nodes_to_dial(entry, replica) {
-            let delivered = match self.deliver_removal(entry, &node, replica).await {
-                // Either way, the host already knows that the account is out.
-                Err(error) if error.disconnect_reason() == Some(FORMER_MEMBER) => Ok(()),
-                Err(error)
-                    if error.is_admission_denied() && !replica.readers().contains(&account) =>
-                {
-                    Ok(())
+            match self.pull(entry, &node, replica, Hosting::Established).await {
+                Ok(connection) => {
+                    connection.close(replica).await;
+                    reached.push(node);
                 }
-                other => other,
-            };
-            result = result.or(delivered);
+                Err(error) if knows_of_removal(&error, replica) => return Ok(()),
+                Err(error) => failure = error,
+            }
         }
         if is_sole_member(replica) {
             return Err(MemberError::SoleMember);
         }
-        result.map_err(|error| MemberError::DepartureUnconfirmed(Box::new(error)))
+        // The other members may not use this account's own hosts.
+        let is_shared = |node: &String| {
+            entry.invited_nodes.is_empty()
+                || entry
+                    .invited_nodes
+                    .iter()
+                    .any(|invited| is_same_node(invited, node))
+        };
+        let is_member = replica.readers().contains(&account);
+        let is_viewer = !is_member
+            && !replica.store().is_empty()
+            && !replica.gatekeeper().history().is_former_member(&account);
+        let has_failed = !matches!(failure, MemberError::NoHost);
+        if !is_viewer && (reached.is_empty() || (has_failed && !reached.iter().any(is_shared))) {
+            return Err(unconfirmed(failure));
+        }
+        if !is_member {
+            return Ok(());
+        }
+        let removal = access::remove(&account.to_string(), cutoff::for_account(replica, &account));
+        let removal = replica.write(removal, UnixTime::now())?;
+        for node in reached {
+            let delivered = self.deliver(entry, &node, replica, removal.id()).await;
+            delivered.map_err(unconfirmed)?;
+        }
+        Ok(())
     }
 
-    async fn deliver_removal(
+    /// Waits only for the acknowledgement, because a former member never becomes level with a host.
+    async fn deliver(
         &self,
         entry: &mut SpaceEntry,
         node: &str,
         replica: &mut Replica,
+        removal: ContentId,
     ) -> Result<()> {
-        let account = self.folder.account().did();
-        let mut connection = self
-            .pull(entry, node, replica, Hosting::Established)
-            .await?;
-        if replica.readers().contains(&account) && !is_sole_member(replica) {
-            let cutoff = cutoff::for_account(replica, &account);
-            let removal = replica.write(
-                access::remove(&account.to_string(), cutoff),
-                UnixTime::now(),
-            )?;
-            let node = connection.node();
-            // A former member is sent only the acknowledgement, so it never becomes level.
-            let stored = async {
-                connection.push(replica, &removal).await?;
-                let is_stored =
-                    |replica: &Replica| replica.store().is_stored_by(&removal.id(), &node);
-                connection.drive(replica, self.timeout, is_stored).await
+        let mut connection = self.connect(entry, node, replica).await?;
+        let node = connection.node();
+        let is_stored = |replica: &Replica| replica.store().is_stored_by(&removal, &node);
+        if let Err(error) = connection.drive(replica, self.timeout, is_stored).await {
+            let error = close_after_error(connection, replica, error).await;
+            return if knows_of_removal(&error, replica) {
+                Ok(())
+            } else {
+                Err(error)
             };
-            if let Err(error) = stored.await {
-                return Err(close_after_error(connection, replica, error).await);
-            }
         }
         connection.close(replica).await;
         Ok(())
     }
+}
+
+/// Returns whether a failed sync shows that the host treats the account as a former member.
+fn knows_of_removal(error: &MemberError, replica: &Replica) -> bool {
+    let is_disconnected = matches!(error, MemberError::Sync { .. })
+        && error.disconnect_reason() == Some(FORMER_MEMBER);
+    let account = replica.device().account().did();
+    is_disconnected
+        || (error.is_admission_denied()
+            && replica.gatekeeper().history().is_former_member(&account))
 }
 
 fn is_sole_member(replica: &Replica) -> bool {

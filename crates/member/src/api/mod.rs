@@ -24,7 +24,7 @@ mod subscription;
 mod sync;
 
 pub use error::{MemberError, Subscriber};
-pub use invites::{CreatedInvite, DEFAULT_LINK_LIFETIME};
+pub use invites::{Closing, CreatedInvite, DEFAULT_LINK_LIFETIME};
 pub use joining::resolve_invite;
 pub use notice::Notice;
 pub use subscription::{HostInfo, Unsubscribe};

@@ -3,9 +3,10 @@
 use std::fmt;
 
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 
 use super::MemberError;
-use crate::replica::{MaintenanceEvent, WriteError};
+use crate::replica::{MaintenanceEvent, Replica, WriteError};
 
 /// An event for the user, from [`Member::take_notices`](super::Member::take_notices). Its `Display`
 /// form is a sentence that may quote untrusted text.
@@ -21,6 +22,10 @@ pub enum Notice {
     JoinFailed(WriteError),
     /// The result of key maintenance or a fork proof.
     Maintenance(MaintenanceEvent),
+    /// A former member has the space's key, and only these accounts can change it.
+    KeyExposed(Vec<Did>),
+    /// A new invite lists no host, because this device knows only those of another invite.
+    InviteWithoutHost,
     /// A short link expired or its key was replaced, so it was closed.
     LinkEnded,
     /// Another device of the account created or joined this space.
@@ -29,6 +34,16 @@ pub enum Notice {
     SpaceLeft(ContentId),
     /// A step failed without failing the call. Unless the call was forced, the next sync retries it.
     Failed(MemberError),
+}
+
+impl Notice {
+    /// Returns a notice for a member whose device cannot make a key change that is due.
+    pub(crate) fn for_exposed_key(replica: &Replica) -> Option<Notice> {
+        let account = replica.device().account().did();
+        let is_member = replica.gatekeeper().history().is_member(&account);
+        let is_stuck = is_member && replica.is_key_exposed() && !replica.can_change_key();
+        is_stuck.then(|| Notice::KeyExposed(replica.key_managers().into_iter().collect()))
+    }
 }
 
 impl fmt::Display for Notice {
@@ -43,6 +58,22 @@ impl fmt::Display for Notice {
             }
             Notice::JoinFailed(error) => write!(f, "Could not join: {error}"),
             Notice::Maintenance(event) => event.fmt(f),
+            Notice::KeyExposed(managers) => {
+                f.write_str(
+                    "A former member still has the space's key, and this device cannot change it. ",
+                )?;
+                let managers: Vec<String> = managers.iter().map(Did::to_string).collect();
+                match &*managers.join(", ") {
+                    "" => f.write_str("No member may change it: move to a successor space."),
+                    managers => write!(
+                        f,
+                        "One of these accounts must sync on a device that has the key: {managers}."
+                    ),
+                }
+            }
+            Notice::InviteWithoutHost => {
+                f.write_str("The invite lists no host, so also tell its recipient a node URL.")
+            }
             Notice::LinkEnded => {
                 f.write_str("Closed an invite link that expired or had an earlier key.")
             }

@@ -15,13 +15,13 @@ use super::sync::Hosting;
 use super::{Member, MemberError, Notice, Result, Subscriber, SyncOutcome, parse_node_url};
 use crate::client::{Connection, Options};
 use crate::folder::entry::pinned_url;
-use crate::hosts::account_spaces;
 use crate::hosts::api::{CallError, HostClient};
 use crate::hosts::passes::close_carry_space;
 use crate::hosts::registry::{
     RegisteredHost, carry_generation, find_host, list_hosts, remove_carrier, remove_host,
     save_carrier, save_host,
 };
+use crate::hosts::{account_spaces, memberships};
 use crate::identity::Account;
 use crate::identity::randomness::{SystemRandomness, random_bytes};
 use crate::replica::Replica;
@@ -113,10 +113,10 @@ impl Member {
         // Another device may already have subscribed there.
         self.fetch_registry(&info.node()).await?;
         let host = Box::pin(self.attach(info)).await?;
-        self.replace_node(&info.node(), Some(&info.node()))?;
+        self.prefer_address(&info.node())?;
         Box::pin(self.update_host(&host, Hosting::Starting)).await?;
         Box::pin(self.close_unused_carry_spaces()).await?;
-        self.sync_spaces(self.user_spaces()?, Hosting::Starting)
+        self.sync_spaces(self.user_spaces()?, &[], Hosting::Starting)
             .await
     }
 
@@ -130,13 +130,10 @@ impl Member {
         if !self.fetch_registry(&node).await? {
             return Err(MemberError::AccountNotFound(info.origin.clone()));
         }
-        let mut registry = self.registry_entry()?;
-        registry.add_node(&node);
-        self.folder.save_space(&registry)?;
-        self.replace_node(&node, Some(&node))?;
-        // The last known status may be outdated, in which case a sync would skip the host.
-        let (spaces, _) = self.follow_registry().await?;
-        self.update_space_nodes(&node, &spaces)?;
+        // Do not rely on the sync for these: it skips a host whose last known status is outdated.
+        self.follow_registry().await?;
+        self.prefer_address(&node)?;
+        self.add_node_to_spaces(&node)?;
         self.sync_all().await
     }
 
@@ -201,7 +198,7 @@ impl Member {
         let carry = account_spaces::carry_space(account, &host.host, host.generation)?.id();
         if let Ok(node) = self.endpoint(&host) {
             close_carry_space(&mut self.open(&self.carry_entry(&host, &node)?)?, now)?;
-            self.replace_node(&node, None)?;
+            self.remove_node_from_spaces(&node)?;
         }
         let mut registry = self.open_registry()?;
         remove_carrier(&mut registry, &carry, now)?;
@@ -233,6 +230,15 @@ impl Member {
         if entry.add_node(&info.node()) {
             self.folder.save_space(&entry)?;
         }
+        // List the host even if the account also subscribes there, since that may end.
+        let nodes = (&[info.node()][..], &entry.invited_nodes[..]);
+        memberships::save(
+            &mut self.open_registry()?,
+            &keys,
+            None,
+            nodes,
+            UnixTime::now(),
+        )?;
         Ok(status)
     }
 

@@ -11,9 +11,10 @@ use minca_record::url::NodeUrl;
 use minca_record::version::Version;
 use tokio::time::Instant;
 
+use super::registry::record_membership;
 use super::{Member, MemberError, Notice, Result, parse_node_url};
 use crate::client::{Connection, ConnectionError, Options};
-use crate::folder::entry::{SpaceEntry, pinned_url};
+use crate::folder::entry::{Purpose, SpaceEntry, is_same_node, pinned_url};
 use crate::replica::Replica;
 
 /// First delay while waiting for a host to start hosting a space. It doubles after each attempt.
@@ -78,14 +79,8 @@ impl Member {
         self.folder.space(space)?;
         let hosting = self.sync_account().await?;
         // The registry may have shown that the account left the space.
-        let mut entries = Vec::from_iter(self.entry(space)?);
-        for entry in &mut entries {
-            for node in new_nodes {
-                entry.remove_node(node);
-                entry.nodes.push(node.clone());
-            }
-        }
-        self.sync_spaces(entries, hosting).await
+        let entries = Vec::from_iter(self.entry(space)?);
+        self.sync_spaces(entries, new_nodes, hosting).await
     }
 
     /// Like [`sync`](Member::sync), for every space of the account, including those that its other
@@ -95,63 +90,84 @@ impl Member {
     /// [`MemberError`] for a local failure. Each space's results are in its outcomes.
     pub async fn sync_all(&mut self) -> Result<Vec<SyncOutcome>> {
         let hosting = self.sync_account().await?;
-        self.sync_spaces(self.user_spaces()?, hosting).await
+        self.sync_spaces(self.user_spaces()?, &[], hosting).await
     }
 
     pub(super) async fn sync_spaces(
         &mut self,
         entries: Vec<SpaceEntry>,
+        new_nodes: &[String],
         hosting: Hosting,
     ) -> Result<Vec<SyncOutcome>> {
         let registry_size = |member: &mut Member| -> Result<_> {
             Ok(member.registry()?.map(|registry| registry.store().len()))
         };
         let registry_before = registry_size(self)?;
-        let (mut outcomes, mut has_new_keys) = (Vec::new(), false);
+        let mut outcomes = Vec::new();
         for mut entry in entries {
-            let synced = self.sync_space(&mut entry, hosting, &mut outcomes);
-            match Box::pin(synced).await {
-                Ok(has_new_key) => has_new_keys |= has_new_key,
-                Err(error) => outcomes.push(SyncOutcome {
+            let synced = self.sync_space(&mut entry, new_nodes, hosting, &mut outcomes);
+            if let Err(error) = Box::pin(synced).await {
+                outcomes.push(SyncOutcome {
                     space: entry.space.id(),
                     url: None,
                     result: Err(error),
-                }),
+                });
             }
         }
         // Publish new keys and ended links now, in case this device never syncs again.
-        if has_new_keys || registry_size(self)? != registry_before {
+        if registry_size(self)? != registry_before {
             self.sync_account().await?;
         }
         Ok(outcomes)
     }
 
-    /// Syncs a space with each of its hosts. Returns whether its current key changed.
     async fn sync_space(
         &mut self,
         entry: &mut SpaceEntry,
+        new_nodes: &[String],
         hosting: Hosting,
         outcomes: &mut Vec<SyncOutcome>,
-    ) -> Result<bool> {
+    ) -> Result<()> {
         let mut replica = self.open(entry)?;
-        let nodes = nodes_to_dial(entry, &replica);
+        let mut nodes = nodes_to_dial(entry, &replica);
+        for new in new_nodes {
+            match nodes.iter_mut().find(|known| is_same_node(known, new)) {
+                None => nodes.push(new.clone()),
+                Some(known) if new.contains('#') => known.clone_from(new),
+                // A URL without a pin does not discard the known pin.
+                Some(_) => {}
+            }
+        }
         if nodes.is_empty() {
             return Err(MemberError::NoHost);
         }
-        let key_before = replica.space().current_key().cloned();
         // A key change must not reach a host ahead of the closing of its links.
         self.end_links(entry, &mut replica)?;
         for node in nodes {
-            let result = self.sync_with(entry, &node, &mut replica, hosting).await;
+            let mut result = self.sync_with(entry, &node, &mut replica, hosting).await;
+            if replica.needs_key_rotation() {
+                self.replace_reused_key(&mut replica)?;
+                result = self.sync_with(entry, &node, &mut replica, hosting).await;
+            }
+            if let Ok(stats) = &result
+                && new_nodes.contains(&node)
+            {
+                let pinned = match node.contains('#') {
+                    true => node.clone(),
+                    false => format!("{node}#{}", stats.node),
+                };
+                entry.remove_node(&pinned);
+                entry.nodes.push(pinned);
+                self.folder.save_space(entry)?;
+            }
             outcomes.push(SyncOutcome {
                 space: entry.space.id(),
                 url: Some(node),
                 result,
             });
-            self.replace_reused_key(&mut replica)?;
         }
-        self.renew_links(entry, &mut replica).await?;
-        Ok(replica.space().current_key() != key_before.as_ref())
+        self.notices.extend(Notice::for_exposed_key(&replica));
+        self.renew_links(entry, &mut replica).await
     }
 
     async fn sync_with(
@@ -196,11 +212,16 @@ impl Member {
         let events = maintenance.events.into_iter();
         self.notices.extend(events.map(Notice::Maintenance));
         written.extend(self.end_links(entry, replica)?);
+        if entry.purpose == Purpose::Records
+            && let Some(mut registry) = self.registry()?
+        {
+            record_membership(&mut registry, entry, replica.space().current_key())?;
+        }
         Ok(written)
     }
 
-    /// Connects to a node, pins its DID if the URL had no pin (trust on first use), and saves the
-    /// entry.
+    /// Connects to a node. If the entry lists it without a pin, its DID is pinned (trust on first
+    /// use).
     ///
     /// # Errors
     /// [`MemberError::InvalidNodeUrl`], [`MemberError::Connect`] or [`MemberError::Folder`].
@@ -216,8 +237,8 @@ impl Member {
             for known in entry.nodes.iter_mut().filter(|known| *known == node) {
                 *known = pinned_url(&url, connection.node());
             }
+            self.folder.save_space(entry)?;
         }
-        self.folder.save_space(entry)?;
         Ok(connection)
     }
 

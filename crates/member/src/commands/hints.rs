@@ -10,8 +10,10 @@ use crate::{Member, MemberError};
 const CHECK_URL: &str = "Check that the URL is that of a host that accepts subscriptions";
 
 /// The remedy for close code 4003, which has several causes.
-const ADMISSION_DENIED: &str = "The host does not store this space, or this account is no longer \
-    a member: see `holdfast member host status`. A view-only invite ends when the space's key \
+const ADMISSION_DENIED: &str = "The host may still be restoring this space, or this device's clock \
+    may be wrong: check it and retry in a minute. Otherwise the host does not store the space (see \
+    `holdfast member host status`), or the account was removed (`holdfast member leave --force` drops \
+    the space). A view-only invite ends when the space's key \
     changes: pass a new one to `holdfast member join`";
 
 /// Appends the remedy to a command's error, if it is one of the library's.
@@ -79,6 +81,9 @@ fn hint(error: &MemberError) -> Option<String> {
             "It is paid until {}: use `--give-up-paid-time` to leave anyway",
             format_date(*until)
         ),
+        MemberError::DepartureUnconfirmed(cause) if cause.is_admission_denied() => {
+            "The account may already have been removed. Use `--force` to leave anyway".to_owned()
+        }
         MemberError::DetachFailed(cause) | MemberError::DepartureUnconfirmed(cause) => {
             let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());
             format!("{retry}. Use `--force` to leave anyway")

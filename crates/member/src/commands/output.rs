@@ -2,9 +2,9 @@
 
 use anyhow::{Result, anyhow};
 use clock::UnixTime;
-use minca_record::did::Did;
 use minca_record::json::Object;
 
+use crate::api::Notice;
 use crate::folder::entry::SpaceEntry;
 use crate::replica::{Record, Replica, WriteError};
 use crate::space::SpaceError;
@@ -83,21 +83,10 @@ pub(super) fn format_date(seconds: u64) -> String {
 
 /// Warns a member if the space's key needs a change that this device cannot make.
 pub(super) fn warn_if_key_due(replica: &Replica, out: Output<'_>) -> Result<()> {
-    let account = replica.device().account().did();
-    let is_member = replica.gatekeeper().history().is_member(&account);
-    if !is_member || !replica.is_key_exposed() || replica.can_change_key() {
-        return Ok(());
+    if let Some(notice) = Notice::for_exposed_key(replica) {
+        writeln!(out, "{notice}")?;
     }
-    let managers: Vec<String> = replica.key_managers().iter().map(Did::to_string).collect();
-    let remedy = match managers.is_empty() {
-        true => "No member may change it: move to a successor space".to_owned(),
-        false => format!(
-            "One of these accounts must sync on a device that has the key: {}",
-            managers.join(", ")
-        ),
-    };
-    let warning = "A former member still has the space's key, and this device cannot change it";
-    Ok(writeln!(out, "{warning}. {remedy}.")?)
+    Ok(())
 }
 
 /// Formats an error with its chain of causes. A cause is skipped if the text already ends with it.

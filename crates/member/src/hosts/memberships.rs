@@ -4,11 +4,13 @@ use clock::UnixTime;
 use minca_access::history::Verdict;
 use minca_access::{Invite, check_invitation, encode_invite};
 use minca_record::content_id::ContentId;
+use minca_record::derive::SpaceKey;
 use minca_record::json::{Object, Text, Value};
 use minca_record::url::{MAX_URLS, NodeUrl};
 
 use crate::folder::entry::SpaceEntry;
 use crate::replica::{Replica, WriteError};
+use crate::space::Space;
 
 const MEMBERSHIPS: &str = "sys.joined";
 const KEY_PREFIX: &str = "space:";
@@ -37,33 +39,22 @@ pub(crate) fn departures(registry: &Replica) -> Vec<(ContentId, Text)> {
         .collect()
 }
 
-/// Writes a space's membership if it is missing, lacks a node or has an outdated key.
+/// Writes a space's membership if it is missing, or lacks `current_key` or one of the nodes.
 ///
-/// Nodes are only ever added, and a key is replaced only by one that the history shows to be newer,
-/// so devices in different states do not undo each other's writes.
+/// Pass a `current_key` only after a sync, so that a device that is behind, or an invite with a
+/// made-up key, cannot replace a better one. For the same reason, nodes are only ever added.
 pub(crate) fn save(
     registry: &mut Replica,
-    replica: &Replica,
+    space: &Space,
+    current_key: Option<&SpaceKey>,
     (nodes, invited_nodes): (&[String], &[String]),
     now: UnixTime,
 ) -> Result<(), WriteError> {
-    let space = replica.space();
     let existing = find(registry, space.id(), now);
     let existing_key = existing
         .as_ref()
         .and_then(|entry| entry.space.space_keys().next());
-    let history_keys = replica.gatekeeper().history().current().keys;
-    let key = match existing_key {
-        None => space.space_keys().last(),
-        Some(key)
-            if history_keys
-                .iter()
-                .any(|listed| listed.key_id == &*key.key_id()) =>
-        {
-            space.current_key().or(existing_key)
-        }
-        Some(_) => existing_key,
-    };
+    let key = current_key.or(existing_key).or(space.space_keys().last());
     let listed = existing
         .as_ref()
         .map(|entry| (&entry.nodes[..], &entry.invited_nodes[..]));
@@ -98,7 +89,8 @@ pub(crate) fn delete(
     Ok(())
 }
 
-fn find(registry: &Replica, space: ContentId, now: UnixTime) -> Option<SpaceEntry> {
+/// Returns a space with the key and nodes of its membership.
+pub(crate) fn find(registry: &Replica, space: ContentId, now: UnixTime) -> Option<SpaceEntry> {
     let record = registry.record(&record_key(space))?;
     let body = record.body.as_object()?;
     let invite = Invite::parse(body.str_member("invite")?).ok()?;

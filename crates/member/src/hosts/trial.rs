@@ -12,7 +12,7 @@ use minca_record::url::NodeUrl;
 
 use super::account_spaces;
 use super::api::HostClient;
-use super::passes::{KnownSpace, update_passes};
+use super::passes::update_passes;
 use crate::client::{Connection, Options};
 use crate::identity::Account;
 use crate::identity::randomness::{SystemRandomness, random_bytes};
@@ -61,11 +61,7 @@ impl Trial {
         let attached = subscription.attach(&account.did(), &invite).await;
         attached.context("attaching the carry space")?;
 
-        let known = spaces.iter().map(|space| KnownSpace {
-            space: space.clone(),
-            has_left: false,
-        });
-        update_passes(&mut carry, &known.collect::<Vec<_>>(), UnixTime::now())?;
+        update_passes(&mut carry, spaces, UnixTime::now())?;
         let mut connection = Connection::open(url, &mut carry, Options::default()).await?;
         connection.sync_until_level(&mut carry, timeout).await?;
         connection.close(&mut carry).await;

@@ -31,14 +31,19 @@ async fn notes(folder: &Path, space: &str) -> Vec<String> {
 }
 
 async fn write(folder: &Path, space: &str, text: &str) {
-    member(folder, &["write", "app.note", &format!("{text:?}"), "--space", space]).await;
+    member(
+        folder,
+        &["write", "app.note", &format!("{text:?}"), "--space", space],
+    )
+    .await;
     member(folder, &["sync"]).await;
 }
 
 async fn scenario() {
     let mut cluster = Cluster::new(BINARY, &[]);
     let audit = Audit::install(&mut cluster);
-    let nodes = [Role::Front, Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
+    let nodes =
+        [Role::Front, Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
     let [a, b, workers @ ..] = nodes;
     cluster.start_all(&nodes).await;
     cluster.until_balanced().await;
@@ -55,7 +60,11 @@ async fn scenario() {
         member(folder, &["host", "use", &url(&cluster, a)]).await;
         id.as_str().unwrap().to_owned()
     };
-    let (club, diary, garden) = (found(&alice, "Club").await, found(&alice, "Diary").await, found(&carol, "Garden").await);
+    let (club, diary, garden) = (
+        found(&alice, "Club").await,
+        found(&alice, "Diary").await,
+        found(&carol, "Garden").await,
+    );
     for (inviter, invitee, space) in [(&alice, &carol, &club), (&carol, &alice, &garden)] {
         let link = create_link(inviter, &["open", "editor", "--space", space]).await;
         member(invitee, &["join", &link]).await;
@@ -84,7 +93,16 @@ async fn scenario() {
 
     cluster.start(a).await;
     member(&alice, &["sync"]).await;
-    member(&alice, &["remove", joined["account"].as_str().unwrap(), "--space", &club]).await;
+    member(
+        &alice,
+        &[
+            "remove",
+            joined["account"].as_str().unwrap(),
+            "--space",
+            &club,
+        ],
+    )
+    .await;
     write(&alice, &club, "after the removal").await;
     assert!(try_member(&guest, &["sync"]).await.is_err());
     assert!(try_member(&guest, &["join", &link]).await.is_err());
@@ -98,14 +116,28 @@ async fn scenario() {
     member(&carol, &["key", "change", "--space", &garden]).await;
     write(&carol, &garden, "rekeyed").await;
     cluster.kill(a);
-    recover(&new_alice, &url(&cluster, b), code.as_str().unwrap()).await.unwrap();
-    let all = ["after the removal", "from the guest", "joined", "under the new key"];
+    recover(&new_alice, &url(&cluster, b), code.as_str().unwrap())
+        .await
+        .unwrap();
+    let all = [
+        "after the removal",
+        "from the guest",
+        "joined",
+        "under the new key",
+    ];
     assert_eq!(notes(&new_alice, &club).await, all);
     assert_eq!(notes(&new_alice, &garden).await, ["joined", "rekeyed"]);
     write(&new_alice, &diary, "recovered").await;
     assert_eq!(notes(&new_alice, &diary).await, ["private", "recovered"]);
     let copy = kept.path().join("copy");
-    let get = ["file", "get", film_key.as_str().unwrap(), copy.to_str().unwrap(), "--space", &diary];
+    let get = [
+        "file",
+        "get",
+        film_key.as_str().unwrap(),
+        copy.to_str().unwrap(),
+        "--space",
+        &diary,
+    ];
     member(&new_alice, &get).await;
     assert_eq!(fs::read(copy).unwrap(), content);
 }

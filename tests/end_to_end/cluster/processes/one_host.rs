@@ -5,7 +5,7 @@ use std::time::Duration;
 use member::client::{Connection, Options};
 use member::hosts::account_spaces;
 use member::hosts::api::HostClient;
-use member::hosts::passes::{KnownSpace, update_passes};
+use member::hosts::passes::update_passes;
 use member::identity::Account;
 use member::identity::randomness::SystemRandomness;
 use member::replica::Replica;
@@ -99,11 +99,7 @@ async fn scenario() {
         .await
         .unwrap();
     assert_refused(&shared, "4003").await;
-    let known = [&shared, &other].map(|space| KnownSpace {
-        space: space.clone(),
-        has_left: false,
-    });
-    update_passes(&mut carry, &known, now()).unwrap();
+    update_passes(&mut carry, &[shared.clone(), other.clone()], now()).unwrap();
     Peer::connect(&cluster[a], carry).await;
 
     // Replacement.

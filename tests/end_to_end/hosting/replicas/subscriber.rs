@@ -5,7 +5,7 @@ use hosting::request::Request;
 use hosting::status::{SignedStatus, Status};
 use hosting::subscription::SubscriptionId;
 use member::hosts::account_spaces;
-use member::hosts::passes::{KnownSpace, update_passes};
+use member::hosts::passes::update_passes;
 use member::identity::Account;
 use member::replica::Replica;
 use member::space::Space;
@@ -80,12 +80,7 @@ impl Subscriber {
 
     /// Writes passes for `spaces` locally, without sending them.
     pub(super) fn write_passes(&mut self, spaces: &[Space]) -> Vec<Version> {
-        let known = spaces.iter().map(|space| KnownSpace {
-            space: space.clone(),
-            has_left: false,
-        });
-        let known: Vec<KnownSpace> = known.collect();
-        update_passes(&mut self.carry, &known, now()).unwrap()
+        update_passes(&mut self.carry, spaces, now()).unwrap()
     }
 
     /// Syncs the carry space with one process.

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use minca_record::json::{Object, Value};
+use minca_record::json::Object;
 
 use crate::Member;
-use crate::api::DEFAULT_LINK_LIFETIME;
+use crate::api::{Closing, DEFAULT_LINK_LIFETIME};
 use crate::commands::args::CommonArgs;
 use crate::commands::hints::print_notices;
-use crate::commands::output::{Output, SAVED_LOCALLY, escape_control, print_json};
+use crate::commands::output::{Output, SAVED_LOCALLY, print_json};
 
 /// `holdfast member invite`
 #[derive(Clone, Debug, Subcommand)]
@@ -109,15 +109,22 @@ async fn create(
 
 fn close(member: &mut Member, args: &CloseArgs, out: Output<'_>) -> Result<()> {
     let space = args.common.selector.find(member.folder())?.space.id();
-    let (key, was_open) = member.close_invite(space, &args.invite)?;
-    if args.common.json {
-        let summary = [("key", Value::from(key)), ("wasOpen", was_open.into())];
-        return print_json(out, &Object::from(summary));
+    let (outcome, message) = match member.close_invite(space, &args.invite)? {
+        Closing::Closed(key) => (
+            "closed",
+            format!("Closed the invite {key}\n{SAVED_LOCALLY}"),
+        ),
+        Closing::AlreadyClosed => ("alreadyClosed", "The invite was already closed.".to_owned()),
+        Closing::LinkWithdrawn => (
+            "linkWithdrawn",
+            format!(
+                "Withdrew the link. Its copies in mailboxes work until it expires or you run \
+                     `holdfast member key change`.\n{SAVED_LOCALLY}"
+            ),
+        ),
+    };
+    match args.common.json {
+        true => print_json(out, &Object::from([("outcome", outcome)])),
+        false => Ok(writeln!(out, "{message}")?),
     }
-    let key = escape_control(&key);
-    match was_open {
-        true => writeln!(out, "Closed the invite {key}\n{SAVED_LOCALLY}")?,
-        false => writeln!(out, "The invite was already closed.")?,
-    }
-    Ok(())
 }

@@ -354,9 +354,9 @@ async fn sync_proves_a_fork_and_withdraws_the_line_from_that_position() {
     group.write_note(member, "one").await;
     run_ok(&copy, &["write", "app.note", "\"other\""]).await;
     group.sync(&[member]).await;
-    run_ok(&copy, &["sync"]).await;
-    let output = group.sync(&[0]).await;
+    let output = run_ok(&copy, &["sync"]).await;
     assert!(output.contains("app.note from position 1"), "{output}");
+    group.sync(&[0]).await;
     assert_eq!(group.notes(0).await, readable(&["whole"]));
     assert_eq!(array_field(&group.access(0).await, "forks").len(), 1);
     assert!(group.run(0, &["access"]).await.contains("Forked lines"));

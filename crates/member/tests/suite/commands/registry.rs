@@ -2,6 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use clock::UnixTime;
+use member::identity::Account;
+use minca_access::{InvitationDraft, encode_invite};
+use minca_record::derive::SpaceKey;
 use tempfile::TempDir;
 
 use super::hosts::{second_device, space_id};
@@ -10,7 +14,7 @@ use crate::support::subscription_host::SubscriptionHost;
 
 /// Two devices of one account, and another account's space that both have joined.
 struct Fixture {
-    _temp_dir: TempDir,
+    temp_dir: TempDir,
     host: SubscriptionHost,
     devices: [PathBuf; 2],
     owner: PathBuf,
@@ -30,7 +34,7 @@ impl Fixture {
         }
         let fixture = Fixture {
             club: space_id(&owner, "Club").to_string(),
-            _temp_dir: temp_dir,
+            temp_dir,
             host,
             devices: [first, second],
             owner,
@@ -165,4 +169,73 @@ async fn only_member_must_force_leaving() {
     assert!(run_ok(&device, &["sync"]).await.contains("no spaces"));
     let state = host.state();
     assert_eq!(state.contents(&state.only_carry()).passes.len(), 1);
+}
+
+#[tokio::test]
+async fn leaving_a_space_that_this_device_never_synced_removes_the_account() {
+    let fixture = Fixture::start().await;
+    let third = fixture.temp_dir.path().join("third");
+    let card = fixture.temp_dir.path().join("third.card");
+    let (notes, card) = (
+        space_id(&fixture.devices[0], "Notes").to_string(),
+        card.to_str().unwrap(),
+    );
+    run_ok(
+        &fixture.devices[0],
+        &["card", card, "--with-account", "--space", &notes],
+    )
+    .await;
+    run_ok(&third, &["join", card]).await;
+    // The registry is fetched, but the club is not.
+    fixture.host.state().over_quota_space = Some(fixture.club.parse().unwrap());
+    run_err(
+        &third,
+        &["host", "use", &fixture.host.url, "--timeout", "1"],
+    )
+    .await;
+    run_err(&third, &["leave", "--space", &fixture.club]).await;
+    fixture.host.state().over_quota_space = None;
+    fixture.in_club(&third, &["leave"]).await;
+    assert_eq!(fixture.guests().await, 0);
+}
+
+#[tokio::test]
+async fn invite_with_a_made_up_key_does_not_replace_the_pass() {
+    let (_temp_dir, device) = device_with_notes().await;
+    let host = SubscriptionHost::start().await;
+    run_ok(&device, &["host", "use", &host.url]).await;
+    let notes = space_id(&device, "Notes");
+    let mut passes = {
+        let state = host.state();
+        state.contents(&state.only_carry()).passes
+    };
+    let before = passes.remove(&notes).unwrap();
+    let draft = InvitationDraft {
+        space: before.space(),
+        key: Some(&SpaceKey::new([7; 32])),
+        role: None,
+        relays: &[],
+        nodes: &[],
+    };
+    let stranger = Account::from_seed([7; 16]);
+    let invitation = draft.sign(
+        stranger.root_key(),
+        None,
+        &UnixTime::now().to_string(),
+        [7; 16],
+    );
+    run_ok(&device, &["join", &encode_invite(&invitation, None)]).await;
+    run_ok(&device, &["sync"]).await;
+    let state = host.state();
+    let current = state.current_versions(&state.only_carry());
+    assert!(current.iter().all(|pass| pass.version.seq() == 0));
+}
+
+#[tokio::test]
+async fn unreachable_node_is_not_remembered() {
+    let (_temp_dir, device) = device_with_notes().await;
+    let host = SubscriptionHost::start().await;
+    run_ok(&device, &["host", "use", &host.url]).await;
+    run_err(&device, &["sync", "--node", "ws://127.0.0.1:1/peer"]).await;
+    run_ok(&device, &["sync"]).await;
 }
