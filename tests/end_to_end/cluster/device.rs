@@ -110,7 +110,12 @@ impl Device {
         self.sync(&[], &BTreeSet::new()).await;
         let connection = self.connection.as_mut().unwrap();
         let served = connection
-            .serve_until_stored(&mut self.replica, file.reference, Duration::ZERO, |_| {})
+            .serve_until_stored(
+                &mut self.replica,
+                &[file.reference],
+                Duration::from_secs(2),
+                |_| {},
+            )
             .await;
         if !matches!(served, Ok(()) | Err(ConnectionError::TimedOut { .. })) {
             self.connection = None;

@@ -21,7 +21,9 @@ use member::storage::files::content_length;
 use minca_record::hex;
 use tempfile::TempDir;
 
-use crate::support::{BINARY, folder_flags, member, now, open_folder, state_dir};
+use crate::support::{
+    BINARY, FREE_HOSTING, Kit, folder_flags, member, now, open_folder, recover, state_dir,
+};
 
 /// Names that the platform lacks are ignored because of the `?`.
 const SYSTEM_CALLS: &str = "openat,write,ftruncate,?mkdir,mkdirat,?rename,?renameat,renameat2,\
@@ -385,4 +387,29 @@ async fn passphrase_change_leaves_the_old_or_the_new_way_to_unlock() {
     device
         .kill_at_every_change(&["passphrase", "--new-passphrase-file", "new"], check)
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sync_of_a_new_space_and_a_new_key_survives() {
+    let (kit, first, second) = (
+        Kit::start_with(FREE_HOSTING).await,
+        Device::with_note().await,
+        Device::empty(),
+    );
+    first.run(&["host", "use", &kit.http_url()]).await;
+    let code = open_folder(&first.folder()).account().recovery_code();
+    recover(&second.folder(), &kit.http_url(), &code)
+        .await
+        .unwrap();
+    first.run(&["key", "change"]).await;
+    first.run(&["write", "app.note", "\"new\""]).await;
+    first.run(&["found", "Films"]).await;
+    first.run(&["sync"]).await;
+    let expected = contents(&open_folder(&first.folder()));
+    let check = async |device: &Device, _| {
+        device.run(&["sync"]).await;
+        assert_eq!(contents(&device.open("new-state", &code)), expected);
+    };
+    second.kill_at_every_change(&["sync"], check).await;
+    kit.finish().await;
 }

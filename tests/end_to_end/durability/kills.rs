@@ -164,7 +164,12 @@ async fn a_kill_during_an_upload_refetches_at_most_one_part() {
                 killed += 1;
             }
         };
-        let stored = connection.serve_until_stored(&mut device, film.reference, WAIT, watch);
+        let stored = connection.serve_until_stored(
+            &mut device,
+            std::slice::from_ref(&film.reference),
+            WAIT,
+            watch,
+        );
         is_stored = stored.await.is_ok();
         served += served_here;
         if let Some(host) = host.take() {

@@ -92,7 +92,12 @@ async fn devices_that_serve_files_badly_do_not_block_others() {
     let connection = &mut fixture.connection;
     let synced = connection.sync_until_level(&mut fixture.device, WAIT);
     synced.await.unwrap();
-    let stored = connection.serve_until_stored(&mut fixture.device, file.reference, WAIT, |_| {});
+    let stored = connection.serve_until_stored(
+        &mut fixture.device,
+        std::slice::from_ref(&file.reference),
+        WAIT,
+        |_| {},
+    );
     stored.await.unwrap();
     assert!(fixture.download(&file).await == content(700_000));
     serving.iter().for_each(JoinHandle::abort);

@@ -1,11 +1,17 @@
-//! Short links and leaving, with `holdfast member` and a real host.
+//! Short links, leaving and recovery, with `holdfast member` and a real host.
 
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 use testkit::eventually;
 
-use crate::support::{FREE_HOSTING, Kit, create_link, member, register_secrets, try_member};
+use crate::support::{
+    FREE_HOSTING, Kit, create_link, member, recover, register_secrets, try_member,
+};
+
+#[path = "../../../crates/member/examples/share_notes.rs"]
+#[expect(dead_code, reason = "the example's `main`")]
+mod example;
 
 /// A subscriber with one private space.
 struct Fixture {
@@ -141,4 +147,49 @@ async fn key_changes_after_a_guest_leaves() {
     assert_eq!(access(owner).await["keys"].as_array().unwrap().len(), 2);
     assert_eq!(open_invites(owner).await, 0);
     fixture.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn file_from_before_the_subscription_is_recovered() {
+    let fixture = Box::pin(Fixture::start(&[])).await;
+    let [old, new, film, copy] = ["old", "new", "film", "copy"].map(|name| fixture.folder(name));
+    let json = |text: String| serde_json::from_str::<serde_json::Value>(&text).unwrap();
+    let account = json(member(&old, &["init", "--json"]).await);
+    let (code, url) = (
+        account["recoveryCode"].as_str().unwrap(),
+        fixture.kit.http_url(),
+    );
+    let error = recover(&new, &url, code).await.unwrap_err().to_string();
+    assert!(error.contains("no data for this account"), "{error}");
+    assert!(!new.exists());
+
+    member(&old, &["found", "Films"]).await;
+    std::fs::write(&film, vec![7; 3_000_000]).unwrap();
+    let put = json(member(&old, &["file", "put", film.to_str().unwrap(), "--json"]).await);
+    member(&old, &["host", "use", &url]).await;
+    recover(&new, &url, code).await.unwrap();
+    member(
+        &new,
+        &[
+            "file",
+            "get",
+            put["key"].as_str().unwrap(),
+            copy.to_str().unwrap(),
+        ],
+    )
+    .await;
+    assert!(std::fs::read(copy).unwrap() == std::fs::read(film).unwrap());
+    fixture.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn library_example_runs() {
+    let kit = Kit::start_with(FREE_HOSTING).await;
+    assert_eq!(
+        Box::pin(example::share_notes(&kit.http_url()))
+            .await
+            .unwrap(),
+        2
+    );
+    kit.finish().await;
 }

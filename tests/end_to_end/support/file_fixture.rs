@@ -76,7 +76,7 @@ impl FileFixture {
 
     async fn until_stored(&mut self, file: &SealedFile) {
         self.connection
-            .serve_until_stored(&mut self.device, file.reference, WAIT, |_| {})
+            .serve_until_stored(&mut self.device, &[file.reference], WAIT, |_| {})
             .await
             .unwrap();
     }

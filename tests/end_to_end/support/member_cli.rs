@@ -9,6 +9,7 @@ use member::folder::MemberFolder;
 use member::hosts::account_spaces;
 use member::replica::Replica;
 
+use super::BINARY;
 use super::kit::Kit;
 use super::settings::WAIT;
 
@@ -51,6 +52,25 @@ pub async fn try_member(folder: &Path, line: &[&str]) -> anyhow::Result<String> 
 pub async fn member(folder: &Path, line: &[&str]) -> String {
     let result = try_member(folder, line).await;
     result.unwrap_or_else(|error| panic!("{line:?}: {error:#}"))
+}
+
+/// Runs `recover` in a separate process, because it reads the recovery code from standard input.
+pub async fn recover(folder: &Path, url: &str, code: &str) -> anyhow::Result<()> {
+    let input = tempfile::NamedTempFile::new()?;
+    std::fs::write(&input, code)?;
+    let mut command = tokio::process::Command::new(BINARY);
+    command
+        .arg("member")
+        .args(folder_flags(folder))
+        .args(["recover", url]);
+    let output = command.stdin(input.reopen()?).output().await?;
+    let text = [output.stdout, output.stderr].concat();
+    anyhow::ensure!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&text)
+    );
+    Ok(())
 }
 
 /// Runs `invite` with these arguments and returns the short link.

@@ -98,7 +98,12 @@ impl FullDevice {
     ) -> Result<()> {
         let mut connection = self.connect(url).await?;
         connection.push(&mut self.0, record).await?;
-        let stored = connection.serve_until_stored(&mut self.0, file, TIMEOUT, |_| {});
+        let stored = connection.serve_until_stored(
+            &mut self.0,
+            std::slice::from_ref(&file),
+            TIMEOUT,
+            |_| {},
+        );
         stored.await?;
         connection.close(&mut self.0).await;
         Ok(())

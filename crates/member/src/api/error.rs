@@ -63,6 +63,9 @@ pub enum MemberError {
         /// The cause.
         source: ConnectionError,
     },
+    /// The records are in sync, but the host stopped fetching files.
+    #[error("the host did not fetch all files; the subscription may be over quota")]
+    FilesNotStored,
 
     /// A host URL is malformed.
     #[error(

@@ -10,7 +10,6 @@ use super::{Member, MemberError, Notice, Result, nodes_to_dial};
 use crate::client::reconnect::DisconnectReason;
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::hosts::{links, memberships};
-use crate::identity::randomness::SystemRandomness;
 use crate::replica::{Replica, access, cutoff};
 
 /// The close code with which a host disconnects a former member (04 §6.3).
@@ -48,7 +47,8 @@ impl Member {
             record_membership(&mut registry, &entry, None)?;
             memberships::delete(&mut registry, space, now)?;
         }
-        self.forget(replica)?;
+        drop(replica);
+        self.folder.remove_space(space)?;
         self.sync_account().await.map(drop)
     }
 
@@ -60,6 +60,8 @@ impl Member {
         left_at: &Text,
     ) -> Result<bool> {
         let Some(mut entry) = self.entry(space)? else {
+            // Completes an interrupted removal, or one by another client of the folder.
+            self.folder.remove_space(space)?;
             return Ok(true);
         };
         let mut replica = self.open(&entry)?;
@@ -75,17 +77,10 @@ impl Member {
                 if cause.is_admission_denied() || matches!(*cause, MemberError::NoHost) => {}
             Err(error) => return Err(error),
         }
-        self.forget(replica)?;
+        drop(replica);
+        self.folder.remove_space(space)?;
         self.notices.push(Notice::SpaceLeft(space));
         Ok(true)
-    }
-
-    fn forget(&mut self, replica: Replica) -> Result<()> {
-        let space = replica.space().id();
-        drop(replica);
-        // Without its earlier versions, the device key would fork its lines after a rejoin.
-        self.folder.rotate_device_key(&mut SystemRandomness)?;
-        Ok(self.folder.remove_space(space)?)
     }
 
     /// Writes the account's removal and delivers it, unless the account is not a member.
@@ -98,7 +93,10 @@ impl Member {
         for node in nodes_to_dial(entry, replica) {
             match self.pull(entry, &node, replica, Hosting::Established).await {
                 Ok(connection) => {
-                    connection.close(replica).await;
+                    // The other members lose access to files that only this device has.
+                    self.push(connection, replica, &[])
+                        .await
+                        .map_err(unconfirmed)?;
                     reached.push(node);
                 }
                 Err(error) if knows_of_removal(&error, replica) => return Ok(()),

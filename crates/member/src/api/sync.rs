@@ -14,8 +14,10 @@ use tokio::time::Instant;
 use super::registry::record_membership;
 use super::{Member, MemberError, Notice, Result, parse_node_url};
 use crate::client::{Connection, ConnectionError, Options};
+use crate::folder::FolderError;
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node, pinned_url};
 use crate::replica::Replica;
+use crate::sync::SyncStatus;
 
 /// First delay while waiting for a host to start hosting a space. It doubles after each attempt.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -63,7 +65,8 @@ impl Member {
     /// Syncs the account registry, then one space with each of its hosts and with `new_nodes`. Those
     /// are remembered once they have been reached.
     ///
-    /// A sync also completes a pending join, changes the space key when that is due, shares it with
+    /// A sync succeeds once the host has all of this device's versions and files. It also completes a
+    /// pending join, changes the space key when that is due, shares it with
     /// new members, proves forks and closes expired links.
     ///
     /// # Errors
@@ -166,6 +169,7 @@ impl Member {
                 result,
             });
         }
+        replica.sync_mirrors().map_err(FolderError::from)?;
         self.notices.extend(Notice::for_exposed_key(&replica));
         self.renew_links(entry, &mut replica).await
     }
@@ -272,7 +276,8 @@ impl Member {
         }
     }
 
-    /// Uploads versions that were written after [`pull`](Member::pull), and disconnects.
+    /// Uploads versions that were written after [`pull`](Member::pull) and the files that the host
+    /// lacks, and disconnects.
     pub(super) async fn push(
         &self,
         mut connection: Connection,
@@ -283,10 +288,24 @@ impl Member {
             for version in written {
                 connection.push(replica, version).await?;
             }
-            connection.sync_until_level(replica, self.timeout).await
+            connection.sync_until_level(replica, self.timeout).await?;
+            let files = replica.unconfirmed_files(&connection.node());
+            connection
+                .serve_until_stored(replica, &files, self.timeout, |_| {})
+                .await
         };
         if let Err(error) = pushed.await {
-            return Err(close_after_error(connection, replica, error).await);
+            return Err(match close_after_error(connection, replica, error).await {
+                MemberError::Sync {
+                    source:
+                        ConnectionError::TimedOut {
+                            status: SyncStatus::Level,
+                            ..
+                        },
+                    ..
+                } => MemberError::FilesNotStored,
+                error => error,
+            });
         }
         connection.close(replica).await;
         Ok(())

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use minca_record::files::FileRef;
 use thiserror::Error;
 
@@ -10,8 +11,14 @@ use super::{Connection, ConnectionError};
 use crate::replica::Replica;
 use crate::sync::TransferError;
 
-/// Interval at which the host is asked whether it has stored a file.
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Intervals at which the host is asked whether it has stored a file.
+const POLL_INTERVALS: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(100))
+    .with_max_delay(Duration::from_secs(2))
+    .without_max_times();
+
+/// The number of files asked about at once, which keeps polling below a host's rate limit.
+const PROBE_WINDOW: usize = 32;
 
 /// An error fetching a file from the host.
 #[derive(Debug, Error)]
@@ -54,8 +61,8 @@ impl Connection {
         }
     }
 
-    /// Serves a file until the host has stored it, polling the host periodically. `on_progress` is
-    /// called after every message.
+    /// Serves files until the host has stored them, polling the host periodically, and records its
+    /// confirmations. `on_progress` is called after every message.
     ///
     /// # Errors
     /// The errors of [`drive`](Connection::drive). Returns [`ConnectionError::TimedOut`] if the
@@ -63,35 +70,53 @@ impl Connection {
     pub async fn serve_until_stored(
         &mut self,
         replica: &mut Replica,
-        reference: FileRef,
+        files: &[FileRef],
         timeout: Duration,
         mut on_progress: impl FnMut(&Replica),
     ) -> Result<(), ConnectionError> {
         let node = self.node;
-        let mut idle = Duration::ZERO;
-        loop {
-            let effects = replica.probe_file(node, reference);
-            self.apply_effects(effects);
-            let served = replica.sync().chunks_served(&node, &reference.id);
-            let host_has_file = |replica: &Replica| {
-                on_progress(replica);
-                replica.sync().peer_has_file(&node, &reference.id)
-            };
-            match self.drive(replica, POLL_INTERVAL, host_has_file).await {
-                Err(ConnectionError::TimedOut { status, .. }) => {
-                    idle += POLL_INTERVAL;
-                    if replica.sync().chunks_served(&node, &reference.id) > served {
-                        idle = Duration::ZERO;
-                    }
-                    if idle >= timeout {
-                        return Err(ConnectionError::TimedOut {
-                            elapsed: idle,
-                            status,
-                        });
+        let served = |replica: &Replica| -> usize {
+            files
+                .iter()
+                .map(|file| replica.sync().chunks_served(&node, &file.id))
+                .sum()
+        };
+        let is_stored =
+            |replica: &Replica, file: &FileRef| replica.sync().peer_has_file(&node, &file.id);
+        let mut intervals = POLL_INTERVALS.build();
+        for window in files.chunks(PROBE_WINDOW) {
+            let mut idle = Duration::ZERO;
+            loop {
+                for file in window {
+                    if !is_stored(replica, file) {
+                        let effects = replica.probe_file(node, *file);
+                        self.apply_effects(effects);
                     }
                 }
-                result => return result,
+                let (served_before, interval) =
+                    (served(replica), intervals.next().unwrap_or(timeout));
+                let is_done = |replica: &Replica| {
+                    on_progress(replica);
+                    window.iter().all(|file| is_stored(replica, file))
+                };
+                match self.drive(replica, interval, is_done).await {
+                    Err(ConnectionError::TimedOut { .. }) if served(replica) > served_before => {
+                        idle = Duration::ZERO;
+                    }
+                    Err(ConnectionError::TimedOut { status, .. }) => {
+                        idle += interval;
+                        if idle >= timeout {
+                            return Err(ConnectionError::TimedOut {
+                                elapsed: idle,
+                                status,
+                            });
+                        }
+                    }
+                    result => break result?,
+                }
             }
+            replica.confirm_files(window, node)?;
         }
+        Ok(())
     }
 }

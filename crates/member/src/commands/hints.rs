@@ -88,6 +88,7 @@ fn hint(error: &MemberError) -> Option<String> {
             let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());
             format!("{retry}. Use `--force` to leave anyway")
         }
+        MemberError::FilesNotStored => "See `holdfast member host status`".to_owned(),
         MemberError::SoleMember => "Use `--force` to leave anyway".to_owned(),
         MemberError::ViewOnlyInvite => "Run `holdfast member key change`".to_owned(),
         MemberError::InvalidInvite(_) | MemberError::UnknownInvite => {

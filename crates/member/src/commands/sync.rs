@@ -1,6 +1,6 @@
 //! `holdfast member sync`: syncs spaces with their hosts, once or continuously.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
@@ -19,6 +19,9 @@ use crate::{Member, MemberError};
 
 /// Interval between hellos with `--watch`.
 const HELLO_INTERVAL: Duration = Duration::from_secs(300);
+
+/// Interval at which `--watch` looks for other clients' writes in the folder and the mirrors.
+const MIRROR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// `holdfast member sync`
 #[derive(Clone, Debug, Args)]
@@ -199,6 +202,7 @@ async fn watch(member: &mut Member, space: ContentId, out: Output<'_>) -> Result
             bail!(error);
         };
         writeln!(out, "Not connected: {}", explain(&error))?;
+        replica.sync_mirrors()?;
         member.replace_reused_key(&mut replica)?;
         print_notices(member, false, out)?;
         if requires_smaller_messages(reason) {
@@ -218,27 +222,32 @@ async fn watch_connection(
     replica: &mut Replica,
     out: Output<'_>,
 ) -> Result<ConnectionError> {
-    let mut known_count = replica.store().len();
+    let (mut known_count, mut last_hello) = (replica.store().len(), Instant::now());
     loop {
         let changed = |replica: &Replica| replica.store().len() != known_count;
-        match connection.drive(replica, HELLO_INTERVAL, changed).await {
-            Ok(()) => {
-                let (new, records) = (
-                    replica.store().len() - known_count,
-                    app_records(replica).len(),
-                );
-                writeln!(out, "New versions: {new} (total records: {records})")?;
-                let written = member.maintain(entry, replica)?;
-                print_notices(member, false, out)?;
-                for version in &written {
-                    if let Err(error) = connection.push(replica, version).await {
-                        return Ok(error);
-                    }
-                }
-                known_count = replica.store().len();
-            }
-            Err(ConnectionError::TimedOut { .. }) => connection.send_hello(replica),
+        match connection.drive(replica, MIRROR_INTERVAL, changed).await {
+            Ok(()) | Err(ConnectionError::TimedOut { .. }) => {}
             Err(error) => return Ok(error),
         }
+        if !replica.sync_mirrors()?.is_empty() || last_hello.elapsed() >= HELLO_INTERVAL {
+            connection.send_hello(replica);
+            last_hello = Instant::now();
+        }
+        if !changed(replica) {
+            continue;
+        }
+        let (new, records) = (
+            replica.store().len() - known_count,
+            app_records(replica).len(),
+        );
+        writeln!(out, "New versions: {new} (total records: {records})")?;
+        let written = member.maintain(entry, replica)?;
+        print_notices(member, false, out)?;
+        for version in &written {
+            if let Err(error) = connection.push(replica, version).await {
+                return Ok(error);
+            }
+        }
+        known_count = replica.store().len();
     }
 }

@@ -1,9 +1,11 @@
 //! File operations of a [`Replica`]: adding, fetching, serving and reading files (05 §16.6).
 
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::ops::Range;
 
 use clock::UnixTime;
+use minca_access::history::Verdict;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::{FileRef, file_refs};
@@ -14,6 +16,7 @@ use thiserror::Error;
 use super::{Replica, Write, WriteError};
 use crate::space::OpenedBody;
 use crate::storage::files::{FileError, OpenError, SealedFile, open_range, seal_into};
+use crate::storage::local_store::JournalError;
 use crate::sync::Effect;
 
 /// An error writing a record with a file.
@@ -121,9 +124,40 @@ impl Replica {
         self.sync.next_file_message(to)
     }
 
+    /// Returns the files of standing versions that this device has and `peer` has not confirmed.
+    pub fn unconfirmed_files(&self, peer: &Did) -> Vec<FileRef> {
+        let mut files = BTreeMap::new();
+        for version in self.store.versions().filter(|version| !version.is_stub()) {
+            for file in file_refs(version) {
+                if !self.store.is_stored_by(&confirmation_id(&file), peer)
+                    && self.sync.files().is_complete(&file.id)
+                    && self.gatekeeper().verdict(version, &self.store) == Verdict::Stands
+                {
+                    files.insert(file.id, file);
+                }
+            }
+        }
+        files.into_values().collect()
+    }
+
+    /// Records that `peer` has stored these files.
+    pub(crate) fn confirm_files(
+        &mut self,
+        files: &[FileRef],
+        peer: Did,
+    ) -> Result<(), JournalError> {
+        let ids: Vec<ContentId> = files.iter().map(confirmation_id).collect();
+        self.store.confirm(&ids, peer)
+    }
+
     /// Asks a peer whether it has a file.
     /// [`peer_has_file`](crate::sync::SyncMachine::peer_has_file) reports the result.
     pub fn probe_file(&mut self, peer: Did, reference: FileRef) -> Vec<Effect> {
         self.sync.probe_file(peer, reference)
     }
+}
+
+/// Files and versions are both identified by SHA-256 digests, so they share the confirmations.
+fn confirmation_id(file: &FileRef) -> ContentId {
+    ContentId::from_digest(*file.id.as_bytes())
 }

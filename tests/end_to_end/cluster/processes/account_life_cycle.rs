@@ -4,9 +4,9 @@
 use std::fs;
 use std::path::Path;
 
+use sqlx::{Connection, PgConnection};
 use testkit::cluster::{Cluster, NodeId, Role};
 
-use crate::cluster::audit::Audit;
 use crate::support::{BINARY, create_link, member, recover, try_member};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -41,7 +41,6 @@ async fn write(folder: &Path, space: &str, text: &str) {
 
 async fn scenario() {
     let mut cluster = Cluster::new(BINARY, &[]);
-    let audit = Audit::install(&mut cluster);
     let nodes =
         [Role::Front, Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
     let [a, b, workers @ ..] = nodes;
@@ -82,9 +81,13 @@ async fn scenario() {
         cluster.kill(node);
     }
     cluster.postgres().crash();
-    cluster.postgres().restart();
+    cluster.postgres().start_again();
     // Mail expires after two weeks at most, so the link must not depend on it.
-    audit.execute("DELETE FROM mail").await;
+    let mut database = PgConnection::connect(&cluster.postgres().url())
+        .await
+        .unwrap();
+    let deleted = sqlx::query("DELETE FROM mail").execute(&mut database).await;
+    assert_eq!(deleted.unwrap().rows_affected(), 3);
     cluster.start_all(&[b, workers[0], workers[1]]).await;
     let joined = json(&guest, &["join", &link, "--node", &cluster[b].url_text()]).await;
     assert!(member(&guest, &["sync"]).await.contains("Joined as editor"));

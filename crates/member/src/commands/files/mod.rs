@@ -30,8 +30,6 @@ use transfer::{Transfer, TransferTarget};
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum FileCommand {
     /// Create a record with an attached file, and wait until every host has stored the file.
-    ///
-    /// Each host is polled every two seconds until it serves the file's chunk list.
     Put(PutArgs),
     /// Download and verify a record's file, and save it to disk.
     Get(GetArgs),
@@ -141,7 +139,7 @@ async fn put(member: &Member, args: &PutArgs, out: Output<'_>) -> Result<()> {
         return Ok(());
     }
     bail!(
-        "{} of {} hosts do not have the file yet; run `holdfast member sync --watch` to let them fetch it. {}",
+        "{} of {} hosts do not have the file yet; run `holdfast member sync` to retry. {}",
         failed.len(),
         nodes.len(),
         failed.join(". ")

@@ -95,8 +95,12 @@ impl Transfer {
                 let on_progress = |replica: &Replica| {
                     progress.update(replica.sync().chunks_served(&node, &reference.id));
                 };
-                let upload =
-                    connection.serve_until_stored(replica, reference, timeout, on_progress);
+                let upload = connection.serve_until_stored(
+                    replica,
+                    std::slice::from_ref(&reference),
+                    timeout,
+                    on_progress,
+                );
                 Ok(upload.await?)
             }
             Transfer::Download(chunks) => {

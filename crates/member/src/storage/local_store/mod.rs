@@ -138,14 +138,19 @@ impl LocalStore {
         journal.append(&std::mem::take(&mut self.staged))
     }
 
-    /// Records and commits that the peer `by` acknowledged these versions. Unknown ids are ignored.
+    /// Records and commits that the peer `by` acknowledged these versions or files. Unknown ids are
+    /// ignored.
     ///
     /// # Errors
     /// The errors of [`commit`](LocalStore::commit).
     pub fn confirm(&mut self, ids: &[ContentId], by: Did) -> Result<(), JournalError> {
+        let is_known = |id: &ContentId| {
+            self.versions.contains_key(id)
+                || self.references_file(&FileId::from_bytes(*id.digest()))
+        };
         let ids: Vec<ContentId> = ids
             .iter()
-            .filter(|id| self.versions.contains_key(id) && !self.is_stored_by(id, &by))
+            .filter(|id| is_known(id) && !self.is_stored_by(id, &by))
             .copied()
             .collect();
         if ids.is_empty() {
