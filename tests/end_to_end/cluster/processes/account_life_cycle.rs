@@ -67,6 +67,7 @@ async fn scenario() {
     for (inviter, invitee, space) in [(&alice, &carol, &club), (&carol, &alice, &garden)] {
         let link = create_link(inviter, &["open", "editor", "--space", space]).await;
         member(invitee, &["join", &link]).await;
+        member(invitee, &["sync"]).await;
         write(invitee, space, "joined").await;
     }
     write(&alice, &diary, "private").await;

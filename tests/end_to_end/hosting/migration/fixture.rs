@@ -11,6 +11,7 @@ use hosting::document::{decode, document_name};
 use hosting::pass::pass_key;
 use hosting::status::Status;
 use hosting::subscription::SubscriptionId;
+use member::folder::entry::Purpose;
 use member::hosts::account_spaces;
 use member::hosts::api::HostClient;
 use member::hosts::registry::list_hosts;
@@ -234,7 +235,10 @@ impl ReferenceHost {
 
 fn space_ids(device: &Path) -> Vec<ContentId> {
     let spaces = open_folder(device).spaces().unwrap();
-    spaces.iter().map(|entry| entry.space.id()).collect()
+    let spaces = spaces
+        .iter()
+        .filter(|entry| entry.purpose == Purpose::Records);
+    spaces.map(|entry| entry.space.id()).collect()
 }
 
 async fn status(kit: &Kit, device: &Path) -> Status {

@@ -113,7 +113,7 @@ async fn upload_times_out_with_a_hint_if_the_host_fetches_nothing() {
     let file = devices.file.to_str().unwrap();
     let error_text = run_err(&devices.first, &["file", "put", file, "--timeout", "1"]).await;
     assert!(
-        error_text.contains("1 of 1 hosts") && error_text.contains("sync --watch"),
+        error_text.contains("1 of 1 hosts") && error_text.contains("member sync"),
         "{error_text}"
     );
     let put = run_ok(&devices.first, &["list"]).await;
