@@ -65,10 +65,7 @@ impl fmt::Display for Notice {
                 let managers: Vec<String> = managers.iter().map(Did::to_string).collect();
                 match &*managers.join(", ") {
                     "" => f.write_str("No member may change it: move to a successor space."),
-                    managers => write!(
-                        f,
-                        "One of these accounts must sync on a device that has the key: {managers}."
-                    ),
+                    managers => write!(f, "One of these accounts must sync: {managers}."),
                 }
             }
             Notice::InviteWithoutHost => {

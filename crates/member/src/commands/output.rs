@@ -66,7 +66,7 @@ pub(super) fn write_hint(error: &WriteError) -> Option<&'static str> {
         }
         WriteError::Space(SpaceError::CurrentKeyMissing) => {
             "Nothing was written. Run `holdfast member sync` to fetch it, or pass another member's \
-             invite to `holdfast member join`"
+             invite to `holdfast member join`. If no member has it, run `holdfast member key change`"
         }
         WriteError::KeyChangeDue => {
             "Nothing was written. Run `holdfast member sync` or `holdfast member key change`"

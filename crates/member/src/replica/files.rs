@@ -17,7 +17,7 @@ use super::{Replica, Write, WriteError};
 use crate::space::OpenedBody;
 use crate::storage::files::{FileError, OpenError, SealedFile, open_range, seal_into};
 use crate::storage::local_store::JournalError;
-use crate::sync::Effect;
+use crate::sync::{Effect, Event, TransferError};
 
 /// An error writing a record with a file.
 #[derive(Debug, Error)]
@@ -107,14 +107,18 @@ impl Replica {
         Ok(())
     }
 
-    /// Starts fetching a file's missing chunks from a peer, limited to `chunks` if given. A whole
-    /// version must reference the file.
+    /// Starts fetching a file's missing chunks from a peer, limited to `chunks` if given. The fetch
+    /// fails unless a whole version references the file.
     pub fn fetch_file(
         &mut self,
         from: Did,
         reference: FileRef,
         chunks: Option<Range<u32>>,
     ) -> Vec<Effect> {
+        if !self.store.references_file(&reference.id) {
+            let (file, error) = (reference.id, TransferError::Unreferenced);
+            return vec![Effect::Event(Event::FileFetchFailed { from, file, error })];
+        }
         self.sync.fetch_file(from, reference, chunks)
     }
 

@@ -1,13 +1,13 @@
 //! Key management for a private space (03 §9): learning keys from key boxes and key changes,
 //! rotating the key, and sharing it with readers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use clock::UnixTime;
-use minca_access::history::{State, Status};
+use minca_access::history::{SpaceKey as ListedKey, State, Status};
 use minca_access::{
-    BOXES, EarlierKeysError, Event, KeyBox, KeyChange, Kind, MEMBER_KEYS, current_member_key,
-    readers_without_box, seal_box,
+    BOXES, EarlierKeysError, Event, KeyBox, KeyChange, Kind, current_member_key,
+    readers_without_box, record_keys, seal_box,
 };
 use minca_record::agreement::{AgreementKey, AgreementPublicKey};
 use minca_record::content_id::ContentId;
@@ -21,61 +21,98 @@ use crate::identity::randomness::random_bytes;
 use crate::space::SpaceError;
 use crate::sync::gatekeeper::{author_account, replay_history};
 
+/// The read keys that the history lists for each key id that this device lacks.
+type MissingKeys<'a> = HashMap<&'a str, Vec<&'a Text>>;
+
 impl Replica {
-    /// Learns keys from this account's key boxes and from key changes until no more are found, then
-    /// orders them by the history.
+    /// Learns keys from this account's key boxes and from key changes, then orders them by the
+    /// history. Call this after storing a key, a key box or an access change.
     pub(super) fn learn_keys(&mut self) {
+        self.key_exposed.take();
         if !self.space().is_private() {
             return;
         }
-        let state = self.gatekeeper().history().current();
-        let key_ids: Vec<String> = state
-            .keys
-            .iter()
-            .filter_map(|key| key.key_id.as_str().map(str::to_owned))
-            .collect();
-        while key_ids
-            .iter()
-            .any(|id| self.space().key_by_id(id).is_none())
-        {
-            let mut learned = self.keys_in_boxes(&state);
-            for key in &state.keys {
-                if let Some(Ok(earlier)) = self.earlier_keys(&state, key) {
-                    learned.extend(earlier);
-                }
-            }
-            let space = self.sync.gatekeeper_mut().space_mut();
-            let mut learned_any = false;
-            for key in learned {
-                learned_any |= space.add_key(key);
-            }
-            if !learned_any {
-                break;
+        let listed = self.listed_keys();
+        let mut missing: MissingKeys<'_> = HashMap::new();
+        for key in &listed {
+            let id = key.key_id.as_str();
+            if let Some(id) = id.filter(|id| self.space().key_by_id(id).is_none()) {
+                missing.entry(id).or_default().push(&key.read_key);
             }
         }
-        self.sync
-            .gatekeeper_mut()
-            .space_mut()
-            .apply_key_order(&key_ids);
+        let mut unopened: Vec<&ListedKey> = listed.iter().collect();
+        let mut learned = self.keys_in_boxes(&missing);
+        loop {
+            for key in learned {
+                missing.remove(&*key.key_id());
+                self.sync.gatekeeper_mut().space_mut().add_key(key);
+            }
+            // The newest change usually unlocks all other keys.
+            let is_held = |key: &&ListedKey| {
+                let id = key.key_id.as_str();
+                id.is_some_and(|id| !missing.contains_key(id))
+            };
+            let next = unopened.iter().rposition(is_held);
+            let Some(next) = next.filter(|_| !missing.is_empty()) else {
+                break;
+            };
+            let earlier = self.earlier_keys(unopened.remove(next), |key| {
+                is_missing(&missing, &key.key_id(), || key.read_key().did())
+            });
+            learned = earlier.and_then(Result::ok).unwrap_or_default();
+        }
+        let ids = listed.iter().filter_map(|key| key.key_id.as_str());
+        let ids: Vec<String> = ids.map(str::to_owned).collect();
+        self.sync.gatekeeper_mut().space_mut().apply_key_order(&ids);
+    }
+
+    /// Returns the keys that records may be encrypted with, the current one last.
+    fn listed_keys(&self) -> Vec<ListedKey> {
+        let state = self.gatekeeper().history().current();
+        let (struck, mut keys) = (self.struck_keys(&state), state.keys);
+        // The first key stays first unless it is also the current one.
+        let index = usize::from(keys.len() > 1);
+        keys.splice(index..index, struck);
+        keys
+    }
+
+    /// Returns the keys whose changes were allowed but are now struck. Members may have written with
+    /// them in the meantime.
+    pub(super) fn struck_keys(&self, state: &State) -> Vec<ListedKey> {
+        let changes = self.store.versions_in("sys.key").filter(|change| {
+            let status = self.gatekeeper().history().status(&change.id());
+            matches!(status, Some(Status::Struck { .. }))
+        });
+        let keys = changes.filter_map(|change| {
+            let field = |name| change.body()?.as_object()?.get(name)?.as_text().cloned();
+            Some(ListedKey {
+                key_id: field("keyId")?,
+                read_key: field("readKey")?,
+                event: change.id(),
+            })
+        });
+        keys.filter(|key| state.keys.iter().all(|valid| valid.key_id != key.key_id))
+            .collect()
     }
 
     /// Returns the key changes whose earlier keys fail to decrypt or omit the first key (03 §9.3).
     /// Only changes to a key that this device has can be checked. The remedy is another key change.
     pub fn malformed_key_changes(&self) -> Vec<ContentId> {
         let state = self.gatekeeper().history().current();
-        let malformed = state.keys.iter().filter(|key| {
-            self.earlier_keys(&state, key)
-                .is_some_and(|keys| keys.is_err())
-        });
+        let malformed = state.keys.iter().filter(|key| self.is_malformed(key));
         malformed.map(|key| key.event).collect()
     }
 
-    /// Decrypts the earlier keys in the change that introduced `key`. Returns `None` for the first
-    /// key, or if this device lacks the key or the change.
-    pub(super) fn earlier_keys(
+    pub(super) fn is_malformed(&self, key: &ListedKey) -> bool {
+        matches!(self.earlier_keys(key, |_| false), Some(Err(_)))
+    }
+
+    /// Decrypts the change that introduced `key`, and returns the earlier keys that pass `filter`.
+    /// Returns `None` for the first key, or if this device lacks the key or the change.
+    fn earlier_keys(
         &self,
-        state: &State,
-        key: &minca_access::history::SpaceKey,
+        key: &ListedKey,
+        filter: impl Fn(&SpaceKey) -> bool,
     ) -> Option<Result<Vec<SpaceKey>, EarlierKeysError>> {
         let space = self.space();
         let key_id = key.key_id.as_str()?;
@@ -91,32 +128,48 @@ impl Replica {
             earlier,
         };
         let first_key_id = space.constitution().encryption_key_id()?;
-        Some(change.open(space_key, first_key_id, |key_id, read_key| {
-            history_lists_key(state, key_id, read_key)
-        }))
+        Some(change.open(space_key, first_key_id, filter))
     }
 
-    fn keys_in_boxes(&self, state: &State) -> Vec<SpaceKey> {
-        let (space, account) = (self.space(), self.device.account().did());
-        let member_key = self.member_key();
-        let mut keys = Vec::new();
-        for version in self.store.versions_in(BOXES) {
-            let key_box = version
-                .body()
-                .and_then(|body| KeyBox::from_json(space.id(), body));
-            // Skip boxes for keys that are unknown to the space or already available.
-            let is_listed = |key_id: &str| state.keys.iter().any(|key| key.key_id == key_id);
-            let needed = key_box.filter(|key_box| {
-                is_listed(key_box.key_id) && space.key_by_id(key_box.key_id).is_none()
-            });
-            let opened = needed.and_then(|needed| {
-                let is_listed_key =
-                    |key_id: &str, read_key: &Did| history_lists_key(state, key_id, read_key);
-                needed.open(&account, &member_key, is_listed_key).ok()
-            });
-            keys.extend(opened);
+    /// Opens this account's boxes for the `missing` keys.
+    fn keys_in_boxes(&self, missing: &MissingKeys<'_>) -> Vec<SpaceKey> {
+        if missing.is_empty() {
+            return Vec::new();
         }
-        keys
+        let (account, member_key) = (self.device.account().did(), self.member_key());
+        let to = account.to_string();
+        let is_listed = |id: &str, read_key: &Did| is_missing(missing, id, || *read_key);
+        self.boxes()
+            .filter(|(_, key_box)| key_box.to == to && missing.contains_key(key_box.key_id))
+            .filter_map(|(_, key_box)| key_box.open(&account, &member_key, is_listed).ok())
+            .collect()
+    }
+
+    /// Returns all stored key boxes. Judging them is expensive, so callers filter them first.
+    pub(super) fn boxes(&self) -> impl Iterator<Item = (&Version, KeyBox<'_>)> {
+        let space = self.space().id();
+        let versions = self.store.versions_in(BOXES).map(|version| &**version);
+        versions
+            .filter_map(move |version| Some((version, KeyBox::from_json(space, version.body()?)?)))
+    }
+
+    /// Returns the boxes for a key that stand, each with its author's account.
+    fn standing_boxes(&self, key_id: &str) -> Vec<(Did, KeyBox<'_>)> {
+        self.boxes()
+            .filter(|(version, key_box)| key_box.key_id == key_id && self.stands(version))
+            .filter_map(|(version, key_box)| Some((author_account(version)?, key_box)))
+            .collect()
+    }
+
+    /// Returns the member key that `account` has published.
+    fn published_member_key(&self, account: &Did) -> Option<AgreementPublicKey> {
+        let mut dids = DidCache::default();
+        let versions = self.store.versions_at(&record_keys::member_key(account));
+        let standing: Vec<VerifiedVersion> = versions
+            .filter(|version| self.stands(version))
+            .filter_map(|version| VerifiedVersion::from_stored((**version).clone(), &mut dids))
+            .collect();
+        current_member_key(account, &standing)
     }
 
     /// Derives the account's member key for this space (03 §9.1).
@@ -136,7 +189,7 @@ impl Replica {
             return Ok(None);
         }
         let public_key = self.member_key().public();
-        if current_member_key(&account, &self.standing_versions(MEMBER_KEYS)) == Some(public_key) {
+        if self.published_member_key(&account) == Some(public_key) {
             return Ok(None);
         }
         self.write(access::member_key(&account, &public_key), now)
@@ -147,14 +200,11 @@ impl Replica {
     /// Returns the new versions in order.
     ///
     /// This account's own box is written before the change, so that a crash cannot lose the new
-    /// key.
+    /// key. The current key is not required, so that a key that was never shared can be replaced.
     ///
     /// # Errors
     /// [`WriteError`]. Nothing is written if the change itself is refused.
     pub fn change_key(&mut self, now: UnixTime) -> Result<Vec<Version>, WriteError> {
-        if self.space().is_private() && self.space().current_key().is_none() {
-            return Err(SpaceError::CurrentKeyMissing.into());
-        }
         let new = SpaceKey::new(random_bytes(&mut *self.randomness)?);
         let change =
             access::change_key(self.sync.gatekeeper().space(), &new, &mut *self.randomness)?;
@@ -180,35 +230,21 @@ impl Replica {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        let existing = self.standing_versions(BOXES);
-        let sealers: BTreeSet<Did> = existing
-            .iter()
-            .map(|verified| verified.root)
-            .chain([account])
-            .collect();
-        let authorized = self.accounts_allowed_to_change_key(&sealers);
-        if !authorized.contains(&account) {
+        let (readers, managers) = (self.readers(), self.key_managers());
+        if !managers.contains(&account) {
             return Ok(Vec::new());
         }
-        let member_keys = self.standing_versions(MEMBER_KEYS);
-        let readers = self.readers();
         let with_keys: Vec<_> = readers
             .into_iter()
-            .filter_map(|reader| Some((reader, current_member_key(&reader, &member_keys)?)))
+            .filter_map(|reader| Some((reader, self.published_member_key(&reader)?)))
             .collect();
-        let space = self.space().id();
-        let boxes = existing.iter().filter_map(|verified| {
-            Some((
-                verified.root,
-                KeyBox::from_json(space, verified.version.body()?)?,
-            ))
-        });
         let mut written = Vec::new();
         for key in keys {
-            let lacking =
-                readers_without_box(with_keys.clone(), &key.key_id(), boxes.clone(), |by| {
-                    authorized.contains(by)
-                });
+            let key_id = key.key_id();
+            let boxes = self.standing_boxes(&key_id);
+            let lacking = readers_without_box(with_keys.clone(), &key_id, boxes, |by| {
+                managers.contains(by)
+            });
             for (reader, member_key) in lacking {
                 written.push(self.write_box(&key, &reader, &member_key, now)?);
             }
@@ -217,20 +253,19 @@ impl Replica {
     }
 
     /// Returns the current key, if this device has it, and the keys that it does not unlock. Those
-    /// come from concurrent key changes.
+    /// come from concurrent key changes, or the current key's author lacked them.
     fn keys_to_share(&self) -> Vec<SpaceKey> {
         let Some(current) = self.space().current_key() else {
             return Vec::new();
         };
-        let state = self.gatekeeper().history().current();
-        let earlier = state
-            .keys
+        let listed = self.listed_keys();
+        let earlier = listed
             .last()
-            .and_then(|key| self.earlier_keys(&state, key));
+            .and_then(|key| self.earlier_keys(key, |_| true));
         let Some(Ok(unlocked)) = earlier else {
             return vec![current.clone()];
         };
-        let listed = state.keys.iter();
+        let listed = listed.iter();
         let listed = listed.filter_map(|key| self.space().key_by_id(key.key_id.as_str()?));
         listed
             .filter(|key| !unlocked.contains(key))
@@ -262,14 +297,9 @@ impl Replica {
         let Some(key) = self.space().current_key() else {
             return readers;
         };
-        let (space, key_id) = (self.space().id(), key.key_id());
-        for verified in self.standing_versions(BOXES) {
-            let key_box = verified.version.body();
-            let key_box = key_box.and_then(|body| KeyBox::from_json(space, body));
-            if let Some(key_box) = key_box.filter(|key_box| key_box.key_id == key_id) {
-                readers.retain(|reader| reader.to_string() != key_box.to);
-            }
-        }
+        let boxes = self.standing_boxes(&key.key_id());
+        let recipients: BTreeSet<&str> = boxes.iter().map(|(_, key_box)| key_box.to).collect();
+        readers.retain(|reader| !recipients.contains(&*reader.to_string()));
         readers
     }
 
@@ -285,16 +315,6 @@ impl Replica {
         let sealed = sealed.map_err(SpaceError::from)?;
         let by = self.device.account().did();
         self.write(access::key_box(to, &key.key_id(), &by, sealed), now)
-    }
-
-    /// Returns the versions of a `sys.*` collection that stand.
-    pub(super) fn standing_versions(&self, collection: &str) -> Vec<VerifiedVersion> {
-        let versions = self.store.versions_in(collection);
-        let standing = versions.filter(|version| self.stands(version));
-        let mut dids = DidCache::default();
-        standing
-            .filter_map(|version| VerifiedVersion::from_stored((**version).clone(), &mut dids))
-            .collect()
     }
 
     /// Returns the subset of `accounts` that may change the key. Each is tested by adding a dummy
@@ -314,7 +334,7 @@ impl Replica {
         for (account, id) in &probes {
             scratch.add(Event {
                 id: *id,
-                key: minca_access::record_keys::SPACE_KEY.into(),
+                key: record_keys::SPACE_KEY.into(),
                 root: *account,
                 author: *account,
                 seen: seen.clone(),
@@ -333,10 +353,8 @@ impl Replica {
     }
 }
 
-fn history_lists_key(state: &State, key_id: &str, read_key: &Did) -> bool {
-    let read_key = read_key.to_string();
-    state
-        .keys
-        .iter()
-        .any(|key| key.key_id == key_id && key.read_key == read_key.as_str())
+/// Returns whether a key is missing. Its read key is expensive, so it is derived only if needed.
+fn is_missing(missing: &MissingKeys<'_>, key_id: &str, read_key: impl FnOnce() -> Did) -> bool {
+    let listed = missing.get(key_id);
+    listed.is_some_and(|listed| listed.contains(&&read_key().to_string().into()))
 }

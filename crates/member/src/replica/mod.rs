@@ -24,7 +24,10 @@ pub use profiles::Profile;
 pub use records::Record;
 pub use write::{Write, WriteError};
 
+use std::sync::OnceLock;
+
 use clock::UnixTime;
+use minca_access::BOXES;
 use minca_record::constitution::Constitution;
 use minca_record::did::Did;
 use minca_record::json::Value;
@@ -35,7 +38,7 @@ use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness}
 use crate::identity::{Account, Device};
 use crate::space::Space;
 use crate::storage::local_store::{JournalError, LocalStore};
-use crate::sync::gatekeeper::Gatekeeper;
+use crate::sync::gatekeeper::{Gatekeeper, is_access_change};
 use crate::sync::{Effect, Event, SyncMachine};
 
 /// One device's copy of a space.
@@ -45,6 +48,8 @@ pub struct Replica {
     sync: SyncMachine,
     randomness: Box<dyn Randomness + Send>,
     device_key_reused: bool,
+    /// The cached result of `is_key_exposed`, valid until an access change or a key box is stored.
+    key_exposed: OnceLock<bool>,
     /// `None` unless the replica was opened from a data folder.
     mirrors: Option<Box<mirrors::Mirrors>>,
 }
@@ -87,6 +92,7 @@ impl Replica {
             sync,
             randomness,
             device_key_reused,
+            key_exposed: OnceLock::new(),
             mirrors: None,
         };
         replica.learn_keys();
@@ -185,8 +191,12 @@ impl Replica {
         self.device_key_reused |= effects
             .iter()
             .any(|effect| matches!(effect, Effect::Event(Event::DeviceKeyReused { .. })));
-        let is_ingest = |effect: &Effect| matches!(effect, Effect::Event(Event::Ingested { .. }));
-        if effects.iter().any(is_ingest) {
+        let ids = effects.iter().flat_map(|effect| match effect {
+            Effect::Event(Event::Ingested { ids, .. }) => &ids[..],
+            _ => &[],
+        });
+        let mut versions = ids.filter_map(|id| self.store.get(id));
+        if versions.any(|version| version.collection() == BOXES || is_access_change(version)) {
             self.learn_keys();
         }
     }

@@ -2,11 +2,9 @@
 //! flag, and checks permissions before anything is stored.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 use clock::UnixTime;
 use minca_access::history::{Refusal, Requirement, Status, Verdict};
-use minca_access::record_keys;
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 use minca_record::json::{Text, Value};
@@ -27,37 +25,44 @@ const RETAINED_BY_CONVENTION: [&str; 3] = ["sys.profile", "sys.memberkey", "sys.
 impl Replica {
     /// Returns the access history heads for the `seen` field of a new version in `collection`.
     ///
-    /// If there are more than 64, the heads that the writer's permissions depend on come first. The
-    /// rest are ordered newest first by timestamp, since the history does not order heads (03
-    /// §3.2).
+    /// If there are more than 64, it first chooses heads that descend from the changes that matter
+    /// most. The rest are the newest by timestamp, since the history does not order heads (03 §3.2).
     pub fn heads(&self, collection: &str) -> Vec<ContentId> {
         let mut heads = self.gatekeeper().history().heads();
         if heads.len() <= MAX_SEEN {
             return heads;
         }
-        let relevant = self.permission_record_keys(collection);
-        heads.sort_by_cached_key(|id| {
-            let version = self.store.get(id);
-            let is_relevant = version.is_some_and(|version| relevant.contains(version.key()));
-            (!is_relevant, Reverse(version.map(|version| version.item())))
-        });
-        heads.truncate(MAX_SEEN);
-        heads
+        heads.sort_by_cached_key(|id| Reverse(self.store.get(id).map(|version| version.item())));
+        let important = self.important_changes(collection);
+        let mut history = self.gatekeeper().history();
+        let mut chosen = Vec::new();
+        for change in important.iter().chain(&heads) {
+            let mut covers = |head: &ContentId| head == change || history.saw(head, change);
+            if chosen.len() < MAX_SEEN && !chosen.iter().any(&mut covers) {
+                chosen.extend(heads.iter().copied().find(covers));
+            }
+        }
+        chosen
     }
 
-    /// Returns the keys of the access records that the account's permissions depend on.
-    fn permission_record_keys(&self, collection: &str) -> BTreeSet<String> {
+    /// Returns the access changes that a write should see, most important first: those that its
+    /// permissions and key depend on, then all assignments, roles and reductions.
+    fn important_changes(&self, collection: &str) -> Vec<ContentId> {
         let account = Text::from(self.device.account().did().to_string());
         let state = self.gatekeeper().history().current();
+        let own = self.membership_changes();
+        let own = own.filter(|(target, change)| **target == account && self.stands(change));
+        let mut changes: Vec<ContentId> = own.map(|(_, change)| change.id()).collect();
         let roles = state.assigned.get(&account).into_iter().flatten();
-        let mut record_keys = BTreeSet::new();
-        for (role, _) in roles {
-            record_keys.insert(record_keys::assign(&account, role));
-            record_keys.extend(role.as_str().map(record_keys::role));
-        }
-        record_keys.insert(record_keys::remove(&account));
-        record_keys.insert(format!("collection:{collection}"));
-        record_keys
+        let roles = roles.filter_map(|(role, _)| state.roles.get(role));
+        changes.extend(roles.flatten().map(|role| role.event));
+        let definition = state.definitions.get(&Text::from(collection));
+        changes.extend(definition.map(|definition| definition.event));
+        changes.extend(state.keys.last().map(|key| key.event));
+        changes.extend(state.assigned.values().flat_map(|roles| roles.values()));
+        changes.extend(state.roles.values().flatten().map(|role| role.event));
+        changes.extend(self.gatekeeper().history().reductions());
+        changes
     }
 
     /// Builds, signs and checks a version like [`write`](Replica::write), but does not store it or
@@ -116,7 +121,7 @@ impl Replica {
             .next_log_position(&self.device.did(), &write.collection);
         let retain = write.retain
             || may_be_superseded
-            || self.should_retain(&write.collection, position.seq, write.body.is_none());
+            || self.should_retain(&write.collection, seen, position.seq, write.body.is_none());
         let seen = match write.seen {
             Some(seen) => Some(seen),
             // Without heads, keep the draft's default `seen`, which lists only the constitution.
@@ -163,15 +168,26 @@ impl Replica {
         Ok(draft)
     }
 
-    /// Returns whether a new version must set `retain` (02 §4.5), based on the latest stored
-    /// definition.
-    fn should_retain(&self, collection: &str, seq: u64, is_delete: bool) -> bool {
+    /// Returns whether a new version must set `retain` (02 §4.5), based on the definition in force
+    /// as of `seen`.
+    fn should_retain(
+        &self,
+        collection: &str,
+        seen: &[ContentId],
+        seq: u64,
+        is_delete: bool,
+    ) -> bool {
         if is_access_collection(&Text::from(collection))
             || RETAINED_BY_CONVENTION.contains(&collection)
         {
             return true;
         }
-        let definition = self.store.current(&format!("collection:{collection}"));
+        // Concurrent definitions are equal, or else the write is refused.
+        let ids = self
+            .gatekeeper()
+            .history()
+            .definition_candidates(collection, seen);
+        let definition = ids.first().and_then(|id| self.store.get(id));
         let Some(OpenedBody::Body(Value::Object(definition))) =
             definition.map(|definition| self.space().open(definition))
         else {

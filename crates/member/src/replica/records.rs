@@ -1,7 +1,5 @@
 //! Record queries on a [`Replica`]. Each record resolves to its latest version that stands.
 
-use std::cmp::Reverse;
-
 use minca_access::history::Verdict;
 use minca_record::content_id::ContentId;
 use minca_record::json::Text;
@@ -44,9 +42,13 @@ impl Replica {
     }
 
     fn resolve_record(&self, current: &Version) -> Option<Record> {
-        let version = self.latest_version(current.collection(), current.key(), |version| {
-            self.stands(version)
-        })?;
+        let latest = |skip_stubs: bool| {
+            self.latest_version(current.collection(), current.key(), |version| {
+                !(skip_stubs && version.is_stub()) && self.stands(version)
+            })
+        };
+        // A current stub has a successor that is missing or was refused. Show the last known body.
+        let version = latest(current.is_stub()).or_else(|| latest(false))?;
         (!version.deleted()).then(|| Record {
             id: version.id(),
             key: version.key().to_owned(),
@@ -68,13 +70,7 @@ impl Replica {
         key: &str,
         filter: impl Fn(&Version) -> bool,
     ) -> Option<&Version> {
-        let current = self.store.current(key)?;
-        if current.collection() == collection && filter(current) {
-            return Some(current);
-        }
-        let versions = self.store.versions_in(collection).map(|version| &**version);
-        let mut versions: Vec<&Version> = versions.filter(|version| version.key() == key).collect();
-        versions.sort_by_key(|version| (Reverse(version.seq()), version.id()));
-        versions.into_iter().find(|version| filter(version))
+        let mut versions = self.store.versions_at(key).map(|version| &**version);
+        versions.find(|version| version.collection() == collection && filter(version))
     }
 }

@@ -5,24 +5,27 @@
 //! key is changed only for a reason that the change removes. All reasons are read from stored
 //! versions, so devices agree on them and a restart changes nothing.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 
 use clock::UnixTime;
 use minca_access::history::State;
-use minca_access::{BOXES, KeyBox};
+use minca_access::{Event, Kind};
 use minca_record::content_id::ContentId;
-use minca_record::did::Did;
+use minca_record::did::{Did, DidCache};
 use minca_record::json::{Object, Text, Value};
-use minca_record::version::Version;
+use minca_record::note::{Note, Requirement};
+use minca_record::requirement::ACCESS_CHANGE;
+use minca_record::version::{VerifiedVersion, Version};
 
 use super::{Replica, Write, WriteError, access};
+use crate::sync::gatekeeper::author_account;
 
 /// The access collections whose changes add or remove readers.
 const MEMBERSHIP_COLLECTIONS: [&str; 3] = ["sys.assign", "sys.remove", "sys.stepdown"];
 
 impl Replica {
-    /// Removes an account, then changes a private space's key if this device
-    /// [can](Replica::can_change_key). Versions covered by `cutoff` keep standing. Returns the new
+    /// Closes the invites that an account joined with, if this account may, and removes it. Then
+    /// changes a private space's key if this device [can](Replica::can_change_key). Versions covered by `cutoff` keep standing. Returns the new
     /// versions in order.
     ///
     /// # Errors
@@ -33,7 +36,46 @@ impl Replica {
         cutoff: Object,
         now: UnixTime,
     ) -> Result<Vec<Version>, WriteError> {
-        self.write_reduction(access::remove(&account.to_string(), cutoff), now)
+        let account = account.to_string();
+        let removal = access::remove(&account, cutoff);
+        self.prepare(removal.clone(), now)?;
+        let mut written = Vec::new();
+        // These come first, because nothing would retry them after a crash.
+        for closing in self.invite_closings(&account) {
+            match self.write(closing, now) {
+                Ok(version) => written.push(version),
+                Err(WriteError::ChangeNotGranted { .. } | WriteError::ChangeRefused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        written.extend(self.write_reduction(removal, now)?);
+        Ok(written)
+    }
+
+    /// Returns the writes that close the open invites that `account` has joined with.
+    fn invite_closings(&self, account: &str) -> Vec<Write> {
+        let mut dids = DidCache::default();
+        let own = self.membership_changes();
+        let own = own.filter(|(target, _)| **target == *account);
+        let used = own.filter_map(|(_, change)| {
+            let change = VerifiedVersion::from_stored(change.clone(), &mut dids)?;
+            match self.gatekeeper().parse_event(&change)? {
+                Ok(Event {
+                    kind: Kind::Assign { via_invite, .. },
+                    ..
+                }) => via_invite,
+                _ => None,
+            }
+        });
+        let used: BTreeSet<String> = used.map(|invite| invite.to_string()).collect();
+        let invites = self.gatekeeper().history().current().invites;
+        let closings = used.iter().filter_map(|key| {
+            let invite = invites
+                .get(&Text::from(&**key))
+                .filter(|invite| invite.open)?;
+            Some(access::invite(key, invite.role.as_str()?, false))
+        });
+        closings.collect()
     }
 
     /// Takes a role from an account. If it was the last one, the key changes as in
@@ -51,7 +93,13 @@ impl Replica {
         self.write_reduction(access::unassign(&account.to_string(), role, cutoff), now)
     }
 
-    fn write_reduction(&mut self, write: Write, now: UnixTime) -> Result<Vec<Version>, WriteError> {
+    /// Writes a change that takes access away, then changes the space's key if that is needed and
+    /// this device can.
+    pub(crate) fn write_reduction(
+        &mut self,
+        write: Write,
+        now: UnixTime,
+    ) -> Result<Vec<Version>, WriteError> {
         let mut written = vec![self.write(write, now)?];
         written.extend(self.change_key_if_needed(now)?);
         Ok(written)
@@ -63,23 +111,17 @@ impl Replica {
         now: UnixTime,
     ) -> Result<Vec<Version>, WriteError> {
         let state = self.gatekeeper().history().current();
-        let earlier = state
-            .keys
-            .last()
-            .and_then(|key| self.earlier_keys(&state, key));
-        let is_malformed = matches!(earlier, Some(Err(_)));
+        let is_malformed = state.keys.last().is_some_and(|key| self.is_malformed(key));
         match (is_malformed || self.is_key_exposed()) && self.can_change_key() {
             true => self.change_key(now),
             false => Ok(Vec::new()),
         }
     }
 
-    /// Returns whether this account may change the key, and this device has the first and current
-    /// keys.
+    /// Returns whether this account may change the key, and this device has the first key.
     pub fn can_change_key(&self) -> bool {
         let (space, account) = (self.space(), self.device.account().did());
         space.first_key().is_some()
-            && space.current_key().is_some()
             && self
                 .accounts_allowed_to_change_key(&[account].into())
                 .contains(&account)
@@ -90,56 +132,89 @@ impl Replica {
         self.accounts_allowed_to_change_key(&self.readers())
     }
 
-    /// Returns whether a former member may have the current key, and a key change would fix that.
+    /// Returns whether a former reader may have the current key, and a key change would fix that.
     pub fn is_key_exposed(&self) -> bool {
-        if !self.gatekeeper().history().is_key_due() {
-            return false;
-        }
-        let state = self.gatekeeper().history().current();
-        state.keys.last().is_some_and(|key| {
-            self.has_unseen_departure(&state, key.event)
-                || self.has_box_for_non_reader(&state, &key.key_id)
+        *self.key_exposed.get_or_init(|| {
+            let state = self.gatekeeper().history().current();
+            state.keys.last().is_some_and(|key| {
+                (state.key_due && self.has_unseen_departure(&state, key.event))
+                    || self.has_box_for_non_reader(&state, &key.key_id)
+                    || self.is_key_reverted(&state, key.event)
+            })
         })
     }
 
-    /// Returns whether `key_change` has not seen an applied change that takes access away, or that
-    /// gave access to a former member. The next key change sees all of them.
-    fn has_unseen_departure(&self, state: &State, key_change: ContentId) -> bool {
-        let (mut seen, mut stack) = (HashSet::new(), vec![key_change]);
-        while let Some(id) = stack.pop() {
-            if let Some(change) = self.store.get(&id).filter(|_| seen.insert(id)) {
-                stack.extend(change.seen());
-            }
-        }
-        let assigns_reader = |body: &Object| {
-            let account = body.get("did").and_then(Value::as_text);
-            body.get("assigned") == Some(&true.into())
-                && account.is_some_and(|account| is_reader(state, account))
-        };
+    /// Returns the stored assignments, removals and stepdowns, each with the account that it affects.
+    pub(super) fn membership_changes(&self) -> impl Iterator<Item = (&Text, &Version)> {
         let changes = MEMBERSHIP_COLLECTIONS.iter();
-        let mut changes = changes.flat_map(|collection| self.store.versions_in(collection));
-        changes.any(|change| {
+        let changes = changes.flat_map(|collection| self.store.versions_in(collection));
+        changes.filter_map(|change| {
+            let account = change.body()?.as_object()?.get("did")?.as_text()?;
+            Some((account, &**change))
+        })
+    }
+
+    /// Returns whether `key_change` has not seen an applied change to a non-reader that may have its
+    /// key. The next key change sees all of them.
+    fn has_unseen_departure(&self, state: &State, key_change: ContentId) -> bool {
+        let seen = self.store.get(&key_change).map(|change| change.seen());
+        // An account that had already left can sign any number of backdated departures.
+        let was_member = |account: &Text| {
+            let account = account.as_str().and_then(|did| Did::parse(did).ok());
+            let mut history = self.gatekeeper().history();
+            account.and_then(|account| history.was_member(&account, seen.unwrap_or_default()))
+        };
+        self.membership_changes().any(|(account, change)| {
             let body = change.body().and_then(Value::as_object);
-            let is_harmless =
-                change.collection() == "sys.assign" && body.is_some_and(assigns_reader);
-            !is_harmless && !seen.contains(&change.id()) && self.stands(change)
+            let is_assignment = change.collection() == "sys.assign"
+                && body.and_then(|body| body.get("assigned")) == Some(&true.into());
+            let is_seen = self.gatekeeper().history().saw(&key_change, &change.id());
+            !is_seen
+                && !is_reader(state, account)
+                && self.stands(change)
+                && (is_assignment || was_member(account) == Some(true))
         })
     }
 
     /// Returns whether a manager shared the key with an account that is no longer a reader. This
     /// covers an account whose assignment a revoke struck, since no key change sees a revoke.
     fn has_box_for_non_reader(&self, state: &State, key_id: &Text) -> bool {
-        let space = self.space().id();
-        let mut boxes = self.standing_versions(BOXES);
-        boxes.retain(|verified| {
-            let key_box = verified.version.body();
-            let key_box = key_box.and_then(|body| KeyBox::from_json(space, body));
-            key_box.is_some_and(|key_box| {
+        let senders: BTreeSet<Did> = self
+            .boxes()
+            .filter(|(_, key_box)| {
                 *key_id == key_box.key_id && !is_reader(state, &key_box.to.into())
             })
-        });
-        let senders: BTreeSet<Did> = boxes.iter().map(|verified| verified.root).collect();
+            .filter(|(version, _)| self.stands(version) && self.note_allows_key_change(version))
+            .filter_map(|(version, _)| author_account(version))
+            .collect();
         !senders.is_empty() && !self.accounts_allowed_to_change_key(&senders).is_empty()
+    }
+
+    /// Returns whether the note of a version's author would also permit a key change (01 §8).
+    fn note_allows_key_change(&self, version: &Version) -> bool {
+        let space = self.space().id().to_string();
+        let required = Requirement {
+            command: ACCESS_CHANGE,
+            space: Some(&space),
+            arguments: Object::from([("space", &*space), ("collection", "sys.key")]),
+        };
+        version.proof().is_none_or(|proof| {
+            let author = version
+                .author()
+                .as_str()
+                .and_then(|did| Did::parse(did).ok());
+            let note = author.and_then(|author| Note::check(proof, &author).ok());
+            note.is_some_and(|note| note.grants(&required))
+        })
+    }
+
+    /// Returns whether the key of `key_change` is current again because its replacement was struck.
+    /// That readmits all readers that the replacement locked out.
+    fn is_key_reverted(&self, state: &State, key_change: ContentId) -> bool {
+        self.struck_keys(state).iter().any(|struck| {
+            key_change == self.space().id()
+                || self.gatekeeper().history().saw(&struck.event, &key_change)
+        })
     }
 }
 

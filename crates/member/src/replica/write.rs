@@ -2,7 +2,7 @@
 
 use clock::UnixTime;
 use minca_access::history;
-use minca_access::{ChangeKeyError, EventError};
+use minca_access::{BOXES, ChangeKeyError, EventError};
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 use minca_record::rules::RuleError;
@@ -208,6 +208,9 @@ impl Replica {
         // Tests may insert unsigned versions, which must not enter the history.
         let change =
             is_access_change(&version).then(|| self.gatekeeper().check(version.object().clone()));
+        if version.collection() == BOXES {
+            self.key_exposed.take();
+        }
         self.store.stage_own(version);
         self.store.commit()?;
         self.sync.remove_freed_files(&mut self.store);

@@ -324,11 +324,10 @@ impl Space {
     /// Adds a key, which counts as the newest until [`apply_key_order`](Space::apply_key_order) is
     /// called. Returns `false` if the key is already present or the space is public.
     pub fn add_key(&mut self, key: SpaceKey) -> bool {
-        let keys = DerivedKeys::new(key);
-        if !self.is_private() || self.key_by_id(&keys.key_id).is_some() {
+        if !self.is_private() || self.key_by_id(&key.key_id()).is_some() {
             return false;
         }
-        self.keys.push(keys);
+        self.keys.push(DerivedKeys::new(key));
         true
     }
 

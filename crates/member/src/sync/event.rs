@@ -107,8 +107,8 @@ pub enum TransferError {
     /// The peer sent too little data within the timeout.
     #[error("the transfer stalled")]
     Stalled,
-    /// No whole version references the file any more.
-    #[error("no record references the file any more")]
+    /// No whole version references the file.
+    #[error("no record references the file")]
     Unreferenced,
     /// The received data could not be stored.
     #[error("cannot store the file locally: {0}")]

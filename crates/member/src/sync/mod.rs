@@ -187,8 +187,10 @@ impl SyncMachine {
     /// Advances the clock to `now`, in monotonic milliseconds, and expires timed-out requests.
     pub fn tick(&mut self, now: u64, store: &mut LocalStore) -> Vec<Effect> {
         self.now = now;
+        let history_len = self.gatekeeper.history().len();
         self.for_each_peer(|peer, cx| {
             peer.records.tick(store, cx);
+            peer.records.retry_refused(history_len, store, cx);
             peer.probes.expire(cx);
             peer.downloads.expire(cx);
         });
@@ -351,11 +353,14 @@ impl SyncMachine {
                 None => return Ok(()),
             }
         }
+        let history_len = self.gatekeeper.history().len();
         let (pending, outbox) = (&mut self.pending, &mut self.outbox);
         let ingest = Ingest::new(&self.author, &self.gatekeeper, pending, store, outbox);
         let outcome = ingest.run(from, batch, &self.holds)?;
         for (sender, id, collection) in outcome.refused {
-            self.with_peer(sender, |peer, _| peer.records.mark_refused(id, collection));
+            self.with_peer(sender, |peer, _| {
+                peer.records.mark_refused(id, collection, history_len)
+            });
         }
         self.with_peer(from, |peer, cx| {
             let wanted = outcome.missing.into_iter().chain(unanswered);

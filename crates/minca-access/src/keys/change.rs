@@ -6,7 +6,6 @@
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
-use minca_record::did::Did;
 use minca_record::envelope::{self, EARLIER_KEYS, SealError};
 use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
 
@@ -42,9 +41,9 @@ pub struct KeyChange<'a> {
 impl KeyChange<'_> {
     /// Decrypts `earlier` with the new key and returns its keys in order.
     ///
-    /// `first_key_id` is the constitution's `encryptionKeyId`. `is_known_key` returns whether the
-    /// history lists a key id with the given read key. Unknown keys and malformed entries are
-    /// skipped.
+    /// `first_key_id` is the constitution's `encryptionKeyId`. Malformed entries are skipped, and so
+    /// are the keys that fail `filter`. A reader may use only keys whose id and read key the history
+    /// lists.
     ///
     /// # Errors
     /// [`EarlierKeysError`] if decryption or parsing fails, or the first key is missing.
@@ -52,7 +51,7 @@ impl KeyChange<'_> {
         &self,
         key: &SpaceKey,
         first_key_id: &str,
-        is_known_key: impl Fn(&str, &Did) -> bool,
+        filter: impl Fn(&SpaceKey) -> bool,
     ) -> Result<Vec<SpaceKey>, EarlierKeysError> {
         let bound = bound(self.space, self.key_id);
         let sealed =
@@ -62,15 +61,13 @@ impl KeyChange<'_> {
         let list = json::from_slice(&plaintext, MAX_MESSAGE_DEPTH)
             .map_err(|_| EarlierKeysError::NotAList)?;
         let entries = list.as_array().ok_or(EarlierKeysError::NotAList)?;
-        let is_known = |key: &SpaceKey| is_known_key(&key.key_id(), &key.read_key().did());
         let keys: Vec<SpaceKey> = entries
             .iter()
             .take(MAX_EARLIER_KEYS)
             .filter_map(|entry| SpaceKey::parse(entry.as_str()?))
-            .filter(is_known)
             .collect();
         if keys.iter().any(|key| key.key_id() == first_key_id) {
-            Ok(keys)
+            Ok(keys.into_iter().filter(filter).collect())
         } else {
             Err(EarlierKeysError::FirstKeyMissing)
         }

@@ -32,7 +32,7 @@ pub fn current_member_key<'a>(
         let is_own_record = verified.root == *account
             && version.collection() == MEMBER_KEYS
             && version.key() == record_key;
-        let Some(key) = published_key(verified).filter(|_| is_own_record) else {
+        let Some(key) = is_own_record.then(|| published_key(verified)).flatten() else {
             continue;
         };
         let wins = winner.is_none_or(|(best, _)| {

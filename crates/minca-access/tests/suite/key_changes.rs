@@ -27,11 +27,11 @@ fn opening_earlier_keys_matches_the_vectors() {
             key_id,
             earlier: case["earlier"].as_str().unwrap(),
         };
-        let opened = change.open(&SpaceKey::new(bytes), first_key_id, |id, read_key| {
-            let read_key = read_key.to_string();
+        let opened = change.open(&SpaceKey::new(bytes), first_key_id, |key| {
+            let (id, read_key) = (key.key_id(), key.read_key().did().to_string());
             space_keys
                 .values()
-                .any(|key| key["keyId"] == id && key["readKey"] == *read_key)
+                .any(|key| key["keyId"] == *id && key["readKey"] == *read_key)
         });
         assert_eq!(
             opened.is_err(),
@@ -63,7 +63,7 @@ fn open_with_first_key_at(index: usize) -> Result<Vec<SpaceKey>, EarlierKeysErro
         key_id: &new.key_id(),
         earlier: &base64url::encode(&sealed),
     };
-    change.open(&new, &first.key_id(), |_, _| true)
+    change.open(&new, &first.key_id(), |_| true)
 }
 
 #[test]
@@ -133,10 +133,10 @@ fn earlier_keys_open_only_with_the_new_key() {
         key_id: &new.key_id(),
         earlier: body.get("earlier").and_then(Value::as_str).unwrap(),
     };
-    let opened = change.open(&new, &first.key_id(), |_, _| true).unwrap();
+    let opened = change.open(&new, &first.key_id(), |_| true).unwrap();
     assert_eq!(opened.len(), MAX_EARLIER_KEYS);
     assert_eq!(opened[0], first);
     assert_eq!(opened[1..], known_keys[..MAX_EARLIER_KEYS - 1]);
-    let with_wrong_key = change.open(&first, &first.key_id(), |_, _| true);
+    let with_wrong_key = change.open(&first, &first.key_id(), |_| true);
     assert_eq!(with_wrong_key, Err(EarlierKeysError::DecryptionFailed));
 }

@@ -101,5 +101,6 @@ fn revoke(folder: &mut MemberFolder, args: &RevokeArgs, out: Output<'_>) -> Resu
             )?;
         }
     }
-    editor.apply(&action, write, out)
+    let result = editor.replica.write_reduction(write, UnixTime::now());
+    editor.report(&action, result, out)
 }

@@ -68,6 +68,8 @@ pub(crate) fn remove(folder: &MemberFolder, args: &RemoveArgs, out: Output<'_>) 
     let result = editor
         .replica
         .remove_member(&account, cutoff, UnixTime::now());
+    let written = result.as_deref().unwrap_or_default();
+    editor.warn(warnings::for_removal(&editor.state(), written));
     editor.report(&Action::new("Removed", "removing", account), result, out)
 }
 

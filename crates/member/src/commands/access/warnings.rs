@@ -4,6 +4,7 @@ use minca_access::history::{COMMANDS, State};
 use minca_record::command::covers;
 use minca_record::did::Did;
 use minca_record::json::Text;
+use minca_record::version::Version;
 
 use crate::replica::Replica;
 use crate::replica::access::Grant;
@@ -39,6 +40,27 @@ pub(super) fn for_assignment(state: &State, account: &Did, role: &str) -> Option
     let roles = state.assigned.get(&Text::from(account.to_string()))?;
     let has_role = roles.contains_key(&Text::from(role));
     has_role.then(|| format!("The account already had the role {role}"))
+}
+
+/// Reports the invites that a removal closed, and warns about those that are still open.
+pub(super) fn for_removal(state: &State, written: &[Version]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if written
+        .iter()
+        .any(|change| change.collection() == "sys.invite")
+    {
+        warnings.push("Closed the invite that the account joined with".to_owned());
+    }
+    let open = state.invites.iter().filter(|(_, invite)| invite.open);
+    let open: Vec<&str> = open.filter_map(|(key, _)| key.as_str()).collect();
+    if !open.is_empty() {
+        warnings.push(format!(
+            "The account can join again if it has an open invite. Close these with `holdfast member \
+             invite close`: {}",
+            open.join(", ")
+        ));
+    }
+    warnings
 }
 
 /// Warns if the account is the last founder.

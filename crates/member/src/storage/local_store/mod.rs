@@ -6,6 +6,7 @@ mod journal;
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ use journal::{Entry, Journal};
 #[derive(Debug, Default)]
 pub struct LocalStore {
     versions: HashMap<ContentId, Arc<Version>>,
-    records: BTreeMap<Box<str>, RecordRow>,
+    records: BTreeMap<Box<str>, RecordIndex>,
     collections: BTreeMap<Box<str>, Collection>,
     /// The highest stored line position and its version, by author and collection.
     line_ends: HashMap<(String, Box<str>), (u64, ContentId)>,
@@ -44,6 +45,15 @@ pub struct LocalStore {
     journal: Option<Journal>,
     /// Entries not yet written to the journal.
     staged: Vec<Entry>,
+}
+
+/// The versions at one record key.
+#[derive(Debug, Default)]
+struct RecordIndex {
+    /// Sequence numbers and ids, sorted so that the current version is last (02 §4.3).
+    versions: Vec<(u64, Reverse<ContentId>)>,
+    /// The latest version that is not a stub.
+    latest_whole: Option<ContentId>,
 }
 
 /// The sync index of one collection.
@@ -231,7 +241,7 @@ impl LocalStore {
 
     /// Returns whether staging `version` would change the store.
     pub(crate) fn lacks(&self, version: &Version) -> bool {
-        !self.placement(version).is_noop()
+        self.placement(version).store_as.is_some()
     }
 
     /// Takes the files referenced by bodies dropped since the last call. Other versions may still
@@ -242,14 +252,22 @@ impl LocalStore {
 
     /// Returns the current version of a record, which may be a delete.
     pub fn current(&self, key: &str) -> Option<&Arc<Version>> {
-        self.versions.get(&self.records.get(key)?.current.id)
+        self.versions_at(key).next()
+    }
+
+    /// Returns the versions at a record key, including stubs, from the current one to the oldest.
+    pub fn versions_at(&self, key: &str) -> impl Iterator<Item = &Arc<Version>> + use<'_> {
+        let versions = self.records.get(key).map(|record| &record.versions);
+        let versions = versions.into_iter().flatten().rev();
+        versions.filter_map(|(_, Reverse(id))| self.versions.get(id))
     }
 
     /// Returns the current version of every record, including deletes, ordered by record key.
     pub fn current_versions(&self) -> impl Iterator<Item = &Arc<Version>> {
         self.records
             .values()
-            .filter_map(|row| self.versions.get(&row.current.id))
+            .filter_map(|record| record.versions.last())
+            .filter_map(|(_, Reverse(id))| self.versions.get(id))
     }
 
     /// Returns all versions, including stubs, in arbitrary order.
@@ -314,18 +332,31 @@ impl LocalStore {
             .map(|version| VersionForm::of(version))
     }
 
+    /// Places a version among its record's whole versions. A stub never displaces a body, because
+    /// its content is unchecked and its successor may be refused.
     fn placement(&self, version: &Version) -> Placement {
-        let row = self.records.get(version.key());
-        place(row, &PlacedVersion::from(version), self.form(version.id()))
+        let stored = self.form(version.id());
+        if version.is_stub() {
+            return Placement {
+                store_as: stored.is_none().then_some(VersionForm::Stub),
+                ..Placement::default()
+            };
+        }
+        let record = self.records.get(version.key());
+        let latest = record.and_then(|record| self.versions.get(&record.latest_whole?));
+        let row = latest.map(|latest| RecordRow {
+            current: PlacedVersion::from(&**latest),
+            first: None,
+        });
+        place(row.as_ref(), &PlacedVersion::from(version), stored)
     }
 
     /// Applies a version to the in-memory state. Returns `false` if nothing changed.
     fn apply(&mut self, version: Version) -> bool {
-        let placement = self.placement(&version);
-        if placement.is_noop() {
+        let (id, placement) = (version.id(), self.placement(&version));
+        let Some(form) = placement.store_as else {
             return false;
-        }
-        let (id, key) = (version.id(), Box::<str>::from(version.key()));
+        };
         if let Some(dropped) = placement.drop_body
             && let Some(existing) = self.versions.get_mut(&dropped)
         {
@@ -340,44 +371,32 @@ impl LocalStore {
             }
             *existing = Arc::new(to_stub(existing));
         }
-        if let Some(form) = placement.store_as {
-            if !self.versions.contains_key(&id) {
-                self.index_version(&version);
-            }
-            let stored = if form == VersionForm::Stub {
-                to_stub(&version)
-            } else {
-                for reference in file_refs(&version) {
-                    self.files.entry(reference.id).or_default().insert(id);
-                }
-                version
-            };
-            self.versions.insert(id, Arc::new(stored));
+        if !self.versions.contains_key(&id) {
+            self.index_version(&version);
         }
-        let Some(stored) = self.versions.get(&id) else {
-            return false;
+        if placement.set_current
+            && let Some(record) = self.records.get_mut(version.key())
+        {
+            record.latest_whole = Some(id);
+        }
+        let stored = if form == VersionForm::Stub {
+            to_stub(&version)
+        } else {
+            for reference in file_refs(&version) {
+                self.files.entry(reference.id).or_default().insert(id);
+            }
+            version
         };
-        let placed = PlacedVersion::from(&**stored);
-        match self.records.get_mut(&key) {
-            None => {
-                let row = RecordRow {
-                    current: placed,
-                    first: placement.set_first,
-                };
-                self.records.insert(key, row);
-            }
-            Some(row) => {
-                if placement.set_current || row.current.id == id {
-                    row.current = placed;
-                }
-                row.first = placement.set_first.or(row.first);
-            }
-        }
+        self.versions.insert(id, Arc::new(stored));
         true
     }
 
-    /// Adds a new version to its collection's index and its author's line.
+    /// Adds a new version to the indexes of its record and collection, and to its author's line.
     fn index_version(&mut self, version: &Version) {
+        let record = self.records.entry(version.key().into()).or_default();
+        let rank = (version.seq(), Reverse(version.id()));
+        let index = record.versions.partition_point(|other| *other < rank);
+        record.versions.insert(index, rank);
         let (timestamp, id) = version.item();
         let collection = self
             .collections

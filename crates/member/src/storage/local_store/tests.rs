@@ -113,6 +113,25 @@ proptest! {
     }
 
     #[test]
+    fn stubs_displace_no_body_in_any_order(choices in choices(), order in any::<prop::sample::Index>(), stubs in any::<u32>()) {
+        let mut versions = versions(&choices);
+        for (index, version) in versions.iter_mut().enumerate() {
+            if stubs >> index & 1 == 1 {
+                *version = to_stub(version);
+            }
+        }
+        versions.rotate_left(order.index(choices.len()));
+        let mut store = LocalStore::in_memory();
+        for version in &versions {
+            store.stage(version.clone());
+        }
+        let (stubs, whole): (Vec<_>, Vec<_>) = versions.into_iter().partition(Version::is_stub);
+        let mut expected: BTreeMap<_, _> = stubs.iter().map(|stub| (stub.id(), false)).collect();
+        expected.extend(model(&whole));
+        prop_assert_eq!(stored_forms(&store), expected);
+    }
+
+    #[test]
     fn committed_versions_survive_reopening(choices in choices(), torn in 0usize..40) {
         let versions = versions(&choices);
         let folder = tempfile::tempdir().unwrap();

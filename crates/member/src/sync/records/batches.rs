@@ -12,10 +12,6 @@ use minca_sync::message::MAX_IDS;
 /// (04 §7.1).
 pub(in crate::sync) const MAX_BATCH_BYTES: usize = 960 * 1024;
 
-/// Maximum total size of the versions in a response to a `want`. A single larger version is sent
-/// alone.
-const MAX_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
-
 /// The canonical encodings of the versions in one message.
 pub(super) type Batch = Vec<Vec<u8>>;
 
@@ -60,13 +56,16 @@ pub(super) fn split_newest_first(
     messages
 }
 
-/// Builds the response to a `want`: as many versions as fit, and at least one if any exist.
-pub(super) fn want_response(requested: impl IntoIterator<Item = Arc<Version>>) -> Batch {
+/// Builds the response to a `want`: as many versions as fit in `max_bytes`, and at least one if any exist.
+pub(super) fn want_response(
+    requested: impl IntoIterator<Item = Arc<Version>>,
+    max_bytes: usize,
+) -> Batch {
     let (mut batch, mut bytes) = (Batch::new(), 0);
     for version in requested {
         let encoded = version.canonical();
         bytes += encoded.len();
-        if bytes > MAX_RESPONSE_BYTES && !batch.is_empty() {
+        if bytes > max_bytes && !batch.is_empty() {
             break;
         }
         batch.push(encoded);
@@ -162,14 +161,11 @@ mod tests {
     }
 
     #[test]
-    fn want_response_is_limited_to_4_mib() {
-        let found = versions(&[(1, 60_000); 80]);
+    fn want_response_is_limited_but_not_empty() {
+        let found = versions(&[(1, 900); 5]);
         let size = found[0].canonical().len();
-        assert_eq!(
-            want_response(found.iter().cloned()).len(),
-            MAX_RESPONSE_BYTES / size
-        );
-        assert_eq!(want_response(found.into_iter().take(1)).len(), 1);
-        assert_eq!(want_response([]), Batch::new());
+        assert_eq!(want_response(found.clone(), 3 * size + 100).len(), 3);
+        assert_eq!(want_response(found, 1).len(), 1);
+        assert_eq!(want_response([], size), Batch::new());
     }
 }

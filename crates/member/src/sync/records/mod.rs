@@ -177,10 +177,25 @@ impl RecordSync {
         self.wants.request(wanted, cx);
     }
 
-    /// Records that a version from the peer was refused. It is requested again only for a successor,
-    /// because the peer may then have it as a stub.
-    pub(super) fn mark_refused(&mut self, id: ContentId, collection: Box<str>) {
-        self.refusals.insert(id, collection);
+    /// Records that a version from the peer was refused when the history had `history_len` changes.
+    /// Until the history grows, it is requested again only for a successor, because the peer may
+    /// then have it as a stub.
+    pub(super) fn mark_refused(&mut self, id: ContentId, collection: Box<str>, history_len: usize) {
+        self.refusals.insert(id, collection, history_len);
+    }
+
+    /// Reconciles again if the history grew after a refusal, since a new change may have struck the
+    /// definition that caused it.
+    pub(super) fn retry_refused(
+        &mut self,
+        history_len: usize,
+        store: &LocalStore,
+        cx: &mut Context,
+    ) {
+        if self.status() != SyncStatus::InProgress && self.refusals.is_stale(history_len) {
+            self.refusals = Refusals::default();
+            send_hello(false, store, cx);
+        }
     }
 
     /// Aborts the sessions and `want`s that have timed out, and starts queued ones.
@@ -297,6 +312,6 @@ pub(super) fn send_hello(reply: bool, store: &LocalStore, cx: &mut Context) {
 /// Responds to a `want` with the requested versions that are stored.
 pub(super) fn respond_to_want(want: &Want, store: &LocalStore, cx: &mut Context) {
     let available = want.ids.iter().filter_map(|id| store.get(id).cloned());
-    let batch = batches::want_response(available);
+    let batch = batches::want_response(available, cx.max_batch_bytes);
     cx.send(|out| write_versions(out, Some(want.id), batch.iter().map(Vec::as_slice)));
 }

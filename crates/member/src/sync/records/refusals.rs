@@ -22,14 +22,23 @@ const ENTRY_BYTES: usize = 96;
 pub(super) struct Refusals {
     versions: HashMap<ContentId, Box<str>>,
     bytes: usize,
+    /// The number of access changes at the earliest refusal.
+    history_len: Option<usize>,
 }
 
 impl Refusals {
-    pub(super) fn insert(&mut self, id: ContentId, collection: Box<str>) {
+    pub(super) fn insert(&mut self, id: ContentId, collection: Box<str>, history_len: usize) {
+        self.history_len.get_or_insert(history_len);
         let bytes = self.bytes + ENTRY_BYTES + collection.len();
         if bytes <= MAX_BYTES && self.versions.insert(id, collection).is_none() {
             self.bytes = bytes;
         }
+    }
+
+    /// Returns whether an access change was added after a refusal.
+    pub(super) fn is_stale(&self, history_len: usize) -> bool {
+        self.history_len
+            .is_some_and(|earlier| earlier < history_len)
     }
 
     pub(super) fn contains(&self, id: &ContentId) -> bool {

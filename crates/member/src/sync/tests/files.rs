@@ -265,8 +265,12 @@ fn absent_or_unreferenced_file_is_reported_missing() {
     // The file is stored but unreferenced.
     let (mut pair, mut link, _) = pair_with_file(1000);
     let unreferenced = pair[0].add_file(&mut &content(10)[..]).unwrap();
+    let (from, reference) = (pair[0].device().did(), unreferenced.reference);
+    // The replica would not send this request.
+    link.apply_effects(1, pair[1].sync_mut().fetch_file(from, reference, None));
+    link.run(&mut pair);
     assert_eq!(
-        fetch(&mut pair, &mut link, unreferenced.reference),
+        fetch_result(&pair, &link, reference),
         Err(TransferError::Missing)
     );
 }
@@ -533,4 +537,14 @@ fn probe_succeeds_only_for_a_complete_file() {
         .put_chunk(&reference.id, 2, last)
         .unwrap();
     assert!(probe(&mut pair));
+}
+
+#[test]
+fn unreferenced_file_is_not_fetched() {
+    let mut pair = two_devices(Visibility::Private);
+    let file = pair[0].add_file(&mut &b"content"[..]).unwrap();
+    let mut link = TestLink::connect(&mut pair);
+    link.run(&mut pair);
+    let result = fetch(&mut pair, &mut link, file.reference);
+    assert_eq!(result, Err(TransferError::Unreferenced));
 }

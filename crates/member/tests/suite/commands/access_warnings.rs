@@ -182,3 +182,28 @@ async fn errors_identify_an_invalid_invite_file_or_relay() {
     let output = group.run_err(0, &["succeed", own]).await;
     assert!(output.contains("its own successor"), "{output}");
 }
+
+#[tokio::test]
+async fn removal_closes_the_members_invite_and_warns_about_others() {
+    let mut group = TestGroup::found(&["--public"]).await;
+    let (invite, used) = group.invite(0, "editor").await;
+    let (_, other) = group.invite(0, "editor").await;
+    group.sync(&[0]).await;
+    let member = group.join(&invite).await;
+    group.sync(&[member, 0]).await;
+    let output = group.run(0, &["remove", &group.account(member)]).await;
+    assert!(output.contains("Closed the invite"), "{output}");
+    assert!(output.contains(&other), "{output}");
+    assert!(!output.contains(&used), "{output}");
+    let output = group.run(0, &["invite", "close", &used]).await;
+    assert!(output.contains("already closed"), "{output}");
+}
+
+#[tokio::test]
+async fn revoke_that_strikes_a_key_change_changes_the_key() {
+    let group = TestGroup::found(&[]).await;
+    group.run(0, &["key", "change"]).await;
+    let revoke = ["key", "revoke", &group.device(0), "--without-cutoff"];
+    let output = group.run(0, &revoke).await;
+    assert!(output.contains("encrypted with a new key"), "{output}");
+}

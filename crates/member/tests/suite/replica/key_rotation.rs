@@ -3,7 +3,7 @@
 use member::identity::randomness::SeededRandomness;
 use member::replica::access::{self, RoleDraft};
 use member::replica::{Replica, Write, cutoff};
-use member::space::Visibility;
+use member::space::{Space, Visibility};
 use member::storage::local_store::LocalStore;
 use minca_record::agreement::AgreementKey;
 use minca_record::content_id::ContentId;
@@ -12,8 +12,8 @@ use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 
 use crate::support::replicas::{
-    NOTES, account, account_did, account_id, apply_change, at, device, found_space, notes,
-    sync_pair, write_note,
+    NOTES, account, account_did, account_id, apply_change, at, definition, device, forge,
+    found_space, notes, sync_pair, write_note,
 };
 
 /// Returns a founder, an admin who may do everything, and two editors. All have published their
@@ -83,6 +83,12 @@ fn restart(replica: &Replica, lost: &[Version], seed: u64) -> Replica {
     }
     let (space, device) = (found_space(Visibility::Private), replica.device().clone());
     Replica::new(space, device, store, Box::new(SeededRandomness::new(seed)))
+}
+
+/// Revokes a device's key without a cutoff, from another device of its account.
+fn write_revoke(replica: &mut Replica, stolen: &Replica) {
+    let (key, account) = (stolen.device().did(), account_did(stolen));
+    apply_change(replica, access::revoke(&key, &account, Object::new()));
 }
 
 /// Asserts that `readers` can read a new note by `writer`, and that `removed` cannot.
@@ -198,8 +204,7 @@ fn key_that_stays_due_changes_only_for_a_new_reason() {
     apply_change(&mut stolen, assignment);
     settle(&mut [&mut founder, &mut stolen, &mut intruder]);
     founder.change_key(at(20)).unwrap();
-    let revoke = access::revoke(&stolen.device().did(), &account(1).did(), Object::new());
-    apply_change(&mut founder, revoke);
+    write_revoke(&mut founder, &stolen);
 
     maintain(&mut founder);
     settle(&mut [&mut founder, &mut admin, &mut one, &mut other]);
@@ -284,4 +289,130 @@ fn member_cannot_block_its_removal_by_occupying_the_record_keys() {
     sync_pair(&mut founder, &mut admin);
     assert_eq!(key_changes(&admin), 1);
     assert_locked_out(&mut admin, &mut [&mut founder], &mut removed);
+}
+
+#[test]
+fn struck_key_still_decrypts_and_is_replaced_once() {
+    let [mut founder, _, mut editor, _] = team();
+    let mut stolen = device(founder.space(), 1, 21);
+    // The key change locks out this holder of a view-only invite.
+    let mut viewer = device(founder.space(), 5, 22);
+    sync_pair(&mut founder, &mut stolen);
+    stolen.change_key(at(20)).unwrap();
+    sync_pair(&mut founder, &mut stolen);
+    write_note(&mut founder, "honest");
+    write_revoke(&mut founder, &stolen);
+
+    let mut founder = restart(&founder, &[], 50);
+    assert_eq!(notes(&founder), ["honest"]);
+    let space = founder.space();
+    assert_eq!(space.space_keys().last(), space.current_key());
+    settle(&mut [&mut founder, &mut editor]);
+    assert_eq!(key_changes(&founder), 2);
+
+    let key = founder.space().current_key().cloned();
+    let space = Space::with_keys(founder.space().constitution().clone(), key);
+    let mut invited = device(&space, 6, 23);
+    sync_pair(&mut founder, &mut invited);
+    assert_eq!(notes(&invited), ["honest"]);
+    assert_locked_out(&mut founder, &mut [&mut editor], &mut viewer);
+}
+
+#[test]
+fn key_that_was_never_shared_can_be_replaced() {
+    let [mut founder, mut admin, mut editor, _] = team();
+    let mut withhold_key = |founder: &mut Replica, byte| {
+        sync_pair(founder, &mut admin);
+        let (key, randomness) = (SpaceKey::new([byte; 32]), &mut SeededRandomness::new(60));
+        let change = access::change_key(admin.space(), &key, randomness);
+        apply_change(&mut admin, change.unwrap());
+        sync_pair(founder, &mut admin);
+        assert_eq!(founder.space().current_key(), None);
+    };
+    withhold_key(&mut founder, 8);
+    // The box may still arrive, so only an explicit change replaces the key.
+    assert_eq!(maintain(&mut founder), []);
+    founder.change_key(at(20)).unwrap();
+    write_note(&mut founder, "writable again");
+
+    withhold_key(&mut founder, 9);
+    let removed = founder.remove_member(&account_did(&admin), Object::new(), at(21));
+    removed.unwrap();
+    assert_locked_out(&mut founder, &mut [&mut editor], &mut admin);
+}
+
+#[test]
+fn revoke_changes_a_key_that_was_shared_with_an_intruder() {
+    let [mut founder, mut admin, ..] = team();
+    founder.change_key(at(20)).unwrap();
+    let mut stolen = device(founder.space(), 1, 21);
+    let mut intruder = device(&found_space(Visibility::Private), 5, 22);
+    sync_pair(&mut founder, &mut stolen);
+    let assignment = access::assign(&account_id(&intruder), "editor");
+    apply_change(&mut stolen, assignment);
+    sync_pair(&mut founder, &mut stolen);
+    settle(&mut [&mut founder, &mut intruder]);
+    assert_eq!(intruder.space().space_keys().count(), 2);
+
+    write_revoke(&mut founder, &stolen);
+    assert!(!is_key_due(&founder));
+    settle(&mut [&mut founder]);
+    assert_eq!(key_changes(&founder), 2);
+    assert_locked_out(&mut founder, &mut [&mut admin], &mut intruder);
+}
+
+#[test]
+fn former_member_and_narrow_app_cannot_force_key_changes() {
+    let [mut founder, _, _, mut leaver] = team();
+    let leave = Write {
+        seen: Some(leaver.heads(NOTES)),
+        ..access::remove(&account_id(&leaver), Object::new())
+    };
+    for _ in 0..2 {
+        forge(&mut leaver, leave.clone(), |draft| draft);
+        sync_pair(&mut founder, &mut leaver);
+        maintain(&mut founder);
+        assert_eq!(key_changes(&founder), 1);
+    }
+    assert!(is_key_due(&founder));
+
+    let mut app = device(founder.space(), 1, 21);
+    sync_pair(&mut founder, &mut app);
+    let records_only = [("cmd", Value::from("/record"))];
+    let note = account(1).note(app.device().did(), [1; 12], at(25), records_only);
+    let (to, key_id) = (
+        account_did(&leaver),
+        app.space().current_key().unwrap().key_id(),
+    );
+    let junk = [("keyId", &*key_id), ("to", &to.to_string()), ("sealed", "")];
+    let junk = access::key_box(&to, &key_id, &account(1).did(), Object::from(junk));
+    let junk = forge(&mut app, junk, |draft| draft.set("proof", note));
+    sync_pair(&mut founder, &mut app);
+    assert!(founder.record(junk.key()).is_some());
+    assert_eq!(maintain(&mut founder), []);
+}
+
+#[test]
+fn flood_of_heads_does_not_hide_later_members() {
+    let [mut founder, mut admin, mut editor, mut flooder] = team();
+    let seen = Some(flooder.heads(NOTES));
+    let mut newcomer = device(founder.space(), 5, 15);
+    let assignment = access::assign(&account_id(&newcomer), "editor");
+    apply_change(&mut founder, assignment);
+    apply_change(&mut founder, access::relays(&["wss://relay.example"]));
+    for number in 0..64 {
+        let defined = definition(&format!("app.flood{number}"), Object::new());
+        let write = Write {
+            seen: seen.clone(),
+            ..access::define_collection(defined)
+        };
+        forge(&mut flooder, write, |draft| draft);
+    }
+    for replica in [&mut flooder, &mut newcomer, &mut admin] {
+        sync_pair(&mut founder, replica);
+    }
+    write_note(&mut newcomer, "still a member");
+    let removed = admin.remove_member(&account_did(&newcomer), Object::new(), at(30));
+    removed.unwrap();
+    assert_locked_out(&mut admin, &mut [&mut editor], &mut newcomer);
 }

@@ -195,6 +195,61 @@ fn successor_that_arrives_before_a_refused_edit_is_accepted() {
 }
 
 #[test]
+fn two_invalid_edits_do_not_erase_a_record() {
+    let [mut reader, mut writer] = reader_and_writer();
+    let first = apply_change(&mut writer, poll(None, "first", 2));
+    let second = apply_change(&mut writer, poll(Some(&first), "second", 2));
+    sync_pair(&mut writer, &mut reader);
+    let stub = forge(&mut writer, poll(Some(&first), "invalid", 2), untagged);
+    forge(&mut writer, poll(Some(&first), "invalid", 2), untagged);
+    sync_pair(&mut writer, &mut reader);
+    assert!(reader.store().contains(&stub.id()));
+    assert_eq!(titles(&reader), ["second"]);
+
+    apply_change(&mut reader, poll(Some(&first), "third", 2));
+    assert_eq!(titles(&reader), ["third"]);
+    assert!(reader.store().get(&second.id()).unwrap().is_stub());
+}
+
+#[test]
+fn definition_that_does_not_stand_has_no_effect_on_retain() {
+    let [mut reader, mut writer] = reader_and_writer();
+    let redefined = access::define_collection(definition(POLLS, Object::new()));
+    // Without `seen`, its author is not a member.
+    let redefined = forge(&mut writer, redefined, |draft| draft.without("seen"));
+    sync_pair(&mut writer, &mut reader);
+    assert!(reader.store().contains(&redefined.id()));
+    assert!(apply_change(&mut reader, poll(None, "first", 2)).retain());
+}
+
+#[test]
+fn refused_version_is_fetched_again_when_its_definition_is_struck() {
+    for host_initiates in [true, false] {
+        let [mut reader, mut writer] = founder_and_editor(Visibility::Private);
+        let mut host = blind_host(&reader, host_initiates);
+        let mut stolen = device(reader.space(), 1, 13);
+        let topics = json(r#"{"topics":["title"]}"#).into_object().unwrap();
+        apply_change(
+            &mut stolen,
+            access::define_collection(definition(POLLS, topics)),
+        );
+        sync_pair(&mut stolen, &mut writer);
+        forge(&mut writer, poll(None, "untagged", 2), untagged);
+        sync_pair(&mut writer, &mut host);
+        connect_and_sync(&mut reader, &mut host);
+        assert_eq!(titles(&reader), [""; 0]);
+
+        let revoke = access::revoke(&stolen.device().did(), &account(1).did(), Object::new());
+        let revoke = apply_change(&mut reader, revoke);
+        let pushed = reader.push(&revoke);
+        deliver(&mut reader, &mut host, [pushed, Vec::new()]);
+        assert_eq!(titles(&reader), ["untagged"]);
+        let status = reader.sync().status(&host.device().did());
+        assert_eq!(status, SyncStatus::Level);
+    }
+}
+
+#[test]
 fn versions_stored_before_their_key_arrived_are_judged_again() {
     let [mut reader, mut writer] = reader_and_writer();
     let mut late = device(reader.space(), 3, 13);
@@ -254,11 +309,7 @@ fn stub_does_not_count_if_its_grant_depends_on_the_body() {
     let defined = access::define_role(space.id(), &account_did(&founder), &role, randomness);
     apply_change(&mut founder, defined.unwrap());
     apply_change(&mut founder, access::assign(&account_id(&writer), "polite"));
-    let retained = Write {
-        retain: true,
-        ..Write::new(NOTES, None, Some("first".into()))
-    };
-    let first = apply_change(&mut founder, retained);
+    let first = write_note(&mut founder, "first");
     sync_pair(&mut founder, &mut writer);
     let edit = Write::new(NOTES, Some(first.key().into()), Some("rude".into()));
     let draft = writer.draft(edit, at(20)).unwrap();
@@ -266,7 +317,8 @@ fn stub_does_not_count_if_its_grant_depends_on_the_body() {
     writer.insert_own(to_stub(&whole)).unwrap();
     sync_pair(&mut founder, &mut writer);
     assert!(founder.store().contains(&whole.id()));
-    assert_eq!(founder.record(first.key()).unwrap().id, first.id());
+    let body = founder.record(first.key()).unwrap().body;
+    assert_eq!(body, OpenedBody::Body("first".into()));
 }
 
 #[test]

@@ -94,6 +94,17 @@ impl History {
         self.sorted_ids(self.heads.iter().copied())
     }
 
+    /// Whether `event` saw `ancestor`, directly or not. False unless both are placed.
+    pub fn saw(&mut self, event: &ContentId, ancestor: &ContentId) -> bool {
+        self.settle();
+        let indices = self
+            .arena
+            .by_id
+            .get(event)
+            .zip(self.arena.by_id.get(ancestor));
+        indices.is_some_and(|(event, ancestor)| self.arena.saw(*event, *ancestor))
+    }
+
     /// The applied reductions, sorted. Includes revokes, fork proofs and invite closings.
     pub fn reductions(&mut self) -> Vec<ContentId> {
         self.settle();
