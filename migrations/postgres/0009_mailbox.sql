@@ -33,7 +33,7 @@ CREATE INDEX mail_by_source ON mail (source, size) WHERE size > 0;
 CREATE INDEX mail_by_expiry ON mail (expires_at);
 CREATE INDEX mail_published ON mail (seq) WHERE id IS NULL;
 
--- The valid `sys.link` records of attached carry spaces.
+-- The newest valid `sys.link` records of each attached carry space.
 CREATE TABLE hosted_links (
     written_at  bigint NOT NULL,
     -- NULL if the link does not expire.

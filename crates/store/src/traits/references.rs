@@ -109,13 +109,15 @@ pub trait PassStore: Send + Sync {
         delete_at: u64,
     ) -> StoreResult<()>;
 
-    /// Like [`Self::apply_pass`], for a record at a short link's key. Those share the queue of
-    /// passes. The mailbox serves the newest links of hosted carry spaces.
-    async fn apply_link(
+    /// Like [`Self::apply_pass`], for records of one carry space at short links' keys, in one
+    /// transaction. Those share the queue of passes. Only the newest links that have not expired by
+    /// `now` (seconds since 1970) are kept, and unchanged ones are not rewritten.
+    async fn apply_links(
         &self,
         lease: &Lease,
-        changed: &ChangedPass,
-        link: Option<&HostedLink>,
+        carry_space: &ContentId,
+        links: &[(ChangedPass, Option<HostedLink>)],
+        now: u64,
     ) -> StoreResult<()>;
 
     /// The space that a pass at record key `key` names, for when the pass itself is unreadable.

@@ -227,6 +227,7 @@ impl PassApplier {
             };
             opened = returned;
             let mut records = records.into_iter().peekable();
+            let mut links = Vec::new();
             // Some versions may be missing, and the byte limit may have cut off the last ones.
             while let Some((pass, rest)) = remaining.split_first()
                 && records.peek().is_some()
@@ -237,9 +238,15 @@ impl PassApplier {
                         self.close(context, pass, &account).await?;
                         return Ok(true);
                     }
+                    Some((_, PassRecord::Link(link))) => links.push((pass.clone(), link)),
                     Some((_, record)) => self.apply_one(context, pass, record).await?,
                     None => is_done = false,
                 }
+            }
+            if !links.is_empty() {
+                let (store, now) = (self.hosting.store(), clock::unix_seconds());
+                let written = store.apply_links(context.lease, &carry_space, &links, now);
+                self.hosting.write(written).await?;
             }
             if ids.len() == remaining.len() {
                 return Ok(false);
@@ -256,18 +263,13 @@ impl PassApplier {
     ) -> Result<(), StoreError> {
         let (result, space) = match record {
             PassRecord::Pass(parsed) => ("valid", Some(NewSpace::from(parsed.space()))),
-            PassRecord::Link(link) => {
-                let store = self.hosting.store();
-                let written = store.apply_link(context.lease, pass, link.as_ref());
-                return self.hosting.write(written).await;
-            }
             // The record key still identifies the space.
             PassRecord::Unreadable => {
                 let store = self.hosting.store();
                 let stored = store.space_by_pass_key(&context.carry_space, &pass.key);
                 ("unreadable", self.hosting.read(stored).await?)
             }
-            PassRecord::Closed(_) | PassRecord::Removed => {
+            PassRecord::Closed(_) | PassRecord::Link(_) | PassRecord::Removed => {
                 context.tracker.remove(&pass.key);
                 ("removed", None)
             }

@@ -1,7 +1,6 @@
 //! [`MailboxStore`]. Every write first locks the single row of `mailbox`.
 
 use async_trait::async_trait;
-use hosting::link::MAX_LINKS;
 use minca_record::hash::sha256;
 use minca_sync::relay::{Delivery, Item, Post, Refusal};
 
@@ -47,17 +46,10 @@ pub(crate) const FETCH: &str = "SELECT seq, blob FROM mail
     WHERE (topic, seq) > ($1, $2) AND topic <= $1 AND id IS NOT NULL AND expires_at - $4 > 0
     ORDER BY topic, seq LIMIT $3";
 
-/// Selects the link unless its carry space has `$3` newer ones.
 pub(crate) const HOSTED_LINK: &str = "SELECT l.blob FROM hosted_links l
     INNER JOIN carry_spaces c ON c.carry_space = l.carry_space
     INNER JOIN spaces s ON s.id = l.carry_space
     WHERE l.topic = $1 AND (l.until IS NULL OR l.until > $2) AND s.is_hosted AND NOT c.is_suspended
-        AND (
-            SELECT 1 FROM hosted_links newer
-            WHERE newer.carry_space = l.carry_space
-                AND (newer.written_at, newer.key) > (l.written_at, l.key)
-            LIMIT 1 OFFSET $3 - 1
-        ) IS NULL
     LIMIT 1";
 
 pub(crate) const AFTER: &str = "SELECT seq, id IS NOT NULL, sender, topic, blob FROM mail
@@ -132,7 +124,7 @@ impl MailboxStore for SqlStore {
         self.run(Operation::new("fetch_mail", "mailbox"), async {
             let mut rows: Vec<(u64, String)> = Vec::new();
             if after == 0 {
-                let params: Params = &[&topic, &now, &MAX_LINKS];
+                let params: Params = &[&topic, &now];
                 let link: Option<String> = self.read_optional(HOSTED_LINK, params).await?;
                 rows.extend(link.map(|blob| (0, blob)));
             }

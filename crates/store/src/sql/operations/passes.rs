@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use hosting::constants::{LINKS, PASSES};
-use hosting::link::HostedLink;
+use hosting::link::{HostedLink, MAX_LINKS};
 use minca_record::content_id::ContentId;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 
@@ -115,12 +115,27 @@ const UPSERT_PASS: &str = "INSERT INTO passes AS p
     ON CONFLICT (carry_space, key) DO UPDATE
     SET is_waiting = p.is_waiting AND (excluded.is_waiting OR p.withheld_bytes IS NOT NULL)";
 
-const DELETE_LINK: &str = "DELETE FROM hosted_links WHERE carry_space = $1 AND key = $2";
+/// Deletes a link unless it is unchanged. The key determines the topic and the blob.
+const DELETE_CHANGED_LINK: &str = "DELETE FROM hosted_links WHERE carry_space = $1 AND key = $2
+    AND (written_at IS DISTINCT FROM $3 OR until IS DISTINCT FROM $4)";
 
-/// Inserts nothing unless the carry space is attached.
+const DELETE_EXPIRED_LINKS: &str =
+    "DELETE FROM hosted_links WHERE carry_space = $1 AND until <= $2";
+
+/// Inserts nothing unless the carry space is attached and has fewer than `$7` newer links.
 const INSERT_LINK: &str =
     "INSERT INTO hosted_links (carry_space, key, written_at, until, topic, blob)
-    SELECT carry_space, $2, $3, $4, $5, $6 FROM carry_spaces WHERE carry_space = $1";
+    SELECT carry_space, $2, $3, $4, $5, $6 FROM carry_spaces
+    WHERE carry_space = $1 AND $7 > (
+        SELECT count(*) FROM hosted_links newer
+        WHERE newer.carry_space = $1 AND (newer.written_at, newer.key) > ($3, $2)
+    )
+    ON CONFLICT (carry_space, key) DO NOTHING";
+
+/// Deletes all but the `$2` newest links.
+const TRIM_LINKS: &str = "DELETE FROM hosted_links WHERE carry_space = $1 AND key NOT IN (
+    SELECT key FROM hosted_links WHERE carry_space = $1
+    ORDER BY written_at DESC, key DESC LIMIT $2)";
 
 #[async_trait]
 impl PassStore for SqlStore {
@@ -194,38 +209,48 @@ impl PassStore for SqlStore {
         .await
     }
 
-    async fn apply_link(
+    async fn apply_links(
         &self,
         lease: &Lease,
-        changed: &ChangedPass,
-        link: Option<&HostedLink>,
+        carry_space: &ContentId,
+        links: &[(ChangedPass, Option<HostedLink>)],
+        now: u64,
     ) -> StoreResult<()> {
-        self.run(Operation::new("apply_link", "subscriptions"), async {
-            let ChangedPass {
-                carry_space,
-                key,
-                version,
-            } = changed;
+        self.run(Operation::new("apply_links", "subscriptions"), async {
             self.check_shard(lease, carry_space)?;
             let kind = TransactionKind::ChangeReferences;
             let mut tx = self.begin_fenced(kind, lease, &[]).await?;
             tx.lock_carry_spaces(&[*carry_space]).await?;
             tx.lock_spaces(&[*carry_space]).await?;
-            let is_latest: bool = tx.fetch_one(DEQUEUE, &[carry_space, key, version]).await?;
-            if !is_latest {
-                return tx.roll_back().await;
+            tx.execute(DELETE_EXPIRED_LINKS, &[carry_space, &now])
+                .await?;
+            let is_live = |link: &&HostedLink| link.until.is_none_or(|until| until > now);
+            let mut inserts = Vec::new();
+            for (ChangedPass { key, version, .. }, link) in links {
+                let is_latest: bool = tx.fetch_one(DEQUEUE, &[carry_space, key, version]).await?;
+                if !is_latest {
+                    continue;
+                }
+                let link = link.as_ref().filter(is_live);
+                let written_at = link.map(|link| link.written_at);
+                let until = link.and_then(|link| link.until);
+                let params: Params = &[carry_space, key, &written_at, &until];
+                tx.execute(DELETE_CHANGED_LINK, params).await?;
+                inserts.extend(link.map(|link| (key, link)));
             }
-            tx.execute(DELETE_LINK, &[carry_space, key]).await?;
-            if let Some(link) = link {
+            // After the deletions, which may make room.
+            for (key, link) in inserts {
                 let HostedLink {
                     topic,
                     blob,
                     written_at,
                     until,
                 } = link;
-                let params: Params = &[carry_space, key, written_at, until, topic, blob];
+                let params: Params =
+                    &[carry_space, key, written_at, until, topic, blob, &MAX_LINKS];
                 tx.execute(INSERT_LINK, params).await?;
             }
+            tx.execute(TRIM_LINKS, &[carry_space, &MAX_LINKS]).await?;
             tx.commit().await
         })
         .await

@@ -5,7 +5,7 @@ use futures::future::join_all;
 use hosting::link::HostedLink;
 use minca_record::hash::sha256;
 use minca_sync::relay::{Post, Refusal};
-use store::{Lease, NewMail, Store, SuspensionTarget};
+use store::{ChangedPass, Lease, NewMail, Store, StoreResult, SuspensionTarget};
 
 use super::hosting_helpers::{DEFAULT_DELETE_AT, account_of, attach_and_lease, detach};
 use super::model::{commit, insert_batch, version};
@@ -155,7 +155,7 @@ pub(crate) async fn commit_link(
     lease: &Lease,
     number: u64,
     seq: u64,
-) -> store::ChangedPass {
+) -> ChangedPass {
     let row = VersionRow {
         collection: "sys.link".to_owned(),
         key: format!("link:{number}"),
@@ -168,27 +168,72 @@ pub(crate) async fn commit_link(
     queued.remove(0)
 }
 
+pub(crate) async fn apply_link(
+    store: &dyn Store,
+    lease: &Lease,
+    changed: &ChangedPass,
+    link: Option<HostedLink>,
+) -> StoreResult<()> {
+    let links = [(changed.clone(), link)];
+    store.apply_links(lease, &space(1), &links, NOW).await
+}
+
+pub(crate) async fn expired_links_make_room_and_unchanged_ones_are_not_rewritten(
+    store: &dyn Store,
+) {
+    let lease = attach_and_lease(store, 1, 1).await;
+    let changed = commit_link(store, &lease, 0, 0).await;
+    let entry = |link: HostedLink| {
+        let key = format!("link:{}", link.topic);
+        let changed = changed.clone();
+        (ChangedPass { key, ..changed }, Some(link))
+    };
+    let apply = async |links: &[_], now| {
+        let applied = store.apply_links(&lease, &space(1), links, now).await;
+        applied.unwrap();
+    };
+    let mut oldest = link(0);
+    oldest.until = None;
+    let mut links = Vec::from_iter((1..64).map(link).map(entry));
+    links.push(entry(oldest.clone()));
+    apply(&links, NOW).await;
+
+    // A real link's key determines its blob. Here, a different blob reveals a rewrite.
+    oldest.blob = "rewritten".to_owned();
+    let mut links = Vec::from_iter((64..128).map(link).map(entry));
+    links[0].1.as_mut().unwrap().until = None;
+    links.push(entry(oldest.clone()));
+    apply(&links, NOW + TTL).await;
+    assert_eq!(blobs(store, "0", NOW + TTL).await, ["0"]);
+    assert_eq!(blobs(store, "64", NOW + TTL).await, ["64"]);
+    for expired in ["1", "65"] {
+        assert_eq!(blobs(store, expired, NOW).await, [""; 0]);
+    }
+
+    oldest.until = Some(NOW + 2 * TTL);
+    apply(&[entry(oldest)], NOW + TTL).await;
+    assert_eq!(blobs(store, "0", NOW + TTL).await, ["rewritten"]);
+}
+
 pub(crate) async fn the_newest_links_of_a_hosted_carry_space_are_served(store: &dyn Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     let is_served = async |number: u64| !blobs(store, &number.to_string(), NOW).await.is_empty();
     for number in 0..=64 {
         let changed = commit_link(store, &lease, number, 0).await;
-        store
-            .apply_link(&lease, &changed, Some(&link(number)))
-            .await
-            .unwrap();
+        let applied = apply_link(store, &lease, &changed, Some(link(number))).await;
+        applied.unwrap();
     }
     assert!(!is_served(0).await && is_served(1).await && is_served(64).await);
     assert_eq!(blobs(store, "1", NOW + TTL).await, [""; 0]);
     assert_eq!(store.fetch_mail("1", 1, 9, NOW).await.unwrap(), []);
 
-    // A superseded version has no effect, and a deletion makes room for an older link.
+    // A superseded version has no effect. The oldest link was not kept, so it does not return.
     let stale = commit_link(store, &lease, 64, 1).await;
     let deletion = commit_link(store, &lease, 64, 2).await;
-    store.apply_link(&lease, &stale, None).await.unwrap();
+    apply_link(store, &lease, &stale, None).await.unwrap();
     assert!(is_served(64).await);
-    store.apply_link(&lease, &deletion, None).await.unwrap();
-    assert!(is_served(0).await && !is_served(64).await);
+    apply_link(store, &lease, &deletion, None).await.unwrap();
+    assert!(!is_served(0).await && !is_served(64).await);
 
     let account = SuspensionTarget::Account(account_of(&space(1)));
     for target in [account, SuspensionTarget::Space(space(1))] {

@@ -130,6 +130,7 @@ macro_rules! conformance_tests {
             mailbox::mail_quotas_hold_under_concurrent_drops,
             mailbox::the_mail_feed_has_stored_and_recently_published_blobs,
             mailbox::only_the_newest_published_blobs_are_kept,
+            mailbox::expired_links_make_room_and_unchanged_ones_are_not_rewritten,
             mailbox::the_newest_links_of_a_hosted_carry_space_are_served,
             maintenance::every_write_of_a_stale_leader_is_fenced,
             maintenance::pending_passes_delay_deletions_for_an_hour,

@@ -2,7 +2,9 @@
 
 use super::cuts::CutHarness;
 use crate::conformance::hosting_helpers::attach_and_lease;
-use crate::conformance::mailbox::{CAPACITY, NOW, blobs, bytes, commit_link, link, mail, put};
+use crate::conformance::mailbox::{
+    CAPACITY, NOW, apply_link, blobs, bytes, commit_link, link, mail, put,
+};
 use crate::conformance::space;
 
 #[tokio::test]
@@ -40,7 +42,7 @@ async fn mailbox_writes_are_atomic_when_cut() {
                 let lease = attach_and_lease(store, 1, 1).await;
                 (commit_link(store, &lease, 7, 0).await, lease)
             },
-            async |store, (changed, lease)| store.apply_link(lease, changed, Some(&link(7))).await,
+            async |store, (changed, lease)| apply_link(store, lease, changed, Some(link(7))).await,
             async |store, _| {
                 assert_eq!(blobs(store, "7", NOW).await, ["7"]);
                 assert_eq!(store.changed_passes_in(&space(1), 9).await.unwrap(), []);
