@@ -352,6 +352,7 @@ tests:
       - *shards
       - {series: 'minca_host_database_operations_total{job="holdfast", instance="a", result="ok"}', values: 0+10x10}
       - {series: 'minca_host_database_operations_total{job="holdfast", instance="a", result="cancelled"}', values: 0+10x10}
+      - {series: 'minca_host_database_operations_total{job="holdfast", instance="a", operation="mailbox", result="ok"}', values: 0+1000x10}
     promql_expr_test:
       - {expr: *firing, eval_time: 4m, exp_samples: []}
       - expr: *firing

@@ -202,11 +202,11 @@ groups:
 
   - name: holdfast-storage
     rules:
-      # Includes cancelled operations, which is how timeouts are counted.
+      # Includes cancelled operations, which is how timeouts are counted. Anonymous mailbox traffic would dilute the ratio.
       - alert: HoldfastDatabaseErrors
         expr: |
-          sum by (job, instance) (rate(minca_host_database_operations_total{job=~"holdfast.*", result!="ok"}[2m]))
-            / sum by (job, instance) (rate(minca_host_database_operations_total{job=~"holdfast.*"}[2m])) > 0.1
+          sum by (job, instance) (rate(minca_host_database_operations_total{job=~"holdfast.*", operation!="mailbox", result!="ok"}[2m]))
+            / sum by (job, instance) (rate(minca_host_database_operations_total{job=~"holdfast.*", operation!="mailbox"}[2m])) > 0.1
         for: 5m
         labels:
           severity: critical
