@@ -1,5 +1,5 @@
-//! Checks that parsing envelopes and sync messages never panics, that limits are enforced, and that
-//! parsed messages round-trip.
+//! Checks that parsing envelopes, sync messages and relay requests never panics, that limits are
+//! enforced, and that parsed messages round-trip.
 
 use std::sync::LazyLock;
 
@@ -21,8 +21,9 @@ static FROM: LazyLock<Did> = LazyLock::new(|| {
     Did::parse("did:key:zDnaezfzzwcZ3ad3pzrynAr2LTgTceueQAKMX1auV6M8ptjzA").expect("a DID")
 });
 
-/// Checks one input, both as an envelope and as a bare payload.
+/// Checks one input, as a relay request, as an envelope and as a bare payload.
 pub fn run(data: &[u8]) {
+    let _ = minca_sync::relay::Request::parse(data);
     assert_eq!(Envelope::parse(Frame::Text(data)), Ok(None));
     if let Ok(Some(envelope)) = Envelope::parse(Frame::Binary(data)) {
         check_envelope_round_trip(&envelope);
