@@ -196,9 +196,11 @@ impl FrontMetrics {
         Ok(metrics)
     }
 
-    /// A copy for the mailbox's sockets, whose limits and memory are reported separately.
+    /// A copy for the mailbox's sockets, which are reported separately.
     pub(crate) fn for_mailbox(&self) -> Self {
         Self {
+            closes: self.mailbox.closes.clone(),
+            messages: self.mailbox.control_frames.clone(),
             limit_hits: self.mailbox.limit_hits.clone(),
             message_memory: self.mailbox.memory.clone(),
             bytes_out: self.mailbox.sent_bytes.clone(),

@@ -36,10 +36,20 @@ impl Client {
 
     /// Returns the status if the upgrade is refused.
     pub async fn try_connect(host: &Host, address: u8) -> Result<Client, u16> {
+        Client::open(host, address, UpgradeRequest::new("/")).await
+    }
+
+    /// Connects as `client` through a proxy at `127.0.1.1`.
+    pub async fn try_connect_as(host: &Host, client: &str) -> Result<Client, u16> {
+        let request = UpgradeRequest::new("/").header("X-Forwarded-For", client);
+        Client::open(host, 1, request).await
+    }
+
+    async fn open(host: &Host, address: u8, request: UpgradeRequest) -> Result<Client, u16> {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 1, address], 0).into()).unwrap();
         let stream = socket.connect(host.address()).await.unwrap();
-        match RawSocket::open_on(stream, &UpgradeRequest::new("/"), WAIT).await {
+        match RawSocket::open_on(stream, &request, WAIT).await {
             Ok(socket) => Ok(Client { socket }),
             Err(RawOpenError::Rejected(response)) => Err(response.status),
             Err(error) => panic!("{error}"),
@@ -73,6 +83,11 @@ impl Client {
     pub async fn watch(&mut self, topic: &str) -> Value {
         self.call(json!({"type": "fetch", "topic": topic, "watch": true}))
             .await
+    }
+
+    pub async fn publish(&mut self, topic: &str, blob: &str) {
+        self.send(json!({"type": "drop", "topic": topic, "blob": blob, "ttl": 0}))
+            .await;
     }
 
     /// Asserts that all earlier requests are handled and no message is waiting.

@@ -80,16 +80,14 @@ async fn mail_is_paged_and_survives_a_restart() {
 /// `watcher` gets the drops and publishes of `sender`, which does not get its own.
 async fn check_watching(mut sender: Client, mut watcher: Client) {
     let (topic, other) = (topic(1), topic(2));
-    let publish =
-        |topic: &str, blob: &str| json!({"type": "drop", "topic": topic, "blob": blob, "ttl": 0});
     watcher.watch(&topic).await;
     watcher.watch(&other).await;
     // Ignored, because the sender does not watch the topic yet.
-    sender.send(publish(&topic, "early")).await;
+    sender.publish(&topic, "early").await;
     sender.watch(&topic).await;
 
     let (published, stored) = (blob(1, 12_000), blob(2, 12_000));
-    sender.send(publish(&topic, &published)).await;
+    sender.publish(&topic, &published).await;
     let expected =
         json!({"type": "mail", "topic": topic, "items": [{"blob": published}], "more": false});
     assert_eq!(watcher.receive().await, expected);
@@ -98,7 +96,7 @@ async fn check_watching(mut sender: Client, mut watcher: Client) {
     assert_eq!(blobs(&delivered), [stored]);
     assert_eq!(watcher.fetch(&topic, 0).await, delivered);
 
-    watcher.send(publish(&topic, "answer")).await;
+    watcher.publish(&topic, "answer").await;
     assert_eq!(blobs(&sender.receive().await), ["answer"]);
 
     watcher

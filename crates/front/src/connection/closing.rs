@@ -29,7 +29,7 @@ async fn exchange_close_frames<S>(peer: &mut Peer<S>, disconnect: Disconnect)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let closes = peer.shared.metrics.closes.clone();
+    let closes = peer.permit.metrics().closes.clone();
     let awaits_reply = match disconnect {
         Disconnect::Dropped(_) => {
             closes.with_label_values(&["dropped"]).inc();

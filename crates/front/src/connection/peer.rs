@@ -268,7 +268,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             return Ok(Decoded::Incomplete);
         };
         self.charge(now, MESSAGE_COST);
-        let metrics = &self.shared.metrics.messages;
+        let metrics = &self.permit.metrics().messages;
         match incoming {
             Incoming::Ping(payload) => {
                 metrics.with_label_values(&["ping"]).inc();

@@ -8,7 +8,7 @@ use crate::inbox::{CloseCommand, Inbox};
 use crate::limits::address::AddressKey;
 use crate::limits::memory::{MemoryBudget, MemoryShare};
 use crate::limits::pending::PendingHandshakes;
-use crate::limits::rate::Throttle;
+use crate::limits::rate::{Rate, Throttle};
 use crate::limits::suspended::SuspendedAddresses;
 use crate::metrics::FrontMetrics;
 use limits::Share;
@@ -33,6 +33,10 @@ pub(crate) enum Rejection {
 pub(crate) struct SocketRegistry {
     limits: Limits,
     suspended: SuspendedAddresses,
+    /// Maps a client's address to the key of the per-address limits.
+    limit_key: fn(AddressKey) -> AddressKey,
+    /// A rate limit on the bytes of all sockets together.
+    total_traffic: Option<Mutex<Throttle>>,
     pub(crate) memory: Arc<MemoryBudget>,
     inner: Mutex<Inner>,
     metrics: FrontMetrics,
@@ -41,6 +45,7 @@ pub(crate) struct SocketRegistry {
 #[derive(Debug, Default)]
 struct Inner {
     last_id: u64,
+    /// With the client's own address, to which suspensions apply.
     connections: HashMap<ConnectionId, (AddressKey, Arc<Inbox>)>,
     /// Pending handshakes that have not been evicted.
     pending: PendingHandshakes,
@@ -73,6 +78,7 @@ struct AddressLimits {
 pub(crate) struct SocketPermit {
     sockets: Arc<SocketRegistry>,
     pub(crate) connection: ConnectionId,
+    /// The key of the per-address limits.
     pub(crate) address: AddressKey,
     pub(crate) inbox: Arc<Inbox>,
     address_limits: Arc<AddressLimits>,
@@ -91,22 +97,34 @@ impl SocketRegistry {
         Self {
             limits,
             suspended,
+            limit_key: std::convert::identity,
+            total_traffic: None,
             memory: Arc::new(MemoryBudget::new(&limits, metrics.clone())),
             inner: Mutex::default(),
             metrics,
         }
     }
 
-    /// Registers a new socket of `address`.
+    /// For sockets that never authenticate: applies the per-address limits to whole
+    /// [sites](AddressKey::site), and limits the bytes of all sockets to `total_traffic`.
+    pub(crate) fn anonymous(self, total_traffic: Rate) -> Self {
+        Self {
+            limit_key: AddressKey::site,
+            total_traffic: Some(Mutex::new(Throttle::new(total_traffic, Instant::now()))),
+            ..self
+        }
+    }
+
+    /// Registers a new socket of `client`.
     pub(crate) fn try_acquire(
         self: &Arc<Self>,
-        address: AddressKey,
+        client: AddressKey,
         now: Instant,
     ) -> Result<SocketPermit, Rejection> {
-        let limits = &self.limits;
+        let (limits, address) = (&self.limits, (self.limit_key)(client));
         let mut inner = self.inner.lock();
         // Checked under the lock, so that `close_suspended` cannot miss a concurrent registration.
-        if self.suspended.contains(address) {
+        if self.suspended.contains(client) {
             self.metrics.record_limit("suspended");
             return Err(Rejection::Address);
         }
@@ -141,7 +159,7 @@ impl SocketRegistry {
         inner.last_id += 1;
         let connection = ConnectionId(inner.last_id);
         let inbox = Arc::new(Inbox::default());
-        let entry = (address, Arc::clone(&inbox));
+        let entry = (client, Arc::clone(&inbox));
         inner.connections.insert(connection, entry);
         inner.pending.insert(address, connection);
         if admitted + inner.pending.len() > limits.sockets
@@ -187,6 +205,14 @@ impl SocketRegistry {
 }
 
 impl Inner {
+    fn admit(&mut self, address: AddressKey, connection: ConnectionId) {
+        self.pending.remove(address, connection);
+        self.admitted += 1;
+        if let Some(per_address) = self.addresses.get_mut(&address) {
+            per_address.admitted += 1;
+        }
+    }
+
     fn prune_idle_addresses(&mut self, now: Instant) {
         if self.addresses.len() < self.prune_threshold.max(MIN_PRUNE_SIZE) {
             return;
@@ -243,9 +269,11 @@ impl SocketPermit {
         async move { handshakes.acquire_owned().await.ok() }
     }
 
-    /// Charges input to the address. If that overdraws its limit, returns when to read again.
+    /// Charges input to the address. If that overdraws a limit, returns when to read again.
     pub(crate) fn charge_read(&self, now: Instant, bytes: usize) -> Option<Instant> {
-        self.address_limits.read_bytes.lock().charge(now, bytes)
+        let total = self.sockets.total_traffic.as_ref();
+        let total = total.and_then(|total| total.lock().charge(now, bytes));
+        total.max(self.address_limits.read_bytes.lock().charge(now, bytes))
     }
 
     /// Exempts the address's next socket from the rate limit. A rolling restart of the workers
@@ -260,12 +288,19 @@ impl SocketPermit {
     /// Stops counting the socket as a pending handshake.
     pub(crate) fn mark_admitted(&mut self) {
         self.is_admitted = true;
+        (self.sockets.inner.lock()).admit(self.address, self.connection);
+    }
+
+    /// Admits the socket unless its address has used its `share` of the admitted sockets. Returns
+    /// whether the socket is admitted, now or earlier.
+    pub(crate) fn try_admit(&mut self, share: Share) -> bool {
         let mut inner = self.sockets.inner.lock();
-        inner.pending.remove(self.address, self.connection);
-        inner.admitted += 1;
-        if let Some(per_address) = inner.addresses.get_mut(&self.address) {
-            per_address.admitted += 1;
+        let own = (inner.addresses.get(&self.address)).map_or(0, |usage| usage.admitted);
+        if !self.is_admitted && share.allows(own, inner.admitted - own) {
+            self.is_admitted = true;
+            inner.admit(self.address, self.connection);
         }
+        self.is_admitted
     }
 }
 
@@ -285,7 +320,6 @@ impl Drop for SocketPermit {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::rate::Rate;
     use std::time::Duration;
 
     fn address(last: u8) -> AddressKey {
@@ -363,6 +397,19 @@ mod tests {
         );
         let other = sockets.try_acquire(address(2), start).unwrap();
         assert_eq!(other.charge_read(second(61), 1 << 20), None);
+    }
+
+    #[test]
+    fn anonymous_sockets_share_a_total_traffic_limit() {
+        let total = Rate {
+            per_second: 1000,
+            burst: 1000,
+        };
+        let sockets = Arc::into_inner(sockets(|_| {})).unwrap();
+        let (sockets, now) = (Arc::new(sockets.anonymous(total)), Instant::now());
+        let [one, two] = [1, 2].map(|last| sockets.try_acquire(address(last), now).unwrap());
+        assert_eq!(one.charge_read(now, 1000), None);
+        assert!(two.charge_read(now, 1000).is_some());
     }
 
     #[test]

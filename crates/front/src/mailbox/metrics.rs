@@ -7,6 +7,8 @@ use prometheus::{IntCounter, IntCounterVec, IntGauge};
 #[derive(Clone, Debug)]
 pub(crate) struct MailboxMetrics {
     pub(crate) sockets: IntGauge,
+    pub(crate) closes: IntCounterVec,
+    pub(crate) control_frames: IntCounterVec,
     pub(crate) limit_hits: IntCounterVec,
     pub(crate) memory: IntGauge,
     pub(crate) sent_bytes: IntCounter,
@@ -19,6 +21,16 @@ impl MailboxMetrics {
             sockets: registry.gauge(
                 "minca_host_mailbox_sockets",
                 "Current WebSockets of the relay mailbox.",
+            )?,
+            closes: registry.counters(
+                "minca_host_mailbox_socket_closes_total",
+                "Closed mailbox sockets, with the codes of minca_host_socket_closes_total.",
+                &[("code", &[])],
+            )?,
+            control_frames: registry.counters(
+                "minca_host_mailbox_control_frames_total",
+                "WebSocket pings and pongs received on mailbox sockets.",
+                &[("kind", &["ping", "pong"])],
             )?,
             limit_hits: registry.counters(
                 "minca_host_mailbox_limit_hits_total",
@@ -40,6 +52,10 @@ impl MailboxMetrics {
                 &[("type", &[]), ("result", &[])],
             )?,
         })
+    }
+
+    pub(super) fn record_limit(&self, limit: &str) {
+        self.limit_hits.with_label_values(&[limit]).inc();
     }
 
     pub(super) fn record_request(&self, kind: &str, result: Result<(), Refusal>) {

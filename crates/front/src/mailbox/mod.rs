@@ -1,12 +1,13 @@
 //! The relay mailbox at `/` (04 §1.4, 07 §5).
 //!
-//! Its sockets are anonymous, so they have a registry and a memory budget of their own. They are
-//! never admitted: when the registry is full, a new socket evicts one of the address that has the
-//! most. See docs/decisions/0022-relay-mailbox.md.
+//! Its sockets are anonymous, so they have a registry and a memory budget of their own, and every
+//! per-address limit applies to a whole site. Only sockets that watch are admitted. The others are
+//! evicted when the registry is full. See docs/decisions/0022-relay-mailbox.md.
 
 mod metrics;
 mod session;
 mod watchers;
+mod write_budget;
 
 use crate::config::Limits;
 use crate::limits::rate::Rate;
@@ -14,13 +15,23 @@ use crate::limits::sockets::SocketRegistry;
 use crate::limits::suspended::SuspendedAddresses;
 use crate::metrics::FrontMetrics;
 use async_trait::async_trait;
+use limits::{Millis, Share};
 use minca_sync::relay::{Delivery, Item, Post, Refusal, Turn};
+use parking_lot::Mutex;
 use std::fmt::Debug;
 use std::sync::Arc;
+use tokio::time::Instant;
 use watchers::Watchers;
+use write_budget::{Write, WriteBudget};
 
 pub(crate) use metrics::MailboxMetrics;
 pub(crate) use session::serve;
+
+/// The rate limit on the bytes of all sockets. It bounds the CPU time for parsing and replying.
+const TOTAL_TRAFFIC: Rate = Rate {
+    per_second: 8 << 20,
+    burst: 16 << 20,
+};
 
 /// The storage of a mailbox, shared by all front-ends. It must bound its own concurrency, and its
 /// calls may be cancelled. A failure is reported as [`Refusal::Unavailable`].
@@ -58,7 +69,12 @@ pub struct MailboxConfig {
 pub(crate) struct Mailbox {
     config: MailboxConfig,
     sockets: Arc<SocketRegistry>,
+    /// A site's limit on sockets that watch. They stay open, so they leave a quarter of the
+    /// registry for short calls.
+    watching_sockets: Share,
     watchers: Watchers,
+    writes: Mutex<WriteBudget>,
+    started: Instant,
     metrics: MailboxMetrics,
 }
 
@@ -70,13 +86,17 @@ impl Mailbox {
         metrics: &FrontMetrics,
     ) -> Self {
         let limits = socket_limits(front);
+        let sockets = SocketRegistry::new(limits, suspended, metrics.for_mailbox());
+        let capacity = limits.sockets - limits.sockets.div_ceil(4);
         Self {
             config,
-            sockets: Arc::new(SocketRegistry::new(
-                limits,
-                suspended,
-                metrics.for_mailbox(),
-            )),
+            sockets: Arc::new(sockets.anonymous(TOTAL_TRAFFIC)),
+            watching_sockets: Share {
+                capacity,
+                max: limits.sockets_per_address.min(capacity.div_ceil(4)),
+            },
+            writes: Mutex::new(WriteBudget::new()),
+            started: Instant::now(),
             watchers: Watchers::new(limits.sockets, metrics.mailbox.clone()),
             metrics: metrics.mailbox.clone(),
         }
@@ -84,6 +104,18 @@ impl Mailbox {
 
     pub(crate) fn sockets(&self) -> &Arc<SocketRegistry> {
         &self.sockets
+    }
+
+    /// Must precede every write to the storage, whether or not the write then changes anything.
+    fn charge_write(&self, source: u64, write: Write) -> Result<(), Refusal> {
+        let now = self.started.elapsed().as_millis() as Millis;
+        let charged = self.writes.lock().charge(source, write, now);
+        charged.inspect_err(|refusal| {
+            self.metrics.record_limit(match refusal {
+                Refusal::AddressQuota => "writes_per_address",
+                _ => "writes",
+            });
+        })
     }
 
     /// Passes new blobs from the storage to this front-end's watchers. Never returns.

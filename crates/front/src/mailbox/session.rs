@@ -1,6 +1,6 @@
 //! Serves one mailbox socket. It handles one request at a time, so replies are in order.
 
-use super::Mailbox;
+use super::{Mailbox, Write};
 use crate::connection::close;
 use crate::connection::peer::{Disconnect, Event, Peer};
 use crate::http::server::Upgrade;
@@ -39,8 +39,8 @@ struct Session {
     inbox: Arc<Inbox>,
     /// Random, so that it is unique among all front-ends.
     id: i64,
-    address: AddressKey,
-    /// A keyed hash of the address's site, to which quotas apply.
+    site: AddressKey,
+    /// A keyed hash of the site, to which quotas apply.
     source: u64,
     watching: HashSet<String>,
     /// The challenge for the next purge.
@@ -81,8 +81,8 @@ impl Session {
             mailbox,
             inbox: Arc::clone(&permit.inbox),
             id: i64::from_ne_bytes(random()?),
-            address: permit.address,
-            source: shared.address_hasher.id(permit.address.site()),
+            site: permit.address,
+            source: shared.address_hasher.id(permit.address),
             watching: HashSet::new(),
             nonce: None,
             cost: 0,
@@ -113,6 +113,13 @@ impl Session {
         let Some(request) = request else {
             return Ok(());
         };
+        if matches!(request, Request::Fetch { watch: true, .. })
+            && !peer.permit.try_admit(self.mailbox.watching_sockets)
+        {
+            // If it stayed open, it would evict other sockets each time that it redials.
+            self.mailbox.metrics.record_limit("watching_sockets");
+            return Err(Disconnect::close(Close::TryAgainLater));
+        }
         {
             let mut handled = pin!(self.handle(request, peer.permit.address_slot()));
             loop {
@@ -128,7 +135,7 @@ impl Session {
         Ok(())
     }
 
-    /// `slot` resolves when no other socket of the address is using the storage.
+    /// `slot` resolves when no other socket of the site is using the storage.
     async fn handle(
         &mut self,
         request: Request,
@@ -185,6 +192,8 @@ impl Session {
     }
 
     async fn store(&mut self, topic: &str, blob: String, ttl: u64) -> Result<(), Refusal> {
+        let write = Write::Drop(blob.len());
+        self.mailbox.charge_write(self.source, write)?;
         let id = &mail_id(&blob);
         let post = self.post(topic, blob);
         let store = &self.mailbox.config.store;
@@ -199,6 +208,8 @@ impl Session {
         }
         let post = self.post(topic, blob);
         if self.mailbox.config.is_shared {
+            let write = Write::Publish(post.blob.len());
+            self.mailbox.charge_write(self.source, write)?;
             return self.mailbox.config.store.publish(post).await;
         }
         self.mailbox.watchers.deliver(Delivery {
@@ -238,10 +249,8 @@ impl Session {
     /// A watch beyond a limit is ignored.
     fn watch(&mut self, topic: &str) {
         let (watchers, inbox) = (&self.mailbox.watchers, Arc::clone(&self.inbox));
-        if self.watching.len() >= MAX_WATCHES || !watchers.add(topic, self.id, self.address, inbox)
-        {
-            let hits = &self.mailbox.metrics.limit_hits;
-            return hits.with_label_values(&["watches"]).inc();
+        if self.watching.len() >= MAX_WATCHES || !watchers.add(topic, self.id, self.site, inbox) {
+            return self.mailbox.metrics.record_limit("watches");
         }
         self.watching.insert(topic.to_owned());
         if self.watching.len() == 1 {
@@ -251,6 +260,8 @@ impl Session {
 
     async fn purge(&mut self, topic: &str, purge: Option<Purge>) -> Result<(), Refusal> {
         let nonce = self.nonce.take().ok_or(Refusal::NoChallenge)?;
+        // Charged first, so that the budget also limits signature checks.
+        self.mailbox.charge_write(self.source, Write::Purge)?;
         let ids = purge.ok_or(Refusal::NotOwner)?.verify(topic, &nonce)?;
         let store = &self.mailbox.config.store;
         let count = store.purge(topic.to_owned(), ids).await?;

@@ -115,8 +115,7 @@ impl Watchers {
         let message = Bytes::from(mail.write());
         for Watcher { socket, inbox, .. } in watchers {
             if inbox.unsent_bytes() > MAX_UNSENT_BYTES {
-                let hits = &self.metrics.limit_hits;
-                hits.with_label_values(&["send_buffer"]).inc();
+                self.metrics.record_limit("send_buffer");
                 inbox.close(CloseCommand::Drop);
             } else if *socket != delivery.sender {
                 inbox.send(message.clone(), false);

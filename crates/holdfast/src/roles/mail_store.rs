@@ -1,8 +1,8 @@
 //! The mailbox's storage in the database.
 //!
-//! A process runs one read and one write at a time, so anonymous clients occupy at most two
-//! connections. New blobs reach watchers through a cursor on their sequence numbers: a notification
-//! only says that it is worth reading.
+//! A process runs one fetch and one write at a time, besides the feed, so the mailbox occupies at
+//! most three connections. The feed passes new blobs to watchers through a cursor on their sequence
+//! numbers: a notification only says that it is worth reading.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,7 +17,6 @@ use minca_sync::relay::{Delivery, Item, Post, Refusal};
 use prometheus::IntGauge;
 use store::{Control, Listener, NewMail, Store, StoreError, StoreResult, Topic};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep_until};
 
 /// The longest delay that a lost notification causes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -26,11 +25,8 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 /// Blobs per read of the feed. A page must fit in a watcher's send buffer.
 const FEED_PAGE: usize = 32;
 
-/// Limits a process to 1 MB of blobs a second, which bounds the log volume and the dead rows.
-const WRITE_TIME_PER_BYTE: Duration = Duration::from_micros(1);
-
-/// Runs one operation at a time, in arrival order. Contains the earliest start of the next one.
-type Lane = Arc<Mutex<Instant>>;
+/// Runs one operation at a time, in arrival order.
+type Lane = Arc<Mutex<()>>;
 
 pub(super) struct DatabaseMailStore {
     store: Arc<dyn Store>,
@@ -56,12 +52,11 @@ impl DatabaseMailStore {
             cursor: store.mailbox_usage().await?.last_seq,
             is_caught_up: false,
         };
-        let lane = || Arc::new(Mutex::new(Instant::now()));
         Ok(Arc::new(DatabaseMailStore {
             store,
             capacity: capacity.try_into().unwrap_or(usize::MAX),
-            reads: lane(),
-            writes: lane(),
+            reads: Lane::default(),
+            writes: Lane::default(),
             feed: Mutex::new(feed),
         }))
     }
@@ -73,35 +68,31 @@ impl DatabaseMailStore {
         jobs.spawn_periodic(job, EXPIRY_INTERVAL, context, |(this, gauge)| async move {
             let expire =
                 |store: Arc<dyn Store>| async move { store.expire_mail(unix_seconds()).await };
-            while this.run(&this.writes, 0, expire).await? {}
-            let usage = this.run(&this.reads, 0, |store| async move {
-                store.mailbox_usage().await
-            });
+            while this.run(&this.writes, expire).await? {}
+            let usage = this.run(
+                &this.reads,
+                |store| async move { store.mailbox_usage().await },
+            );
             gauge.set(gauge_value(usage.await?.bytes));
             Ok(())
         });
     }
 
-    /// Runs an operation that writes `bytes` of blobs in `lane`. Once started, it is not cancelled
-    /// with its caller, because that would close a Postgres connection.
+    /// Runs an operation in `lane`. Once started, it is not cancelled with its caller, because that
+    /// would close a Postgres connection.
     async fn run<T, F>(
         &self,
         lane: &Lane,
-        bytes: usize,
         operation: impl FnOnce(Arc<dyn Store>) -> F,
     ) -> StoreResult<T>
     where
         T: Send + 'static,
         F: Future<Output = StoreResult<T>> + Send + 'static,
     {
-        let mut next_start = Arc::clone(lane).lock_owned().await;
-        if *next_start > Instant::now() {
-            sleep_until(*next_start).await;
-        }
-        *next_start = Instant::now() + WRITE_TIME_PER_BYTE * bytes as u32;
+        let turn = Arc::clone(lane).lock_owned().await;
         let operation = operation(Arc::clone(&self.store));
         let task = tokio::spawn(async move {
-            let _turn = next_start;
+            let _turn = turn;
             operation.await
         });
         let aborted = |_| StoreError::Unavailable("a mailbox operation was aborted".to_owned());
@@ -112,9 +103,9 @@ impl DatabaseMailStore {
 #[async_trait]
 impl MailStore for DatabaseMailStore {
     async fn store(&self, post: Post, source: i64, ttl: u64) -> Result<(), Refusal> {
-        let (bytes, capacity) = (post.blob.len(), self.capacity);
+        let capacity = self.capacity;
         let mail = NewMail { post, source, ttl };
-        let stored = self.run(&self.writes, bytes, |store| async move {
+        let stored = self.run(&self.writes, |store| async move {
             let result = store.store_mail(&mail, capacity, unix_seconds()).await?;
             if result.is_ok() {
                 Control::new(store).publish(Topic::Mailbox).await;
@@ -125,7 +116,7 @@ impl MailStore for DatabaseMailStore {
     }
 
     async fn publish(&self, post: Post) -> Result<(), Refusal> {
-        let published = self.run(&self.writes, post.blob.len(), |store| async move {
+        let published = self.run(&self.writes, |store| async move {
             store.publish_mail(&post, unix_seconds()).await?;
             Control::new(store).publish(Topic::Mailbox).await;
             Ok(())
@@ -134,14 +125,14 @@ impl MailStore for DatabaseMailStore {
     }
 
     async fn fetch(&self, topic: String, after: u64, limit: usize) -> Result<Vec<Item>, Refusal> {
-        let items = self.run(&self.reads, 0, |store| async move {
+        let items = self.run(&self.reads, |store| async move {
             store.fetch_mail(&topic, after, limit, unix_seconds()).await
         });
         items.await.map_err(unavailable)
     }
 
     async fn purge(&self, topic: String, ids: Option<Vec<[u8; 32]>>) -> Result<u64, Refusal> {
-        let count = self.run(&self.writes, 0, |store| async move {
+        let count = self.run(&self.writes, |store| async move {
             store.purge_mail(&topic, ids.as_deref()).await
         });
         count.await.map_err(unavailable)
@@ -155,9 +146,8 @@ impl MailStore for DatabaseMailStore {
             listener.changed().await;
         }
         let after = feed.cursor;
-        let page = self.run(&self.reads, 0, |store| async move {
-            store.mail_after(after, FEED_PAGE, unix_seconds()).await
-        });
+        // Not in a lane, because published blobs would expire while it waits behind fetches.
+        let page = self.store.mail_after(after, FEED_PAGE, unix_seconds());
         // After an error, the next poll reads from the same position.
         let page = page.await.map_err(unavailable).unwrap_or_default();
         feed.is_caught_up = page.len() < FEED_PAGE;
