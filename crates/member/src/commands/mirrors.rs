@@ -7,6 +7,7 @@ use clap::Subcommand;
 
 use super::output::Output;
 use crate::folder::MemberFolder;
+use crate::replica::mirrors::is_available;
 
 /// `holdfast member mirror …`
 #[derive(Clone, Debug, Subcommand)]
@@ -48,7 +49,11 @@ pub(super) fn run(folder: &MemberFolder, command: &MirrorCommand, out: Output<'_
         }
         MirrorCommand::List => {
             for path in folder.mirrors()? {
-                let note = if path.is_dir() { "" } else { " (unavailable)" };
+                let note = if is_available(&path) {
+                    ""
+                } else {
+                    " (unavailable)"
+                };
                 writeln!(out, "{}{note}", path.display())?;
             }
         }

@@ -24,6 +24,10 @@ const NO_PASSPHRASE: &str = "The account has no passphrase: this device unlocks 
      its state directory, and other devices need the recovery code. Set one with `holdfast member \
      passphrase`.";
 
+const NO_VAULT: &str = "warning: account.json is missing, so every command needs the recovery \
+     code. If no sync service or backup will bring it back, create it with `holdfast member \
+     passphrase`.";
+
 type Secret = Zeroizing<String>;
 
 /// The flags that locate and unlock an account.
@@ -92,8 +96,8 @@ impl FolderArgs {
         let data = self.data_folder()?;
         let accounts = data.accounts()?;
         let did = account.as_ref().map(Account::did);
-        if let Some(summary) = accounts.iter().find(|summary| Some(summary.did()) == did) {
-            return self.unlock(&data, summary, account);
+        if let Some(did) = did.filter(|did| accounts.iter().any(|known| known.did() == *did)) {
+            return self.unlock(&data, &data.select(Some(&did.to_string()))?, account);
         }
         match (self.selects_any(&accounts), account) {
             (true, None) => self.unlock(&data, &self.select(&data)?, None),
@@ -187,8 +191,11 @@ impl FolderArgs {
         let folder = data.open(summary, account)?;
         // Otherwise every command would ask for the recovery code.
         if !has_passphrase {
-            folder.set_passphrase(None)?;
-            notify(NO_PASSPHRASE);
+            notify(if folder.add_device_wrap()? {
+                NO_PASSPHRASE
+            } else {
+                NO_VAULT
+            });
         }
         Ok(folder)
     }

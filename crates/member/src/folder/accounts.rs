@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
+use std::path::PathBuf;
 
 use clock::UnixTime;
 use minca_record::did::Did;
@@ -60,6 +61,11 @@ impl AccountSummary {
         root.join(ACCOUNTS).join(&self.id)
     }
 
+    /// Returns the path of the directory with the vault.
+    pub(super) fn path(&self, root: &Directory) -> PathBuf {
+        root.join(ACCOUNTS).path(&self.id)
+    }
+
     /// Returns the directory with the registry and the spaces.
     pub(super) fn stores(&self, root: &Directory) -> Directory {
         self.directory(root).join(STORES)
@@ -86,7 +92,7 @@ impl AccountSummary {
     }
 }
 
-/// Returns the accounts, most recently used first and one per DID.
+/// Returns the accounts, most recently used first and one per directory.
 ///
 /// A vault without a row counts too: clients that rewrite the list concurrently can lose a row.
 pub(super) fn list(root: &Directory) -> Result<Vec<AccountSummary>, StorageError> {
@@ -99,30 +105,35 @@ pub(super) fn list(root: &Directory) -> Result<Vec<AccountSummary>, StorageError
         let vault = parse_object(&accounts.join(&id).read(VAULT, MAX_FILE_BYTES).ok()??)?;
         AccountSummary::parse(&id, vault.str_member("label"), &vault)
     });
-    let mut dids = HashSet::new();
+    let mut ids = HashSet::new();
     Ok(listed
         .chain(unlisted)
-        .filter(|account| dids.insert(account.did))
+        .filter(|account| ids.insert(account.id.clone()))
         .collect())
 }
 
-/// Adds a row unless the list has one for this account. Other rows and unknown fields are kept.
-pub(super) fn add_row(root: &Directory, account: &AccountSummary) -> Result<(), StorageError> {
-    let (mut list, mut rows) = read_list(root)?;
-    let did = account.did.to_string();
-    let mut objects = rows.iter().filter_map(Value::as_object);
-    if objects.any(|row| row.str_member("did") == Some(&did)) {
+/// Adds a row for each DID that has a vault but no row. Other rows and unknown fields are kept.
+pub(super) fn add_missing_rows(root: &Directory) -> Result<(), StorageError> {
+    let (mut object, mut rows) = read_list(root)?;
+    let row_count = rows.len();
+    for account in list(root)? {
+        let did = account.did.to_string();
+        let mut objects = rows.iter().filter_map(Value::as_object);
+        if !objects.any(|row| row.str_member("did") == Some(&did)) {
+            rows.push(Value::from(Object::from([
+                ("dataPath", account.data_path()),
+                ("id", account.id),
+                ("name", account.name),
+                ("did", did),
+                ("createdAt", UnixTime::now().to_string()),
+            ])));
+        }
+    }
+    if rows.len() == row_count {
         return Ok(());
     }
-    rows.push(Value::from(Object::from([
-        ("id", account.id.clone()),
-        ("name", account.name.clone()),
-        ("did", did),
-        ("createdAt", UnixTime::now().to_string()),
-        ("dataPath", account.data_path()),
-    ])));
-    list.insert(ACCOUNTS, rows);
-    root.write(LIST, &list.canonical())
+    object.insert(ACCOUNTS, rows);
+    root.write(LIST, &object.canonical())
 }
 
 /// Returns the list without its rows, and the rows.

@@ -60,7 +60,8 @@ impl DataFolder {
         self
     }
 
-    /// Returns the folder's accounts, most recently used first.
+    /// Returns the folder's accounts, most recently used first. An account that two devices added
+    /// before the folder synced appears once for each of its directories.
     ///
     /// # Errors
     /// [`FolderError::Storage`].
@@ -71,20 +72,33 @@ impl DataFolder {
         }
     }
 
-    /// Finds the account with this id, name or DID, or the only account.
+    /// Finds the account with this id, name or DID, or the only account. If it has several
+    /// directories, prefers one that this device has used, and warns about the others.
     ///
     /// # Errors
     /// [`FolderError::NoAccount`], [`FolderError::AmbiguousAccount`] or [`FolderError::Storage`].
     pub fn select(&self, selector: Option<&str>) -> Result<AccountSummary, FolderError> {
         let accounts = self.accounts()?;
-        let mut matching = accounts
-            .iter()
-            .filter(|account| selector.is_none_or(|s| account.matches(s)));
-        match (matching.next(), matching.next()) {
-            (Some(account), None) => Ok(account.clone()),
-            _ if accounts.is_empty() => Err(FolderError::NoAccount(self.path.clone())),
-            _ => Err(FolderError::AmbiguousAccount(accounts)),
+        if accounts.is_empty() {
+            return Err(FolderError::NoAccount(self.path.clone()));
         }
+        let matching = accounts.iter();
+        let mut matching = matching.filter(|account| selector.is_none_or(|s| account.matches(s)));
+        let selected = matching
+            .clone()
+            .min_by_key(|account| !self.state_of(account).exists());
+        let selected =
+            selected.filter(|selected| matching.all(|other| other.did() == selected.did()));
+        let Some(selected) = selected else {
+            return Err(FolderError::AmbiguousAccount(accounts));
+        };
+        for other in &accounts {
+            if other.did() == selected.did() && other != selected {
+                let context = "the account has another directory, which can be selected by its id";
+                self.warnings.report(context, &other.id());
+            }
+        }
+        Ok(selected.clone())
     }
 
     /// Unlocks an account with this device's wrap, or else with `secret`, which is the passphrase
@@ -114,7 +128,7 @@ impl DataFolder {
     ///
     /// # Errors
     /// [`FolderError::WrongSecret`] if `account` is not the one in `summary`,
-    /// [`FolderError::InUse`] or [`FolderError::Storage`].
+    /// [`FolderError::InUse`], [`FolderError::StateOfOtherFolder`] or [`FolderError::Storage`].
     pub fn open(
         &self,
         summary: &AccountSummary,
@@ -128,6 +142,10 @@ impl DataFolder {
         if let Err(error) = self.complete_layout(summary) {
             self.warnings
                 .report("the data folder was not repaired", &error);
+        }
+        if let Err(error) = folder.collect_removed_spaces() {
+            self.warnings
+                .report("a removed space was not deleted", &error);
         }
         Ok(folder)
     }
@@ -167,7 +185,7 @@ impl DataFolder {
         let registry = summary.stores(&self.root).join("registry");
         registry.join("kv").create()?;
         registry.join("versions").create()?;
-        accounts::add_row(&self.root, summary)
+        accounts::add_missing_rows(&self.root)
     }
 }
 

@@ -22,6 +22,7 @@ mod vault;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use clock::UnixTime;
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::derive::{account_key, hkdf};
@@ -35,7 +36,7 @@ pub use data_folder::DataFolder;
 use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness};
 use crate::identity::{Account, Device};
 use crate::replica::Replica;
-use crate::replica::mirrors::{FOLDER_NOT_SYNCED, MirrorConfig};
+use crate::replica::mirrors::{self, MirrorConfig};
 use crate::storage::StorageError;
 use crate::storage::directory::Directory;
 use crate::storage::files::FileMirror;
@@ -43,6 +44,7 @@ use crate::storage::fs::{create_private_dir, write_atomic};
 use crate::storage::registry::{LocalKey, Registry, parse_object};
 use data_folder::resolve;
 use entry::SpaceEntry;
+use spaces::Removal;
 use state::DeviceState;
 use vault::Vault;
 
@@ -82,6 +84,16 @@ pub enum FolderError {
     /// The state directory would be shared with the data folder's other clients.
     #[error("{0}: the state directory must be outside the data folder")]
     StateInsideFolder(PathBuf),
+    /// The folder is a copy of another one, which uses this state directory.
+    #[error(
+        "{state} belongs to {other}, of which this folder is a copy: use another state directory"
+    )]
+    StateOfOtherFolder {
+        /// The account's state directory.
+        state: PathBuf,
+        /// The account's directory in the other data folder.
+        other: PathBuf,
+    },
     /// Another process has locked the state directory.
     #[error(
         "{0}: another process is using this state directory: stop it, or use another directory"
@@ -143,6 +155,7 @@ impl MemberFolder {
     ) -> Result<MemberFolder, FolderError> {
         let key = LocalKey::new(&account);
         let state = DeviceState::open(data.state_of(summary), key.clone())?;
+        state.bind(&summary.path(&data.root))?;
         let device_key = match state.device_key()? {
             Some(key) => key,
             None => new_device_key(&account, &state, &mut SystemRandomness)?,
@@ -153,7 +166,7 @@ impl MemberFolder {
             summary: summary.clone(),
             account,
             device_key,
-            registry: Registry::new(entries, key),
+            registry: Registry::new(entries, state.spaces(), key),
             state,
         })
     }
@@ -205,6 +218,21 @@ impl MemberFolder {
         Ok(())
     }
 
+    /// Lets this device unlock an account that has no passphrase. Returns `false` and changes
+    /// nothing if the vault has one, or is missing: a new vault would replace one that is only late.
+    ///
+    /// # Errors
+    /// [`FolderError::Storage`].
+    pub fn add_device_wrap(&self) -> Result<bool, FolderError> {
+        let mut vault = Vault::read(&self.data.root, &self.summary)?;
+        if !vault.exists() || vault.has_passphrase() {
+            return Ok(false);
+        }
+        vault.set_device_key(&self.account, &self.state.ensure_wrap_key()?)?;
+        vault.write()?;
+        Ok(true)
+    }
+
     /// Adds a space.
     ///
     /// # Errors
@@ -216,7 +244,23 @@ impl MemberFolder {
         Ok(spaces::save(&self.registry, entry)?)
     }
 
-    /// Overwrites a space's settings, and adds its keys to those in the folder.
+    /// Applies `change` to a space's current entry and saves it. Unlike saving an entry that was
+    /// loaded earlier, this keeps the changes that other clients have made since.
+    ///
+    /// # Errors
+    /// [`FolderError::NoSpace`] or [`FolderError::Storage`].
+    pub fn update_space(
+        &self,
+        id: ContentId,
+        change: impl FnOnce(&mut SpaceEntry),
+    ) -> Result<(), FolderError> {
+        let mut entry = self.space(id)?;
+        change(&mut entry);
+        self.save_space(&entry)
+    }
+
+    /// Overwrites a space's settings, and adds its keys to those in the folder. The entry must be
+    /// freshly loaded; otherwise use [`update_space`](MemberFolder::update_space).
     ///
     /// # Errors
     /// [`FolderError::NoSpace`] if another client has removed the space, or
@@ -258,15 +302,47 @@ impl MemberFolder {
     }
 
     /// Deletes a space from the folder, for all of its clients, and from this device. Extra mirrors
-    /// keep their copies. Repeating the call completes an interrupted removal.
+    /// keep their copies. The call is cheap if nothing is left.
+    ///
+    /// When they next open the folder, this device completes an interrupted removal, and the others
+    /// delete their local data.
     ///
     /// # Errors
     /// [`FolderError::Storage`].
     pub fn remove_space(&self, id: ContentId) -> Result<(), FolderError> {
+        let device = self.device_key.did();
+        if spaces::may_be_listed(&self.registry, id) {
+            // The local directory is deleted last, so it marks the removal as unfinished.
+            self.state.spaces().join(id).create()?;
+            let time = UnixTime::now();
+            Removal { device, time }.save(&self.registry, id)?;
+        }
         spaces::remove(&self.registry, id)?;
         self.blob_store().remove_tree(&id.to_string(), 1)?;
         FileMirror::delete_space(&self.blob_store(), id)?;
-        Ok(self.state.remove_space(id, self.device_key.did())?)
+        Ok(self.state.remove_space(id, device)?)
+    }
+
+    /// Deletes the leftovers of the spaces whose removal is recorded in the folder.
+    fn collect_removed_spaces(&self) -> Result<(), FolderError> {
+        let (names, device) = (self.state.spaces().subdirectories()?, self.device_key.did());
+        for id in names.iter().filter_map(|name| ContentId::parse(name).ok()) {
+            let Some(removal) = Removal::load(&self.registry, id) else {
+                continue;
+            };
+            // The record may be left over, or replayed, from before the account joined again.
+            if spaces::may_be_listed(&self.registry, id)
+                || self.state.has_changed_after(id, removal.time)
+            {
+                continue;
+            }
+            match removal.device == device {
+                true => self.remove_space(id)?,
+                // The folder's files may belong to a new membership whose listing is late.
+                false => self.state.remove_space(id, device)?,
+            }
+        }
+        Ok(())
     }
 
     /// Opens the local replica of a space, and [syncs](Replica::sync_mirrors) it with the folder and
@@ -279,26 +355,22 @@ impl MemberFolder {
         if !self.is_listed(entry)? {
             return Err(FolderError::NoSpace(id));
         }
-        let local = self.state.open_space(id)?;
+        let local = self.state.open_space(id, self.device_key.did())?;
         let randomness = Box::new(SystemRandomness);
         let mut replica = Replica::new(entry.space.clone(), self.device(), local.store, randomness);
-        if self.state.is_retired(id, self.device_key.did())? {
+        if local.writer.is_retired(self.device_key.did()) {
             replica.require_key_rotation();
         }
         let config = MirrorConfig {
             folder: self.blob_store(),
             extra: self.state.mirrors()?,
+            local: local.path,
             writer: local.writer,
             registry: self.registry.clone(),
             listed_by: spaces::listed_by(entry),
             warnings: self.data.warnings.clone(),
         };
-        replica.attach_mirrors(config, local.files);
-        match replica.sync_mirrors() {
-            Ok(_) => {}
-            Err(error @ StorageError::Journal(_)) => return Err(error.into()),
-            Err(error) => self.data.warnings.report(FOLDER_NOT_SYNCED, &error),
-        }
+        replica.open_mirrors(config, local.files)?;
         let removed = replica.remove_unreferenced_files();
         removed.map_err(StorageError::at(self.state.path()))?;
         Ok(replica)
@@ -312,8 +384,8 @@ impl MemberFolder {
         Ok(self.state.mirrors()?)
     }
 
-    /// Adds a mirror for the replicas that this device opens from now on, and creates its directory.
-    /// Adding it again does nothing.
+    /// Adds a mirror for the replicas that this device opens from now on, and creates its directory
+    /// with a marker file. The mirror is skipped while that file is missing.
     ///
     /// # Errors
     /// [`FolderError::InvalidMirror`] or [`FolderError::Storage`].
@@ -323,6 +395,9 @@ impl MemberFolder {
             return Err(FolderError::InvalidMirror(path));
         }
         create_private_dir(&path).map_err(StorageError::at(&path))?;
+        if !mirrors::is_available(&path) {
+            Directory::new(&path).write(mirrors::MARKER, &[])?;
+        }
         if !mirrors.contains(&path) {
             mirrors.push(path);
         }

@@ -6,9 +6,11 @@
 
 use std::collections::BTreeSet;
 
+use clock::UnixTime;
 use minca_record::base64url;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 
 use super::entry::{
@@ -24,7 +26,9 @@ const INVITE: &str = "spaceinvite:";
 /// Read if sealed, and never written. 05 §12 says that it is sealed, but §15 and the reference
 /// client leave it in the clear, and that client hides a space whose entry it cannot parse.
 const NODE_HINTS: &str = "spacenodes:";
-/// Every entry of a space, beginning with those that list it.
+/// Outlives a removed space, so that devices can tell its removal from a file that is late.
+const REMOVAL: &str = "holdfast-removed:";
+/// The entries that a removal deletes, beginning with those that list the space.
 const PREFIXES: [&str; 8] = [
     SPACE,
     SETTINGS,
@@ -92,7 +96,7 @@ pub(super) fn save(registry: &Registry, entry: &SpaceEntry) -> Result<(), Storag
     registry.merge_keys(&entry.space)?;
     match &entry.invite_secret {
         Some(secret) => registry.put(INVITE, id, base64url::encode(secret).as_bytes())?,
-        None => registry.remove(INVITE, id)?,
+        None => registry.remove(&[INVITE], id)?,
     }
     settings.insert(NODES, to_json_strings(&entry.nodes));
     settings.insert(INVITED_NODES, to_json_strings(&entry.invited_nodes));
@@ -105,11 +109,43 @@ pub(super) fn save(registry: &Registry, entry: &SpaceEntry) -> Result<(), Storag
     if listed_by(entry) == SPACE && !registry.contains(SPACE, id)? {
         registry.put(SPACE, id, &constitution.canonical())?;
     }
-    Ok(())
+    registry.remove(&[REMOVAL], id)
+}
+
+/// Returns whether an entry lists the space, or may do so but is damaged.
+pub(super) fn may_be_listed(registry: &Registry, id: ContentId) -> bool {
+    !matches!(load(registry, id), Ok(None))
+}
+
+/// The record of a space's removal.
+pub(super) struct Removal {
+    /// The key of the device that removed the space.
+    pub(super) device: Did,
+    pub(super) time: UnixTime,
+}
+
+impl Removal {
+    /// Returns a space's record, unless it is missing or unreadable.
+    pub(super) fn load(registry: &Registry, id: ContentId) -> Option<Removal> {
+        let parse = |bytes: &[u8]| {
+            let (device, milliseconds) = str::from_utf8(bytes).ok()?.split_once(' ')?;
+            Some(Removal {
+                device: Did::parse(device).ok()?,
+                time: UnixTime::from_milliseconds(milliseconds.parse().ok()?),
+            })
+        };
+        registry.get(REMOVAL, id, parse).ok()?
+    }
+
+    pub(super) fn save(&self, registry: &Registry, id: ContentId) -> Result<(), StorageError> {
+        let text = format!("{} {}", self.device, self.time.milliseconds());
+        registry.put(REMOVAL, id, text.as_bytes())
+    }
 }
 
 pub(super) fn remove(registry: &Registry, id: ContentId) -> Result<(), StorageError> {
-    PREFIXES
-        .iter()
-        .try_for_each(|prefix| registry.remove(prefix, id))
+    // The unlisting must be durable before anything else goes.
+    let (listing, others) = PREFIXES.split_at(2);
+    registry.remove(listing, id)?;
+    registry.remove(others, id)
 }

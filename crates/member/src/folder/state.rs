@@ -5,20 +5,25 @@
 //! lock                              locked by the process that has the account open
 //! device.key                        the signing key, sealed under the local key
 //! wrap.key                          opens this device's wrap of the seed; absent with a passphrase
+//! folder                            the paths of this directory and of its data folder
 //! mirrors.json                      the extra mirror directories
 //! spaces/<space id>/versions.jsonl  the journal
+//! spaces/<space id>/spacekey%3A…    a copy of the space's sealed key ring
 //! spaces/<space id>/files/          the file cache
-//! spaces/<space id>/writer          the store writer id
-//! retired/<space id>                the DID of a key whose versions in that space were deleted
+//! spaces/<space id>/*.index         the segments read and the files verified in each mirror
+//! writers/<space id>                the store writer id and the retired key; outlives the journal
 //! ```
 
+use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
+use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::hex;
 use minca_record::json::{Object, Value};
 use minca_record::signing::SigningKey;
 
@@ -27,14 +32,18 @@ use super::entry::string_list;
 use super::vault::WrapKey;
 use crate::identity::randomness::{SystemRandomness, random_bytes};
 use crate::storage::StorageError;
+use crate::storage::directory::Directory;
 use crate::storage::files::DiskFileStore;
 use crate::storage::fs::{create_private_dir, ignore_not_found, write_atomic};
 use crate::storage::local_store::{JournalError, LocalStore};
 use crate::storage::registry::{LocalKey, parse_object};
+use crate::storage::writer::WriterState;
 
 const LOCK: &str = "lock";
 const DEVICE_KEY: &str = "device.key";
 const WRAP_KEY: &str = "wrap.key";
+const FOLDER: &str = "folder";
+const SPACES: &str = "spaces";
 const MIRRORS: &str = "mirrors.json";
 const JOURNAL: &str = "versions.jsonl";
 /// The entry name that the sealed device key is bound to.
@@ -52,7 +61,8 @@ pub(super) struct DeviceState {
 pub(super) struct SpaceState {
     pub(super) store: LocalStore,
     pub(super) files: DiskFileStore,
-    pub(super) writer: String,
+    pub(super) writer: WriterState,
+    pub(super) path: PathBuf,
 }
 
 impl DeviceState {
@@ -82,6 +92,35 @@ impl DeviceState {
 
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Ties the directory to the account directory `account` of one data folder. The folder may
+    /// move, but a copy of it must not share the journals and the wrap key with the original.
+    pub(super) fn bind(&self, account: &Path) -> Result<(), FolderError> {
+        // The record is void in a copy of this directory, hence its own path as a prefix.
+        let prefix = [self.path.as_os_str().as_bytes(), b"\0"].concat();
+        let path = self.path.join(FOLDER);
+        let record = read(&path)?.unwrap_or_default();
+        let bound = record.strip_prefix(prefix.as_slice());
+        match bound.map(|bound| Path::new(OsStr::from_bytes(bound))) {
+            Some(bound) if bound == account => Ok(()),
+            // A moved folder may have left a link behind.
+            Some(bound) if bound.canonicalize().is_ok_and(|bound| bound != account) => {
+                Err(FolderError::StateOfOtherFolder {
+                    state: self.path.clone(),
+                    other: bound.to_owned(),
+                })
+            }
+            _ => Ok(write(
+                &path,
+                &[&prefix, account.as_os_str().as_bytes()].concat(),
+            )?),
+        }
+    }
+
+    /// Returns the parent of the spaces' directories.
+    pub(super) fn spaces(&self) -> Directory {
+        Directory::new(&self.path).join(SPACES)
     }
 
     pub(super) fn device_key(&self) -> Result<Option<SigningKey>, StorageError> {
@@ -137,33 +176,33 @@ impl DeviceState {
     }
 
     /// Opens the local data of a space, creating it if necessary.
-    pub(super) fn open_space(&self, id: ContentId) -> Result<SpaceState, StorageError> {
-        let path = self.space_path(id);
+    pub(super) fn open_space(
+        &self,
+        id: ContentId,
+        device: Did,
+    ) -> Result<SpaceState, StorageError> {
+        let (path, mut writer) = (self.space_path(id), self.writer(id, device)?);
         create_private_dir(&path).map_err(StorageError::at(&path))?;
-        let (journal, writer_path) = (path.join(JOURNAL), path.join("writer"));
-        // A writer deletes the files that its journal does not reference, so a new journal needs a
-        // new writer id.
-        let stored = read(&writer_path)?.and_then(|id| String::from_utf8(id).ok());
-        let writer = match stored.filter(|id| hex::is_hex(id, 32) && journal.exists()) {
-            Some(writer) => writer,
-            None => {
-                let writer = hex::encode(&random_bytes::<16>(&mut SystemRandomness)?);
-                write(&writer_path, writer.as_bytes())?;
-                writer
-            }
-        };
+        let journal = path.join(JOURNAL);
+        // The next free positions in the device's lines are lost with the journal (02 §4.10).
+        if writer.has_id() && !journal.exists() {
+            writer.release(Some(device))?;
+        }
         let store = LocalStore::open(&journal).map_err(|error| match error {
             JournalError::InvalidLine { path, .. } => StorageError::Damaged {
                 path,
-                remedy: "delete it, and its versions will be read from the data folder",
+                remedy: "delete it, and its versions will be read from the data folder and the hosts. \
+                         The next sync gives this device a new key",
             },
             other => other.into(),
         })?;
+        writer.ensure_id()?;
         let files = DiskFileStore::open(path.join("files")).map_err(StorageError::at(&path))?;
         Ok(SpaceState {
             store,
             files,
             writer,
+            path,
         })
     }
 
@@ -176,23 +215,30 @@ impl DeviceState {
             versions.any(|version| version.author().as_str() == Some(&author))
         };
         let journal = path.join(JOURNAL);
-        if journal.exists() && LocalStore::open(&journal).map_or(true, has_written) {
-            let retired = self.path.join("retired");
-            create_private_dir(&retired).map_err(StorageError::at(&retired))?;
-            write(&retired.join(id.to_string()), author.as_bytes())?;
-        }
+        let mut writer = self.writer(id, device)?;
+        let is_retired = match journal.exists() {
+            true => LocalStore::open(&journal).map_or(true, has_written),
+            false => writer.has_id(),
+        };
+        writer.release(is_retired.then_some(device))?;
         let removed = ignore_not_found(fs::remove_dir_all(&path));
         removed.map(drop).map_err(StorageError::at(&path))
     }
 
-    /// Returns whether `device` must no longer write in a space.
-    pub(super) fn is_retired(&self, id: ContentId, device: Did) -> Result<bool, StorageError> {
-        let retired = read(&self.path.join("retired").join(id.to_string()))?;
-        Ok(retired == Some(device.to_string().into_bytes()))
+    /// Returns whether a space's journal may have changed after `time`.
+    pub(super) fn has_changed_after(&self, id: ContentId, time: UnixTime) -> bool {
+        let time = UNIX_EPOCH + Duration::from_millis(time.milliseconds().saturating_add(1));
+        let metadata = fs::metadata(self.space_path(id).join(JOURNAL));
+        let modified = ignore_not_found(metadata.and_then(|metadata| metadata.modified()));
+        modified.map_or(true, |modified| modified >= Some(time))
+    }
+
+    fn writer(&self, id: ContentId, device: Did) -> Result<WriterState, StorageError> {
+        WriterState::load(self.path.join("writers").join(id.to_string()), device)
     }
 
     fn space_path(&self, id: ContentId) -> PathBuf {
-        self.path.join("spaces").join(id.to_string())
+        self.path.join(SPACES).join(id.to_string())
     }
 }
 

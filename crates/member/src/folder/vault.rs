@@ -42,13 +42,16 @@ pub(super) struct Vault {
     /// All fields except `wraps`.
     object: Object,
     wraps: Vec<Value>,
+    exists: bool,
 }
 
 impl Vault {
     /// Reads an account's vault. A missing file yields a vault without wraps.
     pub(super) fn read(root: &Directory, account: &AccountSummary) -> Result<Vault, StorageError> {
         let directory = account.directory(root);
-        let mut object = match directory.read(VAULT, MAX_FILE_BYTES)? {
+        let bytes = directory.read(VAULT, MAX_FILE_BYTES)?;
+        let exists = bytes.is_some();
+        let mut object = match bytes {
             Some(bytes) => parse_object(&bytes).unwrap_or_default(),
             None => Object::from([
                 ("version", Value::from(1_u32)),
@@ -66,10 +69,12 @@ impl Vault {
                 did: account.did(),
                 object,
                 wraps,
+                exists,
             }),
             _ => Err(StorageError::Damaged {
                 path: directory.path(VAULT),
-                remedy: "restore it from a backup, or delete it and unlock with the recovery code",
+                remedy: "restore it from a backup, or delete it, unlock with the recovery code and \
+                         set the passphrase again",
             }),
         }
     }
@@ -77,6 +82,11 @@ impl Vault {
     pub(super) fn write(mut self) -> Result<(), StorageError> {
         self.object.insert("wraps", self.wraps);
         self.directory.write(VAULT, &self.object.canonical())
+    }
+
+    /// Returns whether the vault was read from a file.
+    pub(super) fn exists(&self) -> bool {
+        self.exists
     }
 
     pub(super) fn has_passphrase(&self) -> bool {

@@ -50,6 +50,8 @@ pub struct Replica {
     device_key_reused: bool,
     /// The cached result of `is_key_exposed`, valid until an access change or a key box is stored.
     key_exposed: OnceLock<bool>,
+    /// A reused key that the state directory does not yet record as retired.
+    key_to_retire: Option<Did>,
     /// `None` unless the replica was opened from a data folder.
     mirrors: Option<Box<mirrors::Mirrors>>,
 }
@@ -93,6 +95,7 @@ impl Replica {
             randomness,
             device_key_reused,
             key_exposed: OnceLock::new(),
+            key_to_retire: None,
             mirrors: None,
         };
         replica.learn_keys();
@@ -188,9 +191,12 @@ impl Replica {
 
     /// Reacts to versions from a peer or a mirror.
     fn after_ingest(&mut self, effects: &[Effect]) {
-        self.device_key_reused |= effects
-            .iter()
-            .any(|effect| matches!(effect, Effect::Event(Event::DeviceKeyReused { .. })));
+        let is_reuse =
+            |effect: &Effect| matches!(effect, Effect::Event(Event::DeviceKeyReused { .. }));
+        if effects.iter().any(is_reuse) {
+            self.device_key_reused = true;
+            self.key_to_retire = Some(self.device.did());
+        }
         let ids = effects.iter().flat_map(|effect| match effect {
             Effect::Event(Event::Ingested { ids, .. }) => &ids[..],
             _ => &[],

@@ -4,6 +4,7 @@
 //! Symbolic links and special files count as absent. No handle stays open, so a drive can be
 //! unplugged between operations.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
@@ -19,6 +20,9 @@ use crate::identity::randomness::{SystemRandomness, random_bytes};
 const TEMP_SUFFIX: &str = ".tmp";
 const READ: OFlags = OFlags::RDONLY.union(OFlags::CLOEXEC);
 const SUBDIRECTORY: OFlags = READ.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW);
+
+/// A fingerprint of a file's size and change time. While it stays the same, so does the content.
+pub(crate) type Stamp = u64;
 
 /// The path of a directory, which need not exist, below a root that the user chose.
 #[derive(Clone, Debug)]
@@ -67,6 +71,27 @@ impl Directory {
         let mut names = self.list(FileType::Directory)?;
         names.retain(|name| !name.ends_with(TEMP_SUFFIX));
         Ok(names)
+    }
+
+    /// Returns the stamps of those of `names` that exist.
+    pub(crate) fn stamps(
+        &self,
+        names: impl IntoIterator<Item = String>,
+    ) -> Result<BTreeMap<String, Stamp>, StorageError> {
+        let stamps = self.if_present("", |directory| {
+            let mut stamps = BTreeMap::new();
+            for name in names {
+                let stat = fs::statat(directory, checked(&name)?, AtFlags::SYMLINK_NOFOLLOW);
+                if let Some(stat) = none_if_absent(stat)? {
+                    // Unlike the modification time, a writer cannot set the change time.
+                    let time =
+                        i128::from(stat.st_ctime) * 1_000_000_000 + i128::from(stat.st_ctime_nsec);
+                    stamps.insert(name, (time * 31 + i128::from(stat.st_size)) as Stamp);
+                }
+            }
+            Ok(Some(stamps))
+        });
+        Ok(stamps?.unwrap_or_default())
     }
 
     /// Opens a regular file for reading.
@@ -128,30 +153,33 @@ impl Directory {
         write().map_err(StorageError::at(&self.path(name)))
     }
 
-    /// Durably removes a file, if it exists.
-    pub(crate) fn remove(&self, name: &str) -> Result<(), StorageError> {
-        let removed = self.if_present(name, |directory| {
-            let removed = fs::unlinkat(directory, checked(name)?, AtFlags::empty());
-            let synced = none_if_absent(removed)?.map(|()| fs::fsync(directory));
-            Ok(synced.transpose()?)
+    /// Durably removes those of `names` that exist.
+    pub(crate) fn remove(
+        &self,
+        names: impl IntoIterator<Item = String>,
+    ) -> Result<(), StorageError> {
+        let removed = self.if_present("", |directory| {
+            let mut removed = None;
+            for name in names {
+                let result = fs::unlinkat(directory, checked(&name)?, AtFlags::empty());
+                removed = removed.or(none_if_absent(result)?);
+            }
+            Ok(removed.map(|()| fs::fsync(directory)).transpose()?)
         });
         removed.map(drop)
     }
 
     /// Removes the temporary files left by a crash. Only the directory's sole writer may call this.
     pub(crate) fn remove_temp_files(&self) -> Result<(), StorageError> {
-        let names = self.list(FileType::RegularFile)?;
-        let mut names = names.iter().filter(|name| name.ends_with(TEMP_SUFFIX));
-        names.try_for_each(|name| self.remove(name))
+        let names = self.list(FileType::RegularFile)?.into_iter();
+        self.remove(names.filter(|name| name.ends_with(TEMP_SUFFIX)))
     }
 
     /// Removes a subdirectory and `depth` levels of directories below it. Directories that contain
     /// anything else are left in place.
     pub(crate) fn remove_tree(&self, name: &str, depth: usize) -> Result<(), StorageError> {
         let child = self.join(name);
-        for file in child.list(FileType::RegularFile)? {
-            child.remove(&file)?;
-        }
+        child.remove(child.list(FileType::RegularFile)?)?;
         if let Some(depth) = depth.checked_sub(1) {
             for directory in child.subdirectories()? {
                 child.remove_tree(&directory, depth)?;

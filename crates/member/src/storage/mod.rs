@@ -7,6 +7,7 @@ pub mod files;
 pub(crate) mod fs;
 pub mod local_store;
 pub(crate) mod registry;
+pub(crate) mod writer;
 
 pub use error::StorageError;
 pub(crate) use error::Warnings;

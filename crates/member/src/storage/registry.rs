@@ -1,5 +1,8 @@
 //! The registry store of a data folder: one file per entry, sealed under the account's local key
 //! (05 §12, §14.3, §15).
+//!
+//! A space's first key may exist nowhere else, so the device also keeps a sealed copy of each key
+//! ring, and merges the two.
 
 use std::fmt;
 use std::io;
@@ -57,12 +60,18 @@ impl fmt::Debug for LocalKey {
 #[derive(Clone, Debug)]
 pub(crate) struct Registry {
     entries: Directory,
+    /// The parent of the device's directory for each space, which has the copy of its key ring.
+    local_spaces: Directory,
     key: LocalKey,
 }
 
 impl Registry {
-    pub(crate) fn new(entries: Directory, key: LocalKey) -> Registry {
-        Registry { entries, key }
+    pub(crate) fn new(entries: Directory, local_spaces: Directory, key: LocalKey) -> Registry {
+        Registry {
+            entries,
+            local_spaces,
+            key,
+        }
     }
 
     /// Returns the spaces that have an entry with this prefix.
@@ -91,7 +100,14 @@ impl Registry {
         match opened.and_then(|opened| parse(&opened)) {
             None => Err(StorageError::Damaged {
                 path: self.entries.path(&name),
-                remedy: "restore it from a backup, or delete it and join the space again",
+                remedy: match prefix {
+                    KEYS => {
+                        "restore it from a backup, or move it out of the folder and open the space \
+                         on a device that has used it, which writes its keys back. Keep the file: \
+                         it may have the only copy of a key"
+                    }
+                    _ => "restore it from a backup, or delete it and join the space again",
+                },
             }),
             value => Ok(value),
         }
@@ -113,22 +129,47 @@ impl Registry {
         self.entries.write(&name, &sealed)
     }
 
-    pub(crate) fn remove(&self, prefix: &str, id: ContentId) -> Result<(), StorageError> {
-        self.entries.remove(&file_name(prefix, id))
+    pub(crate) fn remove(&self, prefixes: &[&str], id: ContentId) -> Result<(), StorageError> {
+        self.entries
+            .remove(prefixes.iter().map(|prefix| file_name(prefix, id)))
     }
 
-    /// Returns a space's keys, with the current one last.
+    /// Returns a space's keys in the folder, with the current one last, followed by those that only
+    /// this device has.
     pub(crate) fn keys(&self, id: ContentId) -> Result<Vec<SpaceKey>, StorageError> {
-        let ring = self.get(KEYS, id, KeyRing::parse)?.unwrap_or_default();
-        let current = ring.object.str_member("current");
-        let mut keys: Vec<SpaceKey> = ring.keys.into_iter().map(|(key, _)| key).collect();
-        keys.sort_by_cached_key(|key| current == Some(&key.key_id()));
+        let ring = self.get(KEYS, id, KeyRing::parse)?;
+        let mut keys = ring.unwrap_or_default().into_keys();
+        let mut local_keys = self.local_ring(id)?.unwrap_or_default().into_keys();
+        local_keys.retain(|key| !keys.contains(key));
+        keys.extend(local_keys);
         Ok(keys)
     }
 
-    /// Adds the keys of `space` to the stored ones. No key is ever removed.
+    /// Adds the keys of `space` to this device's copy and to the folder. No key is ever removed.
     pub(crate) fn merge_keys(&self, space: &Space) -> Result<(), StorageError> {
-        let ring = self.get(KEYS, space.id(), KeyRing::parse)?;
+        let id = space.id();
+        let local = self.local_ring(id);
+        let saved = local.and_then(|ring| self.local(id).extend_ring(ring, space));
+        self.extend_ring(self.get(KEYS, id, KeyRing::parse)?, space)?;
+        saved
+    }
+
+    fn local(&self, id: ContentId) -> Registry {
+        Registry {
+            entries: self.local_spaces.join(id),
+            ..self.clone()
+        }
+    }
+
+    /// Reads this device's copy of a key ring. A damaged copy counts as absent.
+    fn local_ring(&self, id: ContentId) -> Result<Option<KeyRing>, StorageError> {
+        match self.local(id).get(KEYS, id, KeyRing::parse) {
+            Err(StorageError::Damaged { .. }) => Ok(None),
+            ring => ring,
+        }
+    }
+
+    fn extend_ring(&self, ring: Option<KeyRing>, space: &Space) -> Result<(), StorageError> {
         let KeyRing {
             mut object,
             mut keys,
@@ -169,6 +210,14 @@ impl KeyRing {
         });
         let keys = keys.collect::<Option<_>>()?;
         Some(KeyRing { object, keys })
+    }
+
+    /// Returns the keys, with the current one last.
+    fn into_keys(self) -> Vec<SpaceKey> {
+        let current = self.object.str_member("current");
+        let mut keys: Vec<SpaceKey> = self.keys.into_iter().map(|(key, _)| key).collect();
+        keys.sort_by_cached_key(|key| current == Some(&key.key_id()));
+        keys
     }
 }
 

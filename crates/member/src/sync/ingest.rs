@@ -91,6 +91,11 @@ impl<'a> Ingest<'a> {
 
     /// Stages, defers or refuses a version. Repeats for each pending version that this unblocks.
     fn judge(&mut self, verified: VerifiedVersion, from: Did) {
+        // The signature alone proves that the line position is taken, whatever the decision.
+        let (id, author) = (verified.version.id(), verified.version.author());
+        if author.as_str() == Some(self.author) && !self.store.contains(&id) {
+            self.outbox.emit(Event::DeviceKeyReused { id });
+        }
         let mut queue = VecDeque::from([(verified, BTreeSet::from([from]))]);
         while let Some((mut verified, senders)) = queue.pop_front() {
             match self.gatekeeper.judge(&verified, self.store) {
@@ -132,9 +137,6 @@ impl<'a> Ingest<'a> {
         let mut satisfied = Vec::new();
         if !self.store.contains(&id) {
             satisfied.push(Dependency::Version(id));
-            if verified.version.author().as_str() == Some(self.author) {
-                self.outbox.emit(Event::DeviceKeyReused { id });
-            }
         }
         if self.gatekeeper.add_to_history(&verified) {
             satisfied.push(Dependency::AnyAccessChange);

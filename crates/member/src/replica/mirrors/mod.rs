@@ -1,25 +1,49 @@
 //! Syncs a [`Replica`] with its data folder and with extra mirror directories (05 §14.5, §16.4).
 
+mod files;
+mod index;
 mod segments;
 
-use std::path::PathBuf;
+use std::collections::HashSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, channel};
 
 use minca_record::content_id::ContentId;
+use minca_record::files::FileId;
+use minca_record::hash::sha256;
+use minca_record::hex;
 
 use super::Replica;
 use crate::storage::directory::Directory;
 use crate::storage::files::{DiskFileStore, FileMirror, MirroredFileStore};
+use crate::storage::local_store::LocalStore;
 use crate::storage::registry::Registry;
+use crate::storage::writer::WriterState;
 use crate::storage::{StorageError, Warnings};
+use files::{FileIndex, FileSources};
+use index::IndexFile;
 use segments::SegmentMirror;
+
+/// The file that distinguishes an extra mirror from the empty mount point of an unplugged drive.
+pub(crate) const MARKER: &str = ".holdfast-mirror";
+
+/// The warning for a data folder that cannot be read or written.
+const FOLDER_NOT_SYNCED: &str = "the data folder was not synced";
+
+/// Returns whether the extra mirror at `path` is present.
+pub(crate) fn is_available(path: &Path) -> bool {
+    path.join(MARKER).is_file()
+}
 
 /// The shared locations of one space.
 pub(crate) struct MirrorConfig {
     /// The data folder's blob store.
     pub(crate) folder: Directory,
     pub(crate) extra: Vec<PathBuf>,
-    /// This device's store writer id (05 §16.2).
-    pub(crate) writer: String,
+    /// The device's directory for the space, which has an index for each mirror.
+    pub(crate) local: PathBuf,
+    pub(crate) writer: WriterState,
     pub(crate) registry: Registry,
     /// The prefix of the registry entry that lists the space.
     pub(crate) listed_by: &'static str,
@@ -29,37 +53,99 @@ pub(crate) struct MirrorConfig {
 /// A replica's mirrors.
 pub(super) struct Mirrors {
     config: MirrorConfig,
-    folder: Mirror,
-    extra: Vec<Mirror>,
+    /// The data folder, followed by the extra mirrors.
+    all: Vec<Mirror>,
+    /// The files that have been complete in the local cache.
+    cached: HashSet<FileId>,
+    newly_cached: Receiver<FileId>,
 }
 
 /// One space in one blob store.
 struct Mirror {
+    /// `None` for the data folder.
+    extra_path: Option<PathBuf>,
     segments: SegmentMirror,
-    files: FileMirror,
+    files: FileIndex,
+    index: IndexFile,
+    /// Whether the last pull succeeded.
+    is_pulled: bool,
+    /// The store's revision at the last push, or `None` if a push is due regardless.
+    pushed: Option<u64>,
 }
 
 impl Mirror {
-    fn new(root: &Directory, space: ContentId, config: &MirrorConfig) -> Mirror {
-        let (writer, warnings) = (config.writer.clone(), config.warnings.clone());
+    fn open(extra_path: Option<&Path>, replica: &Replica, config: &MirrorConfig) -> Mirror {
+        let root = extra_path.map_or_else(|| config.folder.clone(), Directory::new);
+        let hash = |path: &Path| hex::encode(&sha256(path.as_os_str().as_encoded_bytes())[..8]);
+        let name = extra_path.map_or_else(|| "folder".to_owned(), hash);
+        let path = config.local.join(format!("{name}.index"));
+        let (index, segments, verified) = IndexFile::load(path, &replica.store);
+        let space = replica.space().id();
         Mirror {
-            files: FileMirror::new(root, space, &writer),
-            segments: SegmentMirror::new(root.join(space), writer, warnings),
+            extra_path: extra_path.map(Path::to_owned),
+            segments: SegmentMirror::new(root.join(space), segments, config.warnings.clone()),
+            files: FileIndex::new(FileMirror::new(&root, space), verified),
+            index,
+            is_pulled: false,
+            pushed: None,
         }
     }
 
+    /// Returns whether the mirror may have changed since this device last used it.
+    fn pull(
+        &mut self,
+        replica: &mut Replica,
+        pulled: &mut Vec<ContentId>,
+    ) -> Result<bool, StorageError> {
+        let was_pulled = std::mem::take(&mut self.is_pulled);
+        if let Some(path) = self.extra_path.as_ref().filter(|path| !is_available(path)) {
+            let message =
+                format!("{MARKER} is missing: connect the drive, or add the mirror again");
+            return Err(StorageError::at(path)(io::Error::other(message)));
+        }
+        // Listing the files is expensive, and they rarely change without a segment.
+        let has_changed = self.segments.pull(replica, pulled)? || !was_pulled;
+        if has_changed {
+            self.files.scan();
+        }
+        self.is_pulled = true;
+        Ok(has_changed)
+    }
+
     /// Writes files before the versions that reference them, and deletes them afterwards.
-    fn push(&mut self, replica: &mut Replica) -> Result<(), StorageError> {
+    fn push(
+        &mut self,
+        writer: &str,
+        store: &LocalStore,
+        sources: &mut FileSources,
+    ) -> Result<(), StorageError> {
         // A file that does not fit must not hold back the versions.
-        let files = self.files.push(&replica.store, replica.sync.files_mut());
-        self.segments.push(&replica.store)?;
-        self.files.remove_unreferenced(&replica.store)?;
+        let files = self.files.push(writer, store, sources);
+        self.segments.push(writer, store)?;
+        // An unread version may reference a file again.
+        if !self.segments.has_unsettled(writer) {
+            self.files.remove_superseded(writer, store)?;
+        }
         files
     }
 }
 
 impl Mirrors {
     fn sync(&mut self, replica: &mut Replica) -> Result<Vec<ContentId>, StorageError> {
+        let pulled = self.pull(replica);
+        if let Some(key) = replica.key_to_retire {
+            self.config.writer.retire(key)?;
+            replica.key_to_retire = None;
+            // The own files are now those under the new store writer id.
+            self.all.iter_mut().for_each(|mirror| mirror.files.scan());
+        }
+        let pulled = pulled?;
+        // Keys come first, so that no version is published without its key.
+        let merged = self.config.registry.merge_keys(replica.space());
+        self.push(replica).and(merged).map(|()| pulled)
+    }
+
+    fn pull(&mut self, replica: &mut Replica) -> Result<Vec<ContentId>, StorageError> {
         let (space, registry) = (replica.space().id(), &self.config.registry);
         if !registry.contains(self.config.listed_by, space)? {
             return Err(StorageError::SpaceRemoved(space));
@@ -67,32 +153,82 @@ impl Mirrors {
         // After a failed write, memory has versions that the journal lacks. Publishing one could
         // fork this device's line.
         replica.store.commit()?;
-        let mut has_new_keys = false;
-        // A damaged entry is reported by `merge_keys`, after the versions are safe.
-        for key in registry.keys(space).unwrap_or_default() {
-            has_new_keys |= replica.sync.gatekeeper_mut().space_mut().add_key(key);
-        }
-        if has_new_keys {
+        // A damaged entry is reported by `merge_keys`.
+        let mut keys = registry.keys(space).unwrap_or_default();
+        keys.retain(|key| replica.space().space_keys().all(|known| known != key));
+        if !keys.is_empty() {
+            for key in keys {
+                replica.sync.gatekeeper_mut().space_mut().add_key(key);
+            }
             replica.learn_keys();
         }
-        let mut pulled = Vec::new();
-        self.folder.segments.pull(replica, &mut pulled)?;
-        let mut available = Vec::new();
-        let warn = |error| self.config.warnings.report("a mirror was skipped", &error);
-        for mirror in &mut self.extra {
-            match mirror.segments.pull(replica, &mut pulled) {
-                Ok(()) => available.push(mirror),
+        let (mut pulled, mut any_changed) = (Vec::new(), false);
+        for mirror in &mut self.all {
+            match mirror.pull(replica, &mut pulled) {
+                Ok(has_changed) => any_changed |= has_changed,
                 Err(error @ StorageError::Journal(_)) => return Err(error),
-                Err(error) => warn(error),
+                Err(error) if mirror.extra_path.is_none() => return Err(error),
+                Err(error) => self.config.warnings.report("a mirror was skipped", &error),
             }
         }
-        let pushed = self.folder.push(replica);
-        for mirror in available {
-            mirror.push(replica).unwrap_or_else(warn);
+        for file in self.newly_cached.try_iter() {
+            self.cached.insert(file);
+            any_changed = true;
         }
-        pushed?;
-        registry.merge_keys(replica.space())?;
+        if any_changed {
+            self.all.iter_mut().for_each(|mirror| mirror.pushed = None);
+        }
         Ok(pulled)
+    }
+
+    /// Pushes to the mirrors, unless nothing has changed. Returns the data folder's error.
+    fn push(&mut self, replica: &mut Replica) -> Result<(), StorageError> {
+        let (writer, revision) = (self.config.writer.ensure_id()?, replica.store.revision());
+        let mut result = Ok(());
+        for position in 0..self.all.len() {
+            let (before, rest) = self.all.split_at_mut(position);
+            let [mirror, after @ ..] = rest else { break };
+            if !mirror.is_pulled || mirror.pushed == Some(revision) {
+                continue;
+            }
+            let others = before.iter().chain(&*after).filter(|other| other.is_pulled);
+            let mut sources = FileSources {
+                cache: replica.sync.files_mut(),
+                cached: &self.cached,
+                other_mirrors: others.map(|other| &other.files).collect(),
+            };
+            match mirror.push(&writer, &replica.store, &mut sources) {
+                Ok(()) => {}
+                Err(error) if mirror.extra_path.is_none() => {
+                    result = Err(error);
+                    continue;
+                }
+                // A full drive is retried after the next change, not at every sync.
+                Err(error) => self
+                    .config
+                    .warnings
+                    .report("a mirror is incomplete", &error),
+            }
+            mirror.pushed = Some(revision);
+        }
+        result
+    }
+
+    fn save_indexes(&mut self, replica: &Replica) {
+        // The segment that proves a key's reuse must be read again until that is recorded.
+        if replica.key_to_retire.is_some() {
+            return;
+        }
+        for mirror in &mut self.all {
+            if let Err(error) = mirror
+                .index
+                .save(&mirror.segments.segments, &mirror.files.verified)
+            {
+                self.config
+                    .warnings
+                    .report("a mirror's index was not saved", &error);
+            }
+        }
     }
 }
 
@@ -101,6 +237,7 @@ impl Replica {
     /// keys with the folder's registry. Returns the ids of the versions that the pull added.
     ///
     /// Does nothing for a replica without a folder. A failing extra mirror only causes a warning.
+    /// If nothing has changed, this only lists the segments and reads the key ring.
     /// Dropping the replica also syncs it, but cannot return an error.
     ///
     /// # Errors
@@ -114,21 +251,36 @@ impl Replica {
         result
     }
 
-    /// Attaches the mirrors, with `cache` as the local store for their files.
-    pub(crate) fn attach_mirrors(&mut self, config: MirrorConfig, cache: DiskFileStore) {
-        let mirror = |root: &Directory| Mirror::new(root, self.space().id(), &config);
-        let folder = mirror(&config.folder);
-        let extra = config.extra.iter();
-        let extra: Vec<Mirror> = extra.map(|path| mirror(&Directory::new(path))).collect();
-        let files = [&folder].into_iter().chain(&extra);
-        let files = files.map(|mirror| mirror.files.clone()).collect();
-        let files = MirroredFileStore::new(cache, files);
-        self.sync.set_file_store(Box::new(files));
-        self.mirrors = Some(Box::new(Mirrors {
+    /// Attaches the mirrors, with `cache` as the local store for their files, and syncs them. A data
+    /// folder that cannot be synced only causes a warning.
+    pub(crate) fn open_mirrors(
+        &mut self,
+        config: MirrorConfig,
+        cache: DiskFileStore,
+    ) -> Result<(), StorageError> {
+        let extra = config.extra.iter().map(|path| Some(path.as_path()));
+        let paths = [None].into_iter().chain(extra);
+        let all: Vec<Mirror> = paths
+            .map(|path| Mirror::open(path, self, &config))
+            .collect();
+        let files = all.iter().map(|mirror| mirror.files.mirror.clone());
+        let (completed, newly_cached) = channel();
+        let files = MirroredFileStore::new(cache, files.collect(), completed);
+        self.sync
+            .set_file_store(Box::new(files.map_err(StorageError::at(&config.local))?));
+        let mut mirrors = Box::new(Mirrors {
             config,
-            folder,
-            extra,
-        }));
+            all,
+            cached: HashSet::new(),
+            newly_cached,
+        });
+        match mirrors.sync(self) {
+            Ok(_) => mirrors.save_indexes(self),
+            Err(error @ StorageError::Journal(_)) => return Err(error),
+            Err(error) => mirrors.config.warnings.report(FOLDER_NOT_SYNCED, &error),
+        }
+        self.mirrors = Some(mirrors);
+        Ok(())
     }
 
     /// Syncs the mirrors a last time and detaches them.
@@ -137,14 +289,13 @@ impl Replica {
             return;
         };
         match mirrors.sync(self) {
-            Ok(_) | Err(StorageError::SpaceRemoved(_)) => {}
+            Ok(_) => {}
+            Err(StorageError::SpaceRemoved(_)) => return,
             Err(error) => mirrors.config.warnings.report(FOLDER_NOT_SYNCED, &error),
         }
+        mirrors.save_indexes(self);
     }
 }
-
-/// The warning for a data folder that cannot be read or written.
-pub(crate) const FOLDER_NOT_SYNCED: &str = "the data folder was not synced";
 
 impl Drop for Replica {
     fn drop(&mut self) {

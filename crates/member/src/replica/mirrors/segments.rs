@@ -1,7 +1,7 @@
 //! Pulls, pushes and compacts the segments of one space in one mirror (05 §16.4).
 //!
-//! Nothing about the mirror's contents is persisted. The first pull reads every segment, including
-//! this writer's own, so a lost or damaged segment is noticed and its versions are pushed again.
+//! A segment is read again when its stamp changes, even this writer's own, so a lost or damaged
+//! segment is noticed and its versions are pushed again.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -11,7 +11,7 @@ use minca_record::segment::{SegmentName, SegmentWriter, segment_versions};
 use minca_record::version::{Version, check_body};
 
 use crate::replica::Replica;
-use crate::storage::directory::Directory;
+use crate::storage::directory::{Directory, Stamp};
 use crate::storage::local_store::LocalStore;
 use crate::storage::{StorageError, Warnings};
 use crate::sync::{Effect, Event};
@@ -29,200 +29,256 @@ const MAX_PULL_PASSES: usize = 4;
 /// A store writer's id and a segment's file name.
 type SegmentKey = (String, String);
 
+pub(super) type Segments = BTreeMap<SegmentKey, Segment>;
+
 /// A segment that was read or written.
-#[derive(Default)]
-struct Segment {
-    /// Its valid versions, and whether each is a stub.
-    versions: Vec<(ContentId, bool)>,
-    bytes: usize,
-    /// Whether any of its versions waits for a dependency, so that it must be read again.
-    has_pending: bool,
+pub(super) struct Segment {
+    pub(super) stamp: Stamp,
+    /// Its stored versions, and whether each is a stub in the segment.
+    pub(super) versions: Vec<(ContentId, bool)>,
+    pub(super) is_small: bool,
+    pub(super) status: Status,
+}
+
+/// The result of reading a segment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Status {
+    /// The journal has all of its entries. Only such a segment may be compacted.
+    Stored,
+    /// It had refused entries, or none in a known format, at this length of the access history.
+    PartlyRefused(usize),
+    /// It has versions that waited for a dependency at this revision of the store.
+    Pending(u64),
+    /// It does not match its hash. It may still be arriving.
+    Damaged,
+}
+
+impl Segment {
+    fn may_be_unblocked(&self, replica: &Replica) -> bool {
+        match self.status {
+            Status::Pending(revision) => revision != replica.store.revision(),
+            Status::PartlyRefused(length) => length != replica.gatekeeper().history().len(),
+            Status::Stored | Status::Damaged => false,
+        }
+    }
 }
 
 /// The segments of one space in one mirror.
 pub(super) struct SegmentMirror {
     writers: Directory,
-    writer: String,
     /// The segments as of the last pull.
-    segments: BTreeMap<SegmentKey, Segment>,
-    /// The highest counter among this writer's segments.
-    counter: u64,
+    pub(super) segments: Segments,
     warnings: Warnings,
 }
 
 impl SegmentMirror {
-    pub(super) fn new(writers: Directory, writer: String, warnings: Warnings) -> SegmentMirror {
+    pub(super) fn new(writers: Directory, segments: Segments, warnings: Warnings) -> SegmentMirror {
         SegmentMirror {
             writers,
-            writer,
-            segments: BTreeMap::new(),
-            counter: 0,
+            segments,
             warnings,
         }
     }
 
     /// Passes the unread segments through the gatekeeper, and appends the new versions to `pulled`.
+    /// Returns whether any segment was read or has vanished.
     pub(super) fn pull(
         &mut self,
         replica: &mut Replica,
         pulled: &mut Vec<ContentId>,
-    ) -> Result<(), StorageError> {
+    ) -> Result<bool, StorageError> {
+        let mut has_changed = false;
         for _ in 0..MAX_PULL_PASSES {
-            let listed = self.list()?;
-            self.segments.retain(|key, _| listed.contains(key));
-            let (pulled_before, mut any_vanished) = (pulled.len(), false);
-            for key in listed {
-                if self
-                    .segments
-                    .get(&key)
-                    .is_some_and(|read| !read.has_pending)
-                {
+            let (listed, known_count) = (self.list()?, self.segments.len());
+            self.segments
+                .retain(|key, segment| listed.get(key) == Some(&segment.stamp));
+            has_changed |= self.segments.len() < known_count;
+            let mut any_vanished = false;
+            for (key, stamp) in listed {
+                let known = self.segments.get(&key);
+                if known.is_some_and(|segment| !segment.may_be_unblocked(replica)) {
                     continue;
                 }
-                let directory = self.writers.join(&key.0);
-                match directory.read(&key.1, MAX_SEGMENT_BYTES) {
-                    Ok(Some(bytes)) => self.ingest(key, &bytes, replica, pulled)?,
+                match self.writers.join(&key.0).read(&key.1, MAX_SEGMENT_BYTES) {
+                    Ok(Some(bytes)) => {
+                        let (versions, status) = self.ingest(&key, &bytes, replica, pulled)?;
+                        let is_small = bytes.len() < SMALL_SEGMENT_BYTES;
+                        self.segments.insert(
+                            key,
+                            Segment {
+                                stamp,
+                                versions,
+                                is_small,
+                                status,
+                            },
+                        );
+                        has_changed = true;
+                    }
                     // Its writer compacted it into a segment that the listing may have missed.
                     Ok(None) => any_vanished = true,
                     Err(error) => self.warnings.report("a segment was skipped", &error),
                 }
             }
-            let any_pending = self.segments.values().any(|segment| segment.has_pending);
-            let any_unblocked = any_pending && pulled.len() > pulled_before;
-            if !any_vanished && !any_unblocked {
+            let mut segments = self.segments.values();
+            if !any_vanished && !segments.any(|segment| segment.may_be_unblocked(replica)) {
                 break;
             }
         }
-        Ok(())
+        Ok(has_changed)
     }
 
-    fn list(&self) -> Result<BTreeSet<SegmentKey>, StorageError> {
-        let mut listed = BTreeSet::new();
+    fn list(&self) -> Result<BTreeMap<SegmentKey, Stamp>, StorageError> {
+        let mut listed = BTreeMap::new();
         for writer in self.writers.subdirectories()? {
-            match self.writers.join(&writer).files() {
-                Ok(mut names) => {
-                    names.retain(|name| SegmentName::parse(name).is_some());
-                    listed.extend(names.into_iter().map(|name| (writer.clone(), name)));
-                }
+            let directory = self.writers.join(&writer);
+            let stamps = directory.files().and_then(|mut names| {
+                names.retain(|name| SegmentName::parse(name).is_some());
+                directory.stamps(names)
+            });
+            let with_writer = |(name, stamp)| ((writer.clone(), name), stamp);
+            match stamps {
+                Ok(stamps) => listed.extend(stamps.into_iter().map(with_writer)),
                 Err(error) => self.warnings.report("a store writer was skipped", &error),
             }
         }
         Ok(listed)
     }
 
+    /// Stores a segment's new versions. Returns its [`Segment::versions`] and its status.
     fn ingest(
-        &mut self,
-        key: SegmentKey,
+        &self,
+        key: &SegmentKey,
         bytes: &[u8],
         replica: &mut Replica,
         pulled: &mut Vec<ContentId>,
-    ) -> Result<(), StorageError> {
-        let name = SegmentName::parse(&key.1);
-        let is_own = key.0 == self.writer;
-        if let Some(name) = name.as_ref().filter(|_| is_own) {
-            self.counter = self.counter.max(name.counter);
-        }
-        if !name.is_some_and(|name| name.matches(bytes)) {
+    ) -> Result<(Vec<(ContentId, bool)>, Status), StorageError> {
+        if !SegmentName::parse(&key.1).is_some_and(|name| name.matches(bytes)) {
             let path = self.writers.join(&key.0).path(&key.1);
             let context = "an incomplete or damaged segment was skipped";
             self.warnings.report(context, &path.display());
-            // An own segment is recorded as empty, so that the next push replaces it.
-            if is_own {
-                self.segments.insert(key, Segment::default());
-            }
-            return Ok(());
+            return Ok((Vec::new(), Status::Damaged));
         }
-        let copies = segment_versions(bytes).into_iter();
-        let copies: Vec<Version> = copies
-            .filter_map(|copy| Version::from_json(copy).ok())
-            .collect();
+        let entries = segment_versions(bytes);
+        let entry_count = entries.len();
+        let copies = entries
+            .into_iter()
+            .filter_map(|copy| Version::from_json(copy).ok());
+        let copies: Vec<Version> = copies.collect();
         let new = copies.iter().filter(|copy| replica.store.lacks(copy));
         let new: Vec<Value> = new.map(|copy| copy.object().clone().into()).collect();
+        let (mut refused, history_len) = (HashSet::new(), replica.gatekeeper().history().len());
         if !new.is_empty() {
             let effects = replica.sync.ingest_mirrored(new, &mut replica.store)?;
             replica.after_ingest(&effects);
             for effect in effects {
-                if let Effect::Event(Event::Ingested { ids, .. }) = effect {
-                    pulled.extend(ids);
+                match effect {
+                    Effect::Event(Event::Ingested { ids, .. }) => pulled.extend(ids),
+                    Effect::Event(Event::Refused { id, .. }) => refused.extend(id),
+                    _ => {}
                 }
             }
         }
-        let valid = copies
-            .iter()
-            .filter(|copy| is_valid_copy(copy, &replica.store));
-        let segment = Segment {
-            versions: valid.map(|copy| (copy.id(), copy.is_stub())).collect(),
-            bytes: bytes.len(),
-            has_pending: copies
-                .iter()
-                .any(|copy| replica.sync.is_pending(&copy.id())),
+        let store = &replica.store;
+        let (lacking, others): (Vec<_>, Vec<_>) = copies.iter().partition(|copy| store.lacks(copy));
+        let valid = others.into_iter().filter(|copy| is_valid_copy(copy, store));
+        let versions: Vec<_> = valid.map(|copy| (copy.id(), copy.is_stub())).collect();
+        // A version that is neither stored nor refused may have been evicted while pending.
+        let is_pending = |id| replica.sync.is_pending(&id) || !refused.contains(&id);
+        let status = if lacking.iter().any(|copy| is_pending(copy.id())) {
+            Status::Pending(store.revision())
+        } else if entry_count > 0 && versions.len() == entry_count {
+            Status::Stored
+        } else {
+            Status::PartlyRefused(history_len)
         };
-        self.segments.insert(key, segment);
-        Ok(())
+        Ok((versions, status))
+    }
+
+    /// Returns whether a writer has a segment whose content is not yet known.
+    pub(super) fn has_unsettled(&self, writer: &str) -> bool {
+        let mut segments = self.segments.iter();
+        segments.any(|(key, segment)| {
+            key.0 == writer && matches!(segment.status, Status::Pending(_) | Status::Damaged)
+        })
     }
 
     /// Writes the versions that the mirror lacks, together with those of the own segments that are
     /// due for compaction, and then deletes those segments. Must follow a successful pull.
-    pub(super) fn push(&mut self, store: &LocalStore) -> Result<(), StorageError> {
+    pub(super) fn push(&mut self, writer: &str, store: &LocalStore) -> Result<(), StorageError> {
         let mirrored = self.segments.values().flat_map(|segment| &segment.versions);
         let mirrored: HashSet<(ContentId, bool)> = mirrored.copied().collect();
         let is_mirrored = |version: &Version| {
             mirrored.contains(&(version.id(), false))
                 || (version.is_stub() && mirrored.contains(&(version.id(), true)))
         };
-        let mut obsolete = self.due_for_compaction(store);
+        let versions = store.versions().map(|version| &**version);
+        let (others, mut versions): (Vec<&Version>, Vec<_>) =
+            versions.partition(|version| is_mirrored(version));
+        let mut obsolete = self.due_for_compaction(writer, store, !versions.is_empty());
         // Versions that other writers have are rewritten too, since those may be compacting as well.
         let rewritten = obsolete.iter().filter_map(|key| self.segments.get(key));
         let rewritten = rewritten.flat_map(|segment| &segment.versions);
         let rewritten: HashSet<ContentId> = rewritten.map(|(id, _)| *id).collect();
-        let versions = store.versions().map(|version| &**version);
-        let mut versions: Vec<&Version> = versions
-            .filter(|version| !is_mirrored(version) || rewritten.contains(&version.id()))
-            .collect();
+        versions.extend(
+            others
+                .into_iter()
+                .filter(|version| rewritten.contains(&version.id())),
+        );
         versions.sort_by_cached_key(|version| version.item());
 
-        let own = self.writers.join(&self.writer);
+        let own = self.writers.join(writer);
         own.remove_temp_files()?;
-        let mut versions = versions.into_iter().peekable();
-        while versions.peek().is_some() {
-            let (mut writer, mut segment) = (SegmentWriter::new(), Segment::default());
-            while let Some(version) = versions.next_if(|_| writer.len() < TARGET_SEGMENT_BYTES) {
-                writer.push(&version.canonical());
-                segment.versions.push((version.id(), version.is_stub()));
+        let own_keys = self.segments.keys().filter(|key| key.0 == writer);
+        let counters = own_keys.filter_map(|key| Some(SegmentName::parse(&key.1)?.counter));
+        let mut counter = counters.max().unwrap_or(0);
+        let mut remaining = versions.into_iter().peekable();
+        while remaining.peek().is_some() {
+            let (mut content, mut versions) = (SegmentWriter::new(), Vec::new());
+            while let Some(version) = remaining.next_if(|_| content.len() < TARGET_SEGMENT_BYTES) {
+                content.push(&version.canonical());
+                versions.push((version.id(), version.is_stub()));
             }
-            segment.bytes = writer.len();
-            let bytes = writer.finish();
-            self.counter = self.counter.saturating_add(1);
-            let key = (
-                self.writer.clone(),
-                SegmentName::new(self.counter, &bytes).to_string(),
-            );
-            own.write(&key.1, &bytes)?;
+            let bytes = content.finish();
+            counter = counter.saturating_add(1);
+            let name = SegmentName::new(counter, &bytes).to_string();
+            own.write(&name, &bytes)?;
+            let segment = Segment {
+                stamp: own
+                    .stamps([name.clone()])?
+                    .remove(&name)
+                    .unwrap_or_default(),
+                versions,
+                is_small: bytes.len() < SMALL_SEGMENT_BYTES,
+                status: Status::Stored,
+            };
+            let key = (writer.to_owned(), name);
             // A planted segment can saturate the counter, so that a name repeats.
             obsolete.remove(&key);
             self.segments.insert(key, segment);
         }
-        for key in obsolete {
-            own.remove(&key.1)?;
-            self.segments.remove(&key);
-        }
+        own.remove(obsolete.iter().map(|key| key.1.clone()))?;
+        self.segments.retain(|key, _| !obsolete.contains(key));
         Ok(())
     }
 
-    /// Returns the own segments that are empty, have a superseded body (02 §4.9), or are among too
-    /// many small ones.
-    fn due_for_compaction(&self, store: &LocalStore) -> BTreeSet<SegmentKey> {
+    /// Returns the own segments that are fully stored, and that have a superseded body (02 §4.9) or
+    /// are among too many small ones, counting the one that `is_adding` announces.
+    fn due_for_compaction(
+        &self,
+        writer: &str,
+        store: &LocalStore,
+        is_adding: bool,
+    ) -> BTreeSet<SegmentKey> {
         let own = self.segments.iter();
-        let own = own.filter(|(key, segment)| key.0 == self.writer && !segment.has_pending);
-        let is_small = |segment: &Segment| segment.bytes < SMALL_SEGMENT_BYTES;
-        let small_count = own.clone().filter(|(_, segment)| is_small(segment)).count();
+        let own = own.filter(|(key, segment)| key.0 == writer && segment.status == Status::Stored);
+        let small_count = own.clone().filter(|(_, segment)| segment.is_small).count();
+        let small_count = small_count + usize::from(is_adding);
         let is_superseded = |(id, is_stub): &(ContentId, bool)| {
             !is_stub && store.get(id).is_some_and(|stored| stored.is_stub())
         };
         let due = own.filter(|(_, segment)| {
-            segment.versions.is_empty()
-                || segment.versions.iter().any(is_superseded)
-                || (is_small(segment) && small_count >= MAX_SMALL_SEGMENTS)
+            segment.versions.iter().any(is_superseded)
+                || (segment.is_small && small_count >= MAX_SMALL_SEGMENTS)
         });
         due.map(|(key, _)| key.clone()).collect()
     }

@@ -5,17 +5,16 @@
 //! files/<space id>/<store writer id>/<id>.list   its chunk list
 //! ```
 
-use std::collections::HashSet;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
+use std::sync::mpsc::Sender;
 
 use minca_record::content_id::ContentId;
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileId};
 
 use super::{DiskFileStore, FileError, FileStore, chunk_span, unknown_file_error};
 use crate::storage::StorageError;
-use crate::storage::directory::Directory;
-use crate::storage::local_store::LocalStore;
+use crate::storage::directory::{Directory, Stamp};
 
 const FILES: &str = "files";
 const LIST_SUFFIX: &str = ".list";
@@ -24,18 +23,12 @@ const LIST_SUFFIX: &str = ".list";
 #[derive(Clone, Debug)]
 pub(crate) struct FileMirror {
     writers: Directory,
-    own: Directory,
-    /// Files whose chunk list was verified, so that a later push only checks their names.
-    verified: HashSet<FileId>,
 }
 
 impl FileMirror {
-    pub(crate) fn new(root: &Directory, space: ContentId, writer: &str) -> FileMirror {
-        let writers = root.join(FILES).join(space);
+    pub(crate) fn new(root: &Directory, space: ContentId) -> FileMirror {
         FileMirror {
-            own: writers.join(writer),
-            writers,
-            verified: HashSet::new(),
+            writers: root.join(FILES).join(space),
         }
     }
 
@@ -44,61 +37,56 @@ impl FileMirror {
         root.join(FILES).remove_tree(&space.to_string(), 1)
     }
 
-    /// Writes the referenced files that are available in `files` and that no writer has stored.
-    pub(crate) fn push(
-        &mut self,
-        store: &LocalStore,
-        files: &mut dyn FileStore,
-    ) -> Result<(), StorageError> {
-        let listings = self
-            .writers()
-            .flat_map(|writer| writer.files().unwrap_or_default());
-        let names: HashSet<String> = listings.collect();
-        for id in store.referenced_files() {
-            let is_listed = names.contains(&id.to_string()) && names.contains(&list_name(id));
-            if is_listed && (self.verified.contains(id) || self.chunk_list(id).is_some()) {
-                self.verified.insert(*id);
-            } else if files.is_complete(id) {
-                self.write(id, files)?;
-            }
-        }
-        Ok(())
+    /// Returns the copies that have a chunk list, without verifying them.
+    pub(crate) fn copies(&self) -> Vec<(FileId, Stamp)> {
+        let copies = |writer: Directory| stamp_copies(&writer, writer.files().unwrap_or_default());
+        self.writers().flat_map(copies).collect()
     }
 
-    /// Deletes this writer's files that no whole version references.
-    pub(crate) fn remove_unreferenced(&self, store: &LocalStore) -> Result<(), StorageError> {
-        for name in self.own.files()? {
-            let id = FileId::parse(name.strip_suffix(LIST_SUFFIX).unwrap_or(&name));
-            if id.is_some_and(|id| !store.references_file(&id)) {
-                self.own.remove(&name)?;
-            }
-        }
-        self.own.remove_temp_files()
+    /// Reads the copies of a file, and returns the stamp of the first that is intact.
+    pub(crate) fn verify(&self, id: &FileId) -> Option<Stamp> {
+        self.writers().find_map(|writer| {
+            let stamp = stamp_copy(&writer, id)?;
+            let list = read_list(&writer, id)?;
+            let is_intact = indexes(&list).all(|index| read_chunk(&writer, &list, index).is_some());
+            is_intact.then_some(stamp)
+        })
     }
 
-    fn write(&self, id: &FileId, files: &mut dyn FileStore) -> Result<(), StorageError> {
-        let name = id.to_string();
-        let path = self.own.path(&name);
-        let Some(list) = files.chunk_list(id).map_err(StorageError::at(&path))? else {
-            return Ok(());
-        };
-        let chunks = (0..).take_while(|index| u64::from(*index) < list.chunk_count());
-        // The source may be a damaged copy in another mirror.
-        for index in chunks.clone() {
-            if !files
-                .has_chunk(id, index)
-                .map_err(StorageError::at(&path))?
-            {
-                return Ok(());
-            }
+    /// Writes a copy from the chunks that `source` returns. Returns `None`, and writes nothing, if
+    /// a chunk is missing or does not match the list.
+    pub(crate) fn write(
+        &self,
+        writer: &str,
+        list: &ChunkList,
+        mut source: impl FnMut(u32) -> Option<Vec<u8>>,
+    ) -> Result<Option<Stamp>, StorageError> {
+        let (own, id, mut is_source_intact) = (self.writers.join(writer), list.id(), true);
+        let written = own.write_with(&id.to_string(), |out| {
+            indexes(list).try_for_each(|index| {
+                let chunk = source(index).filter(|chunk| list.matches_chunk(index.into(), chunk));
+                is_source_intact = chunk.is_some();
+                out.write_all(&chunk.ok_or_else(unknown_file_error)?)
+            })
+        });
+        if !is_source_intact {
+            return Ok(None);
         }
-        self.own.write_with(&name, |out| {
-            for index in chunks {
-                out.write_all(&files.chunk(id, index)?.ok_or_else(unknown_file_error)?)?;
-            }
-            Ok(())
-        })?;
-        self.own.write(&list_name(id), list.as_bytes())
+        written.and_then(|()| own.write(&list_name(&id), list.as_bytes()))?;
+        Ok(stamp_copy(&own, &id))
+    }
+
+    /// Removes a writer's temporary files, and returns the ids of its other files and chunk lists.
+    pub(crate) fn clean_and_list(&self, writer: &str) -> Result<Vec<FileId>, StorageError> {
+        let own = self.writers.join(writer);
+        own.remove_temp_files()?;
+        let id = |name: &String| FileId::parse(name.strip_suffix(LIST_SUFFIX).unwrap_or(name));
+        Ok(own.files()?.iter().filter_map(id).collect())
+    }
+
+    /// Deletes a writer's copies of these files.
+    pub(crate) fn remove(&self, writer: &str, ids: &[FileId]) -> Result<(), StorageError> {
+        self.writers.join(writer).remove(ids.iter().flat_map(names))
     }
 
     fn writers(&self) -> impl Iterator<Item = Directory> {
@@ -107,34 +95,59 @@ impl FileMirror {
     }
 
     /// Returns the verified chunk list of a copy that has the right size.
-    fn chunk_list(&self, id: &FileId) -> Option<ChunkList> {
-        self.writers().find_map(|writer| {
-            let size = writer
-                .open_file(&id.to_string())
-                .ok()??
-                .metadata()
-                .ok()?
-                .len();
-            // The list of the largest file is as long as one chunk.
-            let list = writer.read(&list_name(id), CHUNK_SIZE).ok()??;
-            ChunkList::parse(id, size, &list).ok()
-        })
+    pub(crate) fn chunk_list(&self, id: &FileId) -> Option<ChunkList> {
+        self.writers().find_map(|writer| read_list(&writer, id))
     }
 
     /// Returns a chunk from the first copy in which it matches the list.
-    fn chunk(&self, list: &ChunkList, index: u32) -> Option<Vec<u8>> {
-        let (offset, length) = chunk_span(list, index)?;
-        self.writers().find_map(|writer| {
-            let file = writer.open_file(&list.id().to_string()).ok()??;
-            let mut chunk = vec![0; length];
-            file.read_exact_at(&mut chunk, offset).ok()?;
-            list.matches_chunk(index.into(), &chunk).then_some(chunk)
-        })
+    pub(crate) fn chunk(&self, list: &ChunkList, index: u32) -> Option<Vec<u8>> {
+        self.writers()
+            .find_map(|writer| read_chunk(&writer, list, index))
     }
 }
 
 fn list_name(id: &FileId) -> String {
     format!("{id}{LIST_SUFFIX}")
+}
+
+fn names(id: &FileId) -> [String; 2] {
+    [id.to_string(), list_name(id)]
+}
+
+fn indexes(list: &ChunkList) -> impl Iterator<Item = u32> {
+    (0..).take_while(|index| u64::from(*index) < list.chunk_count())
+}
+
+/// Returns a combined stamp for each pair of a file and its chunk list among `names`.
+fn stamp_copies(writer: &Directory, names: Vec<String>) -> Vec<(FileId, Stamp)> {
+    let stamps = writer.stamps(names).unwrap_or_default();
+    let copies = stamps.iter().filter_map(|(name, list_stamp)| {
+        let name = name.strip_suffix(LIST_SUFFIX)?;
+        Some((
+            FileId::parse(name)?,
+            stamps.get(name)? ^ list_stamp.rotate_left(32),
+        ))
+    });
+    copies.collect()
+}
+
+fn stamp_copy(writer: &Directory, id: &FileId) -> Option<Stamp> {
+    Some(stamp_copies(writer, names(id).into()).pop()?.1)
+}
+
+fn read_list(writer: &Directory, id: &FileId) -> Option<ChunkList> {
+    let file = writer.open_file(&id.to_string()).ok()??;
+    // The list of the largest file is as long as one chunk.
+    let list = writer.read(&list_name(id), CHUNK_SIZE).ok()??;
+    ChunkList::parse(id, file.metadata().ok()?.len(), &list).ok()
+}
+
+fn read_chunk(writer: &Directory, list: &ChunkList, index: u32) -> Option<Vec<u8>> {
+    let (offset, length) = chunk_span(list, index)?;
+    let file = writer.open_file(&list.id().to_string()).ok()??;
+    let mut chunk = vec![0; length];
+    file.read_exact_at(&mut chunk, offset).ok()?;
+    list.matches_chunk(index.into(), &chunk).then_some(chunk)
 }
 
 /// A local file cache that fills missing chunks from mirrors.
@@ -144,14 +157,32 @@ pub(crate) struct MirroredFileStore {
     mirrors: Vec<FileMirror>,
     /// The chunk list of the file that was last read from a mirror.
     reading: Option<ChunkList>,
+    completed: Sender<FileId>,
 }
 
 impl MirroredFileStore {
-    pub(crate) fn new(cache: DiskFileStore, mirrors: Vec<FileMirror>) -> MirroredFileStore {
-        MirroredFileStore {
+    /// Sends the id of each file that is or becomes complete in the cache to `completed`.
+    pub(crate) fn new(
+        cache: DiskFileStore,
+        mirrors: Vec<FileMirror>,
+        completed: Sender<FileId>,
+    ) -> io::Result<MirroredFileStore> {
+        let store = MirroredFileStore {
             cache,
             mirrors,
             reading: None,
+            completed,
+        };
+        for file in store.cache.file_ids()? {
+            store.report_if_complete(&file);
+        }
+        Ok(store)
+    }
+
+    fn report_if_complete(&self, file: &FileId) {
+        if self.cache.is_complete(file) {
+            // The receiver is gone once the mirrors are closed.
+            let _ = self.completed.send(*file);
         }
     }
 
@@ -167,7 +198,9 @@ impl FileStore for MirroredFileStore {
         &mut self,
         chunks: &mut dyn Iterator<Item = io::Result<Vec<u8>>>,
     ) -> Result<ChunkList, FileError> {
-        self.cache.add(chunks)
+        let list = self.cache.add(chunks)?;
+        self.report_if_complete(&list.id());
+        Ok(list)
     }
 
     fn begin(&mut self, list: &ChunkList) -> io::Result<()> {
@@ -186,7 +219,12 @@ impl FileStore for MirroredFileStore {
     }
 
     fn has_chunk(&mut self, file: &FileId, index: u32) -> io::Result<bool> {
+        let was_complete = self.cache.is_complete(file);
         if self.cache.has_chunk(file, index)? {
+            // Verifying the chunks of an interrupted download can complete it.
+            if !was_complete {
+                self.report_if_complete(file);
+            }
             return Ok(true);
         }
         if self.reading.as_ref().is_none_or(|list| list.id() != *file) {
@@ -204,12 +242,14 @@ impl FileStore for MirroredFileStore {
         let Some(chunk) = self.reading.as_ref().and_then(read) else {
             return Ok(false);
         };
-        self.cache.put_chunk(file, index, &chunk)?;
+        self.put_chunk(file, index, &chunk)?;
         Ok(true)
     }
 
     fn put_chunk(&mut self, file: &FileId, index: u32, chunk: &[u8]) -> io::Result<()> {
-        self.cache.put_chunk(file, index, chunk)
+        self.cache.put_chunk(file, index, chunk)?;
+        self.report_if_complete(file);
+        Ok(())
     }
 
     fn chunk(&mut self, file: &FileId, index: u32) -> io::Result<Option<Vec<u8>>> {

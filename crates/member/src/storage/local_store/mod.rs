@@ -42,6 +42,7 @@ pub struct LocalStore {
     files: HashMap<FileId, HashSet<ContentId>>,
     /// Files referenced by bodies dropped since the last `take_freed_files`.
     freed_files: Vec<FileId>,
+    revision: u64,
     journal: Option<Journal>,
     /// Entries not yet written to the journal.
     staged: Vec<Entry>,
@@ -239,6 +240,11 @@ impl LocalStore {
         self.files.keys()
     }
 
+    /// Returns a number that grows whenever the stored versions change.
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision
+    }
+
     /// Returns whether staging `version` would change the store.
     pub(crate) fn lacks(&self, version: &Version) -> bool {
         self.placement(version).store_as.is_some()
@@ -357,6 +363,7 @@ impl LocalStore {
         let Some(form) = placement.store_as else {
             return false;
         };
+        self.revision += 1;
         if let Some(dropped) = placement.drop_body
             && let Some(existing) = self.versions.get_mut(&dropped)
         {

@@ -190,6 +190,13 @@ async fn remedy_for_each_damaged_file_works() {
         let listed = run_as(&folder, "first.state", &code, &["list"])
             .await
             .unwrap();
+        if name == "account.json" {
+            // The file may only be late, so replacing it takes an explicit command.
+            assert!(!path.exists());
+            let arguments = ["passphrase", "--new-passphrase-file", "/dev/null"];
+            let replaced = run_as(&folder, "first.state", &code, &arguments).await;
+            replaced.unwrap();
+        }
         assert!(listed.contains("from the first") && path.exists(), "{name}");
     }
 }

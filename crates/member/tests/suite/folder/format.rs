@@ -280,8 +280,9 @@ fn written_entries_are_standard_and_keep_other_clients_data() {
 
     folder.remove_space(entry.space.id()).unwrap();
     let id = entry.space.id().to_string();
-    let mut paths = snapshot(&foreign.root().join("folder")).into_keys();
-    assert!(paths.all(|path| !path.to_str().unwrap().contains(&id)));
+    let mut paths = Vec::from_iter(snapshot(&foreign.root().join("folder")).into_keys());
+    paths.retain(|path| path.to_str().unwrap().contains(&id));
+    assert_eq!(paths, [foreign.entry_path("holdfast-removed", &entry)]);
 }
 
 #[test]

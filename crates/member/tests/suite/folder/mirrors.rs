@@ -6,7 +6,7 @@ use clock::UnixTime;
 
 use crate::support::cli::{device_with_notes, json_lines, run_err, run_ok, str_field};
 use crate::support::folders::{
-    SharedFolder, film, notes, plant, read_file, snapshot, write_film, write_note,
+    SharedFolder, film, notes, plant, plant_segment, read_file, snapshot, write_film, write_note,
 };
 
 #[test]
@@ -78,10 +78,89 @@ fn lost_or_damaged_data_is_pushed_again() {
     let leftover = segment.with_extension("tmp");
     plant(&leftover, "from a crash");
     shared.replica("a");
-    assert!(!segment.exists() && !leftover.exists());
+    assert!(!leftover.exists());
     let mut new = shared.replica("new");
     assert_eq!(new.store().len(), 1);
     assert_eq!(read_file(&mut new, &file).unwrap(), film());
+}
+
+#[test]
+fn zero_filled_copy_does_not_suppress_a_file() {
+    let shared = SharedFolder::new();
+    let (_, file) = write_film(&mut shared.replica("a"));
+    read_file(&mut shared.replica("b"), &file).unwrap();
+    // The first round damages a copy that its reader has verified, and the second an own copy.
+    for reader in ["first", "second"] {
+        for (path, bytes) in snapshot(&shared.stored("spaces/files")) {
+            if path.extension().is_none() {
+                fs::write(path, vec![0; bytes.len()]).unwrap();
+            }
+        }
+        shared.replica("b");
+        let read = read_file(&mut shared.replica(reader), &file);
+        assert_eq!(read.unwrap(), film());
+    }
+}
+
+#[test]
+fn downloaded_file_is_pushed_without_a_new_version() {
+    let shared = SharedFolder::new();
+    let mut source = shared.replica("a");
+    let id = write_film(&mut source).1.reference.id;
+    source.sync_mirrors().unwrap();
+    fs::remove_dir_all(shared.stored("spaces/files")).unwrap();
+    let mut replica = shared.replica("b");
+    let (from, to) = (
+        source.sync_mut().files_mut(),
+        replica.sync_mut().files_mut(),
+    );
+    to.begin(&from.chunk_list(&id).unwrap().unwrap()).unwrap();
+    for index in 0..2 {
+        let chunk = from.chunk(&id, index).unwrap().unwrap();
+        to.put_chunk(&id, index, &chunk).unwrap();
+    }
+    replica.sync_mirrors().unwrap();
+    assert_eq!(snapshot(&shared.stored("spaces/files")).len(), 2);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn known_segments_and_files_are_not_read_again() {
+    let bytes_read = || -> usize {
+        let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+        counters.split_whitespace().nth(1).unwrap().parse().unwrap()
+    };
+    let shared = SharedFolder::new();
+    let (_, file) = write_film(&mut shared.replica("a"));
+    let junk = format!(r#"{{"id":"{}"}}"#, "x".repeat(100_000));
+    plant_segment(&shared.stored("spaces/{id}/0"), 1, &[junk.into()]);
+    read_file(&mut shared.replica("b"), &file).unwrap();
+    let before = bytes_read();
+    shared.replica("b").sync_mirrors().unwrap();
+    assert!(bytes_read() - before < 50_000);
+}
+
+#[test]
+fn new_mirror_bypasses_the_cache_and_a_failing_file_does_not_block_others() {
+    let (shared, mut ids) = (SharedFolder::new(), Vec::new());
+    let drive = shared.path("drive");
+    shared.open("b").add_mirror(&drive).unwrap();
+    write_note(&mut shared.replica("b"), "reveals the store writer id");
+    let segment = shared.segments().remove(0);
+    let writer = segment.parent().unwrap().file_name().unwrap();
+    let files = drive.join(format!("files/{}", shared.entry.space.id()));
+    let mut source = shared.replica("a");
+    for _ in 0..8 {
+        ids.push(write_film(&mut source).1.reference.id.to_string());
+    }
+    drop(source);
+    for id in &ids[1..] {
+        fs::create_dir_all(files.join(writer).join(id)).unwrap();
+    }
+    shared.replica("b");
+    assert!(files.join(writer).join(&ids[0]).is_file());
+    let cached: usize = snapshot(&shared.path("b")).values().map(Vec::len).sum();
+    assert!(cached < film().len());
 }
 
 #[test]
@@ -91,6 +170,8 @@ fn unplugged_mirror_warns_and_catches_up() {
     shared.open("a").add_mirror(&drive).unwrap();
     let mut replica = shared.replica("a");
     fs::rename(&drive, &unplugged).unwrap();
+    // An empty mount point remains.
+    fs::create_dir(&drive).unwrap();
     // The mirror also gets a file that this device has never read.
     let (_, file) = write_film(&mut shared.replica("b"));
     write_note(&mut replica, "offline");
@@ -101,7 +182,7 @@ fn unplugged_mirror_warns_and_catches_up() {
         warnings.len() == 1 && warnings[0].contains("drive"),
         "{warnings:?}"
     );
-    assert!(!drive.exists());
+    fs::remove_dir(&drive).unwrap();
 
     fs::rename(&unplugged, &drive).unwrap();
     drop(replica);

@@ -4,4 +4,5 @@ mod accounts;
 mod format;
 mod hostile;
 mod mirrors;
+mod recovery;
 mod sharing;

@@ -95,6 +95,18 @@ fn saving_a_stale_entry_keeps_another_clients_key() {
 }
 
 #[test]
+fn update_keeps_another_clients_settings() {
+    let shared = SharedFolder::new();
+    let (a, b, id) = (shared.open("a"), shared.open("b"), shared.entry.space.id());
+    a.update_space(id, |entry| entry.invite_secret = Some([7; 32]))
+        .unwrap();
+    b.update_space(id, |entry| entry.nodes.push("wss://b.example".into()))
+        .unwrap();
+    let entry = a.space(id).unwrap();
+    assert_eq!((entry.invite_secret, entry.nodes.len()), (Some([7; 32]), 1));
+}
+
+#[test]
 fn added_and_removed_spaces_are_followed() {
     let shared = SharedFolder::new();
     let (a, b, id) = (shared.open("a"), shared.open("b"), shared.entry.space.id());
