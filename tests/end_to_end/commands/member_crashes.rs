@@ -5,6 +5,10 @@
 //! on a fresh copy of the device just before that system call. A killed `write` is also checked with
 //! half of its bytes written. To cover another command, prepare a [`Device`] and call
 //! [`Device::kill_at_every_change`]. This simulates a crash of the process, not a power failure.
+#![allow(
+    clippy::print_stdout,
+    reason = "the last kill point explains a failure"
+)]
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::{self, OpenOptions};

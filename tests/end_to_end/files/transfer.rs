@@ -120,20 +120,16 @@ async fn assert_upload_resumes(mut fixture: FileFixture) {
             .drive(&mut fixture.device, timeout, |_| false);
         driven.await.expect_err("the call only ends by timing out");
     }
-    let served = fixture
-        .device
-        .sync()
-        .chunks_served(&node, &file.reference.id);
+    let stored = stored_chunks(&fixture.kit.metrics().await);
     fixture.kit.restart().await;
     fixture.resume_upload(&file).await;
     let later = fixture
         .device
         .sync()
         .chunks_served(&node, &file.reference.id);
-    let refetched = served + later - 65;
     assert!(
-        refetched <= 20,
-        "{refetched} of 65 chunks were fetched again"
+        later <= 65 - stored,
+        "{later} of 65 chunks were fetched after {stored} were stored"
     );
     assert!(fixture.download(&file).await == bytes);
     fixture.kit.finish().await;
