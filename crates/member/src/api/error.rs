@@ -171,6 +171,12 @@ impl MemberError {
         self.disconnect_reason() == Some(DisconnectReason::Closed(Close::NotAReader.code()))
     }
 
+    /// Returns whether a host ended a sync in the way that it disconnects former members (04 §6.3).
+    pub fn is_former_member(&self) -> bool {
+        matches!(self, MemberError::Sync { .. })
+            && self.disconnect_reason() == Some(DisconnectReason::Closed(1000))
+    }
+
     /// Classifies a failed connection for reconnecting. Returns `None` for other errors.
     pub fn disconnect_reason(&self) -> Option<DisconnectReason> {
         match self {

@@ -131,8 +131,10 @@ impl Member {
         drop(replica);
         let earlier_notices = self.notices.len();
         self.sync_with_any_host(space).await?;
-        let is_failure = |notice: &Notice| matches!(notice, Notice::Failed(_));
-        if places.len() == refusals.len() && self.notices[earlier_notices..].iter().any(is_failure)
+        if places.len() == refusals.len()
+            && self.notices[earlier_notices..]
+                .iter()
+                .any(Notice::is_failure)
         {
             return Err(MemberError::NoMailbox(refusals));
         }

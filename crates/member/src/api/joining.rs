@@ -230,8 +230,9 @@ impl Member {
                 }
             }
         }
-        entry.invite_secret = None;
-        self.folder.save_space(entry)?;
+        self.update_entry(entry, |entry| {
+            entry.invite_secret.take_if(|saved| *saved == secret);
+        })?;
         Ok(written)
     }
 }

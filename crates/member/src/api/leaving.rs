@@ -7,13 +7,9 @@ use minca_record::json::Text;
 use super::registry::record_membership;
 use super::sync::{Hosting, close_after_error};
 use super::{Member, MemberError, Notice, Result, nodes_to_dial};
-use crate::client::reconnect::DisconnectReason;
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::hosts::{links, memberships};
 use crate::replica::{Replica, access, cutoff};
-
-/// The close code with which a host disconnects a former member (04 §6.3).
-const FORMER_MEMBER: DisconnectReason = DisconnectReason::Closed(1000);
 
 impl Member {
     /// Leaves a space: uploads this device's writes and the account's removal, deletes the local
@@ -60,8 +56,6 @@ impl Member {
         left_at: &Text,
     ) -> Result<bool> {
         let Some(mut entry) = self.entry(space)? else {
-            // Completes an interrupted removal, or one by another client of the folder.
-            self.folder.remove_space(space)?;
             return Ok(true);
         };
         let mut replica = self.open(&entry)?;
@@ -160,10 +154,8 @@ impl Member {
 
 /// Returns whether a failed sync shows that the host treats the account as a former member.
 fn knows_of_removal(error: &MemberError, replica: &Replica) -> bool {
-    let is_disconnected = matches!(error, MemberError::Sync { .. })
-        && error.disconnect_reason() == Some(FORMER_MEMBER);
     let account = replica.device().account().did();
-    is_disconnected
+    error.is_former_member()
         || (error.is_admission_denied()
             && replica.gatekeeper().history().is_former_member(&account))
 }

@@ -75,7 +75,12 @@ impl Member {
         &self.folder
     }
 
-    /// Takes the side effects and non-fatal failures of the calls so far.
+    /// Returns the side effects and non-fatal failures of the calls so far.
+    pub fn notices(&self) -> &[Notice] {
+        &self.notices
+    }
+
+    /// Takes the [`notices`](Member::notices).
     pub fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.notices)
     }
@@ -128,9 +133,17 @@ impl Member {
         }
     }
 
+    /// Applies `change` to an entry and to the folder's copy, which another client may have changed.
+    fn update_entry(&self, entry: &mut SpaceEntry, change: impl Fn(&mut SpaceEntry)) -> Result<()> {
+        change(entry);
+        Ok(self.folder.update_space(entry.space.id(), change)?)
+    }
+
     /// Returns the entry of an account space, adding it to the folder if necessary.
     fn account_entry(&self, space: Space, purpose: Purpose) -> Result<SpaceEntry> {
-        if let Some(entry) = self.entry(space.id())? {
+        if let Some(mut entry) = self.entry(space.id())? {
+            // The key is derived, so it does not depend on the folder's copy.
+            entry.space = space;
             return Ok(entry);
         }
         let mut entry = SpaceEntry::new(space, Vec::new());

@@ -12,7 +12,7 @@ use crate::replica::{MaintenanceEvent, Replica, WriteError};
 /// form is a sentence that may quote untrusted text.
 #[derive(Debug)]
 pub enum Notice {
-    /// A copy of this device used its key, so it switched to a new one.
+    /// The device lacked versions that its key had signed, so it switched to a new key.
     DeviceKeyReplaced,
     /// The account joined a space with this role.
     Joined(String),
@@ -37,6 +37,11 @@ pub enum Notice {
 }
 
 impl Notice {
+    /// Returns whether something that the user asked for did not happen.
+    pub fn is_failure(&self) -> bool {
+        matches!(self, Notice::Failed(_) | Notice::JoinFailed(_))
+    }
+
     /// Returns a notice for a member whose device cannot make a key change that is due.
     pub(crate) fn for_exposed_key(replica: &Replica) -> Option<Notice> {
         let account = replica.device().account().did();
@@ -50,7 +55,7 @@ impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Notice::DeviceKeyReplaced => f.write_str(
-                "A copy of this device used the same key; this device now uses a new one.",
+                "This device has a new signing key, because it was copied, restored or rejoined a space.",
             ),
             Notice::Joined(role) => write!(f, "Joined as {role}"),
             Notice::InviteNotSynced => {

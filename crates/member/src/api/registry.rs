@@ -13,7 +13,7 @@ impl Member {
     /// Opens the account registry. It exists once the device has used a host or created a link.
     pub(super) fn registry(&mut self) -> Result<Option<Replica>> {
         let id = account_spaces::registry(self.folder.account())?.id();
-        self.entry(id)?.map(|entry| self.open(&entry)).transpose()
+        self.entry(id)?.map(|_| self.open_registry()).transpose()
     }
 
     pub(super) fn registry_entry(&self) -> Result<SpaceEntry> {

@@ -227,9 +227,9 @@ impl Member {
             let submitted = subscription.put_pass(keys.constitution(), keys.current_key());
             status = submitted.await?.status;
         }
-        if entry.add_node(&info.node()) {
-            self.folder.save_space(&entry)?;
-        }
+        self.update_entry(&mut entry, |entry| {
+            entry.add_node(&info.node());
+        })?;
         // List the host even if the account also subscribes there, since that may end.
         let nodes = (&[info.node()][..], &entry.invited_nodes[..]);
         memberships::save(

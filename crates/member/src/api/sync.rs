@@ -159,9 +159,10 @@ impl Member {
                     true => node.clone(),
                     false => format!("{node}#{}", stats.node),
                 };
-                entry.remove_node(&pinned);
-                entry.nodes.push(pinned);
-                self.folder.save_space(entry)?;
+                self.update_entry(entry, |entry| {
+                    entry.remove_node(&pinned);
+                    entry.nodes.push(pinned.clone());
+                })?;
             }
             outcomes.push(SyncOutcome {
                 space: entry.space.id(),
@@ -238,10 +239,12 @@ impl Member {
         let url = parse_node_url(node)?;
         let connection = Box::pin(Connection::open(&url, replica, Options::default())).await?;
         if url.pin().is_none() {
-            for known in entry.nodes.iter_mut().filter(|known| *known == node) {
-                *known = pinned_url(&url, connection.node());
-            }
-            self.folder.save_space(entry)?;
+            let pinned = pinned_url(&url, connection.node());
+            self.update_entry(entry, |entry| {
+                for known in entry.nodes.iter_mut().filter(|known| *known == node) {
+                    known.clone_from(&pinned);
+                }
+            })?;
         }
         Ok(connection)
     }

@@ -10,11 +10,10 @@ use crate::{Member, MemberError};
 const CHECK_URL: &str = "Check that the URL is that of a host that accepts subscriptions";
 
 /// The remedy for close code 4003, which has several causes.
-const ADMISSION_DENIED: &str = "The host may still be restoring this space, or this device's clock \
-    may be wrong: check it and retry in a minute. Otherwise the host does not store the space (see \
-    `holdfast member host status`), or the account was removed (`holdfast member leave --force` drops \
-    the space). A view-only invite ends when the space's key \
-    changes: pass a new one to `holdfast member join`";
+const ADMISSION_DENIED: &str = "The account may have been removed (`holdfast member leave --force` \
+    drops the space), or its invite predates a key change (pass a new one to `holdfast member \
+    join`). Otherwise the host does not store the space (see `holdfast member host status`) or is \
+    still restoring it, or this device's clock is wrong";
 
 /// Appends the remedy to a command's error, if it is one of the library's.
 pub(super) fn add_hint(error: anyhow::Error) -> anyhow::Error {
@@ -96,6 +95,9 @@ fn hint(error: &MemberError) -> Option<String> {
         }
         MemberError::LinkTooLarge(_) => "Omit `--link` for a long invite".to_owned(),
         MemberError::NoMailbox(_) => "Try again later, or use a long invite".to_owned(),
+        error if error.is_former_member() => {
+            "This account is no longer a member: `holdfast member leave` drops the space".to_owned()
+        }
         error if error.is_admission_denied() => ADMISSION_DENIED.to_owned(),
         _ => return None,
     })

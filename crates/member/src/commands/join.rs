@@ -67,7 +67,8 @@ pub(super) async fn join(folder: &FolderArgs, args: &JoinArgs, out: Output<'_>) 
     }
     writeln!(out, "  id       {}", entry.space.id())?;
     writeln!(out, "  as       {account}")?;
-    let nodes = [entry.nodes, entry.invited_nodes].concat();
+    let mut nodes = [entry.nodes, entry.invited_nodes].concat();
+    nodes.dedup();
     for node in &nodes {
         writeln!(out, "  host     {}", escape_control(node))?;
     }

@@ -57,9 +57,11 @@ pub(super) fn with_hint<T>(result: Result<T, WriteError>) -> Result<T> {
 pub(super) fn write_hint(error: &WriteError) -> Option<&'static str> {
     Some(match error {
         WriteError::DeviceKeyReused => "Run `holdfast member sync` to give this device a new key",
+        WriteError::NotMember => {
+            "Nothing was written. If you have just joined, run `holdfast member sync` first"
+        }
         WriteError::ChangeRefused(_)
         | WriteError::ChangeNotGranted { .. }
-        | WriteError::NotMember
         | WriteError::NotGranted { .. } => {
             "Nothing was written. Run `holdfast member access` to see the permissions known to \
              this device"

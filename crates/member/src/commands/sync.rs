@@ -10,7 +10,7 @@ use minca_record::json::{Object, Value};
 use super::args::SpaceSelector;
 use super::hints::{explain, print_notices, take_messages};
 use super::output::{Output, app_records, display_name, escape_control, print_json};
-use crate::api::{SyncOutcome, nodes_to_dial};
+use crate::api::{Notice, SyncOutcome, nodes_to_dial};
 use crate::client::reconnect::{ReconnectBackoff, requires_smaller_messages};
 use crate::client::{Connection, ConnectionError};
 use crate::folder::entry::SpaceEntry;
@@ -54,6 +54,7 @@ pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Re
         Some(space) => Box::pin(member.sync(space, &args.node)).await,
         None => Box::pin(member.sync_all()).await,
     };
+    let is_incomplete = member.notices().iter().any(Notice::is_failure);
     if !outcomes
         .as_ref()
         .is_ok_and(|outcomes| args.json && !outcomes.is_empty())
@@ -66,7 +67,15 @@ pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Re
         print_notices(&mut member, args.json, out)?;
         bail!(MemberError::NoHost);
     }
-    outcomes.retain(|outcome| !is_local(outcome));
+    for local in outcomes.extract_if(.., |outcome| is_local(outcome)) {
+        if !args.json {
+            writeln!(
+                out,
+                "Skipped {}, which has no host",
+                space_name(&member, local.space)
+            )?;
+        }
+    }
     if outcomes.is_empty() && !args.json {
         writeln!(out, "This member has no spaces to sync.")?;
     }
@@ -84,6 +93,7 @@ pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Re
         .filter(|outcome| outcome.result.is_err())
         .count()
     {
+        0 if is_incomplete => bail!("the sync is incomplete: see the messages above"),
         0 => Ok(()),
         failed => bail!("the sync failed for {failed} of {} hosts", outcomes.len()),
     }

@@ -84,7 +84,7 @@ impl FolderArgs {
     }
 
     /// Opens `account`, or the selected account for `None`. Creates the account if the folder is
-    /// empty or `--account` is an unused name, and then prints a notice, to standard error for `json`.
+    /// empty, or adds `account` if `--account` is an unused name, and then prints a notice, to standard error for `json`.
     pub(super) fn open_or_create(
         &self,
         account: Option<Account>,
@@ -100,8 +100,8 @@ impl FolderArgs {
             return self.unlock(&data, &data.select(Some(&did.to_string()))?, account);
         }
         match (self.selects_any(&accounts), account) {
-            (true, None) => self.unlock(&data, &self.select(&data)?, None),
-            (true, Some(_)) => bail!(
+            (_, None) if !accounts.is_empty() => self.unlock(&data, &self.select(&data)?, None),
+            (true, _) => bail!(
                 "{} belongs to a different account: use another --folder, or add this account with \
                  --account NAME",
                 self.folder.display()

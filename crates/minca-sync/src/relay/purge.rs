@@ -48,7 +48,7 @@ impl Purge {
     /// [`Refusal::NotOwner`].
     pub fn verify(&self, topic: &str, nonce: &str) -> Result<Option<Vec<[u8; 32]>>, Refusal> {
         let label = purge_label(topic, nonce, self.ids.as_deref());
-        let is_valid = inbox_topic(&base64url::encode(self.key)) == topic
+        let is_valid = inbox_topic(&base64url::encode(&self.key)) == topic
             && ParsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, self.key)
                 .is_ok_and(|key| key.verify_sig(label.as_bytes(), &self.signature).is_ok());
         if !is_valid {

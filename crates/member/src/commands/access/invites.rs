@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use minca_record::json::Object;
 
@@ -15,7 +15,8 @@ use crate::commands::output::{Output, SAVED_LOCALLY, print_json};
 /// `holdfast member invite`
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum InviteCommand {
-    /// Create and print an invite for a role. Anyone who has it can join until it is closed.
+    /// Create and print an invite for a role. Anyone who has it can join until it is closed or a
+    /// private space's key changes.
     Open {
         /// The role that the invite grants.
         role: String,
@@ -36,7 +37,7 @@ pub(crate) struct CreateArgs {
     #[arg(long)]
     link: bool,
     /// How long the link lasts, such as `12h` or `30d`. The default is 7 days.
-    #[arg(long, requires = "link", value_parser = humantime::parse_duration)]
+    #[arg(long, requires = "link", value_parser = parse_lifetime)]
     expires: Option<Duration>,
     #[command(flatten)]
     common: CommonArgs,
@@ -108,11 +109,17 @@ async fn create(
 }
 
 fn close(member: &mut Member, args: &CloseArgs, out: Output<'_>) -> Result<()> {
-    let space = args.common.selector.find(member.folder())?.space.id();
-    let (outcome, message) = match member.close_invite(space, &args.invite)? {
+    let space = args.common.selector.find(member.folder())?.space;
+    let still_readable = match space.is_private() {
+        true => {
+            "\nIts holders can still read the space until you run `holdfast member key change`."
+        }
+        false => "",
+    };
+    let (outcome, message) = match member.close_invite(space.id(), &args.invite)? {
         Closing::Closed(key) => (
             "closed",
-            format!("Closed the invite {key}\n{SAVED_LOCALLY}"),
+            format!("Closed the invite {key}{still_readable}\n{SAVED_LOCALLY}"),
         ),
         Closing::AlreadyClosed => ("alreadyClosed", "The invite was already closed.".to_owned()),
         Closing::LinkWithdrawn => (
@@ -127,4 +134,13 @@ fn close(member: &mut Member, args: &CloseArgs, out: Output<'_>) -> Result<()> {
         true => print_json(out, &Object::from([("outcome", outcome)])),
         false => Ok(writeln!(out, "{message}")?),
     }
+}
+
+fn parse_lifetime(text: &str) -> Result<Duration> {
+    let lifetime = humantime::parse_duration(text)?;
+    ensure!(
+        lifetime >= Duration::from_secs(1),
+        "a link must last at least 1s"
+    );
+    Ok(lifetime)
 }

@@ -2,7 +2,9 @@
 
 use minca_record::json::{Object, Text, Value};
 
-use crate::support::cli::{copy_folder, json_lines, open_folder, run_ok, str_field};
+use crate::support::cli::{
+    copy_folder, json_lines, open_folder, run_ok, run_with_output, str_field,
+};
 use crate::support::group::TestGroup;
 
 fn readable(notes: &[&str]) -> Vec<Option<String>> {
@@ -171,7 +173,8 @@ async fn invite_admits_members_until_it_is_closed() {
     assert!(output.contains(&key));
     group.sync(&[0]).await;
     let late = group.join(&invite).await;
-    let output = group.sync(&[late]).await;
+    let (output, result) = run_with_output(&group.folders[late], &["sync"]).await;
+    assert!(result.is_err());
     assert!(
         output.contains("Could not join") && output.contains("closed"),
         "{output}"
