@@ -264,6 +264,7 @@ impl Replica {
             .map(|path| Mirror::open(path, self, &config))
             .collect();
         let files = all.iter().map(|mirror| mirror.files.mirror.clone());
+        #[expect(clippy::disallowed_methods, reason = "bounded by the number of files")]
         let (completed, newly_cached) = channel();
         let files = MirroredFileStore::new(cache, files.collect(), completed);
         self.sync
