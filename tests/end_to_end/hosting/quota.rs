@@ -7,7 +7,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 use testkit::eventually;
 
-use crate::support::{FREE_HOSTING, Kit, member, register_secrets, try_member};
+use crate::support::{FREE_HOSTING, Kit, member, register_secrets, run_member, try_member};
 
 /// The subscription's status, as signed by the host.
 async fn status(device: &Path) -> Value {
@@ -37,6 +37,15 @@ async fn assert_file_refused(device: &Path, content: &str) {
         format!("{refused:#}").contains("host status"),
         "{refused:#}"
     );
+}
+
+/// Syncs while the host refuses a file. That error is reported only once the records are in sync.
+async fn sync_records_only(device: &Path) {
+    let mut out = Vec::new();
+    let synced = run_member(device, &["sync", "--timeout", "3"], &mut out).await;
+    let out = String::from_utf8(out).unwrap();
+    assert!(synced.is_err(), "{out}");
+    assert!(out.contains("did not fetch all files"), "{out}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -71,20 +80,22 @@ async fn an_account_over_quota_is_reported_full_and_recovers_by_deleting() {
     assert_eq!(full["full"], true);
     // Hosted spaces still sync records. A new space would have to wait.
     member(&device, &["write", "app.note", "\"while it is full\""]).await;
-    member(&device, &["sync"]).await;
+    sync_records_only(&device).await;
     // Files have to wait too.
     assert_file_refused(&device, "a picture").await;
 
     set_quota(&kit, subscription, bytes / 3).await;
     let key = written["key"].as_str().unwrap();
     member(&device, &["delete", key]).await;
-    member(&device, &["sync"]).await;
+    // The delete arrives, but the sync fails: the film still does not fit, and the host asks peers
+    // to redial when the space's quota state changes.
+    let sync = ["sync", "--timeout", "3"];
+    try_member(&device, &sync).await.unwrap_err();
 
     // Usage is measured again and is now below the quota, so files are accepted.
     set_quota(&kit, subscription, bytes / 3).await;
     let recovered = status(&device).await;
     assert_eq!(recovered["full"], false);
-    member(&device, &["sync"]).await;
     put(&device, "a picture", "20").await.unwrap();
     kit.finish().await;
 }

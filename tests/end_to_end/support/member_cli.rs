@@ -38,14 +38,19 @@ pub fn open_folder(folder: &Path) -> MemberFolder {
     MemberFolder::open(folder, &state_dir(folder), None).unwrap()
 }
 
-pub async fn try_member(folder: &Path, line: &[&str]) -> anyhow::Result<String> {
+/// Runs a command and writes its output to `out`, also if it fails.
+pub async fn run_member(folder: &Path, line: &[&str], out: &mut Vec<u8>) -> anyhow::Result<()> {
     let flags = folder_flags(folder);
     let start = ["member"]
         .into_iter()
         .chain(flags.iter().map(String::as_str));
     let line = start.chain(line.iter().copied());
+    run(Cli::try_parse_from(line)?.member, out).await
+}
+
+pub async fn try_member(folder: &Path, line: &[&str]) -> anyhow::Result<String> {
     let mut out = Vec::new();
-    run(Cli::try_parse_from(line)?.member, &mut out).await?;
+    run_member(folder, line, &mut out).await?;
     Ok(String::from_utf8(out)?)
 }
 
