@@ -1,0 +1,1 @@
+//! End-to-end encrypted, versioned folder sync through a Minca host.
