@@ -1,0 +1,206 @@
+//! The causally closed op set, and the algebra of its versions (hub §3.1–3.3, §4.3).
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use crate::graph::Graph;
+use crate::{Fold, Frontier, NodeId, Op, OpId, Rejection, ReplicaId, Tree};
+
+/// A version names an op that the history lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the version includes op {0}, which has not been received; sync first")]
+pub struct MissingOp(pub OpId);
+
+/// The relation of one version to another (hub §3.2).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Relation {
+    Equal,
+    /// The first version is a strict subset of the second.
+    Ancestor,
+    /// The first version is a strict superset of the second.
+    Descendant,
+    Concurrent,
+}
+
+/// A grow-only, causally closed set of ops. To persist it, store [`ops`](Self::ops) and insert them
+/// again. For ops that arrive out of order, use an [`Inbox`](crate::Inbox).
+#[derive(Clone, Debug, Default)]
+pub struct History {
+    ops: Vec<Op>,
+    positions: HashMap<OpId, usize>,
+    graph: Graph,
+    heads: BTreeSet<OpId>,
+}
+
+impl History {
+    /// The empty history.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Allocates room for `additional` more ops.
+    pub fn reserve(&mut self, additional: usize) {
+        self.ops.reserve(additional);
+        self.positions.reserve(additional);
+    }
+
+    /// Adds an op whose dependencies are all present. Returns `false` for a duplicate. An error
+    /// leaves the history unchanged.
+    pub fn insert(&mut self, op: Op) -> Result<bool, Rejection> {
+        match self.get(op.id) {
+            Some(known) if *known == op => return Ok(false),
+            Some(_) => return Err(Rejection::Equivocation),
+            None => op.check()?,
+        }
+        let deps = self.resolve(&op.deps);
+        let deps = deps.map_err(|MissingOp(dep)| Rejection::MissingDependency { dep })?;
+        self.graph.push(&deps);
+        self.heads.insert(op.id);
+        for dep in op.deps.iter() {
+            self.heads.remove(dep);
+        }
+        self.positions.insert(op.id, self.ops.len());
+        self.ops.push(op);
+        Ok(true)
+    }
+
+    /// All ops in insertion order, in which every op follows its dependencies.
+    pub fn ops(&self) -> &[Op] {
+        &self.ops
+    }
+
+    /// The op with this id.
+    pub fn get(&self, id: OpId) -> Option<&Op> {
+        self.position(id).map(|at| &self.ops[at])
+    }
+
+    /// Whether the history has this op.
+    pub fn contains(&self, id: OpId) -> bool {
+        self.position(id).is_some()
+    }
+
+    /// Whether the history has every op of `version`.
+    pub fn has_version(&self, version: &Frontier) -> bool {
+        version.iter().all(|&id| self.contains(id))
+    }
+
+    /// The version that consists of all ops.
+    pub fn frontier(&self) -> Frontier {
+        self.heads.iter().copied().collect()
+    }
+
+    /// The greatest counter of any op, or 0.
+    pub fn max_counter(&self) -> u64 {
+        self.heads.last().map_or(0, |id| id.counter)
+    }
+
+    /// Whether `later` depends on `earlier`, directly or not. False if either is unknown.
+    pub fn precedes(&self, earlier: OpId, later: OpId) -> bool {
+        earlier < later
+            && (self.position(later).zip(self.position(earlier)))
+                .is_some_and(|(later, earlier)| self.graph.reaches(later, earlier))
+    }
+
+    /// The canonical frontier of the smallest version that contains `ops`.
+    pub fn canonical(&self, ops: &[OpId]) -> Result<Frontier, MissingOp> {
+        Ok(self.maximal(self.resolve(ops)?))
+    }
+
+    /// The union of two versions.
+    pub fn merge(&self, a: &Frontier, b: &Frontier) -> Result<Frontier, MissingOp> {
+        self.canonical(&[&a[..], &b[..]].concat())
+    }
+
+    /// The intersection of two versions: their greatest common ancestor.
+    pub fn meet(&self, a: &Frontier, b: &Frontier) -> Result<Frontier, MissingOp> {
+        let [_, boundary] = self.graph.difference(self.resolve(a)?, self.resolve(b)?);
+        Ok(self.maximal(boundary))
+    }
+
+    /// Whether `version` contains every op of `other`.
+    pub fn includes(&self, version: &Frontier, other: &Frontier) -> Result<bool, MissingOp> {
+        let mut closure = self.graph.closure(self.resolve(version)?);
+        let other = self.resolve(other)?;
+        Ok(other.into_iter().all(|op| closure.contains(op)))
+    }
+
+    /// The relation of `a` to `b`.
+    pub fn compare(&self, a: &Frontier, b: &Frontier) -> Result<Relation, MissingOp> {
+        Ok(match (self.includes(a, b)?, self.includes(b, a)?) {
+            (true, true) => Relation::Equal,
+            (false, true) => Relation::Ancestor,
+            (true, false) => Relation::Descendant,
+            (false, false) => Relation::Concurrent,
+        })
+    }
+
+    /// The ops of `version`, sorted by id.
+    pub fn closure(&self, version: &Frontier) -> Result<Vec<&Op>, MissingOp> {
+        self.difference(version, &Frontier::default())
+    }
+
+    /// The ops of `version` that are not in `base`, sorted by id. The cost depends on their number,
+    /// not on the size of the history.
+    pub fn difference(&self, version: &Frontier, base: &Frontier) -> Result<Vec<&Op>, MissingOp> {
+        Ok(self.sorted_difference(self.resolve(version)?, self.resolve(base)?))
+    }
+
+    /// The ops to send to a peer that is at version `have`, sorted by id (hub §4.3). Unknown ids in
+    /// `have` are ignored, so the peer may already have some of the ops.
+    pub fn delta(&self, have: &Frontier) -> Vec<&Op> {
+        let known = |ids: &[OpId]| ids.iter().filter_map(|&id| self.position(id)).collect();
+        self.sorted_difference(known(&self.frontier()), known(have))
+    }
+
+    /// The greatest counter of each replica in `version`. This is only a summary (hub §2.6).
+    pub fn version_vector(
+        &self,
+        version: &Frontier,
+    ) -> Result<BTreeMap<ReplicaId, u64>, MissingOp> {
+        let mut vector = BTreeMap::new();
+        for op in self.closure(version)? {
+            vector.insert(op.id.replica, op.id.counter);
+        }
+        Ok(vector)
+    }
+
+    /// The ops of `version` that create or target `node`, sorted by id. Scans the whole version.
+    pub fn ops_on(&self, node: NodeId, version: &Frontier) -> Result<Vec<&Op>, MissingOp> {
+        let mut ops = self.closure(version)?;
+        ops.retain(|op| op.node() == node);
+        Ok(ops)
+    }
+
+    /// The state and conflicts of `version`, folded from the start. To follow a changing version,
+    /// keep a [`Fold`].
+    pub fn tree(&self, version: &Frontier) -> Result<Tree, MissingOp> {
+        let mut fold = Fold::new();
+        fold.update(self, version)?;
+        Ok(fold.into_tree(self))
+    }
+
+    fn position(&self, id: OpId) -> Option<usize> {
+        // Most ops depend on the op that was inserted just before them.
+        match self.ops.last() {
+            Some(last) if last.id == id => Some(self.ops.len() - 1),
+            _ => self.positions.get(&id).copied(),
+        }
+    }
+
+    fn resolve(&self, ids: &[OpId]) -> Result<Vec<usize>, MissingOp> {
+        let positions = ids.iter().map(|&id| self.position(id).ok_or(MissingOp(id)));
+        positions.collect()
+    }
+
+    fn maximal(&self, ops: Vec<usize>) -> Frontier {
+        let maximal = self.graph.maximal(ops);
+        maximal.into_iter().map(|at| self.ops[at].id).collect()
+    }
+
+    fn sorted_difference(&self, heads: Vec<usize>, known: Vec<usize>) -> Vec<&Op> {
+        let [outside, _] = self.graph.difference(heads, known);
+        let mut ops: Vec<_> = outside.into_iter().rev().map(|at| &self.ops[at]).collect();
+        // The stable sort is linear on the long sorted runs of insertion order.
+        ops.sort_by_key(|op| op.id);
+        ops
+    }
+}

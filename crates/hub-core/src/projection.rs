@@ -1,0 +1,147 @@
+//! The paths of a version, and the changes between two versions (hub §1.5).
+
+use std::collections::HashMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{BlobId, Kind, NodeId};
+
+/// The length limit of a projected path. Longer paths cannot be checked out, and their total size
+/// would be quadratic in the depth of the tree.
+pub const MAX_PATH_BYTES: usize = 4096;
+
+/// The node at a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    pub node: NodeId,
+    pub kind: Kind,
+    /// [`BlobId::EMPTY`] for a directory.
+    pub blob: BlobId,
+}
+
+/// The live nodes by path. Paths are relative, like `a/b`, and the root has no entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Projection {
+    entries: Vec<(String, Entry)>,
+    too_long: Vec<NodeId>,
+}
+
+/// The change of one node between two projections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change<'a> {
+    Added {
+        path: &'a str,
+        entry: Entry,
+    },
+    Removed {
+        path: &'a str,
+        entry: Entry,
+    },
+    Modified {
+        path: &'a str,
+        entry: Entry,
+        old_blob: BlobId,
+    },
+    /// The node has another parent or name. Descendants that merely follow it are not listed.
+    Moved {
+        from: &'a str,
+        path: &'a str,
+        entry: Entry,
+    },
+}
+
+impl<'a> Change<'a> {
+    /// The new path, or the old path of a removed node.
+    pub fn path(&self) -> &'a str {
+        match self {
+            Self::Added { path, .. }
+            | Self::Removed { path, .. }
+            | Self::Modified { path, .. }
+            | Self::Moved { path, .. } => path,
+        }
+    }
+}
+
+impl Projection {
+    pub(crate) fn new(mut entries: Vec<(String, Entry)>, too_long: Vec<NodeId>) -> Self {
+        entries.sort_by(|a, b| a.0.cmp(&b.0));
+        Self { entries, too_long }
+    }
+
+    /// The entry at `path`.
+    pub fn get(&self, path: &str) -> Option<&Entry> {
+        let found = self.entries.binary_search_by_key(&path, |(path, _)| path);
+        found.ok().map(|at| &self.entries[at].1)
+    }
+
+    /// The entries in byte order of their paths, so a directory precedes its contents.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, &Entry)> + ExactSizeIterator {
+        (self.entries.iter()).map(|(path, entry)| (path.as_str(), entry))
+    }
+
+    /// The number of entries.
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Whether there are no entries.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// The live nodes that are omitted, with their descendants, because of [`MAX_PATH_BYTES`].
+    pub fn too_long(&self) -> &[NodeId] {
+        &self.too_long
+    }
+
+    /// The changes from this projection to `new`, sorted by path. A file that was both moved and
+    /// modified has two changes.
+    pub fn diff<'a>(&'a self, new: &'a Self) -> Vec<Change<'a>> {
+        let by_node = self
+            .iter()
+            .map(|(path, entry)| (entry.node, (path, *entry)));
+        let mut old: HashMap<_, _> = by_node.collect();
+        let mut changes = Vec::new();
+        for (path, &entry) in new.iter() {
+            let Some((from, Entry { blob: old_blob, .. })) = old.remove(&entry.node) else {
+                changes.push(Change::Added { path, entry });
+                continue;
+            };
+            if self.location(from) != new.location(path) {
+                changes.push(Change::Moved { from, path, entry });
+            }
+            if old_blob != entry.blob {
+                changes.push(Change::Modified {
+                    path,
+                    entry,
+                    old_blob,
+                });
+            }
+        }
+        changes.extend((old.into_values()).map(|(path, entry)| Change::Removed { path, entry }));
+        changes.sort_by_key(|change| (change.path(), !matches!(change, Change::Removed { .. })));
+        changes
+    }
+
+    /// The parent node (`None` for the root) and the last component of `path`.
+    fn location<'a>(&self, path: &'a str) -> (Option<NodeId>, &'a str) {
+        match path.rsplit_once('/') {
+            Some((parent, name)) => (self.get(parent).map(|entry| entry.node), name),
+            None => (None, path),
+        }
+    }
+}
+
+/// The first free name among `name~short`, `name~long`, `name~long.1`, `name~long.2` and so on.
+pub(crate) fn suffixed_name(name: &str, node: NodeId, is_taken: impl Fn(&str) -> bool) -> String {
+    let mut candidate = format!("{name}~{}", node.short());
+    let mut attempt = 0;
+    while is_taken(&candidate) {
+        candidate = match attempt {
+            0 => format!("{name}~{node}"),
+            _ => format!("{name}~{node}.{attempt}"),
+        };
+        attempt += 1;
+    }
+    candidate
+}

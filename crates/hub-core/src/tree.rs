@@ -1,0 +1,234 @@
+//! The state of one version: its nodes, their projected names and its conflicts (hub §1, §3.3).
+
+use std::collections::{HashMap, HashSet};
+
+use crate::fold::{Effect, ROOT_SLOT, Slot, Step, TRASH_SLOT};
+use crate::projection::suffixed_name;
+use crate::{
+    BlobId, Conflict, ConflictKind, Entry, Frontier, History, Kind, MAX_PATH_BYTES, NodeId,
+    Projection, conflict, revival,
+};
+
+/// A file or directory (hub §1.2).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Node<'a> {
+    pub id: NodeId,
+    pub kind: Kind,
+    /// `None` for the root and the trash.
+    pub parent: Option<NodeId>,
+    /// The name without any collision suffix.
+    pub name: &'a str,
+    /// [`BlobId::EMPTY`] for a directory.
+    pub blob: BlobId,
+    /// Whether the node descends from the root rather than the trash.
+    pub live: bool,
+}
+
+/// The state of one version, including the nodes that edits have revived.
+#[derive(Clone, Debug)]
+pub struct Tree {
+    version: Frontier,
+    slots: Vec<Slot>,
+    slot_of: HashMap<NodeId, usize>,
+    live: Vec<bool>,
+    /// The live slots except the root, sorted by parent, name and id.
+    siblings: Vec<usize>,
+    /// The projected names of the nodes that lost a name collision.
+    suffixed: HashMap<usize, String>,
+    /// The last parent other than the trash of each node whose last move was a delete.
+    former_parents: HashMap<usize, usize>,
+    conflicts: Vec<Conflict>,
+}
+
+impl Tree {
+    pub(crate) fn new(
+        history: &History,
+        version: Frontier,
+        mut slots: Vec<Slot>,
+        slot_of: HashMap<NodeId, usize>,
+        steps: &[Step],
+    ) -> Self {
+        let mut found = Vec::new();
+        conflict::report_losers(history, steps, &slots, &mut found);
+        let live = revival::revive_edited(history, steps, &mut slots, &mut found);
+        revival::report_moved(history, steps, &slots, &live, &mut found);
+
+        let mut siblings: Vec<_> = (1..slots.len()).filter(|&slot| live[slot]).collect();
+        siblings.sort_by_key(|&slot| (slots[slot].parent, &slots[slot].name));
+        let suffixed = resolve_collisions(&slots, &siblings, &mut found);
+
+        let mut conflicts: Vec<_> = (found.into_iter())
+            .map(|(node, kind)| {
+                let slot = slot_of.get(&node).filter(|&&slot| live[slot]);
+                let slot = slot.map(|&slot| &slots[slot]);
+                let settled = conflict::is_settled(history, steps, slot, &kind);
+                Conflict {
+                    node,
+                    kind,
+                    settled,
+                }
+            })
+            .collect();
+        conflicts.sort_by_key(|conflict| conflict.node);
+        Self {
+            version,
+            slots,
+            slot_of,
+            live,
+            siblings,
+            suffixed,
+            former_parents: former_parents(steps),
+            conflicts,
+        }
+    }
+
+    /// The canonical frontier of the version.
+    pub fn version(&self) -> &Frontier {
+        &self.version
+    }
+
+    /// The node with this id, live or not.
+    pub fn node(&self, id: NodeId) -> Option<Node<'_>> {
+        self.slot_of.get(&id).map(|&slot| self.node_at(slot))
+    }
+
+    /// All nodes, including deleted ones, the root and the trash.
+    pub fn nodes(&self) -> impl Iterator<Item = Node<'_>> {
+        (0..self.slots.len()).map(|slot| self.node_at(slot))
+    }
+
+    /// All conflicts, including settled ones, sorted by node.
+    pub fn conflicts(&self) -> &[Conflict] {
+        &self.conflicts
+    }
+
+    /// The projected path of a live node. The root's path is empty.
+    pub fn path(&self, id: NodeId) -> Option<String> {
+        self.node(id).filter(|node| node.live)?;
+        self.last_path(id)
+    }
+
+    /// Like [`path`](Self::path), but a deleted node is shown in the directory that last held it.
+    /// For display only: the path may now belong to another node.
+    pub fn last_path(&self, id: NodeId) -> Option<String> {
+        let mut slot = *self.slot_of.get(&id)?;
+        let mut names = Vec::new();
+        // Former parents can form a cycle.
+        let mut deleted = HashSet::new();
+        while slot > TRASH_SLOT && (self.live[slot] || deleted.insert(slot)) {
+            names.push(self.projected_name(slot));
+            slot = match self.slots[slot].parent {
+                TRASH_SLOT => *self.former_parents.get(&slot).unwrap_or(&TRASH_SLOT),
+                parent => parent,
+            };
+        }
+        names.reverse();
+        Some(names.join("/"))
+    }
+
+    /// Maps the paths of the live nodes to their entries (hub §1.5).
+    pub fn projection(&self) -> Projection {
+        let mut entries = Vec::with_capacity(self.siblings.len());
+        let mut too_long = Vec::new();
+        let mut directories = vec![(ROOT_SLOT, String::new())];
+        while let Some((directory, prefix)) = directories.pop() {
+            let parent = |slot: &usize| self.slots[*slot].parent;
+            let first = self.siblings.partition_point(|s| parent(s) < directory);
+            let children = self.siblings[first..].iter();
+            for &slot in children.take_while(|slot| parent(slot) == directory) {
+                let Slot { id, kind, blob, .. } = self.slots[slot];
+                let path = [&prefix, self.projected_name(slot)].concat();
+                if path.len() > MAX_PATH_BYTES {
+                    too_long.push(id);
+                    continue;
+                }
+                if kind == Kind::Directory {
+                    directories.push((slot, format!("{path}/")));
+                }
+                entries.push((
+                    path,
+                    Entry {
+                        node: id,
+                        kind,
+                        blob,
+                    },
+                ));
+            }
+        }
+        Projection::new(entries, too_long)
+    }
+
+    /// Whether the node's last move was a delete, which an edit has undone.
+    pub(crate) fn is_edit_revived(&self, id: NodeId) -> bool {
+        self.slot_of.get(&id).is_some_and(|slot| {
+            self.slots[*slot].parent != TRASH_SLOT && self.former_parents.contains_key(slot)
+        })
+    }
+
+    fn node_at(&self, at: usize) -> Node<'_> {
+        let slot = &self.slots[at];
+        Node {
+            id: slot.id,
+            kind: slot.kind,
+            parent: (at > TRASH_SLOT).then(|| self.slots[slot.parent].id),
+            name: &slot.name,
+            blob: slot.blob,
+            live: self.live[at],
+        }
+    }
+
+    fn projected_name(&self, slot: usize) -> &str {
+        self.suffixed.get(&slot).unwrap_or(&self.slots[slot].name)
+    }
+}
+
+fn former_parents(steps: &[Step]) -> HashMap<usize, usize> {
+    let mut former = HashMap::new();
+    for step in steps {
+        match step.effect {
+            Effect::Move {
+                slot,
+                parent: TRASH_SLOT,
+                old_parent,
+                ..
+            } => {
+                former.entry(slot).or_insert(old_parent);
+            }
+            Effect::Move { slot, .. } => {
+                former.remove(&slot);
+            }
+            _ => {}
+        }
+    }
+    former
+}
+
+/// Gives a suffix to each sibling that shares its name with an older one (hub §1.5).
+fn resolve_collisions(
+    slots: &[Slot],
+    siblings: &[usize],
+    conflicts: &mut Vec<(NodeId, ConflictKind)>,
+) -> HashMap<usize, String> {
+    let mut suffixed = HashMap::new();
+    for children in siblings.chunk_by(|&a, &b| slots[a].parent == slots[b].parent) {
+        let mut losers = Vec::new();
+        for group in children.chunk_by(|&a, &b| slots[a].name == slots[b].name) {
+            let winner = slots[group[0]].id;
+            for &loser in &group[1..] {
+                conflicts.push((slots[loser].id, ConflictKind::NameCollision { winner }));
+                losers.push(loser);
+            }
+        }
+        losers.sort_unstable();
+        let mut assigned = HashSet::new();
+        for loser in losers {
+            let name = suffixed_name(&slots[loser].name, slots[loser].id, |name| {
+                let plain = children.binary_search_by_key(&name, |&slot| &slots[slot].name);
+                plain.is_ok() || assigned.contains(name)
+            });
+            assigned.insert(name.clone());
+            suffixed.insert(loser, name);
+        }
+    }
+    suffixed
+}
