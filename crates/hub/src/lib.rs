@@ -1,1 +1,4 @@
 //! End-to-end encrypted, versioned folder sync through a Minca host.
+
+pub mod fs;
+pub mod worktree;

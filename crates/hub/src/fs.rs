@@ -1,0 +1,121 @@
+//! State files: replaced atomically, durable once written, and checksummed.
+//!
+//! A file holds a format tag, a postcard payload, and the SHA-256 of both.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sha2::{Digest, Sha256};
+
+/// A failure to read or write a state file.
+#[derive(Debug, thiserror::Error)]
+pub enum StateError {
+    /// The operating system reported an error.
+    #[error("cannot access {path:?}")]
+    Io {
+        /// The state file.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The checksum, format tag or payload is invalid.
+    #[error("{path:?} is damaged or was written by another version of hub")]
+    Damaged {
+        /// The state file.
+        path: PathBuf,
+    },
+}
+
+/// Reads a file that [`write_state`] wrote with the same `format` tag, or `None` if it is missing.
+pub fn read_state<T: DeserializeOwned>(path: &Path, format: &str) -> Result<Option<T>, StateError> {
+    let bytes = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        result => result.map_err(io_error(path))?,
+    };
+    bytes
+        .split_last_chunk::<32>()
+        .filter(|(body, checksum)| Sha256::digest(body)[..] == checksum[..])
+        .and_then(|(body, _)| body.strip_prefix(format.as_bytes())?.strip_prefix(b"\n"))
+        .and_then(|payload| postcard::from_bytes(payload).ok())
+        .map(Some)
+        .ok_or_else(|| StateError::Damaged { path: path.into() })
+}
+
+/// Replaces a state file. `format` is a tag such as `hub/index/1`. Writers of one path must hold a lock.
+pub fn write_state<T: Serialize>(path: &Path, format: &str, value: &T) -> Result<(), StateError> {
+    let mut bytes = postcard::to_extend(value, format!("{format}\n").into_bytes())
+        .map_err(|error| io_error(path)(io::Error::other(error)))?;
+    let checksum = Sha256::digest(&bytes);
+    bytes.extend_from_slice(&checksum);
+    write_atomic(path, &bytes)
+}
+
+/// Replaces a file with `bytes`. After a crash it has either the old or the new contents.
+pub fn write_atomic(path: &Path, bytes: &[u8]) -> Result<(), StateError> {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".tmp");
+    File::create(&temporary)
+        .and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()))
+        .map_err(io_error(path))?;
+    rename(Path::new(&temporary), path)
+}
+
+/// Renames a file within its directory, durably.
+pub fn rename(from: &Path, to: &Path) -> Result<(), StateError> {
+    fs::rename(from, to)
+        .and_then(|()| sync_parent(to))
+        .map_err(io_error(to))
+}
+
+/// Removes a file durably. A missing file is not an error.
+pub fn remove(path: &Path) -> Result<(), StateError> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result
+            .and_then(|()| sync_parent(path))
+            .map_err(io_error(path)),
+    }
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    let parent = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
+    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+fn io_error(path: &Path) -> impl FnOnce(io::Error) -> StateError {
+    |source| StateError::Io {
+        path: path.to_owned(),
+        source,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_damage_or_another_format_is_detected() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("state");
+        let read = |format| read_state::<String>(&path, format);
+        assert_eq!(read("a/1").unwrap(), None);
+        write_state(&path, "a/1", &"value").unwrap();
+        assert_eq!(read("a/1").unwrap().unwrap(), "value");
+        assert!(matches!(read("a/2"), Err(StateError::Damaged { .. })));
+
+        let bytes = fs::read(&path).unwrap();
+        for position in 0..bytes.len() {
+            let mut flipped = bytes.clone();
+            flipped[position] ^= 1;
+            for damaged in [&flipped[..], &bytes[..position]] {
+                fs::write(&path, damaged).unwrap();
+                assert!(matches!(read("a/1"), Err(StateError::Damaged { .. })));
+            }
+        }
+    }
+}

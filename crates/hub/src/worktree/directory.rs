@@ -1,0 +1,89 @@
+//! Access to the tree through directory descriptors, so that no symlink is ever followed.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
+
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, openat, statat};
+use rustix::io::Errno;
+
+use super::names::split;
+
+/// `NONBLOCK` keeps a FIFO from blocking the open.
+const READ: OFlags = OFlags::RDONLY
+    .union(OFlags::NOFOLLOW)
+    .union(OFlags::NONBLOCK)
+    .union(OFlags::CLOEXEC);
+
+/// Resolves paths below a root one name at a time, and keeps the last directory open.
+pub(super) struct Cursor {
+    root: File,
+    current: Option<(String, OwnedFd)>,
+}
+
+impl Cursor {
+    pub(super) fn new(root: &Path) -> io::Result<Self> {
+        Ok(Self {
+            root: File::open(root)?,
+            current: None,
+        })
+    }
+
+    /// Opens the directory that contains `path`, and returns it with the last name.
+    pub(super) fn parent<'p>(&mut self, path: &'p str) -> Result<(BorrowedFd<'_>, &'p str), Errno> {
+        let (parent, name) = split(path);
+        if self.current.as_ref().map_or("", |(path, _)| path) != parent {
+            self.current = None;
+            let mut directory: Option<OwnedFd> = None;
+            for name in parent.split_terminator('/') {
+                let base = directory.as_ref().map_or(self.root.as_fd(), AsFd::as_fd);
+                directory = Some(openat(base, name, READ | OFlags::DIRECTORY, Mode::empty())?);
+            }
+            self.current = directory.map(|directory| (parent.to_owned(), directory));
+        }
+        let directory = self
+            .current
+            .as_ref()
+            .map_or(self.root.as_fd(), |(_, fd)| fd.as_fd());
+        Ok((directory, name))
+    }
+
+    /// The type of the file at `path`, or `None` if it is missing or an ancestor is not a directory.
+    pub(super) fn file_type(&mut self, path: &str) -> Result<Option<FileType>, Errno> {
+        match self
+            .parent(path)
+            .and_then(|(parent, name)| statat(parent, name, AtFlags::SYMLINK_NOFOLLOW))
+        {
+            Ok(stat) => Ok(Some(FileType::from_raw_mode(stat.st_mode))),
+            Err(error) if is_absent(error) || is_bad_name(error) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Opens a file or directory for reading.
+    pub(super) fn open(&mut self, path: &str) -> io::Result<File> {
+        let (parent, name) = self.parent(path)?;
+        Ok(openat(parent, name, READ, Mode::empty())?.into())
+    }
+}
+
+/// Opens a regular file for reading, unless its last name is a symlink.
+pub(super) fn open_regular(path: &Path) -> io::Result<File> {
+    let file = File::from(rustix::fs::open(path, READ, Mode::empty())?);
+    if file.metadata()?.is_file() {
+        Ok(file)
+    } else {
+        Err(io::Error::other("not a regular file"))
+    }
+}
+
+/// Whether the error means that the path is missing, or that an ancestor is a file or symlink.
+pub(super) fn is_absent(error: Errno) -> bool {
+    matches!(error, Errno::NOENT | Errno::NOTDIR | Errno::LOOP)
+}
+
+/// Whether the error means that this file system does not allow the name.
+pub(super) fn is_bad_name(error: Errno) -> bool {
+    matches!(error, Errno::NAMETOOLONG | Errno::ILSEQ | Errno::INVAL)
+}

@@ -1,0 +1,92 @@
+//! Errors of the working tree.
+
+use std::io;
+
+use crate::fs::StateError;
+
+/// An error from a caller's callback.
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// A failed scan, record or checkout. Messages escape paths.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A state file could not be read or written.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// The index is missing or invalid.
+    #[error(
+        "the index is missing or damaged; run `hub checkout` to rebuild it, which overwrites no file"
+    )]
+    DamagedIndex,
+    /// The operating system reported an error.
+    #[error("cannot access {path:?}")]
+    Io {
+        /// The path in the working tree.
+        path: String,
+        /// The cause.
+        source: io::Error,
+    },
+    /// `.hubignore` cannot be used.
+    #[error("cannot use .hubignore; correct or remove it")]
+    IgnoreRules(#[source] BoxError),
+    /// A checkout would lose unrecorded changes at these paths.
+    #[error(
+        "unrecorded changes to {} would be overwritten or removed; record them, or discard them with `hub checkout --force`",
+        list(.0)
+    )]
+    UnrecordedChanges(Vec<String>),
+    /// These paths cannot be recorded; see [`Blocked`](super::Blocked).
+    #[error("unmaterialized paths collide with {}; rename or remove the local files", list(.0))]
+    Blocked(Vec<String>),
+    /// The tree is between two versions.
+    #[error("a checkout was interrupted; run `hub checkout` to finish it")]
+    CheckoutInterrupted,
+    /// The record callback failed.
+    #[error("cannot store {path:?}")]
+    Store {
+        /// The file being recorded.
+        path: String,
+        /// The cause.
+        source: BoxError,
+    },
+    /// The blob source failed during a checkout.
+    #[error("cannot check out {path:?}, so no file was changed")]
+    Blob {
+        /// The file being staged.
+        path: String,
+        /// The cause, such as a missing blob or a full disk.
+        source: BoxError,
+    },
+    /// The draft rejected an op.
+    #[error(
+        "cannot record {path:?}, because the index does not match its version; remove .hub/index and run `hub checkout`"
+    )]
+    Draft {
+        /// The changed path.
+        path: String,
+        /// The cause.
+        source: hub_core::DraftError,
+    },
+}
+
+impl Error {
+    pub(super) fn io<E: Into<io::Error>>(path: &str) -> impl FnOnce(E) -> Self {
+        move |source| Self::Io {
+            path: path.to_owned(),
+            source: source.into(),
+        }
+    }
+}
+
+fn list(paths: &[String]) -> String {
+    const SHOWN: usize = 20;
+    let shown: Vec<_> = paths
+        .iter()
+        .take(SHOWN)
+        .map(|path| format!("{path:?}"))
+        .collect();
+    match paths.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}

@@ -1,0 +1,113 @@
+//! The index: the version that the tree shows, and the node and cached metadata of each path on disk.
+
+use std::fmt;
+
+use hub_core::{BlobId, Frontier, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::Target;
+use super::stat::Stat;
+
+/// Why a path of the base version is not on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reason {
+    /// It differs only in case from another path, on a case-insensitive file system.
+    CaseClash,
+    /// A name in it is `.hub`, or is not allowed by the file system.
+    ReservedName,
+    /// It is too long or too deep, or a name in it is too long.
+    TooLong,
+    /// An ignored file, symlink or other untracked file is in the way.
+    Obstructed,
+    /// It was missing when the index was rebuilt.
+    Missing,
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::CaseClash => {
+                "differs only in case from another path; rename it on a case-sensitive file system"
+            }
+            Self::ReservedName => "the name is not allowed here",
+            Self::TooLong => "the path is too long or too deep",
+            Self::Obstructed => "an ignored or untracked file is in the way; move it",
+            Self::Missing => "missing when the index was rebuilt; the next checkout restores it",
+        })
+    }
+}
+
+/// A tracked file or directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) path: String,
+    pub(super) node: NodeId,
+    /// `None` for a directory.
+    pub(super) blob: Option<BlobId>,
+    pub(super) stat: Stat,
+}
+
+impl Entry {
+    pub(super) fn is_directory(&self) -> bool {
+        self.blob.is_none()
+    }
+}
+
+/// The state of the tree at its last record or checkout. The default is an empty tree at the empty version.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Index {
+    pub(super) target: Target,
+    /// Sorted by path, so a directory precedes its contents.
+    pub(super) entries: Vec<Entry>,
+    pub(super) unmaterialized: Vec<(String, Reason)>,
+    /// Sorted.
+    pub(super) kept: Vec<String>,
+}
+
+impl Index {
+    /// The version that the tree shows.
+    pub fn base(&self) -> &Frontier {
+        &self.target.version
+    }
+
+    /// Whether the tree stays at its base instead of following head.
+    pub fn is_pinned(&self) -> bool {
+        self.target.pinned
+    }
+
+    /// The paths of the base version that are not on disk. They are never recorded as deleted, and every checkout
+    /// retries them.
+    pub fn unmaterialized(&self) -> impl ExactSizeIterator<Item = (&str, Reason)> {
+        self.unmaterialized
+            .iter()
+            .map(|(path, reason)| (path.as_str(), *reason))
+    }
+
+    /// Directories that a checkout could not remove because they were not empty. They are not recorded again unless
+    /// they contain something to record.
+    pub fn kept_directories(&self) -> &[String] {
+        &self.kept
+    }
+
+    /// The node that is on disk at `path`.
+    pub fn node_at(&self, path: &str) -> Option<NodeId> {
+        [false, true]
+            .into_iter()
+            .find_map(|is_directory| Some(self.entries[self.find(path, is_directory)?].node))
+    }
+
+    /// The position of the entry with this path and kind.
+    pub(super) fn find(&self, path: &str, is_directory: bool) -> Option<usize> {
+        let position = self
+            .entries
+            .binary_search_by(|entry| entry.path.as_str().cmp(path))
+            .ok()?;
+        (self.entries[position].is_directory() == is_directory).then_some(position)
+    }
+
+    pub(super) fn is_kept(&self, path: &str) -> bool {
+        self.kept
+            .binary_search_by(|kept| kept.as_str().cmp(path))
+            .is_ok()
+    }
+}

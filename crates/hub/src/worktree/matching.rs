@@ -1,0 +1,179 @@
+//! Rename detection: pairs the items on disk with index entries.
+//!
+//! The evidence, strongest first: a file's position (its directory and name), the inode, identical content, and for a
+//! directory its children. Position beats a file's inode because editors save by renaming.
+
+use std::collections::{HashMap, HashSet};
+
+use hub_core::BlobId;
+
+use super::names::{join, split};
+use super::walk::Item;
+use super::{Index, parallel};
+
+/// A one-to-one pairing of items and entries of the same kind, by their positions in their lists.
+pub(super) struct Matching {
+    pub(super) entry_of: Vec<Option<usize>>,
+    pub(super) item_of: Vec<Option<usize>>,
+}
+
+impl Matching {
+    pub(super) fn new(
+        index: &Index,
+        items: &[Item],
+        hash: impl Fn(&Item) -> Option<BlobId> + Sync,
+    ) -> Self {
+        let mut matching = Self {
+            entry_of: vec![None; items.len()],
+            item_of: vec![None; index.entries.len()],
+        };
+        matching.pair_by_inode(index, items);
+        matching.pair_by_position(index, items);
+        if matching.entry_of.contains(&None) && matching.item_of.contains(&None) {
+            matching.pair_by_content(index, items, hash);
+            matching.pair_by_children(index, items);
+            matching.pair_by_position(index, items);
+        }
+        matching
+    }
+
+    /// Whether the item's directory or name differs from that of its entry.
+    pub(super) fn is_moved(&self, index: &Index, item: &Item, entry: usize) -> bool {
+        self.old_parent(index, item)
+            .map(|parent| (parent, split(&item.path).1))
+            != Some(split(&index.entries[entry].path))
+    }
+
+    /// The indexed path of the item's directory, unless that is new.
+    fn old_parent<'a>(&self, index: &'a Index, item: &Item) -> Option<&'a str> {
+        match item.parent {
+            None => Some(""),
+            Some(parent) => Some(&index.entries[self.entry_of[parent]?].path),
+        }
+    }
+
+    /// Pairs the two, and returns the item that the entry had before.
+    fn pair(&mut self, item: usize, entry: usize) -> Option<usize> {
+        if let Some(previous) = self.entry_of[item].replace(entry) {
+            self.item_of[previous] = None;
+        }
+        let displaced = self.item_of[entry].replace(item)?;
+        self.entry_of[displaced] = None;
+        Some(displaced)
+    }
+
+    fn pair_by_inode(&mut self, index: &Index, items: &[Item]) {
+        for (position, item) in items.iter().enumerate() {
+            if let Some(entry) = item.tracked
+                && index.entries[entry].stat.identity == item.stat.identity
+            {
+                self.pair(position, entry);
+            }
+        }
+        let mut missing: HashMap<_, _> = unpaired(&self.item_of)
+            .map(|position| (&index.entries[position], position))
+            .map(|(entry, position)| ((entry.stat.identity, entry.is_directory()), position))
+            .collect();
+        for (position, item) in items.iter().enumerate() {
+            if self.entry_of[position].is_none()
+                && let Some(entry) = missing.remove(&(item.stat.identity, item.is_directory))
+            {
+                self.pair(position, entry);
+            }
+        }
+    }
+
+    fn pair_by_position(&mut self, index: &Index, items: &[Item]) {
+        for first in 0..items.len() {
+            let mut next = Some(first);
+            while let Some(position) = next.take() {
+                let item = &items[position];
+                let (parent, name) = split(&item.path);
+                let entry = match self.old_parent(index, item) {
+                    Some(old) if old == parent => item.tracked,
+                    Some(old) => index.find(&join(old, name), item.is_directory),
+                    None => None,
+                };
+                let Some(entry) = entry else { continue };
+                let free = (
+                    self.entry_of[position].is_none(),
+                    self.item_of[entry].is_none(),
+                );
+                // If both are paired already, the files were swapped or rotated, and keep their inodes' nodes.
+                if free == (true, true) || (!item.is_directory && free != (false, false)) {
+                    next = self.pair(position, entry);
+                }
+            }
+        }
+    }
+
+    fn pair_by_content(
+        &mut self,
+        index: &Index,
+        items: &[Item],
+        hash: impl Fn(&Item) -> Option<BlobId> + Sync,
+    ) {
+        let missing: Vec<_> = unpaired(&self.item_of)
+            .filter(|&entry| {
+                index.entries[entry]
+                    .blob
+                    .is_some_and(|blob| blob != BlobId::EMPTY)
+            })
+            .collect();
+        let sizes: HashSet<_> = missing
+            .iter()
+            .map(|&entry| index.entries[entry].stat.size)
+            .collect();
+        let candidates: Vec<_> = unpaired(&self.entry_of)
+            .filter(|&item| !items[item].is_directory && sizes.contains(&items[item].stat.size))
+            .collect();
+        let blobs = parallel::map(&candidates, |&item| hash(&items[item]));
+
+        // Among identical files, prefer the one with the same directory name and name, then the same name.
+        for names in [2, 1, 0] {
+            let mut by_content: HashMap<_, Vec<_>> = HashMap::new();
+            for &position in missing
+                .iter()
+                .filter(|&&entry| self.item_of[entry].is_none())
+            {
+                let entry = &index.entries[position];
+                by_content
+                    .entry((entry.blob, last_names(&entry.path, names)))
+                    .or_default()
+                    .push(position);
+            }
+            for (&item, &blob) in candidates.iter().zip(&blobs) {
+                if self.entry_of[item].is_none()
+                    && let Some(entry) = by_content
+                        .get_mut(&(blob, last_names(&items[item].path, names)))
+                        .and_then(Vec::pop)
+                {
+                    self.pair(item, entry);
+                }
+            }
+        }
+    }
+
+    /// Pairs a new directory with a missing one if a child kept its name while moving between them.
+    fn pair_by_children(&mut self, index: &Index, items: &[Item]) {
+        for (position, item) in items.iter().enumerate().rev() {
+            if let (Some(entry), Some(parent)) = (self.entry_of[position], item.parent)
+                && self.entry_of[parent].is_none()
+                && let (old_parent, name) = split(&index.entries[entry].path)
+                && name == split(&item.path).1
+                && let Some(directory) = index.find(old_parent, true)
+                && self.item_of[directory].is_none()
+            {
+                self.pair(parent, directory);
+            }
+        }
+    }
+}
+
+fn unpaired(partners: &[Option<usize>]) -> impl Iterator<Item = usize> {
+    (0..partners.len()).filter(|&position| partners[position].is_none())
+}
+
+fn last_names(path: &str, count: usize) -> Vec<&str> {
+    path.rsplit('/').take(count).collect()
+}

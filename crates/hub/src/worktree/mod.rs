@@ -1,0 +1,188 @@
+//! The working tree: ignore rules, the index, change detection and checkout (hub §1.5, §1.6).
+//!
+//! Paths are UTF-8, relative to the root and separated by `/`. Everything that writes needs the repository lock;
+//! [`Worktree::load_index`] and [`Worktree::scan`] only read.
+
+mod apply;
+mod directory;
+mod error;
+mod ignore_rules;
+mod index;
+mod matching;
+mod names;
+mod parallel;
+mod plan;
+mod record;
+mod scan;
+mod stat;
+#[cfg(test)]
+mod tests;
+mod walk;
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use hub_core::{BlobId, Frontier, Projection};
+use serde::{Deserialize, Serialize};
+
+pub use self::error::{BoxError, Error};
+pub use self::index::{Index, Reason};
+pub use self::record::Recorded;
+pub use self::scan::{Blocked, Change, ChangeKind, Scan};
+pub use self::walk::{Ignored, SkipReason, Skipped};
+use crate::fs::{self, StateError};
+
+/// The name of the directory, in the root, that holds hub's own files.
+pub const STATE_DIRECTORY: &str = ".hub";
+
+const INDEX: &str = "index";
+const NEXT_INDEX: &str = "index.next";
+const INDEX_FORMAT: &str = "hub/index/1";
+const MARKER: &str = "checkout-in-progress";
+const MARKER_FORMAT: &str = "hub/checkout/1";
+
+/// The version that a checkout shows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Target {
+    /// The version.
+    pub version: Frontier,
+    /// Whether the tree stays at this version instead of following head.
+    pub pinned: bool,
+}
+
+/// Supplies file contents to a checkout.
+pub trait BlobSource {
+    /// Writes a blob to `file` and verifies its hash. Never called for the empty blob.
+    fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), BoxError>;
+
+    /// Reports that `done` of `total` files have been read.
+    fn progress(&mut self, _done: usize, _total: usize) {}
+}
+
+/// The result of a checkout. Its warnings are [`Index::unmaterialized`], [`Index::kept_directories`] and `set_aside`.
+#[derive(Debug)]
+pub struct Checkout {
+    /// The new index, already saved.
+    pub index: Index,
+    /// The number of files written.
+    pub written: usize,
+    /// The number of files removed.
+    pub removed: usize,
+    /// The new paths of files that were renamed because they changed just before being replaced or removed.
+    pub set_aside: Vec<String>,
+}
+
+/// A directory tree with a `.hub` directory in its root.
+#[derive(Clone, Debug)]
+pub struct Worktree {
+    root: PathBuf,
+}
+
+impl Worktree {
+    /// Refers to the tree at `root`, without accessing it.
+    pub fn new(root: impl Into<PathBuf>) -> Self {
+        Self { root: root.into() }
+    }
+
+    /// The root directory.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Reads the index. A missing or invalid one is [`Error::DamagedIndex`]; see [`Self::rebuild_index`].
+    pub fn load_index(&self) -> Result<Index, Error> {
+        match fs::read_state(&self.state_path(INDEX), INDEX_FORMAT) {
+            Ok(None) | Err(StateError::Damaged { .. }) => Err(Error::DamagedIndex),
+            Ok(Some(index)) => Ok(index),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Saves a new index for a tree that shows `target`, without changing the tree. Files that differ from
+    /// `projection` then appear as modified, and missing ones are unmaterialized rather than deleted.
+    pub fn rebuild_index(&self, target: &Target, projection: &Projection) -> Result<Index, Error> {
+        let index = plan::rebuild_index(self, target, projection)?;
+        self.save_index(&index)?;
+        Ok(index)
+    }
+
+    /// Replaces the index.
+    pub fn save_index(&self, index: &Index) -> Result<(), Error> {
+        Ok(fs::write_state(
+            &self.state_path(INDEX),
+            INDEX_FORMAT,
+            index,
+        )?)
+    }
+
+    /// Writes the index of a record whose ops are about to be committed.
+    pub fn prepare_index(&self, index: &Index) -> Result<(), Error> {
+        Ok(fs::write_state(
+            &self.state_path(NEXT_INDEX),
+            INDEX_FORMAT,
+            index,
+        )?)
+    }
+
+    /// Makes the prepared index current, once its ops are committed.
+    pub fn promote_index(&self) -> Result<(), Error> {
+        Ok(fs::rename(
+            &self.state_path(NEXT_INDEX),
+            &self.state_path(INDEX),
+        )?)
+    }
+
+    /// After an interrupted record, promotes the prepared index if its base was committed, and otherwise discards it.
+    pub fn recover_index(&self, is_committed: impl FnOnce(&Frontier) -> bool) -> Result<(), Error> {
+        let path = self.state_path(NEXT_INDEX);
+        match fs::read_state::<Index>(&path, INDEX_FORMAT) {
+            Ok(None) => Ok(()),
+            Ok(Some(index)) if is_committed(index.base()) => self.promote_index(),
+            Ok(Some(_)) | Err(StateError::Damaged { .. }) => Ok(fs::remove(&path)?),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Compares the tree with `index`.
+    pub fn scan<'a>(&'a self, index: &'a Index) -> Result<Scan<'a>, Error> {
+        Scan::new(self, index)
+    }
+
+    /// The target of an interrupted checkout. Call [`Self::checkout`] with it before recording.
+    pub fn interrupted_checkout(&self) -> Result<Option<Target>, Error> {
+        Ok(fs::read_state(&self.state_path(MARKER), MARKER_FORMAT)?)
+    }
+
+    /// Makes the tree show `projection`, which is that of `target`, and saves the new index.
+    ///
+    /// Unrelated unrecorded changes are kept. If others would be overwritten or removed, nothing changes and the error
+    /// is [`Error::UnrecordedChanges`]; after an interrupted checkout they are set aside instead. `force` discards all
+    /// unrecorded changes, including new files. Ignored files, symlinks and special files are never touched: a path
+    /// that one of them occupies stays unmaterialized until a later checkout finds it free.
+    ///
+    /// Contents are staged in `.hub` first, so an unreadable blob leaves the tree unchanged.
+    pub fn checkout(
+        &self,
+        index: &Index,
+        target: &Target,
+        projection: &Projection,
+        force: bool,
+        blobs: &mut impl BlobSource,
+    ) -> Result<Checkout, Error> {
+        let plan = plan::Plan::new(self, index, target, projection, force, self.folds_case())?;
+        apply::apply(self, index, plan, blobs, &mut || Ok(()))
+    }
+
+    fn folds_case(&self) -> bool {
+        let inode = |name: &str| {
+            let stat = rustix::fs::lstat(self.root.join(name));
+            stat.map(|stat| stat.st_ino).ok()
+        };
+        inode(&STATE_DIRECTORY.to_uppercase())
+            .is_some_and(|upper| inode(STATE_DIRECTORY) == Some(upper))
+    }
+
+    fn state_path(&self, name: &str) -> PathBuf {
+        self.root.join(STATE_DIRECTORY).join(name)
+    }
+}

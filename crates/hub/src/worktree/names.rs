@@ -1,0 +1,66 @@
+//! Path helpers, and the names that a working tree cannot hold.
+
+use std::path::Path;
+
+use super::{Reason, STATE_DIRECTORY};
+
+/// The temporary name of a file being copied to another file system.
+pub(super) const COPY_NAME: &str = ".hub.copy";
+/// `NAME_MAX`, in bytes.
+pub(super) const MAX_NAME: usize = 255;
+const PATH_MAX: usize = if cfg!(target_os = "linux") {
+    4096
+} else {
+    1024
+};
+const MAX_DEPTH: usize = 256;
+
+/// Splits a path into its parent, which is empty for the root, and its name.
+pub(super) fn split(path: &str) -> (&str, &str) {
+    path.rsplit_once('/').unwrap_or(("", path))
+}
+
+pub(super) fn join(parent: &str, name: &str) -> String {
+    if parent.is_empty() {
+        name.to_owned()
+    } else {
+        [parent, "/", name].concat()
+    }
+}
+
+/// The path and its ancestors, innermost first, without the root.
+pub(super) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+    std::iter::successors(Some(path), |path| Some(split(path).0))
+        .take_while(|path| !path.is_empty())
+}
+
+/// Why `path` can be neither scanned nor written below `root`. Only its last name is checked.
+pub(super) fn unusable(root: &Path, path: &str) -> Option<Reason> {
+    let name = split(path).1;
+    if is_reserved(name) || matches!(name, "" | "." | "..") || name.contains('\0') {
+        Some(Reason::ReservedName)
+    } else if name.len() > MAX_NAME
+        || root.as_os_str().len() + 1 + path.len() >= PATH_MAX
+        || path.bytes().filter(|&byte| byte == b'/').count() >= MAX_DEPTH
+    {
+        Some(Reason::TooLong)
+    } else {
+        None
+    }
+}
+
+fn is_reserved(name: &str) -> bool {
+    // HFS+ ignores these code points when it compares names (CVE-2014-9390).
+    let significant = |c: &char| !matches!(c, '\u{200c}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{206a}'..='\u{206f}' | '\u{feff}');
+    let folded = || {
+        name.chars()
+            .filter(significant)
+            .map(|c| c.to_ascii_lowercase())
+    };
+    folded().eq(STATE_DIRECTORY.chars()) || folded().eq(COPY_NAME.chars())
+}
+
+/// Folds case as a case-insensitive file system does (hub §1.5).
+pub(super) fn fold_case(path: &str) -> String {
+    path.chars().flat_map(char::to_lowercase).collect()
+}

@@ -1,0 +1,105 @@
+//! Cached file metadata, which lets a scan skip hashing unchanged files.
+
+use std::fs::{File, Metadata};
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use hub_core::BlobId;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+const SECOND: i64 = 1_000_000_000;
+
+/// Identifies a file across renames. The birth time, where available, distinguishes reuses of an inode.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Identity {
+    inode: u64,
+    birth: i64,
+}
+
+/// The metadata of a file. Times are nanoseconds since the epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stat {
+    pub(super) identity: Identity,
+    pub(super) size: u64,
+    mtime: i64,
+    /// `None` in an untrusted stat, which therefore never equals that of a file on disk.
+    ctime: Option<i64>,
+}
+
+impl Stat {
+    pub(super) fn of(metadata: &Metadata) -> Self {
+        let identity = Identity {
+            inode: metadata.ino(),
+            birth: metadata.created().map_or(0, nanoseconds),
+        };
+        if metadata.is_dir() {
+            return Self {
+                identity,
+                ..Self::default()
+            };
+        }
+        let time = |seconds: i64, fraction| seconds.wrapping_mul(SECOND).wrapping_add(fraction);
+        Self {
+            identity,
+            size: metadata.len(),
+            mtime: time(metadata.mtime(), metadata.mtime_nsec()),
+            ctime: Some(time(metadata.ctime(), metadata.ctime_nsec())),
+        }
+    }
+
+    /// The stat to cache for contents that were read after `time`.
+    ///
+    /// A second write within one tick of the file system's clock leaves the timestamps unchanged, so a file modified
+    /// around `time` is not trusted. A whole-second mtime suggests a coarse clock.
+    pub(super) fn cached_at(self, time: SystemTime) -> Self {
+        let tick = if self.mtime % SECOND == 0 {
+            2 * SECOND
+        } else {
+            SECOND / 50
+        };
+        let racy = nanoseconds(time).saturating_sub(tick) <= self.mtime
+            && self.mtime <= nanoseconds(SystemTime::now()).saturating_add(tick);
+        if racy { self.untrusted() } else { self }
+    }
+
+    pub(super) fn untrusted(self) -> Self {
+        Self {
+            ctime: None,
+            ..self
+        }
+    }
+
+    /// The stat to cache after a rename at `time`, which changes only the ctime unless another process wrote.
+    pub(super) fn renamed(self, after: Self, time: SystemTime) -> Self {
+        let expected = Self {
+            ctime: after.ctime,
+            ..self
+        };
+        if after == expected {
+            after.cached_at(time)
+        } else {
+            self.untrusted()
+        }
+    }
+}
+
+fn nanoseconds(time: SystemTime) -> i64 {
+    time.duration_since(UNIX_EPOCH)
+        .map_or(0, |duration| duration.as_nanos() as i64)
+}
+
+/// Hashes the rest of a file.
+pub(super) fn hash(mut file: &File) -> io::Result<BlobId> {
+    let mut hasher = Sha256::new();
+    let mut buffer = [0; 32 * 1024];
+    loop {
+        match file.read(&mut buffer) {
+            Ok(0) => return Ok(BlobId::from_bytes(hasher.finalize().into())),
+            Ok(count) => hasher.update(&buffer[..count]),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+}

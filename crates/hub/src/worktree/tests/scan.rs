@@ -1,0 +1,326 @@
+//! Ignore rules, change detection, recording and the index.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::os::unix::net::UnixListener;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::time::{Duration, SystemTime};
+
+use super::*;
+use crate::worktree::stat::Stat;
+
+#[test]
+fn defaults_hide_editor_files_but_not_real_files_with_similar_names() {
+    let tree = Fixture::new("x=1");
+    let hidden = "a.swp=1 a.swo=1 a.swn=1 a.swx=1 a___jb_tmp___=1 a___jb_old___=1 .~lock.a#=1 .goutputstream-A=1 \
+        .DS_Store=1 Thumbs.db=1 desktop.ini=1 .git/ 4913= x~=1 #x#=1 .#x=me@host.1";
+    tree.write(hidden);
+    symlink("me@host", tree.path(".#link")).unwrap();
+    let index = tree.index();
+    let scan = tree.worktree.scan(&index).unwrap();
+    assert_eq!((scan.changes(), scan.skipped()), (vec![], &[][..]));
+    assert_eq!(
+        scan.ignored().iter().filter(|path| path.by_default).count(),
+        17
+    );
+
+    let tree = Fixture::new("x=1 4913=data y~=1 #y#=1 .#y=text x~/");
+    assert_eq!(tree.recorded(), tree.disk());
+}
+
+#[test]
+fn rules_override_defaults_and_tracked_paths_stay_tracked() {
+    let mut tree = Fixture::new("build/old=1 d/a.log=2");
+    fs::write(
+        tree.path(".hubignore"),
+        "*.log\n/build/\n!keep.swp\n!.git/\n!build/new\n{\n",
+    )
+    .unwrap();
+    tree.write("build/new=3 build/old=4 b.log=5 keep.swp=6 d/build/ .git/");
+    assert_eq!(
+        tree.status(),
+        "+.git +.hubignore *build/old +d/build +keep.swp"
+    );
+    let index = tree.index();
+    let scan = tree.worktree.scan(&index).unwrap();
+    assert_eq!(
+        scan.tracked_but_ignored(),
+        ["build", "build/old", "d/a.log"]
+    );
+    let ignored: Vec<_> = scan
+        .ignored()
+        .iter()
+        .map(|ignored| (&*ignored.path, ignored.by_default))
+        .collect();
+    assert_eq!(ignored, [("b.log", false), ("build/new", false)]);
+
+    tree.record();
+    tree.rename("d", "e");
+    assert_eq!(tree.status(), "d>e");
+}
+
+#[test]
+fn each_editor_save_is_one_modification() {
+    let saving = |tree: &Fixture| {
+        tree.worktree
+            .scan(&tree.index())
+            .unwrap()
+            .save_in_progress()
+    };
+    let mut tree = Fixture::new("x=0");
+    let node = tree.node("x");
+
+    tree.write("4913= .x.swp=swap");
+    tree.rename("x", "x~");
+    assert!(saving(&tree));
+    tree.write("x=vim");
+    assert!(!saving(&tree));
+    assert_eq!((tree.status(), tree.record().len()), ("*x".into(), 1));
+    tree.remove("x~");
+
+    tree.write("x.tmp=code");
+    tree.rename("x.tmp", "x");
+    assert_eq!((tree.status(), tree.record().len()), ("*x".into(), 1));
+
+    tree.write("x___jb_tmp___=idea");
+    tree.rename("x", "x___jb_old___");
+    assert!(saving(&tree));
+    tree.rename("x___jb_tmp___", "x");
+    assert_eq!((tree.status(), tree.record().len()), ("*x".into(), 1));
+
+    // A temporary file that was recorded mid-save does not take over the node.
+    tree.write("x.tmp=slow");
+    tree.record();
+    tree.rename("x.tmp", "x");
+    assert_eq!(tree.status(), "*x -x.tmp");
+    tree.record();
+    assert_eq!((tree.node("x"), tree.recorded()), (node, files("x=slow")));
+}
+
+#[test]
+fn renames_keep_nodes() {
+    type Edit = fn(&Fixture);
+    let cases: [(Edit, &str); 8] = [
+        (|t| t.rename("d", "e"), "d>e"),
+        (
+            |t| {
+                t.rename("a", "c");
+                t.write("c=edited")
+            },
+            "a>c*",
+        ),
+        (
+            |t| {
+                t.rename("a", "c");
+                t.rename("b", "a");
+                t.rename("c", "b")
+            },
+            "b>a a>b",
+        ),
+        (
+            |t| {
+                t.rename("a", "a.bak");
+                t.write("a=new")
+            },
+            "*a +a.bak",
+        ),
+        (
+            |t| {
+                t.rename("d/s/y", "y");
+                t.remove("d")
+            },
+            "-d d/s/y>y",
+        ),
+        (
+            |t| {
+                t.rename("d/s", "s");
+                t.rename("d", "s/d")
+            },
+            "d/s>s d>s/d",
+        ),
+        // Copies have new inodes.
+        (
+            |t| {
+                t.write("e/x=same e/s/y=same e/s/empty=");
+                t.remove("d")
+            },
+            "d>e",
+        ),
+        (
+            |t| {
+                t.remove("a");
+                t.write("a/");
+                t.rename("b", "a/b")
+            },
+            "-a +a b>a/b",
+        ),
+    ];
+    for (edit, status) in cases {
+        let mut tree = Fixture::new("a=1 b=2 d/x=same d/s/y=same d/s/empty=");
+        edit(&tree);
+        assert_eq!(tree.status(), status);
+        let ops = tree.record();
+        assert!(status != "d>e" || ops.len() == 1);
+        assert_eq!(
+            (tree.recorded(), tree.status()),
+            (tree.disk(), String::new())
+        );
+    }
+}
+
+#[test]
+fn a_collision_suffix_is_no_rename_until_the_user_changes_it() {
+    let mut tree = Fixture::new("f=1");
+    tree.version("f=2");
+    tree.checkout(&tree.history.frontier()).unwrap();
+    let suffixed = tree
+        .disk()
+        .into_keys()
+        .find(|path| path.starts_with("f~"))
+        .unwrap();
+    tree.write(&format!("{suffixed}=edited"));
+    assert_eq!(tree.record().len(), 1);
+    tree.rename(&suffixed, "g");
+    assert_eq!(tree.record().len(), 1);
+    assert_eq!(tree.recorded(), files("f=1 g=edited"));
+}
+
+#[test]
+fn a_file_that_changes_while_being_read_waits_for_the_next_record() {
+    let mut tree = Fixture::new("a=1 same=2");
+    tree.write("a=22 b=33 c=44 empty=");
+    let (a, b, mut stored) = (tree.path("a"), tree.path("b"), Vec::new());
+    let (_, skipped) = tree
+        .record_with(|content| {
+            stored.push(content.to_owned());
+            match content {
+                "22" => fs::write(&a, "222").unwrap(),
+                "33" => fs::write(&b, "333").unwrap(),
+                _ => {}
+            }
+        })
+        .unwrap();
+    assert_eq!(stored, ["22", "33", "44"]);
+    assert_eq!(
+        skipped
+            .iter()
+            .filter(|skipped| skipped.reason == SkipReason::Unstable)
+            .count(),
+        2
+    );
+    assert_eq!(tree.recorded(), files("a=1 same=2 c=44 empty="));
+    assert_eq!(tree.status(), "*a +b");
+}
+
+#[test]
+fn a_stat_is_trusted_only_after_the_clock_has_ticked() {
+    let mut tree = Fixture::new("a=1");
+    let file = File::open(tree.path("a")).unwrap();
+    let metadata = file.metadata().unwrap();
+    let (stat, written) = (Stat::of(&metadata), metadata.modified().unwrap());
+    assert_ne!(stat.cached_at(written), stat);
+    assert_eq!(stat.cached_at(written + Duration::from_secs(3)), stat);
+
+    // With a wrong blob in the index, a change appears only if the file is hashed.
+    file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    tree.record();
+    let mut index = tree.index();
+    index.entries[0].blob = Some(BlobId::of(b"2"));
+    assert!(tree.worktree.scan(&index).unwrap().changes().is_empty());
+    index.entries[0].stat = index.entries[0].stat.untrusted();
+    assert_eq!(tree.worktree.scan(&index).unwrap().changes().len(), 1);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn unreadable_paths_are_not_deletions() {
+    let mut tree = Fixture::new("a=1 d/s/x=2 e/y=3");
+    if fs::metadata(tree.path("a")).unwrap().uid() == 0 {
+        // Permissions do not apply to root.
+        let name = "unreadable_paths_are_not_deletions";
+        let output = Command::new("/proc/self/exe")
+            .arg(name)
+            .uid(65534)
+            .env_remove("TMPDIR")
+            .output()
+            .unwrap();
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        assert!(stdout.contains("1 passed"), "{stdout}");
+        return;
+    }
+    let set_modes = |tree: &Fixture, modes: [u32; 4]| {
+        for (path, mode) in ["a", "new", "moved", "e"].into_iter().zip(modes) {
+            fs::set_permissions(tree.path(path), fs::Permissions::from_mode(mode)).unwrap();
+        }
+    };
+    tree.rename("d", "moved");
+    tree.write("new=4");
+    set_modes(&tree, [0, 0, 0, 0o400]);
+    let (ops, skipped) = tree.record_with(|_| ()).unwrap();
+    assert_eq!((ops.len(), skipped.len()), (1, 4));
+    assert_eq!(tree.recorded(), files("a=1 moved/s/x=2 e/y=3"));
+    set_modes(&tree, [0o700; 4]);
+    assert_eq!(tree.status(), "+new");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn untrackable_paths_are_reported() {
+    let tree = Fixture::new("d/");
+    tree.write("d/.hub/key=secret");
+    symlink("d", tree.path("link")).unwrap();
+    UnixListener::bind(tree.path("socket")).unwrap();
+    fs::write(tree.worktree.root().join(OsStr::from_bytes(b"\xff")), "").unwrap();
+    let index = tree.index();
+    let scan = tree.worktree.scan(&index).unwrap();
+    let reasons: Vec<_> = scan
+        .skipped()
+        .iter()
+        .map(|skipped| skipped.reason)
+        .collect();
+    use SkipReason::*;
+    assert_eq!(
+        reasons,
+        [
+            Unusable(Reason::ReservedName),
+            Symlink,
+            SpecialFile,
+            NotUtf8
+        ]
+    );
+    assert_eq!(scan.changes(), []);
+}
+
+#[test]
+fn a_damaged_index_is_rebuilt_without_overwriting_or_deleting() {
+    let mut tree = Fixture::new("same=1 edited=2 d/missing=3");
+    let target = tree.index().target;
+    tree.write("edited=9 .hub/index=junk");
+    tree.remove("d");
+    assert!(matches!(
+        tree.worktree.load_index(),
+        Err(Error::DamagedIndex)
+    ));
+    tree.worktree
+        .rebuild_index(&target, &tree.projection(&target.version))
+        .unwrap();
+    assert_eq!(tree.status(), "*edited");
+    tree.checkout(&target.version).unwrap();
+    assert_eq!(tree.disk(), files("same=1 edited=9 d/missing=3"));
+}
+
+#[test]
+fn a_prepared_index_is_promoted_only_if_its_ops_were_committed() {
+    let tree = Fixture::new("a=1");
+    let (current, next) = (tree.index(), Index::default());
+    for (committed, expected) in [(false, &current), (true, &next)] {
+        tree.worktree.prepare_index(&next).unwrap();
+        tree.worktree.recover_index(|_| committed).unwrap();
+        tree.worktree
+            .recover_index(|_| panic!("nothing is left to recover"))
+            .unwrap();
+        assert_eq!(&tree.index(), expected);
+    }
+}

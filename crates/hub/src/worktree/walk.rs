@@ -1,0 +1,231 @@
+//! Lists the tree in parallel, one level at a time, applying the ignore rules.
+
+use std::collections::{HashMap, HashSet};
+use std::fs::{self, DirEntry};
+use std::path::Path;
+use std::{fmt, io};
+
+use super::ignore_rules::{IgnoreRules, Rule};
+use super::names::{self, join};
+use super::stat::{Identity, Stat};
+use super::{Error, Index, Reason, STATE_DIRECTORY, parallel};
+
+/// The top-most path of an ignored subtree.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ignored {
+    /// The path.
+    pub path: String,
+    /// Whether a default rule ignores it, rather than `.hubignore`.
+    pub by_default: bool,
+}
+
+/// A path on disk that cannot be recorded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Skipped {
+    /// The path, with invalid UTF-8 replaced.
+    pub path: String,
+    /// The cause.
+    pub reason: SkipReason,
+}
+
+/// Why a path cannot be recorded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SkipReason {
+    /// It is a symlink.
+    Symlink,
+    /// It is a socket, FIFO or device.
+    SpecialFile,
+    /// Its name is not UTF-8.
+    NotUtf8,
+    /// A checkout could not write it.
+    Unusable(Reason),
+    /// Reading failed. Its last recorded state is kept.
+    Unreadable(io::ErrorKind),
+    /// It changed while being read. Its last recorded state is kept.
+    Unstable,
+}
+
+impl fmt::Display for SkipReason {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Symlink => formatter.write_str("symlinks are not tracked"),
+            Self::SpecialFile => formatter.write_str("special files are not tracked"),
+            Self::NotUtf8 => formatter.write_str("the name is not UTF-8"),
+            Self::Unusable(reason) => write!(formatter, "{reason}"),
+            Self::Unreadable(kind) => write!(formatter, "unreadable: {kind}"),
+            Self::Unstable => formatter.write_str("changed while being read; record again"),
+        }
+    }
+}
+
+/// A file or directory on disk that is tracked or not ignored.
+#[derive(Debug)]
+pub(super) struct Item {
+    pub(super) path: String,
+    pub(super) is_directory: bool,
+    pub(super) stat: Stat,
+    /// The position of its directory, or `None` in the root.
+    pub(super) parent: Option<usize>,
+    /// The position of the index entry with the same path and kind.
+    pub(super) tracked: Option<usize>,
+    /// Set if it is tracked although ignored.
+    pub(super) rule: Option<Rule>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    /// A directory precedes its contents.
+    pub(super) items: Vec<Item>,
+    pub(super) ignored: Vec<Ignored>,
+    pub(super) skipped: Vec<Skipped>,
+    /// Directories that were not listed completely, so that a missing child is no evidence of a deletion.
+    pub(super) incomplete: HashSet<String>,
+    /// The index's kept directories that still contain nothing to record. They are not in `items`.
+    pub(super) kept: Vec<String>,
+}
+
+pub(super) fn walk(root: &Path, index: &Index) -> Result<Listing, Error> {
+    let directories = index.entries.iter().filter(|entry| entry.is_directory());
+    let walker = Walker {
+        root,
+        index,
+        rules: IgnoreRules::load(root)?,
+        directories: directories
+            .map(|entry| (entry.stat.identity, entry.path.as_str()))
+            .collect(),
+    };
+    let mut all = Listing::default();
+    walker.list(None, &mut all).map_err(Error::io("."))?;
+    let mut level_start = 0;
+    while level_start < all.items.len() {
+        let level: Vec<_> = (level_start..all.items.len())
+            .filter(|&item| all.items[item].is_directory)
+            .collect();
+        level_start = all.items.len();
+        let listings = parallel::map(&level, |&position| {
+            let directory = &all.items[position];
+            let mut listing = Listing::default();
+            if let Err(error) = walker.list(Some((position, directory)), &mut listing) {
+                listing.incomplete.insert(directory.path.clone());
+                listing.skip(directory.path.clone(), SkipReason::Unreadable(error.kind()));
+            }
+            listing
+        });
+        for listing in listings {
+            all.items.extend(listing.items);
+            all.ignored.extend(listing.ignored);
+            all.skipped.extend(listing.skipped);
+            all.incomplete.extend(listing.incomplete);
+        }
+    }
+    if !index.kept.is_empty() {
+        all.hide_kept_directories(index);
+    }
+    all.ignored.sort();
+    Ok(all)
+}
+
+impl Listing {
+    pub(super) fn skip(&mut self, path: String, reason: SkipReason) {
+        self.skipped.push(Skipped { path, reason });
+    }
+
+    fn hide_kept_directories(&mut self, index: &Index) {
+        let mut visible = vec![false; self.items.len()];
+        for (position, item) in self.items.iter().enumerate().rev() {
+            visible[position] |= !(item.is_directory && index.is_kept(&item.path));
+            if let Some(parent) = item.parent {
+                visible[parent] |= visible[position];
+            }
+        }
+        let mut new_positions = Vec::new();
+        for (item, visible) in std::mem::take(&mut self.items).into_iter().zip(visible) {
+            new_positions.push(self.items.len());
+            if visible {
+                let parent = item.parent.map(|parent| new_positions[parent]);
+                self.items.push(Item { parent, ..item });
+            } else {
+                self.kept.push(item.path);
+            }
+        }
+        self.kept.sort();
+    }
+}
+
+struct Walker<'a> {
+    root: &'a Path,
+    index: &'a Index,
+    rules: IgnoreRules<'a>,
+    /// The indexed path of each tracked directory.
+    directories: HashMap<Identity, &'a str>,
+}
+
+impl Walker<'_> {
+    fn list(&self, directory: Option<(usize, &Item)>, listing: &mut Listing) -> io::Result<()> {
+        let directory_path = directory.map_or("", |(_, item)| &item.path);
+        for child in fs::read_dir(self.root.join(directory_path))? {
+            let child = child?;
+            if let Err(error) = self.visit(directory, &child, listing) {
+                let path = join(directory_path, &child.file_name().to_string_lossy());
+                if error.kind() != io::ErrorKind::NotFound || self.index.node_at(&path).is_some() {
+                    listing.incomplete.insert(directory_path.to_owned());
+                    listing.skip(path, SkipReason::Unreadable(error.kind()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn visit(
+        &self,
+        directory: Option<(usize, &Item)>,
+        child: &DirEntry,
+        listing: &mut Listing,
+    ) -> io::Result<()> {
+        let (parent, directory) = directory.unzip();
+        let directory_path = directory.map_or("", |item| &item.path);
+        let name = child.file_name();
+        let path = join(directory_path, &name.to_string_lossy());
+        if path == STATE_DIRECTORY {
+            return Ok(());
+        }
+        let file_type = child.file_type()?;
+        let is_directory = file_type.is_dir();
+        let tracked = self.index.find(&path, is_directory);
+        // A tracked file stays tracked when its directory is renamed.
+        let was_tracked = || {
+            let old_directory = self.directories.get(&directory?.stat.identity)?;
+            self.index
+                .find(&join(old_directory, name.to_str()?), is_directory)
+        };
+        let rule = directory
+            .and_then(|item| item.rule)
+            .or_else(|| self.rules.rule(&path, is_directory));
+        if rule.is_some() && tracked.or_else(was_tracked).is_none() {
+            let by_default = rule == Some(Rule::Default);
+            listing.ignored.push(Ignored { path, by_default });
+        } else if name.to_str().is_none() {
+            listing.skip(path, SkipReason::NotUtf8);
+        } else if let Some(reason) = names::unusable(self.root, &path) {
+            if tracked.or_else(was_tracked).is_some() {
+                listing.incomplete.insert(directory_path.to_owned());
+            }
+            listing.skip(path, SkipReason::Unusable(reason));
+        } else if file_type.is_symlink() {
+            listing.skip(path, SkipReason::Symlink);
+        } else if !is_directory && !file_type.is_file() {
+            listing.skip(path, SkipReason::SpecialFile);
+        } else {
+            let stat = Stat::of(&child.metadata()?);
+            listing.items.push(Item {
+                path,
+                is_directory,
+                stat,
+                parent,
+                tracked,
+                rule,
+            });
+        }
+        Ok(())
+    }
+}
