@@ -119,10 +119,20 @@ impl Member {
     /// [`MemberError::Folder`].
     pub fn replace_reused_key(&mut self, replica: &mut Replica) -> Result<()> {
         if replica.needs_key_rotation() {
-            self.folder.rotate_device_key(&mut SystemRandomness)?;
-            replica.set_device(self.folder.device());
+            self.replace_device_key(replica)?;
             self.notices.push(Notice::DeviceKeyReplaced);
         }
+        Ok(())
+    }
+
+    /// Switches to a new device key, for example because the current one was revoked. The replica
+    /// must not be connected.
+    ///
+    /// # Errors
+    /// [`MemberError::Folder`].
+    pub fn replace_device_key(&mut self, replica: &mut Replica) -> Result<()> {
+        self.folder.rotate_device_key(&mut SystemRandomness)?;
+        replica.set_device(self.folder.device());
         Ok(())
     }
 

@@ -210,6 +210,11 @@ impl LocalStore {
         })
     }
 
+    /// Returns whether this device wrote the version, with its current key or an earlier one.
+    pub fn is_own(&self, id: &ContentId) -> bool {
+        self.own.contains(id)
+    }
+
     /// Returns a stored version, which may be a stub.
     pub fn get(&self, id: &ContentId) -> Option<&Arc<Version>> {
         self.versions.get(id)
