@@ -1,0 +1,176 @@
+//! Errors of the store, and warnings about the records of other members.
+
+use std::{fmt, io};
+
+use hub_core::{BlobId, LabelError, MissingOp};
+use member::client::FetchError;
+use member::identity::randomness::RandomnessError;
+use member::replica::WriteError;
+use member::storage::files::FileError;
+use minca_record::files::FileId;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::format::RecordId;
+
+/// A local failure. An invalid record of another member causes a [`Warning`] instead.
+#[derive(Debug, Error)]
+pub enum SpaceError {
+    /// No applied batch has the blob.
+    #[error("the content {0} is not in this repository")]
+    UnknownBlob(BlobId),
+    /// A blob cannot be decoded or does not match its id.
+    #[error("stored content does not match its hash")]
+    InvalidBlob,
+    /// The local copy of a pack is unreadable.
+    #[error("the local copy of the pack {0} is damaged; clone the repository again")]
+    DamagedPack(FileId),
+    /// The base of a new batch has an op that the history lacks.
+    #[error(transparent)]
+    UnknownBase(#[from] MissingOp),
+    /// A label cannot be published.
+    #[error(transparent)]
+    Label(#[from] LabelError),
+    /// Other members would exclude the new batch, so it was not written.
+    #[error("the change was not recorded because {0}")]
+    InvalidBatch(#[from] Defect),
+    /// A record could not be written.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+    /// A pack could not be stored.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// A pack could not be downloaded.
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    /// The random number generator failed.
+    #[error(transparent)]
+    Randomness(#[from] RandomnessError),
+    /// Reading or writing content failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// The reason that every member excludes a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Defect {
+    /// The record cannot be decoded.
+    #[error("it is malformed")]
+    Malformed,
+    /// The record has an unknown format version.
+    #[error("it has an unknown format, which may need a newer version of hub")]
+    UnknownFormat,
+    /// The record lacks `retain`, so an edit could erase it.
+    #[error("its record is not retained")]
+    NotRetained,
+    /// A part or a stamp has a replica id that is not derived from the batch's author.
+    #[error("it uses a replica id that belongs to another author")]
+    ForeignReplicaId,
+    /// A record with a lower version id has the same replica id.
+    #[error("it reuses the replica id of another change")]
+    ReusedReplicaId,
+    /// A counter is not above those of its dependencies (hub §4.5).
+    #[error("its counter is not above those of its dependencies")]
+    LamportViolation,
+    /// A counter is too far above those of its dependencies.
+    #[error("its counter is implausibly high")]
+    CounterTooHigh,
+    /// An op depends on an op outside the batch's declared dependencies.
+    #[error("it builds on an operation that it does not declare")]
+    UndeclaredDependency,
+    /// A dependency is excluded.
+    #[error("it builds on a change that is ignored")]
+    ExcludedDependency,
+    /// A pack is not in the `files` of the batch's records, so no host would store it.
+    #[error("its content is not attached")]
+    UnattachedPack,
+    /// A blob has an invalid location, size, encoding or hash.
+    #[error("its content is invalid")]
+    InvalidBlob,
+}
+
+/// A problem that does not stop the store. Accounts are DIDs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Warning {
+    /// The snapshot was damaged or did not match the replica.
+    SnapshotIgnored,
+    /// A batch is invalid.
+    Excluded {
+        /// The batch's last record.
+        record: RecordId,
+        /// The author's account.
+        author: String,
+        /// The reason.
+        defect: Defect,
+    },
+    /// An account's batches are withdrawn, and head no longer includes them.
+    Withdrawn {
+        /// The account.
+        author: String,
+        /// The number of batches.
+        batches: usize,
+    },
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Warning::SnapshotIgnored => {
+                f.write_str("the snapshot was damaged or out of date, and has been rebuilt")
+            }
+            Warning::Excluded {
+                record,
+                author,
+                defect,
+            } => write!(f, "ignoring the change {record} by {author}: {defect}"),
+            Warning::Withdrawn { author, batches } => write!(
+                f,
+                "head no longer includes {batches} change(s) by {author}, because the account was \
+                 removed or its device was revoked or copied"
+            ),
+        }
+    }
+}
+
+/// A standing batch, or a dependency of one, that cannot be applied yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waiting {
+    /// The batch's last record.
+    pub record: RecordId,
+    /// The author's account.
+    pub author: String,
+    /// The missing input.
+    pub missing: Missing,
+}
+
+/// An input that a batch waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Missing {
+    /// The key that decrypts the record.
+    Key,
+    /// Another record of a split batch.
+    Part,
+    /// A batch that it depends on.
+    Dependency,
+    /// One of its packs.
+    Pack,
+}
+
+impl fmt::Display for Waiting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let missing = match self.missing {
+            Missing::Key => "its decryption key",
+            Missing::Part => "its remaining records",
+            Missing::Dependency => "an earlier change",
+            Missing::Pack => "its file contents",
+        };
+        let Waiting { record, author, .. } = self;
+        write!(
+            f,
+            "the change {record} by {author} is waiting for {missing}"
+        )
+    }
+}

@@ -1,0 +1,274 @@
+//! The format of hub's records, and the checks that need no other batch.
+//!
+//! A record's body is a base64url string: a format version, then a [`Record`] in postcard. The
+//! `data` of a batch's records, concatenated, is a [`Manifest`] in postcard.
+
+use std::collections::{HashMap, HashSet};
+use std::fmt;
+
+use hub_core::{
+    BlobId, Checkpoint, Frontier, Kind, Op, OpId, Payload, RefMove, Rejection, ReplicaId,
+};
+use member::replica::Replica;
+use member::space::OpenedBody;
+use minca_record::base64url;
+use minca_record::content_id::ContentId;
+use minca_record::json::Value;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::Defect;
+use super::pack::{Block, MAX_BLOCK_SIZE, PackFile};
+
+/// The collection of all of hub's records.
+pub(super) const COLLECTION: &str = "hub.batch";
+
+/// An inline pack is smaller than this many bytes.
+pub(super) const INLINE_LIMIT: usize = 32 << 10;
+
+const FORMAT_VERSION: u8 = 1;
+
+/// The id of the first Minca version of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct RecordId([u8; 32]);
+
+impl RecordId {
+    /// Returns the Minca version id.
+    pub fn version(self) -> ContentId {
+        ContentId::from_digest(self.0)
+    }
+}
+
+impl From<ContentId> for RecordId {
+    fn from(id: ContentId) -> RecordId {
+        RecordId(*id.digest())
+    }
+}
+
+impl fmt::Display for RecordId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.version().fmt(f)
+    }
+}
+
+/// Derives a batch's replica id from the DID of its signing key, so that no other key can use it.
+pub(super) fn derive_replica_id(signer: &str, salt: &[u8; 16]) -> ReplicaId {
+    let hasher = Sha256::new_with_prefix("hub/replica-id/1\n");
+    let digest = hasher.chain_update(signer).chain_update(salt).finalize();
+    ReplicaId::from_bytes(std::array::from_fn(|index| digest[index]))
+}
+
+/// One record of a batch.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) salt: [u8; 16],
+    /// In the last record, the earlier ones in order. `None` in the others.
+    pub(super) parts: Option<Vec<RecordId>>,
+    pub(super) data: Vec<u8>,
+    /// In the last record, the inline pack.
+    pub(super) inline: Vec<u8>,
+}
+
+impl Record {
+    /// Reads a record. Returns `None` if it is not stored or cannot be decrypted yet.
+    pub(super) fn load(replica: &Replica, id: RecordId) -> Result<Option<Record>, Defect> {
+        let Some(version) = replica.store().get(&id.version()) else {
+            return Ok(None);
+        };
+        if version.collection() != COLLECTION || version.seq() != 0 {
+            return Err(Defect::Malformed);
+        }
+        if !version.retain() {
+            return Err(Defect::NotRetained);
+        }
+        let body = match replica.space().open(version) {
+            OpenedBody::Body(body) => body,
+            OpenedBody::Deleted => return Err(Defect::Malformed),
+            OpenedBody::Stub | OpenedBody::Unreadable => return Ok(None),
+        };
+        let bytes = body.as_str().and_then(|text| base64url::decode(text).ok());
+        let record: Record = match bytes.as_deref().and_then(<[u8]>::split_first) {
+            Some((&FORMAT_VERSION, bytes)) => decode(bytes)?,
+            Some(_) => return Err(Defect::UnknownFormat),
+            None => return Err(Defect::Malformed),
+        };
+        match record.inline.len() < INLINE_LIMIT {
+            true => Ok(Some(record)),
+            false => Err(Defect::Malformed),
+        }
+    }
+
+    pub(super) fn to_body(&self) -> Result<Value, Defect> {
+        Ok(base64url::encode(&encode(&(FORMAT_VERSION, self))?).into())
+    }
+}
+
+pub(super) fn encode(value: &impl Serialize) -> Result<Vec<u8>, Defect> {
+    postcard::to_stdvec(value).map_err(|_| Defect::Malformed)
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Defect> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((value, [])) => Ok(value),
+        _ => Err(Defect::Malformed),
+    }
+}
+
+/// The contents of a batch.
+///
+/// The ops have the batch's replica id and consecutive counters. The first depends on `base`, and
+/// each of the others on its predecessor.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    /// The last records of the batches that this one depends on.
+    pub(super) deps: Vec<RecordId>,
+    pub(super) base: Frontier,
+    pub(super) first_counter: u64,
+    /// The replica ids that `ops` refer to.
+    pub(super) replicas: Vec<ReplicaId>,
+    pub(super) ops: Vec<CompactOp>,
+    pub(super) packs: Vec<PackFile>,
+    /// Every blob that `ops` refer to. The inline pack has the index `packs.len()`.
+    pub(super) blobs: Vec<(BlobId, Vec<Block>)>,
+    pub(super) label: Option<Label>,
+}
+
+/// A published label. Its batch has no ops.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Label {
+    Checkpoint(Checkpoint),
+    Move(RefMove),
+}
+
+/// A node id as a counter and an index into [`Manifest::replicas`].
+type CompactId = (u64, u32);
+
+/// A payload with interned ids.
+#[derive(Serialize, Deserialize)]
+pub(super) enum CompactOp {
+    /// The kind, parent and name.
+    Create(Kind, CompactId, String),
+    /// The node, parent and name.
+    Move(CompactId, CompactId, String),
+    Delete(CompactId),
+    /// The node and an index into [`Manifest::blobs`].
+    SetContent(CompactId, u32),
+}
+
+impl Manifest {
+    /// Encodes the payloads, and returns the blobs that the caller must list in `blobs`, in order.
+    pub(super) fn set_ops(&mut self, ops: &[Op]) -> Vec<BlobId> {
+        let (mut replicas, mut blobs) = (Interner::default(), Interner::default());
+        let mut compact = |id: &OpId| (id.counter, replicas.intern(id.replica));
+        let ops = ops.iter().map(|op| match &op.payload {
+            Payload::Create { kind, parent, name } => {
+                CompactOp::Create(*kind, compact(parent), name.clone())
+            }
+            Payload::Move { node, parent, name } => {
+                CompactOp::Move(compact(node), compact(parent), name.clone())
+            }
+            Payload::Delete { node } => CompactOp::Delete(compact(node)),
+            Payload::SetContent { node, blob } => {
+                CompactOp::SetContent(compact(node), blobs.intern(*blob))
+            }
+        });
+        self.ops = ops.collect();
+        self.replicas = replicas.values;
+        blobs.values
+    }
+
+    /// Checks the counters, and decodes the ops.
+    pub(super) fn decode_ops(&self, replica: ReplicaId) -> Result<Vec<Op>, Defect> {
+        if self.ops.is_empty() {
+            let is_valid = self.base.is_empty();
+            return is_valid.then(Vec::new).ok_or(Defect::Malformed);
+        }
+        let expand = |&(counter, index): &CompactId| match self.replicas.get(index as usize) {
+            Some(&replica) => Ok(OpId { counter, replica }),
+            None => Err(Defect::Malformed),
+        };
+        let (mut ops, mut deps) = (Vec::with_capacity(self.ops.len()), self.base.clone());
+        for (offset, op) in self.ops.iter().enumerate() {
+            let payload = match op {
+                CompactOp::Create(kind, parent, name) => Payload::Create {
+                    kind: *kind,
+                    parent: expand(parent)?,
+                    name: name.clone(),
+                },
+                CompactOp::Move(node, parent, name) => Payload::Move {
+                    node: expand(node)?,
+                    parent: expand(parent)?,
+                    name: name.clone(),
+                },
+                CompactOp::Delete(node) => Payload::Delete {
+                    node: expand(node)?,
+                },
+                CompactOp::SetContent(node, blob) => Payload::SetContent {
+                    node: expand(node)?,
+                    blob: self.blobs.get(*blob as usize).ok_or(Defect::Malformed)?.0,
+                },
+            };
+            let counter = self.first_counter.checked_add(offset as u64);
+            let counter = counter.ok_or(Defect::CounterTooHigh)?;
+            let id = OpId { counter, replica };
+            let deps = std::mem::replace(&mut deps, id.into());
+            let op = Op { id, deps, payload };
+            op.check().map_err(|rejection| match rejection {
+                Rejection::CounterGap => Defect::CounterTooHigh,
+                _ => Defect::LamportViolation,
+            })?;
+            ops.push(op);
+        }
+        Ok(ops)
+    }
+
+    /// Checks that the blocks lie within their packs and total no more than those. Otherwise a small
+    /// record could repeat one block until verifying it takes hours.
+    pub(super) fn check_blocks(&self, inline_length: usize) -> Result<(), Defect> {
+        let capacities = self.packs.iter().map(PackFile::capacity);
+        let capacities: Vec<u64> = capacities.chain([inline_length as u64]).collect();
+        let mut used = vec![0; capacities.len()];
+        for block in self.blobs.iter().flat_map(|(_, blocks)| blocks) {
+            let (pack, stored) = (block.pack as usize, u64::from(block.stored_length));
+            let capacity = *capacities.get(pack).ok_or(Defect::InvalidBlob)?;
+            used[pack] += stored;
+            if !(1..=block.length).contains(&block.stored_length)
+                || block.length as usize > MAX_BLOCK_SIZE
+                || u64::from(block.offset) + stored > capacity
+                || used[pack] > capacity
+            {
+                return Err(Defect::InvalidBlob);
+            }
+        }
+        let distinct: HashSet<&PackFile> = self.packs.iter().collect();
+        match distinct.len() == self.packs.len() {
+            true => Ok(()),
+            false => Err(Defect::InvalidBlob),
+        }
+    }
+}
+
+/// Numbers distinct values in the order of their first use.
+pub(super) struct Interner<T> {
+    pub(super) values: Vec<T>,
+    indexes: HashMap<T, u32>,
+}
+
+impl<T> Default for Interner<T> {
+    fn default() -> Interner<T> {
+        Interner {
+            values: Vec::new(),
+            indexes: HashMap::new(),
+        }
+    }
+}
+
+impl<T: Copy + Eq + std::hash::Hash> Interner<T> {
+    pub(super) fn intern(&mut self, value: T) -> u32 {
+        *self.indexes.entry(value).or_insert_with(|| {
+            self.values.push(value);
+            self.values.len() as u32 - 1
+        })
+    }
+}

@@ -1,0 +1,227 @@
+//! A repository's log in a Minca space: batches of ops, packs of blobs, and published labels.
+//!
+//! Every change is a *batch* of one or more retained records, of which only the first versions are
+//! read. A batch lists the batches that it depends on, and attaches every pack that its blobs are
+//! in. [`Store`] decodes them into a state that does not depend on their order of arrival.
+
+mod error;
+mod fetch;
+mod format;
+mod pack;
+mod receive;
+mod rescue;
+mod snapshot;
+mod write;
+
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::path::PathBuf;
+
+use clock::UnixTime;
+use hub_core::{BlobId, Frontier, History, Labels, OpId, ReplicaId};
+use member::replica::Replica;
+use minca_record::files::FileRef;
+use serde::{Deserialize, Serialize};
+
+pub use error::{Defect, Missing, SpaceError, Waiting, Warning};
+pub use format::RecordId;
+pub use pack::BlobReader;
+pub use rescue::{Cause, RescuePlan};
+pub use write::BatchWriter;
+
+use format::Label;
+use pack::{BlobIndex, PackFile};
+
+/// The decoded contents of a space. Every method must be given the same replica.
+pub struct Store {
+    snapshot_path: PathBuf,
+    is_snapshot_ignored: bool,
+    /// The work that the snapshot does not cover, in units of replaying one op.
+    unsaved_work: u64,
+    limits: write::Limits,
+    state: State,
+    history: History,
+    /// Decoded batches that wait for a dependency or a pack.
+    pending: BTreeMap<RecordId, receive::Candidate>,
+    head: Frontier,
+    labels: Labels,
+    warnings: Vec<Warning>,
+    waiting: Vec<Waiting>,
+    missing_packs: Vec<FileRef>,
+}
+
+/// The part of a [`Store`] that the snapshot holds, besides the history.
+#[derive(Default, Serialize, Deserialize)]
+struct State {
+    /// The applied batches.
+    batches: BTreeMap<RecordId, Batch>,
+    excluded: BTreeMap<RecordId, Defect>,
+    /// The records that are not the last of their batch.
+    parts: HashSet<RecordId>,
+    /// The lowest record that claims each replica id.
+    owners: HashMap<ReplicaId, RecordId>,
+    /// The batches whose blobs have been verified. A rebuild does not verify them again.
+    verified: HashSet<RecordId>,
+    index: BlobIndex,
+    /// The access changes and the number of keys, on which the verdicts are based.
+    access: (Vec<RecordId>, usize),
+}
+
+/// An applied batch: the ops of one `record`, a published label, or a rescue.
+#[derive(Serialize, Deserialize)]
+pub struct Batch {
+    id: RecordId,
+    parts: Vec<RecordId>,
+    replica: ReplicaId,
+    author: String,
+    unix_seconds: u64,
+    deps: Vec<RecordId>,
+    base: Frontier,
+    last_op: Option<OpId>,
+    op_count: usize,
+    packs: Vec<PackFile>,
+    label: Option<Label>,
+    is_standing: bool,
+    is_in_head: bool,
+}
+
+impl Batch {
+    /// Returns the id of the last record, which identifies the batch.
+    pub fn id(&self) -> RecordId {
+        self.id
+    }
+
+    /// Returns all records, in order.
+    pub fn records(&self) -> impl Iterator<Item = RecordId> {
+        self.parts.iter().copied().chain([self.id])
+    }
+
+    /// Returns the replica id of the ops.
+    pub fn replica(&self) -> ReplicaId {
+        self.replica
+    }
+
+    /// Returns the DID of the author's account.
+    pub fn author(&self) -> &str {
+        &self.author
+    }
+
+    /// Returns the time according to the author's clock, in whole seconds.
+    pub fn time(&self) -> UnixTime {
+        UnixTime::from_milliseconds(self.unix_seconds.saturating_mul(1000))
+    }
+
+    /// Returns the version on which the ops were authored.
+    pub fn base(&self) -> &Frontier {
+        &self.base
+    }
+
+    /// Returns the version that ends with the last op.
+    pub fn frontier(&self) -> Frontier {
+        self.last_op.into_iter().collect()
+    }
+
+    /// Returns the number of ops.
+    pub fn op_count(&self) -> usize {
+        self.op_count
+    }
+
+    /// Returns `false` if a removal, revocation or fork proof has withdrawn the batch (03 §5).
+    pub fn is_standing(&self) -> bool {
+        self.is_standing
+    }
+
+    /// Returns whether the batch stands, or a standing batch depends on it.
+    pub fn is_in_head(&self) -> bool {
+        self.is_in_head
+    }
+
+    /// Returns `false` for a batch that only attaches packs or depends on other batches.
+    fn has_content(&self) -> bool {
+        self.op_count > 0 || self.label.is_some()
+    }
+}
+
+/// The effect of a [`refresh`](Store::refresh) on head.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// Head is a different version.
+    pub head_changed: bool,
+    /// Head has lost ops, for a reason that the [warnings](Store::warnings) give.
+    pub head_shrank: bool,
+}
+
+impl Store {
+    /// Returns the ops of all applied batches, including withdrawn ones.
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Returns the version that consists of the standing batches and their dependencies.
+    pub fn head(&self) -> &Frontier {
+        &self.head
+    }
+
+    /// Returns the published labels. The private part is empty.
+    pub fn labels(&self) -> &Labels {
+        &self.labels
+    }
+
+    /// Returns the applied batches that have ops. Each comes before its dependencies.
+    pub fn batches(&self) -> impl Iterator<Item = &Batch> {
+        let batches = self.state.batches.values();
+        let mut batches: Vec<_> = batches.filter(|batch| batch.op_count > 0).collect();
+        batches.sort_by_key(|batch| Reverse(batch.last_op));
+        batches.into_iter()
+    }
+
+    /// Returns the batch with this replica id, if it is complete and applied.
+    pub fn batch(&self, replica: ReplicaId) -> Option<&Batch> {
+        self.state.batches.get(self.state.owners.get(&replica)?)
+    }
+
+    /// Returns the current warnings. Those about ref moves are in the [labels](Store::labels).
+    pub fn warnings(&self) -> Vec<Warning> {
+        let snapshot = self.is_snapshot_ignored.then_some(Warning::SnapshotIgnored);
+        snapshot.into_iter().chain(self.warnings.clone()).collect()
+    }
+
+    /// Returns the batches that belong in head, but cannot be applied yet.
+    pub fn waiting(&self) -> Vec<Waiting> {
+        self.waiting.clone()
+    }
+
+    /// Returns the packs that unapplied batches need and the replica lacks.
+    pub fn missing_packs(&self) -> Vec<FileRef> {
+        self.missing_packs.clone()
+    }
+
+    /// Returns whether the blob can be read, and used in a batch without adding it again.
+    pub fn has_blob(&self, id: &BlobId) -> bool {
+        *id == BlobId::EMPTY || self.state.index.blobs.contains_key(id)
+    }
+
+    /// Returns a blob's size in bytes.
+    pub fn blob_size(&self, id: &BlobId) -> Option<u64> {
+        let blocks = self.state.index.blobs.get(id).into_iter().flatten();
+        let size = blocks.map(|block| u64::from(block.length)).sum();
+        self.has_blob(id).then_some(size)
+    }
+
+    /// Returns a sort key. Reading blobs in this order avoids decrypting a chunk twice.
+    pub fn storage_order(&self, id: &BlobId) -> u64 {
+        let blocks = self.state.index.blobs.get(id);
+        let first = blocks.and_then(|blocks| blocks.first());
+        first.map_or(0, |block| {
+            (u64::from(block.pack) << 32) | u64::from(block.offset)
+        })
+    }
+
+    /// Returns a reader of blobs.
+    pub fn reader<'a>(&'a self, replica: &'a mut Replica) -> BlobReader<'a> {
+        BlobReader::new(&self.state.index, replica)
+    }
+}

@@ -1,0 +1,408 @@
+//! Decodes, checks and applies new records, and derives head from the verdicts.
+//!
+//! Whether a batch is valid depends only on the set of records, so all members agree on it.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::io;
+
+use hub_core::{History, Labels, Op, OpId, ReplicaId};
+use member::replica::Replica;
+use member::sync::gatekeeper::author_account;
+use minca_access::history::Verdict;
+use minca_record::files::{FileRef, file_refs};
+use minca_record::version::Version;
+
+use super::format::{COLLECTION, Label, Manifest, Record, decode, derive_replica_id};
+use super::pack::{BlobIndex, BlobReader, Pack};
+use super::{Batch, Changes, Defect, Missing, RecordId, SpaceError, Store, Waiting, Warning};
+
+/// Rough costs in units of replaying one op. They only decide when a snapshot is due.
+const WORK_PER_RECORD: u64 = 32;
+const VERIFIED_BYTES_PER_WORK: u64 = 512;
+
+/// A complete batch that has passed the checks that need no other batch and no pack.
+pub(super) struct Candidate {
+    replica: ReplicaId,
+    parts: Vec<RecordId>,
+    manifest: Manifest,
+    ops: Vec<Op>,
+}
+
+/// The batches that cannot be applied yet.
+type Blocked = BTreeMap<RecordId, Missing>;
+
+impl Store {
+    /// Applies the records and packs that have arrived, and updates head, labels and warnings.
+    ///
+    /// # Errors
+    /// [`SpaceError::Io`] if a pack cannot be read. Invalid records only cause warnings.
+    pub fn refresh(&mut self, replica: &mut Replica) -> Result<Changes, SpaceError> {
+        let mut blocked = Blocked::new();
+        while !self.decode_new_records(replica, &mut blocked) {
+            self.discard_batches();
+            blocked.clear();
+        }
+        self.recheck_verdicts(replica);
+        let applied = self.apply_pending(replica, &mut blocked);
+        // Head must match the history even after an error.
+        let changes = self.update_head();
+        self.update_reports(replica, &blocked);
+        applied.map(|()| changes)
+    }
+
+    /// Returns `false` if a record took over the replica id of another, which requires a rebuild.
+    fn decode_new_records(&mut self, replica: &Replica, blocked: &mut Blocked) -> bool {
+        let mut is_consistent = true;
+        for version in replica.store().versions_in(COLLECTION) {
+            let id = RecordId::from(version.id());
+            if version.seq() != 0 || self.is_settled(&id) || self.pending.contains_key(&id) {
+                continue;
+            }
+            let result = match Record::load(replica, id) {
+                Ok(None) => {
+                    blocked.insert(id, Missing::Key);
+                    continue;
+                }
+                Ok(Some(Record { parts: None, .. })) => {
+                    self.state.parts.insert(id);
+                    self.add_unsaved_work(WORK_PER_RECORD);
+                    continue;
+                }
+                Ok(Some(record)) => {
+                    let claimed = replica_id(version, &record);
+                    let owner = self.state.owners.entry(claimed).or_insert(id);
+                    if id < *owner {
+                        *owner = id;
+                        is_consistent = false;
+                    }
+                    match *owner == id {
+                        true => assemble(replica, version, record),
+                        false => Err(Defect::ReusedReplicaId),
+                    }
+                }
+                Err(defect) => Err(defect),
+            };
+            match result {
+                Ok(Some(candidate)) => drop(self.pending.insert(id, candidate)),
+                Ok(None) => drop(blocked.insert(id, Missing::Part)),
+                Err(defect) => self.exclude(id, defect),
+            }
+        }
+        is_consistent
+    }
+
+    fn is_settled(&self, id: &RecordId) -> bool {
+        let state = &self.state;
+        state.batches.contains_key(id)
+            || state.parts.contains(id)
+            || state.excluded.contains_key(id)
+    }
+
+    fn exclude(&mut self, id: RecordId, defect: Defect) {
+        self.state.excluded.insert(id, defect);
+        self.add_unsaved_work(WORK_PER_RECORD);
+    }
+
+    /// Forgets everything that depends on the owners of replica ids.
+    fn discard_batches(&mut self) {
+        self.state.batches.clear();
+        self.state.excluded.clear();
+        self.state.index = BlobIndex::default();
+        self.history = History::new();
+        self.pending.clear();
+    }
+
+    fn recheck_verdicts(&mut self, replica: &Replica) {
+        // The heads would not do: they omit revocations and fork proofs.
+        let changes = replica.gatekeeper().history().ids();
+        let changes = changes.into_iter().map(RecordId::from).collect();
+        let access = (changes, replica.space().space_keys().count());
+        if access != self.state.access {
+            self.state.access = access;
+            for batch in self.state.batches.values_mut() {
+                batch.is_standing = is_standing(replica, batch.id);
+            }
+            self.add_unsaved_work(self.state.batches.len() as u64 * WORK_PER_RECORD);
+        }
+    }
+
+    /// Settles the pending batches in dependency order, as far as possible.
+    fn apply_pending(
+        &mut self,
+        replica: &mut Replica,
+        blocked: &mut Blocked,
+    ) -> Result<(), SpaceError> {
+        // Each batch is queued with the number of its dependencies that are known to be settled.
+        let mut queue: Vec<(RecordId, usize)> = self.pending.keys().map(|id| (*id, 0)).collect();
+        let mut dependents: HashMap<RecordId, Vec<(RecordId, usize)>> = HashMap::new();
+        while let Some((id, settled)) = queue.pop() {
+            let candidate = &self.pending[&id];
+            let mut deps = candidate.manifest.deps.iter().enumerate().skip(settled);
+            if let Some((settled, dep)) = deps.find(|(_, dep)| !self.is_settled(dep)) {
+                dependents.entry(*dep).or_default().push((id, settled));
+                blocked.insert(id, Missing::Dependency);
+                continue;
+            }
+            let result = match self.check_deps(&candidate.manifest) {
+                Ok(()) => self.verify_blobs(replica, id),
+                Err(defect) => Err(defect.into()),
+            };
+            match result {
+                Ok(true) => self.apply(replica, id)?,
+                Ok(false) => {
+                    blocked.insert(id, Missing::Pack);
+                    continue;
+                }
+                Err(SpaceError::InvalidBatch(defect)) => {
+                    self.pending.remove(&id);
+                    self.exclude(id, defect);
+                }
+                Err(error) => return Err(error),
+            }
+            blocked.remove(&id);
+            queue.extend(dependents.remove(&id).into_iter().flatten());
+        }
+        self.missing_packs = self.find_missing_packs(replica)?;
+        Ok(())
+    }
+
+    /// Checks a batch whose dependencies are all settled.
+    fn check_deps(&self, manifest: &Manifest) -> Result<(), Defect> {
+        let deps: HashSet<&RecordId> = manifest.deps.iter().collect();
+        if deps.iter().any(|dep| self.state.excluded.contains_key(dep)) {
+            return Err(Defect::ExcludedDependency);
+        }
+        let is_declared = |op: &OpId| {
+            let owner = self.state.owners.get(&op.replica);
+            owner.is_some_and(|owner| deps.contains(owner)) && self.history.contains(*op)
+        };
+        match manifest.base.iter().all(is_declared) {
+            true => Ok(()),
+            false => Err(Defect::UndeclaredDependency),
+        }
+    }
+
+    /// Verifies the blobs of a pending batch. Returns `false` if a pack is missing.
+    fn verify_blobs(&mut self, replica: &mut Replica, id: RecordId) -> Result<bool, SpaceError> {
+        let manifest = &self.pending[&id].manifest;
+        for pack in &manifest.packs {
+            if !pack.is_local(replica)? {
+                return Ok(false);
+            }
+        }
+        // This device hashed its own blobs when it wrote them.
+        if replica.store().is_own(&id.version()) || self.state.verified.contains(&id) {
+            return Ok(true);
+        }
+        let packs = packs_of(id, manifest);
+        let mut blobs: Vec<_> = manifest.blobs.iter().collect();
+        blobs.sort_by_key(|(_, blocks)| blocks.first().map(|block| (block.pack, block.offset)));
+        let mut reader = BlobReader::new(&self.state.index, replica);
+        let result = blobs.iter().try_for_each(|(blob, blocks)| {
+            let read = reader.read_blocks(blob, &packs, blocks, &mut io::sink());
+            read.map(drop)
+        });
+        let blocks = blobs.iter().flat_map(|(_, blocks)| blocks);
+        let size: u64 = blocks.map(|block| u64::from(block.length)).sum();
+        self.add_unsaved_work(size / VERIFIED_BYTES_PER_WORK);
+        match result {
+            Ok(()) => {
+                self.state.verified.insert(id);
+                Ok(true)
+            }
+            Err(SpaceError::InvalidBlob) => Err(Defect::InvalidBlob.into()),
+            Err(SpaceError::DamagedPack(file)) => {
+                // The next fetch downloads it again.
+                replica.sync_mut().files_mut().remove(&file)?;
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn apply(&mut self, replica: &Replica, id: RecordId) -> Result<(), Defect> {
+        let Some(candidate) = self.pending.remove(&id) else {
+            return Ok(());
+        };
+        let Candidate { manifest, ops, .. } = candidate;
+        let (packs, version) = (packs_of(id, &manifest), replica.store().get(&id.version()));
+        self.state.index.extend(packs, manifest.blobs);
+        let batch = Batch {
+            id,
+            parts: candidate.parts,
+            replica: candidate.replica,
+            author: author(replica, id),
+            unix_seconds: version.map_or(0, |version| version.item().0),
+            deps: manifest.deps,
+            base: manifest.base,
+            last_op: ops.last().map(|op| op.id),
+            op_count: ops.len(),
+            packs: manifest.packs,
+            label: manifest.label,
+            is_standing: is_standing(replica, id),
+            is_in_head: false,
+        };
+        self.add_unsaved_work(WORK_PER_RECORD + ops.len() as u64);
+        self.history.reserve(ops.len());
+        for op in ops {
+            // The earlier checks cover every reason for a rejection.
+            self.history.insert(op).map_err(|_| Defect::Malformed)?;
+        }
+        self.state.batches.insert(id, batch);
+        Ok(())
+    }
+
+    fn find_missing_packs(&self, replica: &Replica) -> Result<Vec<FileRef>, SpaceError> {
+        let mut missing = BTreeSet::new();
+        for candidate in self.pending.values() {
+            for pack in &candidate.manifest.packs {
+                if !pack.is_local(replica)? {
+                    missing.insert(pack.reference());
+                }
+            }
+        }
+        Ok(missing.into_iter().collect())
+    }
+
+    fn update_head(&mut self) -> Changes {
+        let batches = &mut self.state.batches;
+        let standing = batches.values().filter(|batch| batch.is_standing);
+        let in_head = closure(standing.map(Batch::id).collect(), |id| {
+            batches.get(id).map_or(&[], |batch| &batch.deps)
+        });
+        let (mut last_ops, mut bases) = (Vec::new(), HashSet::<OpId>::new());
+        self.labels = Labels::default();
+        for batch in batches.values_mut() {
+            batch.is_in_head = in_head.contains(&batch.id);
+            if !batch.is_in_head {
+                continue;
+            }
+            last_ops.extend(batch.last_op);
+            bases.extend(batch.base.iter());
+            match batch.label.clone() {
+                Some(Label::Checkpoint(checkpoint)) => self.labels.receive_checkpoint(checkpoint),
+                Some(Label::Move(record)) => self.labels.receive_move(record, &batch.author),
+                None => {}
+            }
+        }
+        // Only the first op of a batch can depend on the last op of another.
+        last_ops.retain(|op| !bases.contains(op));
+        let previous = std::mem::replace(&mut self.head, last_ops.into());
+        let is_kept = |op: &OpId| self.batch(op.replica).is_some_and(Batch::is_in_head);
+        Changes {
+            head_changed: previous != self.head,
+            head_shrank: !previous.iter().all(is_kept),
+        }
+    }
+
+    fn update_reports(&mut self, replica: &Replica, blocked: &Blocked) {
+        let excluded = self.state.excluded.iter();
+        let excluded = excluded.map(|(&record, &defect)| Warning::Excluded {
+            record,
+            author: author(replica, record),
+            defect,
+        });
+        let mut withdrawn: BTreeMap<&str, usize> = BTreeMap::new();
+        for batch in self.state.batches.values() {
+            if !batch.is_in_head && batch.has_content() {
+                *withdrawn.entry(&batch.author).or_default() += 1;
+            }
+        }
+        let withdrawn = withdrawn.into_iter().map(|(author, batches)| {
+            let author = author.to_owned();
+            Warning::Withdrawn { author, batches }
+        });
+        self.warnings = excluded.chain(withdrawn).collect();
+
+        let standing = blocked.keys().filter(|id| is_standing(replica, **id));
+        let needed = closure(standing.copied().collect(), |id| {
+            let candidate = self.pending.get(id);
+            candidate.map_or(&[], |candidate| &candidate.manifest.deps)
+        });
+        let waiting = blocked.iter().filter(|(id, _)| needed.contains(id));
+        let waiting = waiting.map(|(&record, &missing)| Waiting {
+            record,
+            author: author(replica, record),
+            missing,
+        });
+        self.waiting = waiting.collect();
+    }
+}
+
+/// Joins the records of a batch and checks it. Returns `None` if a part is missing.
+fn assemble(
+    replica: &Replica,
+    last: &Version,
+    record: Record,
+) -> Result<Option<Candidate>, Defect> {
+    let claimed = replica_id(last, &record);
+    let parts = record.parts.unwrap_or_default();
+    // Repeating a part would let a small record allocate any amount of memory.
+    if parts.iter().collect::<HashSet<_>>().len() != parts.len() {
+        return Err(Defect::Malformed);
+    }
+    let (mut data, mut attached) = (Vec::new(), BTreeSet::from_iter(file_refs(last)));
+    for id in &parts {
+        let version = replica.store().get(&id.version());
+        let Some((version, part)) = version.zip(Record::load(replica, *id)?) else {
+            return Ok(None);
+        };
+        if replica_id(version, &part) != claimed {
+            return Err(Defect::ForeignReplicaId);
+        }
+        data.extend(part.data);
+        attached.extend(file_refs(version));
+    }
+    data.extend(record.data);
+    let manifest: Manifest = decode(&data)?;
+    let ops = manifest.decode_ops(claimed)?;
+    manifest.check_blocks(record.inline.len())?;
+    if !(manifest.packs.iter()).all(|pack| attached.contains(&pack.reference())) {
+        return Err(Defect::UnattachedPack);
+    }
+    if matches!(&manifest.label, Some(Label::Move(record)) if record.stamp.replica != claimed) {
+        return Err(Defect::ForeignReplicaId);
+    }
+    Ok(Some(Candidate {
+        replica: claimed,
+        parts,
+        manifest,
+        ops,
+    }))
+}
+
+/// Returns `roots` and everything that they depend on.
+fn closure<'a>(
+    mut roots: Vec<RecordId>,
+    deps: impl Fn(&RecordId) -> &'a [RecordId],
+) -> HashSet<RecordId> {
+    let mut reached = HashSet::new();
+    while let Some(id) = roots.pop() {
+        if reached.insert(id) {
+            roots.extend(deps(&id));
+        }
+    }
+    reached
+}
+
+/// Returns the packs that a manifest's blocks refer to.
+fn packs_of(id: RecordId, manifest: &Manifest) -> Vec<Pack> {
+    let files = manifest.packs.iter().copied().map(Pack::File);
+    files.chain([Pack::Inline(id)]).collect()
+}
+
+fn replica_id(version: &Version, record: &Record) -> ReplicaId {
+    derive_replica_id(version.author().as_str().unwrap_or_default(), &record.salt)
+}
+
+fn author(replica: &Replica, id: RecordId) -> String {
+    let version = replica.store().get(&id.version());
+    let account = version.and_then(|version| author_account(version));
+    account.map(|did| did.to_string()).unwrap_or_default()
+}
+
+fn is_standing(replica: &Replica, id: RecordId) -> bool {
+    let (gatekeeper, store) = (replica.gatekeeper(), replica.store());
+    let version = store.get(&id.version());
+    version.is_some_and(|version| gatekeeper.verdict(version, store) == Verdict::Stands)
+}

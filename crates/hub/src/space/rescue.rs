@@ -1,0 +1,134 @@
+//! Keeps withdrawn batches available: rescue returns this device's own to head, and adoption
+//! attaches the packs of those that head depends on.
+
+use std::collections::HashSet;
+
+use clock::UnixTime;
+use hub_core::Frontier;
+use member::replica::{Replica, WriteError};
+use minca_record::did::Did;
+use minca_record::version::Version;
+
+use super::format::{COLLECTION, Manifest};
+use super::pack::PackFile;
+use super::{Batch, RecordId, SpaceError, Store};
+
+/// The reason that a batch was withdrawn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A copy of the device wrote with the same key (03 §6.5).
+    Fork,
+    /// The device key was revoked.
+    Revocation,
+    /// The account was removed or lost its role.
+    Removal,
+}
+
+/// This device's batches that are withdrawn and outside head.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RescuePlan {
+    /// Each batch with its number of ops, and the cause.
+    pub batches: Vec<(RecordId, usize, Cause)>,
+    /// The device key can no longer write, and must be replaced before the rescue.
+    pub needs_new_key: bool,
+}
+
+impl RescuePlan {
+    /// Keeps the batches that a fork withdrew. The others were withdrawn deliberately, so they are
+    /// rescued only on request.
+    pub fn only_forks(mut self) -> RescuePlan {
+        self.batches.retain(|(_, _, cause)| *cause == Cause::Fork);
+        self
+    }
+}
+
+impl Store {
+    /// Lists the batches to [rescue](Store::rescue), as of the last refresh.
+    pub fn rescue_plan(&self, replica: &Replica) -> RescuePlan {
+        let account = replica.device().account().did();
+        let forks = replica.gatekeeper().history().forks();
+        let cause = |key: &Did, position: u64| {
+            let revocations = replica.gatekeeper().history().revoked(key, &account);
+            let is_forked = forks.iter().any(|(writer, collection, from, _)| {
+                *writer == *key.to_string() && *collection == *COLLECTION && *from <= position
+            });
+            match (revocations.is_empty(), is_forked) {
+                (false, _) => Some(Cause::Revocation),
+                (true, true) => Some(Cause::Fork),
+                (true, false) => None,
+            }
+        };
+        let plan = |batch: &Batch| {
+            let version = replica.store().get(&batch.id.version())?;
+            let key = Did::parse(version.author().as_str()?).ok()?;
+            let cause = cause(&key, version.log().n).unwrap_or(Cause::Removal);
+            Some((batch.id, batch.op_count, cause))
+        };
+        let withdrawn = self.state.batches.values().filter(|batch| {
+            !batch.is_in_head && batch.has_content() && replica.store().is_own(&batch.id.version())
+        });
+        RescuePlan {
+            batches: withdrawn.filter_map(plan).collect(),
+            needs_new_key: replica.needs_key_rotation()
+                || cause(&replica.device().did(), u64::MAX).is_some(),
+        }
+    }
+
+    /// Returns the plan's batches to head, with an empty batch that depends on them, and
+    /// [adopts](Store::adopt) their packs. Returns the new records.
+    ///
+    /// # Errors
+    /// [`SpaceError::Write`] if the device key or the account cannot write.
+    pub fn rescue(
+        &mut self,
+        replica: &mut Replica,
+        plan: &RescuePlan,
+        now: UnixTime,
+    ) -> Result<Vec<Version>, SpaceError> {
+        if plan.batches.is_empty() {
+            return Ok(Vec::new());
+        }
+        let manifest = Manifest {
+            deps: plan.batches.iter().map(|(id, _, _)| *id).collect(),
+            ..Manifest::default()
+        };
+        let batch = self.begin(replica, &Frontier::default())?;
+        let mut versions = self.write_batch(replica, batch, manifest, now)?;
+        versions.extend(self.adopt(replica, now)?);
+        Ok(versions)
+    }
+
+    /// Attaches the packs that head needs and no standing batch attaches, since hosts do not fetch
+    /// the files of withdrawn versions. Returns the new records: none if there are no such packs, or
+    /// if this device is not allowed to write.
+    ///
+    /// # Errors
+    /// [`SpaceError::Write`].
+    pub fn adopt(
+        &mut self,
+        replica: &mut Replica,
+        now: UnixTime,
+    ) -> Result<Vec<Version>, SpaceError> {
+        let packs = |filter: fn(&Batch) -> bool| {
+            let batches = self.state.batches.values();
+            let batches = batches.filter(move |batch| filter(batch));
+            batches.flat_map(|batch| batch.packs.iter().copied())
+        };
+        let mut attached: HashSet<_> = packs(Batch::is_standing).map(|p| p.reference()).collect();
+        let is_new = |pack: &PackFile| attached.insert(pack.reference());
+        let manifest = Manifest {
+            packs: packs(Batch::is_in_head).filter(is_new).collect(),
+            ..Manifest::default()
+        };
+        if manifest.packs.is_empty() {
+            return Ok(Vec::new());
+        }
+        let batch = self.begin(replica, &Frontier::default())?;
+        match self.write_batch(replica, batch, manifest, now) {
+            Err(SpaceError::Write(
+                WriteError::NotMember | WriteError::NotGranted { .. } | WriteError::Withdrawn,
+            )) => Ok(Vec::new()),
+            result => result,
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Opens a [`Store`] from its snapshot, a cache that saves decoding and verifying (hub A.2.3).
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use hub_core::{Frontier, History, Labels, Op};
+use member::replica::Replica;
+
+use super::pack::Pack;
+use super::write::Limits;
+use super::{SpaceError, State, Store};
+use crate::fs::{StateError, read_state, write_state};
+
+const FORMAT: &str = "hub/snapshot/1";
+
+/// A snapshot is due after this much work, or 1/16 of the number of ops if that is more.
+const MIN_UNSAVED_WORK: u64 = 4096;
+
+impl Store {
+    /// Loads the snapshot and [refreshes](Store::refresh). A snapshot that is damaged or does not
+    /// match the replica is ignored with a warning. Writes no snapshot.
+    ///
+    /// # Errors
+    /// The errors of [`refresh`](Store::refresh).
+    pub fn open(snapshot_path: PathBuf, replica: &mut Replica) -> Result<Store, SpaceError> {
+        let loaded = match read_state(&snapshot_path, FORMAT) {
+            Ok(None) => Some(Default::default()),
+            Ok(Some((state, ops))) => restore(state, ops, replica),
+            Err(_) => None,
+        };
+        let is_snapshot_ignored = loaded.is_none();
+        let (state, history) = loaded.unwrap_or_default();
+        let mut store = Store {
+            snapshot_path,
+            is_snapshot_ignored,
+            // A snapshot that was ignored is replaced at the first opportunity.
+            unsaved_work: if is_snapshot_ignored { u64::MAX } else { 0 },
+            limits: Limits::DEFAULT,
+            state,
+            history,
+            pending: BTreeMap::new(),
+            head: Frontier::default(),
+            labels: Labels::default(),
+            warnings: Vec::new(),
+            waiting: Vec::new(),
+            missing_packs: Vec::new(),
+        };
+        store.refresh(replica)?;
+        Ok(store)
+    }
+
+    /// Writes the snapshot if enough has changed, and returns whether it did. The caller must hold
+    /// the repository's lock.
+    ///
+    /// # Errors
+    /// [`StateError`]. No data is lost, but the next open is slower.
+    pub fn save_snapshot(&mut self) -> Result<bool, StateError> {
+        let ops = self.history.ops();
+        if self.unsaved_work < MIN_UNSAVED_WORK.max(ops.len() as u64 / 16) {
+            return Ok(false);
+        }
+        write_state(&self.snapshot_path, FORMAT, &(&self.state, ops))?;
+        self.unsaved_work = 0;
+        Ok(true)
+    }
+
+    pub(super) fn add_unsaved_work(&mut self, work: u64) {
+        self.unsaved_work = self.unsaved_work.saturating_add(work);
+    }
+}
+
+/// Returns `None` unless the replica has every record and pack that the snapshot refers to.
+fn restore(state: State, ops: Vec<Op>, replica: &Replica) -> Option<(State, History)> {
+    let mut records = (state.owners.values())
+        .chain(state.excluded.keys())
+        .chain(&state.parts);
+    let has_pack = |pack: &Pack| match pack {
+        Pack::File(file) => replica.sync().files().is_complete(&file.reference().id),
+        Pack::Inline(_) => true,
+    };
+    if !records.all(|id| replica.store().contains(&id.version()))
+        || !state.index.packs.iter().all(has_pack)
+    {
+        return None;
+    }
+    let mut history = History::new();
+    history.reserve(ops.len());
+    for op in ops {
+        history.insert(op).ok()?;
+    }
+    Some((state, history))
+}

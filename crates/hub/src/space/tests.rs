@@ -1,0 +1,747 @@
+//! Stores on in-memory replicas that exchange versions and packs directly.
+
+use std::fs;
+use std::io::{self, Read};
+
+use hub_core::{Checkpoint, Draft, Kind, MAX_COUNTER_GAP, ROOT, RefMove};
+use member::identity::Account;
+use member::identity::randomness::SystemRandomness;
+use member::replica::{Write, access, cutoff};
+use member::space::{Space, Visibility};
+use member::storage::files::DiskFileStore;
+use member::storage::local_store::LocalStore;
+use member::sync::Effect;
+use minca_record::base64url;
+use minca_record::files::file_refs;
+use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
+use minca_record::version::Version;
+use miniz_oxide::deflate::compress_to_vec;
+use tempfile::TempDir;
+
+use super::format::{COLLECTION, CompactOp, Manifest, Record, derive_replica_id, encode};
+use super::pack::{Block, PackWriter};
+use super::write::{Limits, to_write};
+use super::*;
+
+const SMALL: Limits = Limits {
+    pack_size: 4096,
+    record_size: 1024,
+};
+
+fn now() -> UnixTime {
+    UnixTime::now()
+}
+
+fn account(number: u8) -> Account {
+    Account::from_seed([number; 16])
+}
+
+/// Returns incompressible bytes.
+fn noise(seed: u8, length: usize) -> Vec<u8> {
+    let block = |index: usize| *BlobId::of(format!("{seed} {index}").as_bytes()).as_bytes();
+    (0..).flat_map(block).take(length).collect()
+}
+
+struct Peer {
+    replica: Replica,
+    store: Store,
+    directory: TempDir,
+}
+
+impl Peer {
+    fn new(mut replica: Replica) -> Peer {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path().join("snapshot"), &mut replica).unwrap();
+        Peer {
+            replica,
+            store,
+            directory,
+        }
+    }
+
+    /// Returns devices of the accounts 1, 2, …. The first is the founder and the others are editors.
+    fn group<const N: usize>() -> [Peer; N] {
+        let founder = account(1).did().to_string();
+        let randomness = &mut SystemRandomness;
+        let space = Space::found("hub", Visibility::Private, &founder, now(), randomness).unwrap();
+        let mut peers: [Peer; N] = std::array::from_fn(|index| {
+            Peer::new(Replica::in_memory(&space, &account(index as u8 + 1)).unwrap())
+        });
+        let (founder, editors) = peers.split_first_mut().unwrap();
+        for editor in editors.iter() {
+            founder.write(access::assign(&editor.account(), "editor"));
+        }
+        editors.iter_mut().for_each(|editor| {
+            editor.pull(founder);
+        });
+        peers
+    }
+
+    /// Returns a new device of the same account, with the access changes only.
+    fn new_device(&self) -> Peer {
+        let account = self.replica.device().account();
+        let mut peer = Peer::new(Replica::in_memory(self.replica.space(), account).unwrap());
+        for version in self.replica.store().versions_in("sys.assign") {
+            peer.receive(version);
+        }
+        peer
+    }
+
+    fn account(&self) -> String {
+        self.replica.device().account().did().to_string()
+    }
+
+    fn write(&mut self, write: Write) -> Version {
+        self.replica.write(write, now()).unwrap()
+    }
+
+    fn receive(&mut self, version: &Version) {
+        // Any replica can encode the push, including the receiver.
+        let peer = account(99).did();
+        self.replica.on_connected(peer);
+        for effect in self.replica.push(version) {
+            if let Effect::Send { payload, .. } = effect {
+                let message = from_slice(&payload, MAX_MESSAGE_DEPTH).unwrap();
+                self.replica.on_message(peer, message).unwrap();
+            }
+        }
+    }
+
+    fn pull_versions(&mut self, from: &Peer) -> Changes {
+        for version in from.replica.store().versions() {
+            self.receive(version);
+        }
+        self.refresh()
+    }
+
+    fn copy_pack(&mut self, from: &mut Peer, pack: &FileRef) {
+        let source = from.replica.sync_mut().files_mut();
+        let chunks = (0..).map_while(|index| source.chunk(&pack.id, index).unwrap());
+        let target = self.replica.sync_mut().files_mut();
+        target.add(&mut chunks.map(Ok)).unwrap();
+    }
+
+    /// Copies the packs that `from` would upload to a host.
+    fn pull_packs(&mut self, from: &mut Peer) {
+        for pack in from.replica.unconfirmed_files(&account(99).did()) {
+            self.copy_pack(from, &pack);
+        }
+    }
+
+    fn pull(&mut self, from: &mut Peer) -> Changes {
+        self.pull_packs(from);
+        self.pull_versions(from)
+    }
+
+    fn refresh(&mut self) -> Changes {
+        self.store.refresh(&mut self.replica).unwrap()
+    }
+
+    fn reopen(&mut self) {
+        let path = self.directory.path().join("snapshot");
+        self.store = Store::open(path, &mut self.replica).unwrap();
+    }
+
+    /// Creates files on head.
+    fn record(&mut self, files: &[(&str, &[u8])]) -> Vec<Version> {
+        self.record_on(&self.store.head().clone(), files)
+    }
+
+    fn record_on(&mut self, base: &Frontier, files: &[(&str, &[u8])]) -> Vec<Version> {
+        let Peer { replica, store, .. } = self;
+        let mut batch = store.begin(replica, base).unwrap();
+        let tree = store.history().tree(base).unwrap();
+        let mut draft = Draft::new(&tree, batch.replica_id(), batch.counter_floor());
+        for &(name, mut content) in files {
+            let blob = store.add_blob(replica, &mut batch, &mut content).unwrap();
+            let node = draft.create(ROOT, name, Kind::File).unwrap();
+            draft.set_content(node, blob).unwrap();
+        }
+        store.commit(replica, batch, draft.finish(), now()).unwrap()
+    }
+
+    /// Returns the files of head.
+    fn files(&mut self) -> BTreeMap<String, Vec<u8>> {
+        let history = self.store.history();
+        let tree = history.tree(self.store.head()).unwrap();
+        let mut reader = self.store.reader(&mut self.replica);
+        let mut files = BTreeMap::new();
+        for op in history.closure(self.store.head()).unwrap() {
+            if let hub_core::Payload::SetContent { node, blob } = &op.payload {
+                let mut content = Vec::new();
+                let size = reader.read(blob, &mut content).unwrap();
+                assert_eq!(self.store.blob_size(blob), Some(size));
+                files.insert(tree.node(*node).unwrap().name.to_owned(), content);
+            }
+        }
+        files
+    }
+
+    fn names(&mut self) -> Vec<String> {
+        self.files().into_keys().collect()
+    }
+
+    fn defects(&self) -> BTreeMap<RecordId, Defect> {
+        self.store.state.excluded.clone()
+    }
+
+    fn missing(&self) -> Vec<Missing> {
+        let waiting = self.store.waiting();
+        waiting.iter().map(|waiting| waiting.missing).collect()
+    }
+
+    /// Returns everything that must not depend on the order of arrival or on the snapshot.
+    fn summary(&mut self) -> impl PartialEq + std::fmt::Debug + use<> {
+        let (files, store) = (self.files(), &self.store);
+        let batches: Vec<_> = (store.batches())
+            .map(|batch| (batch.id(), batch.is_standing(), batch.is_in_head()))
+            .collect();
+        let frontiers = (store.head().clone(), store.history().frontier());
+        let reports = (store.warnings(), store.waiting());
+        (files, batches, frontiers, store.labels().clone(), reports)
+    }
+
+    /// Writes a record without checking it.
+    fn forge(&mut self, salt: u8, manifest: &Manifest, inline: &[u8]) -> Version {
+        let write = to_write(&last_record(salt, manifest, inline), &manifest.packs);
+        self.write(write.unwrap())
+    }
+}
+
+fn last_record(salt: u8, manifest: &Manifest, inline: &[u8]) -> Record {
+    Record {
+        salt: [salt; 16],
+        parts: Some(Vec::new()),
+        data: encode(manifest).unwrap(),
+        inline: inline.to_vec(),
+    }
+}
+
+/// Returns a valid manifest that creates a directory in the empty version.
+fn mkdir(name: &str) -> Manifest {
+    Manifest {
+        first_counter: 1,
+        replicas: vec![ROOT.replica],
+        ops: vec![CompactOp::Create(Kind::Directory, (0, 0), name.into())],
+        ..Manifest::default()
+    }
+}
+
+fn block(offset: u32, stored_length: usize, length: usize) -> Block {
+    Block {
+        pack: 0,
+        offset,
+        stored_length: stored_length as u32,
+        length: length as u32,
+    }
+}
+
+fn with_blob(content: &[u8], blocks: Vec<Block>) -> Manifest {
+    Manifest {
+        blobs: vec![(BlobId::of(content), blocks)],
+        ..mkdir("d")
+    }
+}
+
+fn checkpoint(frontier: &Frontier) -> Checkpoint {
+    Checkpoint {
+        message: "release".into(),
+        frontier: frontier.clone(),
+        author: ReplicaId::ZERO,
+        note: None,
+    }
+}
+
+fn file_count(versions: &[Version]) -> usize {
+    let files = versions.iter().map(file_refs);
+    files.flatten().count()
+}
+
+#[test]
+fn a_batch_beyond_every_limit_applies_only_when_complete() {
+    let [mut a, mut b] = Peer::group();
+    a.store.limits = SMALL;
+    let mut files: BTreeMap<String, Vec<u8>> = (0..100)
+        .map(|number| (format!("file {number}"), noise(number, number.into())))
+        .collect();
+    files.insert("large".into(), noise(200, 40 * SMALL.pack_size));
+    files.insert("text".into(), b"line\n".repeat(5000));
+    let list: Vec<_> = files.iter().map(|(n, c)| (&**n, &c[..])).collect();
+    let versions = a.record(&list);
+    assert!(versions.len() > 3 && file_count(&versions) > 40);
+    assert_eq!(a.files(), files);
+
+    // This is also the state after a crash before the last record.
+    let (last, parts) = versions.split_last().unwrap();
+    parts[1..].iter().for_each(|part| b.receive(part));
+    assert_eq!(b.refresh(), Changes::default());
+    assert_eq!((b.missing(), b.store.warnings()), (vec![], vec![]));
+    b.receive(last);
+    b.refresh();
+    assert_eq!(b.missing(), [Missing::Part]);
+    b.receive(&parts[0]);
+    b.refresh();
+    let packs = b.store.missing_packs();
+    assert_eq!(packs.len(), file_count(&versions));
+    packs[1..].iter().for_each(|pack| b.copy_pack(&mut a, pack));
+    assert_eq!(b.refresh(), Changes::default());
+    assert_eq!(b.missing(), [Missing::Pack]);
+    assert_eq!(b.store.missing_packs(), packs[..1]);
+    b.copy_pack(&mut a, &packs[0]);
+    assert!(b.refresh().head_changed);
+    assert_eq!(b.summary(), a.summary());
+    assert_eq!(b.store.history().ops(), a.store.history().ops());
+    assert_eq!(b.store.batches().next().unwrap().author(), a.account());
+}
+
+#[test]
+fn records_of_the_default_size_fit_in_a_version() {
+    let [mut a, mut b] = Peer::group();
+    let name = "n".repeat(2 * Limits::DEFAULT.record_size - 34_000);
+    let (small, large) = (noise(1, 32_000), noise(2, 300_000).repeat(4));
+    assert_eq!(a.record(&[(&name, &small)]).len(), 2);
+    a.record(&[("large", &large)]);
+    b.pull(&mut a);
+    assert!(b.files() == BTreeMap::from([(name, small), ("large".into(), large)]));
+}
+
+#[test]
+fn content_is_inlined_compressed_and_deduplicated() {
+    let [mut a, mut b] = Peer::group();
+    let (text, random) = (b"line\n".repeat(40_000), noise(1, 50_000));
+    assert_eq!(file_count(&a.record(&[("text", &text), ("empty", b"")])), 0);
+    let first = a.record(&[("one", &random), ("two", &random)]);
+    let packs = file_refs(&first[0]);
+    assert!(matches!(packs[..], [pack] if pack.size < 51_000));
+    let copies = a.record_on(&Frontier::default(), &[("3", &random), ("4", &text)]);
+    assert_eq!(file_refs(&copies[0]), packs);
+
+    // The copies need none of the earlier batches.
+    b.receive(&copies[0]);
+    b.pull_packs(&mut a);
+    b.refresh();
+    assert!(b.files() == BTreeMap::from([("3".into(), random), ("4".into(), text)]));
+}
+
+#[test]
+fn a_duplicate_or_unreadable_large_blob_leaves_the_batch_intact() {
+    struct Broken;
+    impl Read for Broken {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            Err(io::ErrorKind::Other.into())
+        }
+    }
+    let [mut a, mut b] = Peer::group();
+    a.store.limits = SMALL;
+    let large = noise(1, 20_000);
+    a.record(&[("1", &large), ("2", b"x"), ("3", &large), ("4", b"y")]);
+    let mut batch = a.store.begin(&mut a.replica, a.store.head()).unwrap();
+    let mut content = large.as_slice().chain(Broken);
+    let result = a.store.add_blob(&mut a.replica, &mut batch, &mut content);
+    assert!(matches!(result, Err(SpaceError::Io(_))));
+    b.pull(&mut a);
+    let contents: Vec<_> = b.files().into_values().collect();
+    assert_eq!(contents, [&large[..], b"x", &large, b"y"]);
+}
+
+#[test]
+fn the_state_does_not_depend_on_the_order_of_arrival() {
+    let [mut a, mut b] = Peer::group();
+    b.store.limits = SMALL;
+    let mut versions = a.record(&[("a", &noise(1, 40_000))]);
+    b.pull(&mut a);
+    versions.extend(b.record(&[(&"b".repeat(1500), b"b")]));
+    versions.extend(a.record(&[("c", b"c")]));
+    let head = b.store.head().clone();
+    let published = b.store.publish_ref(&mut b.replica, "r", Some(&head), now());
+    versions.extend(published.unwrap());
+    // Two batches with one replica id, each with a dependent.
+    let reused = derive_replica_id(&b.replica.device().did().to_string(), &[1; 16]);
+    let twins = ["x", "y"].map(|name| b.forge(1, &mkdir(name), b""));
+    let dependents = [0, 1].map(|index| {
+        let manifest = Manifest {
+            deps: vec![twins[index].id().into()],
+            base: OpId::new(1, reused).into(),
+            first_counter: 2,
+            ..mkdir("z")
+        };
+        b.forge(2 + index as u8, &manifest, b"")
+    });
+    versions.extend(twins.iter().chain(&dependents).cloned());
+    a.pull(&mut b);
+    let loser = usize::from(RecordId::from(twins[0].id()) < twins[1].id().into());
+    let defects = [
+        (twins[loser].id().into(), Defect::ReusedReplicaId),
+        (dependents[loser].id().into(), Defect::ExcludedDependency),
+    ];
+    assert_eq!(a.defects(), defects.into());
+    assert_eq!(a.store.head().len(), 3);
+
+    for round in 0..8 {
+        match round % 2 {
+            0 => versions.sort_by_key(|v| BlobId::of(format!("{round}{}", v.id()).as_bytes())),
+            _ => versions.reverse(),
+        }
+        let mut c = a.new_device();
+        for (index, version) in versions.iter().enumerate() {
+            c.receive(version);
+            if index == round {
+                c.pull_packs(&mut a);
+            }
+            c.refresh();
+            if index % 3 == round % 3 {
+                c.store.unsaved_work = u64::MAX;
+                assert!(c.store.save_snapshot().unwrap());
+                c.reopen();
+            }
+        }
+        assert_eq!(c.summary(), a.summary());
+    }
+}
+
+#[test]
+fn removal_shrinks_head_except_for_dependencies_whose_packs_are_adopted() {
+    let [mut founder, mut removed, mut editor] = Peer::group();
+    removed.record(&[("used", &noise(1, 40_000))]);
+    editor.pull(&mut removed);
+    editor.record(&[("dependent", b"d")]);
+    removed.record(&[("unused", b"u")]);
+    editor.pull(&mut removed);
+    assert_eq!(editor.names(), ["dependent", "unused", "used"]);
+    assert_eq!(editor.store.adopt(&mut editor.replica, now()).unwrap(), []);
+
+    founder.write(access::remove(&removed.account(), Object::new()));
+    assert!(editor.pull(&mut founder).head_shrank);
+    assert_eq!(editor.names(), ["dependent", "used"]);
+    assert_eq!(editor.store.batches().count(), 3);
+    let (author, batches) = (removed.account(), 1);
+    let warnings = [Warning::Withdrawn { author, batches }];
+    assert_eq!(editor.store.warnings(), warnings);
+
+    founder.pull(&mut editor);
+    assert!(founder.names().is_empty() && founder.missing().contains(&Missing::Pack));
+    let mut adopt = || editor.store.adopt(&mut editor.replica, now()).unwrap();
+    assert_eq!((adopt().len(), adopt().len()), (1, 0));
+    founder.pull(&mut editor);
+    assert_eq!(founder.summary(), editor.summary());
+
+    removed.pull(&mut founder);
+    let plan = removed.store.rescue_plan(&removed.replica);
+    assert!(matches!(plan.batches[..], [(_, 2, Cause::Removal)]));
+    assert!(
+        removed
+            .store
+            .rescue(&mut removed.replica, &plan, now())
+            .is_err()
+    );
+}
+
+#[test]
+fn a_damaged_local_pack_is_fetched_again_without_blaming_its_author() {
+    let [mut a, mut b] = Peer::group();
+    let directory = b.directory.path().join("files");
+    let files = DiskFileStore::open(directory.clone()).unwrap();
+    b.replica.sync_mut().set_file_store(Box::new(files));
+    let packs = file_refs(&a.record(&[("a", &noise(1, 40_000))])[0]);
+    let damage = || {
+        let path = directory.join(packs[0].id.to_string());
+        fs::write(path, noise(2, packs[0].size as usize)).unwrap();
+    };
+    b.pull_packs(&mut a);
+    damage();
+    b.pull_versions(&a);
+    assert_eq!(b.store.warnings(), []);
+    assert_eq!(b.store.missing_packs(), packs);
+    b.pull(&mut a);
+    assert!(b.summary() == a.summary());
+
+    damage();
+    let blob = BlobId::of(&noise(1, 40_000));
+    let result = b.store.reader(&mut b.replica).read(&blob, &mut io::sink());
+    assert!(matches!(result, Err(SpaceError::DamagedPack(_))));
+}
+
+#[test]
+fn a_record_waits_for_its_key() {
+    let [mut founder, mut editor] = Peer::group();
+    editor.replica.publish_member_key(now()).unwrap();
+    founder.pull(&mut editor);
+    founder.replica.change_key(now()).unwrap();
+    founder.record(&[("a", b"a")]);
+    founder.replica.share_key(now()).unwrap();
+    for version in founder.replica.store().versions() {
+        if version.collection() != minca_access::BOXES {
+            editor.receive(version);
+        }
+    }
+    editor.refresh();
+    assert_eq!(editor.missing(), [Missing::Key]);
+    editor.pull(&mut founder);
+    assert_eq!(editor.summary(), founder.summary());
+}
+
+#[test]
+fn a_copied_device_rescues_both_branches_and_their_labels() {
+    let [mut founder, mut original] = Peer::group();
+    let (space, device) = (original.replica.space(), original.replica.device());
+    let (store, randomness) = (LocalStore::in_memory(), Box::new(SystemRandomness));
+    let mut copy = Peer::new(Replica::new(
+        space.clone(),
+        device.clone(),
+        store,
+        randomness,
+    ));
+    copy.pull(&mut founder);
+    original.record(&[("original", &noise(1, 40_000))]);
+    copy.record(&[("copy", &noise(2, 40_000))]);
+    let label = checkpoint(copy.store.head());
+    (copy
+        .store
+        .publish_checkpoint(&mut copy.replica, &label, now()))
+    .unwrap();
+    founder.pull_versions(&original);
+    founder.pull_versions(&copy);
+    founder.replica.maintain(now()).unwrap();
+
+    for (peer, count) in [(&mut original, 1), (&mut copy, 2)] {
+        assert!(peer.pull(&mut founder).head_shrank);
+        assert!(
+            peer.store
+                .labels()
+                .checkpoints(peer.store.history())
+                .is_empty()
+        );
+        let plan = peer.store.rescue_plan(&peer.replica).only_forks();
+        assert!(plan.needs_new_key);
+        assert_eq!(plan.batches.len(), count);
+        peer.replica.rotate_device_key().unwrap();
+        peer.store.rescue(&mut peer.replica, &plan, now()).unwrap();
+        let plan = peer.store.rescue_plan(&peer.replica);
+        assert!(plan.batches.is_empty() && !plan.needs_new_key);
+    }
+    founder.pull(&mut original);
+    founder.pull(&mut copy);
+    assert_eq!(founder.names(), ["copy", "original"]);
+    assert_eq!(founder.store.warnings(), []);
+    let checkpoints = founder.store.labels().checkpoints(founder.store.history());
+    assert_eq!(checkpoints, [(&label, hub_core::Visibility::Published)]);
+}
+
+#[test]
+fn a_revoked_device_is_rescued_only_on_request() {
+    let [mut kept] = Peer::group();
+    let mut lost = kept.new_device();
+    lost.record(&[("before", b"1")]);
+    kept.pull(&mut lost);
+    lost.record(&[("after", b"2")]);
+    let key = lost.replica.device().did();
+    let cutoff = cutoff::for_key(&kept.replica, &key);
+    kept.write(access::revoke(&key, &account(1).did(), cutoff));
+    lost.pull(&mut kept);
+    assert_eq!(lost.names(), ["before"]);
+    let plan = lost.store.rescue_plan(&lost.replica);
+    assert!(matches!(plan.batches[..], [(_, 2, Cause::Revocation)]) && plan.needs_new_key);
+    assert_eq!(plan.clone().only_forks().batches, []);
+    lost.replica.rotate_device_key().unwrap();
+    lost.store.rescue(&mut lost.replica, &plan, now()).unwrap();
+    kept.pull(&mut lost);
+    assert_eq!(kept.names(), ["after", "before"]);
+}
+
+#[test]
+fn a_ref_survives_the_withdrawal_of_a_move_that_it_supersedes() {
+    let [mut founder, mut removed] = Peer::group();
+    let publish = |peer: &mut Peer, target: &Frontier| {
+        (peer.store).publish_ref(&mut peer.replica, "main", Some(target), now())
+    };
+    publish(&mut removed, &Frontier::default()).unwrap();
+    founder.pull(&mut removed);
+    founder.record(&[("a", b"a")]);
+    let head = founder.store.head().clone();
+    publish(&mut founder, &head).unwrap();
+    let backwards = publish(&mut founder, &Frontier::default());
+    assert!(matches!(backwards, Err(SpaceError::Label(_))));
+    founder.write(access::remove(&removed.account(), Object::new()));
+    founder.refresh();
+    let (labels, history) = (founder.store.labels(), founder.store.history());
+    assert_eq!(labels.resolve_ref(history, "main"), Some(head));
+}
+
+#[test]
+fn editing_or_deleting_a_record_has_no_effect() {
+    let [mut a, mut b] = Peer::group();
+    let edited = a.record(&[("a", &noise(1, 40_000))]).remove(0);
+    let deleted = a.record(&[("b", b"b")]).remove(0);
+    let before = a.summary();
+    a.replica.edit(edited.key(), "x".into(), now()).unwrap();
+    a.replica.delete(deleted.key(), now()).unwrap();
+    a.reopen();
+    b.pull(&mut a);
+    assert_eq!(a.summary(), before);
+    assert_eq!(b.summary(), before);
+}
+
+#[test]
+fn hostile_batches_are_excluded_without_blocking_others() {
+    let [mut honest, mut hostile] = Peer::group();
+    honest.store.limits = SMALL;
+    let good = honest.record(&[(&"g".repeat(1500), b"good")]);
+    hostile.pull(&mut honest);
+    let (head, good_id) = (honest.store.head().clone(), good[1].id().into());
+    let on_head = |deps, first_counter| Manifest {
+        deps,
+        base: head.clone(),
+        first_counter,
+        ..mkdir("d")
+    };
+    let with_op = |op| Manifest {
+        ops: vec![op],
+        ..mkdir("d")
+    };
+    let unknown_base = Manifest {
+        base: OpId::new(7, head[0].replica).into(),
+        ..on_head(vec![good_id], 8)
+    };
+    let foreign_move = Manifest {
+        label: Some(Label::Move(RefMove {
+            name: "main".into(),
+            target: None,
+            stamp: head[0],
+            supersedes: Vec::new(),
+        })),
+        ..Manifest::default()
+    };
+    let zeros = vec![0; 2 << 20];
+    let bomb = compress_to_vec(&zeros, 6);
+    let mut packs = PackWriter::new(100);
+    packs.buffer = b"data".to_vec();
+    packs.flush(&mut hostile.replica).unwrap();
+    let in_pack = |pack, content: &[u8]| Manifest {
+        packs: vec![pack],
+        ..with_blob(content, vec![block(0, 4, 4)])
+    };
+    let mut wrong_key = encode(&packs.files[0]).unwrap();
+    *wrong_key.last_mut().unwrap() ^= 1;
+    let wrong_key = format::decode(&wrong_key).unwrap();
+
+    let invalid_ops = [
+        (on_head(vec![good_id], 1), Defect::LamportViolation),
+        (on_head(vec![good_id], u64::MAX), Defect::CounterTooHigh),
+        (on_head(Vec::new(), 3), Defect::UndeclaredDependency),
+        (unknown_base, Defect::UndeclaredDependency),
+        (with_op(CompactOp::Delete((1, 9))), Defect::Malformed),
+        (with_op(CompactOp::SetContent((0, 0), 0)), Defect::Malformed),
+        (foreign_move, Defect::ForeignReplicaId),
+    ];
+    let invalid_blobs: [(Manifest, &[u8]); 9] = [
+        (with_blob(b"else", vec![block(0, 4, 4)]), b"data"),
+        (with_blob(b"data", vec![block(u32::MAX, 4, 4)]), b"data"),
+        (with_blob(b"data", vec![block(0, 4, 5)]), b"data"),
+        (with_blob(b"datadata", vec![block(0, 4, 4); 2]), b"data"),
+        (with_blob(b"", vec![block(0, 0, 0)]), b""),
+        (
+            with_blob(&zeros, vec![block(0, bomb.len(), 2 << 20)]),
+            &bomb,
+        ),
+        (
+            with_blob(&zeros, vec![block(0, bomb.len(), 1 << 20)]),
+            &bomb,
+        ),
+        (in_pack(packs.files[0], b"else"), b""),
+        (in_pack(wrong_key, b"data"), b""),
+    ];
+    let mut expected: BTreeMap<RecordId, Defect> = BTreeMap::new();
+    let cases = (invalid_ops.map(|(manifest, defect)| (manifest, &b""[..], defect))).into_iter();
+    let cases = cases.chain(invalid_blobs.map(|(m, inline)| (m, inline, Defect::InvalidBlob)));
+    for (salt, (manifest, inline, defect)) in (0..).zip(cases) {
+        expected.insert(hostile.forge(salt, &manifest, inline).id().into(), defect);
+    }
+
+    let raw = |body: Value| Write {
+        retain: true,
+        ..Write::new(COLLECTION, None, Some(body))
+    };
+    let valid = |salt| last_record(salt, &mkdir("d"), b"");
+    let unattached = |record| to_write(&record, &[]).unwrap();
+    let with_parts = |salt, count| Record {
+        parts: Some(vec![good[0].id().into(); count]),
+        ..valid(salt)
+    };
+    let unretained = Write {
+        retain: false,
+        ..unattached(valid(100))
+    };
+    let in_pack = last_record(101, &in_pack(packs.files[0], b"data"), b"");
+    for (write, defect) in [
+        (raw(Object::new().into()), Defect::Malformed),
+        (raw(base64url::encode(&[1, 2]).into()), Defect::Malformed),
+        (raw(base64url::encode(&[9]).into()), Defect::UnknownFormat),
+        (unretained, Defect::NotRetained),
+        (unattached(in_pack), Defect::UnattachedPack),
+        (unattached(with_parts(102, 1)), Defect::ForeignReplicaId),
+        (unattached(with_parts(103, 2)), Defect::Malformed),
+    ] {
+        expected.insert(hostile.write(write).id().into(), defect);
+    }
+    // The highest valid counter must not push an author on an older base over the limit.
+    hostile.forge(104, &on_head(vec![good_id], 2 + MAX_COUNTER_GAP), b"");
+
+    honest.pull(&mut hostile);
+    honest.record_on(&Frontier::default(), &[("later", b"later")]);
+    assert_eq!(honest.defects(), expected);
+    assert_eq!((honest.store.head().len(), honest.names().len()), (2, 2));
+    let warnings = honest.store.warnings();
+    assert_eq!(warnings.len(), expected.len());
+    assert!((warnings.iter()).all(|warning| warning.to_string().contains(&hostile.account())));
+}
+
+#[test]
+fn reusing_overlapping_blobs_keeps_a_batch_valid() {
+    let [mut honest, mut hostile] = Peer::group();
+    let mut packs = PackWriter::new(100);
+    packs.buffer = b"abcde".to_vec();
+    packs.flush(&mut hostile.replica).unwrap();
+    for (offset, content) in [(0, b"abcd"), (1, b"bcde")] {
+        let manifest = Manifest {
+            packs: packs.files.clone(),
+            ..with_blob(content, vec![block(offset, 4, 4)])
+        };
+        hostile.forge(offset as u8, &manifest, b"");
+    }
+    honest.pull(&mut hostile);
+    assert!(honest.store.has_blob(&BlobId::of(b"bcde")));
+    honest.record(&[("1", b"abcd"), ("2", b"bcde")]);
+    assert_eq!(honest.names(), ["1", "2"]);
+}
+
+#[test]
+fn the_snapshot_is_saved_when_due_and_ignored_when_unusable() {
+    let [mut a, mut b] = Peer::group();
+    let path = b.directory.path().join("snapshot");
+    a.record(&[("small", b"s")]);
+    b.pull(&mut a);
+    assert!(!b.store.save_snapshot().unwrap());
+    a.record(&[("large", &vec![0; 3 << 20]), ("packed", &noise(1, 40_000))]);
+    b.pull(&mut a);
+    assert!(b.store.save_snapshot().unwrap() && !b.store.save_snapshot().unwrap());
+    b.reopen();
+    assert_eq!(b.store.unsaved_work, 0);
+    assert!(b.summary() == a.summary());
+
+    // A replica without the snapshot's records, and then without its packs.
+    let mut c = a.new_device();
+    for _ in 0..2 {
+        let store = Store::open(path.clone(), &mut c.replica).unwrap();
+        assert_eq!(store.warnings(), [Warning::SnapshotIgnored]);
+        assert!(store.batches().all(|batch| batch.op_count() == 2));
+        c.pull_versions(&a);
+    }
+
+    fs::write(&path, "damaged").unwrap();
+    b.reopen();
+    assert_eq!(b.store.warnings(), [Warning::SnapshotIgnored]);
+    assert!(b.files() == a.files());
+    assert!(b.store.save_snapshot().unwrap());
+    b.reopen();
+    assert_eq!(b.store.warnings(), []);
+}
