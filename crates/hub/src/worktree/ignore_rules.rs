@@ -24,8 +24,8 @@ const DEFAULTS: [&str; 12] = [
     ".DS_Store",
     "Thumbs.db",
     "desktop.ini",
-    // Not in hub §1.6. Merging a git repository file by file corrupts it.
-    ".git/",
+    // Not in hub §1.6. The name is reserved; this keeps it out of the skipped paths in `status`.
+    ".git",
 ];
 const MAX_EMACS_LOCK: u64 = 256;
 

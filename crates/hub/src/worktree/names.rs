@@ -57,7 +57,10 @@ fn is_reserved(name: &str) -> bool {
             .filter(significant)
             .map(|c| c.to_ascii_lowercase())
     };
-    folded().eq(STATE_DIRECTORY.chars()) || folded().eq(COPY_NAME.chars())
+    // A hook or a configuration file in `.git` would let another member run code on this device.
+    [STATE_DIRECTORY, COPY_NAME, ".git"]
+        .iter()
+        .any(|reserved| folded().eq(reserved.chars()))
 }
 
 /// Folds case as a case-insensitive file system does (hub §1.5).

@@ -86,7 +86,7 @@ fn hostile_names_are_unmaterialized_and_never_recorded_as_deleted() {
     let (long, deep) = ("n".repeat(256), "d/".repeat(257));
     let wide = format!("{}/", "w".repeat(254)).repeat(16);
     tree.switch(&format!(
-        ".hub/index=1 x/.HuB=2 .h\u{200c}ub=3 a\0b=4 {long}=5 {deep} {wide}f=6 ok=7"
+        ".hub/index=1 .Git/hooks=8 x/.HuB=2 .h\u{200c}ub=3 a\0b=4 {long}=5 {deep} {wide}f=6 ok=7"
     ))
     .unwrap();
     let count = |wanted| {
@@ -95,7 +95,7 @@ fn hostile_names_are_unmaterialized_and_never_recorded_as_deleted() {
             .filter(|(_, reason)| *reason == wanted)
             .count()
     };
-    assert_eq!(count(Reason::ReservedName), 5);
+    assert_eq!(count(Reason::ReservedName), 7);
     assert!(count(Reason::TooLong) >= 3);
     assert_eq!(tree.disk()["ok"].as_deref(), Some("7"));
     assert_eq!(tree.record(), []);
