@@ -9,6 +9,7 @@
 use std::collections::{BinaryHeap, HashMap, HashSet};
 
 const CLOCK_CHAINS: usize = 32;
+const MAX_WITNESS_HOPS: usize = 8;
 
 /// For each chain, one more than the number of its last included op, or 0 if none is included.
 type Clock = [u32; CLOCK_CHAINS];
@@ -22,8 +23,8 @@ struct Segment {
     deps: Vec<usize>,
     /// The ancestors of the first op.
     clock: Clock,
-    /// For a segment outside the clocks: an op inside them that descends from the whole segment.
-    /// It answers most queries about old ops without a search.
+    /// For a segment outside the clocks: an op on an older chain that descends from the whole
+    /// segment. It answers most queries about old ops without a long search.
     witness: Option<usize>,
 }
 
@@ -51,8 +52,8 @@ impl Graph {
         let reusable = clocked.position(|(&end, &tail)| end as usize > tail);
         let chain = reusable.unwrap_or_else(|| {
             let extended = deps.iter().map(|&dep| (self.segment(dep).chain, dep));
-            let mut extended = extended.filter(|&(chain, dep)| self.tails[chain] == dep);
-            extended.next().map_or(self.tails.len(), |(chain, _)| chain)
+            let extended = extended.filter(|&(chain, dep)| self.tails[chain] == dep);
+            extended.min().map_or(self.tails.len(), |(chain, _)| chain)
         });
         match self.tails.get_mut(chain) {
             Some(tail) => *tail = op,
@@ -66,16 +67,15 @@ impl Graph {
             clock,
             witness: None,
         });
-        if chain < CLOCK_CHAINS {
-            self.set_witness(op, deps.to_vec());
-        }
+        self.set_witness(op, deps.to_vec());
     }
 
     fn set_witness(&mut self, witness: usize, mut ancestors: Vec<usize>) {
+        let first_chain = CLOCK_CHAINS.max(self.segment(witness).chain + 1);
         while let Some(op) = ancestors.pop() {
             let ends_segment = self.segment_of[op + 1] != self.segment_of[op];
             let segment = &mut self.segments[self.segment_of[op]];
-            if ends_segment && segment.chain >= CLOCK_CHAINS && segment.witness.is_none() {
+            if ends_segment && segment.chain >= first_chain && segment.witness.is_none() {
                 segment.witness = Some(witness);
                 ancestors.extend(&segment.deps);
             }
@@ -174,12 +174,16 @@ impl Closure<'_> {
     }
 
     pub(crate) fn contains(&mut self, op: usize) -> bool {
+        let witness = |&op: &usize| self.graph.segment(op).witness;
+        let witnesses = std::iter::successors(witness(&op), witness);
+        let last = witnesses.take(MAX_WITNESS_HOPS).last();
+        last.is_some_and(|witness| self.search(witness)) || self.search(op)
+    }
+
+    fn search(&mut self, op: usize) -> bool {
         let target = self.graph.segment(op);
         if let Some(&end) = self.clock.get(target.chain) {
             return end as usize > op;
-        }
-        if target.witness.is_some_and(|witness| self.contains(witness)) {
-            return true;
         }
         while self.reached.get(&target.chain) < Some(&op) {
             let Some(&next) = self.queue.peek().filter(|&&next| next >= op) else {

@@ -95,6 +95,7 @@ pub struct PublishedRef {
     pub warnings: Vec<RefWarning>,
     /// The ops that the next target must include.
     required: Frontier,
+    rejected: BTreeSet<RefMove>,
 }
 
 impl PublishedRef {
@@ -256,13 +257,16 @@ impl Labels {
     }
 
     /// Adds the published labels that `peer` would send from `other`: those whose versions are in
-    /// its history.
+    /// its history, except for rejected moves.
     pub fn merge_published(&mut self, other: &Self, other_history: &History, peer: &str) {
         let known = |version: &Frontier| other_history.has_version(version);
         let checkpoints = other.checkpoints.iter().filter(|c| known(&c.frontier));
         self.checkpoints.extend(checkpoints.cloned());
+        let refs = other.published_refs(other_history);
         for record in other.moves().filter(|m| m.target.iter().all(known)) {
-            self.receive_move(record.clone(), peer);
+            if !refs[record.name.as_str()].rejected.contains(record) {
+                self.receive_move(record.clone(), peer);
+            }
         }
     }
 
@@ -295,6 +299,7 @@ impl Labels {
                 }
                 Ok(false) => state.pending.push(stamp),
                 Err(reason) => {
+                    state.rejected.insert(record.clone());
                     let peer = peer.clone();
                     state.warnings.push(RefWarning {
                         peer,
