@@ -1,0 +1,306 @@
+//! The 16 rows of hub §2.7, and the cases of revival in hub §2.3 and §2.4.
+
+use hub_core::ConflictKind::{
+    Content, Cycle, EditNotRevived, EditRevived, NameCollision, Revived, SameNodeMove,
+};
+use hub_core::*;
+
+use crate::support::*;
+
+/// Applies one change per replica concurrently, and syncs.
+fn race<const N: usize>(peers: &mut [Peer; 3], changes: [Payload; N]) -> [OpId; N] {
+    let mut authors = peers.iter_mut();
+    let ops = changes.map(|change| authors.next().unwrap().write(change));
+    sync_all(peers);
+    ops
+}
+
+#[track_caller]
+fn expect(peers: &[Peer; 3], paths: &[&str], conflicts: &[(NodeId, ConflictKind)]) {
+    assert_eq!(peers[0].paths(), paths);
+    assert_eq!(peers[0].conflicts(), conflicts);
+}
+
+fn content(peers: &[Peer; 3], node: NodeId) -> BlobId {
+    peers[0].tree().node(node).unwrap().blob
+}
+
+fn lost(winner: (OpId, &str), loser: (OpId, &str)) -> ConflictKind {
+    Content {
+        winner: winner.0,
+        loser: loser.0,
+        winner_blob: blob(winner.1),
+        loser_blob: blob(loser.1),
+    }
+}
+
+#[test]
+fn row_01_the_later_move_of_a_cycle_is_skipped() {
+    let (mut peers, [a, b, _]) = start();
+    let [winner, loser] = race(&mut peers, [mv(a, b, "a"), mv(b, a, "b")]);
+    expect(
+        &peers,
+        &["b", "b/a", "b/a/x"],
+        &[(b, Cycle { winner, loser })],
+    );
+}
+
+#[test]
+fn row_02_the_later_move_of_a_node_wins() {
+    let (mut peers, [_, b, x]) = start();
+    let [loser, winner] = race(&mut peers, [mv(x, b, "x"), mv(x, ROOT, "x")]);
+    expect(
+        &peers,
+        &["a", "b", "x"],
+        &[(x, SameNodeMove { winner, loser })],
+    );
+}
+
+#[test]
+fn row_03_a_rename_and_an_edit_are_independent() {
+    let (mut peers, [a, _, x]) = start();
+    race(&mut peers, [mv(x, a, "y"), edit(x, "B")]);
+    expect(&peers, &["a", "a/y", "b"], &[]);
+    assert_eq!(content(&peers, x), blob("B"));
+}
+
+#[test]
+fn row_04_the_later_of_two_equal_names_gets_a_suffix() {
+    let (mut peers, [a, ..]) = start();
+    let [winner, loser] = race(&mut peers, [touch(a, "n"), touch(a, "n")]);
+    expect(
+        &peers,
+        &["a", "a/n", "a/n~4-00000002", "a/x", "b"],
+        &[(loser, NameCollision { winner })],
+    );
+    assert_eq!(peers[0].tree().path(winner).unwrap(), "a/n");
+}
+
+#[test]
+fn row_05_a_file_moved_out_of_a_deleted_directory_survives() {
+    let (mut peers, [a, b, x]) = start();
+    let mut swapped = peers.clone();
+    let [delete, moved] = race(&mut peers, [rm(a), mv(x, b, "x")]);
+    expect(&peers, &["b", "b/x"], &[(x, Revived { delete, moved })]);
+    let [moved, delete] = race(&mut swapped, [mv(x, b, "x"), rm(a)]);
+    expect(&swapped, &["b", "b/x"], &[(x, Revived { delete, moved })]);
+}
+
+#[test]
+fn row_06_a_later_move_overrides_a_delete() {
+    let (mut peers, [a, b, _]) = start();
+    let [loser, winner] = race(&mut peers, [rm(a), mv(a, b, "a")]);
+    expect(
+        &peers,
+        &["b", "b/a", "b/a/x"],
+        &[(a, SameNodeMove { winner, loser })],
+    );
+}
+
+#[test]
+fn row_07_a_move_into_a_deleted_directory_is_deleted_with_it() {
+    let (mut peers, [a, b, _]) = start();
+    race(&mut peers, [mv(a, b, "a"), rm(b)]);
+    expect(&peers, &[], &[]);
+}
+
+#[test]
+fn row_08_a_known_cycle_is_refused() {
+    let (mut peers, [a, b, _]) = start();
+    race(&mut peers, [mv(a, b, "a")]);
+    assert_eq!(
+        peers[0].draft(|draft| draft.move_to(b, a, "b")),
+        Err(DraftError::Cycle)
+    );
+    assert_eq!(peers[0].history.ops().len(), 4);
+    expect(&peers, &["b", "b/a", "b/a/x"], &[]);
+}
+
+#[test]
+fn row_09_a_move_after_a_delete_restores() {
+    let (mut peers, [a, ..]) = start();
+    race(&mut peers, [rm(a)]);
+    peers[1].draft(|draft| draft.move_to(a, ROOT, "a")).unwrap();
+    sync_all(&mut peers);
+    expect(&peers, &["a", "a/x", "b"], &[]);
+}
+
+#[test]
+fn row_10_three_moves_have_one_winner() {
+    let (mut peers, [_, b, x]) = start();
+    let [first, second, winner] =
+        race(&mut peers, [mv(x, b, "x"), mv(x, ROOT, "x"), mv(x, b, "z")]);
+    expect(
+        &peers,
+        &["a", "b", "b/z"],
+        &[first, second].map(|loser| (x, SameNodeMove { winner, loser })),
+    );
+}
+
+#[test]
+fn row_11_a_move_into_the_trash_is_no_conflict() {
+    let (mut peers, [_, b, x]) = start();
+    race(&mut peers, [rm(b)]);
+    peers[1].draft(|draft| draft.move_to(x, b, "x")).unwrap();
+    sync_all(&mut peers);
+    expect(&peers, &["a"], &[]);
+}
+
+#[test]
+fn row_12_the_later_edit_wins() {
+    let (mut peers, [.., x]) = start();
+    let [a, b] = race(&mut peers, [edit(x, "A"), edit(x, "B")]);
+    expect(&peers, &["a", "a/x", "b"], &[(x, lost((b, "B"), (a, "A")))]);
+    assert_eq!(content(&peers, x), blob("B"));
+}
+
+#[test]
+fn row_13_three_edits_have_one_winner() {
+    let (mut peers, [.., x]) = start();
+    let [a, b, c] = race(&mut peers, [edit(x, "A"), edit(x, "B"), edit(x, "C")]);
+    expect(
+        &peers,
+        &["a", "a/x", "b"],
+        &[(x, lost((c, "C"), (a, "A"))), (x, lost((c, "C"), (b, "B")))],
+    );
+    assert_eq!(content(&peers, x), blob("C"));
+}
+
+#[test]
+fn row_14_an_edit_revives_the_file_or_its_directory_in_either_order() {
+    let (peers, [a, _, x]) = start();
+    for restored in [x, a] {
+        let (mut first, mut second) = (peers.clone(), peers.clone());
+        let [early, late] = race(&mut first, [edit(x, "E"), rm(restored)]);
+        race(&mut second, [rm(restored), edit(x, "E")]);
+        for (peers, edit, delete) in [(first, early, late), (second, late, early)] {
+            expect(
+                &peers,
+                &["a", "a/x", "b"],
+                &[(
+                    x,
+                    EditRevived {
+                        edit,
+                        delete,
+                        restored,
+                    },
+                )],
+            );
+            assert_eq!(content(&peers, x), blob("E"));
+        }
+    }
+}
+
+#[test]
+fn row_15_a_move_leaves_nothing_for_an_edit_to_revive() {
+    let (mut peers, [_, b, x]) = start();
+    let [loser, _, winner] = race(&mut peers, [rm(x), edit(x, "B"), mv(x, b, "x")]);
+    expect(
+        &peers,
+        &["a", "b", "b/x"],
+        &[(x, SameNodeMove { winner, loser })],
+    );
+    assert_eq!(content(&peers, x), blob("B"));
+}
+
+#[test]
+fn row_16_content_follows_a_move_in_either_order() {
+    let (peers, [_, b, x]) = start();
+    for changes in [[edit(x, "A"), mv(x, b, "y")], [mv(x, b, "y"), edit(x, "A")]] {
+        let mut peers = peers.clone();
+        race(&mut peers, changes);
+        expect(&peers, &["a", "b", "b/y"], &[]);
+        assert_eq!(content(&peers, x), blob("A"));
+    }
+}
+
+#[test]
+fn an_edit_undoes_nested_deletes() {
+    let (mut peers, [a, _, x]) = start();
+    let [inner, outer, edit] = race(&mut peers, [rm(x), rm(a), edit(x, "E")]);
+    let conflicts = [(inner, x), (outer, a)].map(|(delete, restored)| {
+        (
+            x,
+            EditRevived {
+                edit,
+                delete,
+                restored,
+            },
+        )
+    });
+    expect(&peers, &["a", "a/x", "b"], &conflicts);
+}
+
+#[test]
+fn an_edit_after_a_delete_revives_and_a_delete_after_an_edit_stays() {
+    let (mut peers, [.., x]) = start();
+    let [delete] = race(&mut peers, [rm(x)]);
+    let [edit] = race(&mut peers, [edit(x, "E")]);
+    expect(
+        &peers,
+        &["a", "a/x", "b"],
+        &[(
+            x,
+            EditRevived {
+                edit,
+                delete,
+                restored: x,
+            },
+        )],
+    );
+    race(&mut peers, [rm(x)]);
+    expect(&peers, &["a", "b"], &[]);
+}
+
+#[test]
+fn an_edit_that_two_deletes_hide_is_reported() {
+    let (mut peers, [.., x]) = start();
+    let [loser, winner, edit] = race(&mut peers, [rm(x), rm(x), edit(x, "E")]);
+    let hidden = EditNotRevived {
+        edit,
+        delete: winner,
+        blob: blob("E"),
+    };
+    expect(
+        &peers,
+        &["a", "b"],
+        &[(x, SameNodeMove { winner, loser }), (x, hidden)],
+    );
+    assert_eq!(peers[0].unsettled(), ["edit-not-revived"]);
+    assert_eq!(peers[0].tree().path(x), None);
+    assert_eq!(peers[0].tree().last_path(x).unwrap(), "a/x");
+}
+
+#[test]
+fn a_conflict_is_settled_by_a_later_op_on_its_node() {
+    let (peers, [a, b, x]) = start();
+    let cases = [
+        ([mv(a, b, "a"), mv(b, a, "b")], "cycle", mv(b, ROOT, "c")),
+        ([rm(a), mv(x, b, "x")], "revived", edit(x, "E")),
+        ([rm(x), edit(x, "B")], "edit-revived", edit(x, "E")),
+        ([edit(x, "A"), edit(x, "B")], "content", rm(x)),
+    ];
+    for (changes, label, remedy) in cases {
+        let mut peers = peers.clone();
+        race(&mut peers, changes);
+        peers[0].write(touch(ROOT, "unrelated"));
+        assert_eq!(peers[0].unsettled(), [label]);
+        peers[0].write(remedy);
+        assert_eq!(peers[0].conflicts().len(), 1);
+        assert!(peers[0].unsettled().is_empty(), "{label}");
+    }
+}
+
+#[test]
+fn identical_changes_are_settled_and_a_rename_does_not_settle_edits() {
+    let (mut peers, [_, b, x]) = start();
+    race(&mut peers, [edit(x, "same"), edit(x, "same")]);
+    race(&mut peers, [mv(x, b, "x"), mv(x, b, "x")]);
+    assert_eq!(
+        (peers[0].conflicts().len(), peers[0].unsettled().len()),
+        (2, 0)
+    );
+    race(&mut peers, [edit(x, "A"), edit(x, "B")]);
+    race(&mut peers, [mv(x, b, "y")]);
+    assert_eq!(peers[0].unsettled(), ["content"]);
+}
