@@ -1,5 +1,7 @@
 //! Conflicts, which are derived from a version's ops (hub §1.5, §2.2–2.5).
 
+use std::collections::HashMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::fold::{Effect, Slot, Step};
@@ -14,7 +16,8 @@ pub struct Conflict {
     /// The details.
     pub kind: ConflictKind,
     /// Whether the conflict needs no more attention: both sides made the same change, or a later op
-    /// on the node has seen both. If the node is not live, any later op counts.
+    /// on the node has seen both. If the node is not live, any later op counts, except that a dropped
+    /// edit stays unsettled until its content is written to a file again.
     pub settled: bool,
 }
 
@@ -152,10 +155,33 @@ fn overwritten(history: &History, steps: &[Step], last: Option<usize>) -> Vec<(O
     }
 }
 
+/// For the content of each dropped edit, the last step that writes it to a file.
+pub(crate) fn rewrites(
+    history: &History,
+    steps: &[Step],
+    conflicts: &[(NodeId, ConflictKind)],
+) -> HashMap<BlobId, usize> {
+    let mut last = HashMap::new();
+    for (_, kind) in conflicts {
+        if let ConflictKind::EditNotRevived { blob, .. } = kind {
+            last.insert(*blob, 0);
+        }
+    }
+    if !last.is_empty() {
+        for (at, step) in steps.iter().enumerate() {
+            if let Some(Payload::SetContent { blob, .. }) = payload(history, step.op) {
+                last.entry(*blob).and_modify(|last| *last = at);
+            }
+        }
+    }
+    last
+}
+
 /// Computes [`Conflict::settled`]. `node` is the affected node if it is live.
 pub(crate) fn is_settled(
     history: &History,
     steps: &[Step],
+    rewrites: &HashMap<BlobId, usize>,
     node: Option<&Slot>,
     kind: &ConflictKind,
 ) -> bool {
@@ -168,6 +194,9 @@ pub(crate) fn is_settled(
             | ConflictKind::Content { winner, loser, .. }),
             _,
         ) if payload(history, winner) == payload(history, loser) => true,
+        (ConflictKind::EditNotRevived { blob, .. }, _) => {
+            *blob == BlobId::EMPTY || rewrites.get(blob).copied().is_some_and(has_seen)
+        }
         (ConflictKind::InvalidOp { .. }, _) | (_, None) => has_seen(steps.len() - 1),
         // These disappear once they are resolved. A rename does not resolve concurrent edits.
         (ConflictKind::SameNodeMove { .. } | ConflictKind::Content { .. }, Some(_)) => false,

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::mem;
+use std::sync::Arc;
 
 use crate::op::check_destination;
 use crate::{
@@ -19,7 +20,8 @@ pub(crate) struct Slot {
     pub(crate) kind: Kind,
     /// The root and the trash are their own parents.
     pub(crate) parent: usize,
-    pub(crate) name: String,
+    /// Shared, so that a delete does not copy a name of any length.
+    pub(crate) name: Arc<str>,
     pub(crate) blob: BlobId,
     /// The step that last set the parent.
     pub(crate) placed: usize,
@@ -49,7 +51,7 @@ pub(crate) enum Effect {
         slot: usize,
         parent: usize,
         old_parent: usize,
-        old_name: String,
+        old_name: Arc<str>,
         old_placed: usize,
     },
     Edit {
@@ -148,7 +150,7 @@ impl Fold {
                 let parent = self.destination(*parent, name)?;
                 Ok(match self.cycle_winner(slot, parent) {
                     Some(winner) => Effect::Cycle { slot, winner },
-                    None => self.place(slot, parent, name.clone()),
+                    None => self.place(slot, parent, name.as_str().into()),
                 })
             }
             Payload::Delete { node } => {
@@ -233,7 +235,7 @@ impl Fold {
             id,
             kind,
             parent,
-            name: name.to_owned(),
+            name: name.into(),
             blob: BlobId::EMPTY,
             placed: self.steps.len(),
             edited: None,
@@ -242,7 +244,7 @@ impl Fold {
         self.slots[parent].children += 1;
     }
 
-    fn place(&mut self, slot: usize, parent: usize, name: String) -> Effect {
+    fn place(&mut self, slot: usize, parent: usize, name: Arc<str>) -> Effect {
         let old_parent = mem::replace(&mut self.slots[slot].parent, parent);
         self.slots[old_parent].children -= 1;
         self.slots[parent].children += 1;

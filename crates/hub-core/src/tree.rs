@@ -57,11 +57,12 @@ impl Tree {
         siblings.sort_by_key(|&slot| (slots[slot].parent, &slots[slot].name));
         let suffixed = resolve_collisions(&slots, &siblings, &mut found);
 
+        let rewrites = conflict::rewrites(history, steps, &found);
         let mut conflicts: Vec<_> = (found.into_iter())
             .map(|(node, kind)| {
                 let slot = slot_of.get(&node).filter(|&&slot| live[slot]);
                 let slot = slot.map(|&slot| &slots[slot]);
-                let settled = conflict::is_settled(history, steps, slot, &kind);
+                let settled = conflict::is_settled(history, steps, &rewrites, slot, &kind);
                 Conflict {
                     node,
                     kind,
@@ -178,7 +179,9 @@ impl Tree {
     }
 
     fn projected_name(&self, slot: usize) -> &str {
-        self.suffixed.get(&slot).unwrap_or(&self.slots[slot].name)
+        self.suffixed
+            .get(&slot)
+            .map_or(&self.slots[slot].name, String::as_str)
     }
 }
 

@@ -269,6 +269,11 @@ fn an_edit_that_two_deletes_hide_is_reported() {
     assert_eq!(peers[0].unsettled(), ["edit-not-revived"]);
     assert_eq!(peers[0].tree().path(x), None);
     assert_eq!(peers[0].tree().last_path(x).unwrap(), "a/x");
+
+    let copy = peers[0].write(touch(ROOT, "copy"));
+    assert_eq!(peers[0].unsettled(), ["edit-not-revived"]);
+    peers[0].write(crate::support::edit(copy, "E"));
+    assert!(peers[0].unsettled().is_empty());
 }
 
 #[test]

@@ -39,10 +39,7 @@ fn rules_override_defaults_and_tracked_paths_stay_tracked() {
     )
     .unwrap();
     tree.write("build/new=3 build/old=4 b.log=5 keep.swp=6 d/build/ .git/");
-    assert_eq!(
-        tree.status(),
-        "+.hubignore *build/old +d/build +keep.swp"
-    );
+    assert_eq!(tree.status(), "+.hubignore *build/old +d/build +keep.swp");
     let index = tree.index();
     let scan = tree.worktree.scan(&index).unwrap();
     assert_eq!(
