@@ -22,8 +22,8 @@ pub enum SpaceError {
     /// A blob cannot be decoded or does not match its id.
     #[error("stored content does not match its hash")]
     InvalidBlob,
-    /// The local copy of a pack is unreadable.
-    #[error("the local copy of the pack {0} is damaged; clone the repository again")]
+    /// The local copy of a pack is unreadable. It has been removed, unless it may be the only copy.
+    #[error("the local copy of the pack {0} is damaged; run `hub sync` to download it again")]
     DamagedPack(FileId),
     /// The base of a new batch has an op that the history lacks.
     #[error(transparent)]
@@ -76,7 +76,7 @@ pub enum Defect {
     /// A counter is too far above those of its dependencies.
     #[error("its counter is implausibly high")]
     CounterTooHigh,
-    /// An op depends on an op outside the batch's declared dependencies.
+    /// An op or a label refers to an op outside the batch's declared dependencies.
     #[error("it builds on an operation that it does not declare")]
     UndeclaredDependency,
     /// A dependency is excluded.

@@ -1,5 +1,6 @@
 //! Downloads the packs of waiting batches from a host.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use member::client::{Connection, ConnectionError, FetchError};
@@ -7,11 +8,13 @@ use member::replica::Replica;
 use member::sync::TransferError;
 use minca_record::files::{CHUNK_SIZE, FileRef};
 
+use super::pack::PackFile;
 use super::{Changes, SpaceError, Store};
 
 impl Store {
     /// Refreshes the store, downloads the [missing packs](Store::missing_packs) and applies their
-    /// batches. `on_progress` receives the completed and the total number of bytes.
+    /// batches. Also replaces the packs that were removed as damaged. `on_progress` receives the
+    /// completed and the total number of bytes.
     ///
     /// A pack that the host lacks is skipped, and its batch keeps [waiting](Store::waiting).
     ///
@@ -26,7 +29,7 @@ impl Store {
         mut on_progress: impl FnMut(u64, u64),
     ) -> Result<Changes, SpaceError> {
         let before = self.refresh(replica)?;
-        let packs = self.missing_packs();
+        let packs = self.packs_to_fetch(replica);
         if packs.is_empty() {
             return Ok(before);
         }
@@ -47,6 +50,13 @@ impl Store {
             head_changed: before.head_changed || after.head_changed,
             head_shrank: before.head_shrank || after.head_shrank,
         })
+    }
+
+    pub(super) fn packs_to_fetch(&self, replica: &Replica) -> BTreeSet<FileRef> {
+        let applied = self.state.batches.values().flat_map(|batch| &batch.packs);
+        let removed = (applied.map(PackFile::reference))
+            .filter(|file| !replica.sync().files().is_complete(&file.id));
+        removed.chain(self.missing_packs()).collect()
     }
 }
 

@@ -24,8 +24,8 @@ use super::pack::{Block, MAX_BLOCK_SIZE, PackFile};
 /// The collection of all of hub's records.
 pub(super) const COLLECTION: &str = "hub.batch";
 
-/// An inline pack is smaller than this many bytes.
-pub(super) const INLINE_LIMIT: usize = 32 << 10;
+/// An inline pack is smaller than this many bytes. The replica keeps every record in memory.
+pub(super) const INLINE_LIMIT: usize = 2 << 10;
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -141,6 +141,16 @@ pub(super) enum Label {
     Move(RefMove),
 }
 
+impl Label {
+    /// Returns the labelled version. The label's batch must depend on it, which keeps it in head.
+    pub(super) fn target(&self) -> &[OpId] {
+        match self {
+            Label::Checkpoint(checkpoint) => &checkpoint.frontier,
+            Label::Move(record) => record.target.as_deref().unwrap_or_default(),
+        }
+    }
+}
+
 /// A node id as a counter and an index into [`Manifest::replicas`].
 type CompactId = (u64, u32);
 
@@ -226,6 +236,11 @@ impl Manifest {
     /// Checks that the blocks lie within their packs and total no more than those. Otherwise a small
     /// record could repeat one block until verifying it takes hours.
     pub(super) fn check_blocks(&self, inline_length: usize) -> Result<(), Defect> {
+        // Tiny blocks that alternate between chunks would each cost a decryption.
+        let mut leading = (self.blobs.iter()).flat_map(|(_, blocks)| blocks.iter().rev().skip(1));
+        if leading.any(|block| block.length as usize != MAX_BLOCK_SIZE) {
+            return Err(Defect::InvalidBlob);
+        }
         let capacities = self.packs.iter().map(PackFile::capacity);
         let capacities: Vec<u64> = capacities.chain([inline_length as u64]).collect();
         let mut used = vec![0; capacities.len()];

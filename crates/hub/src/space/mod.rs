@@ -42,6 +42,8 @@ pub struct Store {
     /// The work that the snapshot does not cover, in units of replaying one op.
     unsaved_work: u64,
     limits: write::Limits,
+    /// The batches to apply even if they are withdrawn.
+    retained: Vec<ReplicaId>,
     state: State,
     history: History,
     /// Decoded batches that wait for a dependency or a pack.
@@ -59,6 +61,8 @@ struct State {
     /// The applied batches.
     batches: BTreeMap<RecordId, Batch>,
     excluded: BTreeMap<RecordId, Defect>,
+    /// The withdrawn batches that nothing needs, and whether each has ops or a label.
+    skipped: BTreeMap<RecordId, bool>,
     /// The records that are not the last of their batch.
     parts: HashSet<RecordId>,
     /// The lowest record that claims each replica id.
@@ -155,7 +159,7 @@ pub struct Changes {
 }
 
 impl Store {
-    /// Returns the ops of all applied batches, including withdrawn ones.
+    /// Returns the ops of all applied batches, which may include [withdrawn ones](Store::open).
     pub fn history(&self) -> &History {
         &self.history
     }

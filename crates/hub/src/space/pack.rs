@@ -2,12 +2,13 @@
 //! of blocks, stored as a Minca file or inline in a record.
 
 use std::collections::{HashMap, VecDeque};
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 
 use hub_core::BlobId;
 use member::replica::Replica;
 use member::storage::files::{OpenError, SealedFile, content_length};
-use minca_record::files::{FileId, FileKey, FileRef, RECORD_CONTENT_SIZE};
+use minca_record::content_id::ContentId;
+use minca_record::files::{FileId, FileKey, FileRef, RECORD_CONTENT_SIZE, file_refs};
 use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,7 @@ use sha2::{Digest, Sha256};
 use super::SpaceError;
 use super::format::{Record, RecordId};
 
-/// The maximum uncompressed size of a block, which bounds the memory that a blob needs.
+/// The uncompressed size of every block but a blob's last, which may be smaller.
 pub(super) const MAX_BLOCK_SIZE: usize = 1 << 20;
 
 /// The number of decrypted chunks, of 256 KiB each, that a reader caches.
@@ -77,7 +78,7 @@ impl PackFile {
         match replica.read_file(&file, &range, &mut plaintext) {
             Ok(()) => Ok(plaintext),
             Err(OpenError::Io(error)) => Err(error.into()),
-            Err(OpenError::Missing(_)) => Err(SpaceError::DamagedPack(id)),
+            Err(OpenError::Missing(_)) => Err(self.discard_damaged(replica)?),
             // A wrong key is the author's fault, but a damaged copy is not.
             Err(OpenError::Decrypt(index)) => {
                 let files = replica.sync_mut().files_mut();
@@ -85,10 +86,24 @@ impl PackFile {
                     Some((list, chunk)) if list.matches_chunk(index.into(), &chunk) => {
                         Err(SpaceError::InvalidBlob)
                     }
-                    _ => Err(SpaceError::DamagedPack(id)),
+                    _ => Err(self.discard_damaged(replica)?),
                 }
             }
         }
+    }
+
+    /// Removes a damaged copy, so that the next fetch replaces it, and returns the error to report.
+    /// A pack that this device has yet to upload is kept, because no other copy may exist.
+    fn discard_damaged(&self, replica: &mut Replica) -> io::Result<SpaceError> {
+        let (store, file) = (replica.store(), self.reference());
+        let confirmation = ContentId::from_digest(self.id);
+        let is_confirmed = store.stored_by(&confirmation).next().is_some();
+        let is_own = (store.versions())
+            .any(|version| store.is_own(&version.id()) && file_refs(version).contains(&file));
+        if is_confirmed || !is_own {
+            replica.sync_mut().files_mut().remove(&file.id)?;
+        }
+        Ok(SpaceError::DamagedPack(file.id))
     }
 }
 
@@ -117,6 +132,18 @@ pub(super) struct BlobIndex {
 }
 
 impl BlobIndex {
+    /// Returns whether the blob is indexed with exactly these blocks, which refer to `packs`.
+    pub(super) fn has_location(&self, id: &BlobId, packs: &[Pack], blocks: &[Block]) -> bool {
+        let resolve = |packs: &[Pack], block: &Block| {
+            let pack = packs.get(block.pack as usize).copied();
+            (pack, block.offset, block.stored_length, block.length)
+        };
+        self.blobs.get(id).is_some_and(|known| {
+            let known = known.iter().map(|block| resolve(&self.packs, block));
+            known.eq(blocks.iter().map(|block| resolve(packs, block)))
+        })
+    }
+
     /// Adds blobs whose blocks refer to `packs`. Known blobs keep their location.
     pub(super) fn extend(&mut self, packs: Vec<Pack>, blobs: Vec<(BlobId, Vec<Block>)>) {
         let first = self.packs.len() as u32;
@@ -254,15 +281,14 @@ impl PackWriter {
         is_known: impl Fn(&BlobId) -> bool,
     ) -> Result<(BlobId, Option<Vec<Block>>), SpaceError> {
         let (files_before, length_before) = (self.files.len(), self.buffer.len());
-        let block_size = MAX_BLOCK_SIZE.min(self.pack_size);
         let (mut hasher, mut blocks) = (Sha256::new(), Vec::new());
         let mut bytes = Vec::with_capacity(SAMPLE_SIZE);
         loop {
             bytes.clear();
-            let mut limited = (&mut *content).take(block_size as u64);
+            let mut limited = (&mut *content).take(MAX_BLOCK_SIZE as u64);
             limited.read_to_end(&mut bytes)?;
             hasher.update(&bytes);
-            if bytes.len() < block_size {
+            if bytes.len() < MAX_BLOCK_SIZE {
                 break;
             }
             blocks.push(self.add_block(replica, &bytes)?);

@@ -1,6 +1,7 @@
 //! Decodes, checks and applies new records, and derives head from the verdicts.
 //!
 //! Whether a batch is valid depends only on the set of records, so all members agree on it.
+//! A withdrawn batch is applied only if it is needed, so removing a member ends the load it causes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
@@ -26,6 +27,7 @@ pub(super) struct Candidate {
     parts: Vec<RecordId>,
     manifest: Manifest,
     ops: Vec<Op>,
+    is_standing: bool,
 }
 
 /// The batches that cannot be applied yet.
@@ -37,12 +39,15 @@ impl Store {
     /// # Errors
     /// [`SpaceError::Io`] if a pack cannot be read. Invalid records only cause warnings.
     pub fn refresh(&mut self, replica: &mut Replica) -> Result<Changes, SpaceError> {
+        self.recheck_verdicts(replica);
         let mut blocked = Blocked::new();
         while !self.decode_new_records(replica, &mut blocked) {
             self.discard_batches();
+            self.state.excluded.clear();
+            self.state.skipped.clear();
             blocked.clear();
         }
-        self.recheck_verdicts(replica);
+        self.load_needed(replica);
         let applied = self.apply_pending(replica, &mut blocked);
         // Head must match the history even after an error.
         let changes = self.update_head();
@@ -55,7 +60,11 @@ impl Store {
         let mut is_consistent = true;
         for version in replica.store().versions_in(COLLECTION) {
             let id = RecordId::from(version.id());
-            if version.seq() != 0 || self.is_settled(&id) || self.pending.contains_key(&id) {
+            if version.seq() != 0
+                || self.is_settled(&id)
+                || self.pending.contains_key(&id)
+                || self.state.skipped.contains_key(&id)
+            {
                 continue;
             }
             let result = match Record::load(replica, id) {
@@ -83,12 +92,51 @@ impl Store {
                 Err(defect) => Err(defect),
             };
             match result {
-                Ok(Some(candidate)) => drop(self.pending.insert(id, candidate)),
+                Ok(Some(batch)) if batch.is_standing || replica.store().is_own(&version.id()) => {
+                    self.pending.insert(id, batch);
+                }
+                Ok(Some(Candidate { manifest, ops, .. })) => {
+                    let has_content = !ops.is_empty() || manifest.label.is_some();
+                    self.state.skipped.insert(id, has_content);
+                    self.add_unsaved_work(WORK_PER_RECORD + ops.len() as u64);
+                }
                 Ok(None) => drop(blocked.insert(id, Missing::Part)),
                 Err(defect) => self.exclude(id, defect),
             }
         }
         is_consistent
+    }
+
+    /// Returns the retained batches and the direct dependencies of the pending ones.
+    fn required_batches(&self) -> Vec<RecordId> {
+        let retained = (self.retained.iter()).filter_map(|id| self.state.owners.get(id));
+        let deps = self.pending.values().flat_map(|batch| &batch.manifest.deps);
+        retained.chain(deps).copied().collect()
+    }
+
+    /// Makes the skipped batches that are now needed pending.
+    fn load_needed(&mut self, replica: &Replica) {
+        let mut queue = self.required_batches();
+        while let Some(id) = queue.pop() {
+            if self.state.skipped.remove(&id).is_some()
+                && let Some(version) = replica.store().get(&id.version())
+                && let Ok(Some(record)) = Record::load(replica, id)
+                && let Ok(Some(candidate)) = assemble(replica, version, record)
+            {
+                queue.extend(&candidate.manifest.deps);
+                self.pending.insert(id, candidate);
+            }
+        }
+    }
+
+    /// Returns whether an applied batch would be skipped if it arrived now.
+    pub(super) fn has_unneeded_batches(&self, replica: &Replica) -> bool {
+        let batches = &self.state.batches;
+        let withdrawn = || (batches.values().filter(|batch| !batch.is_in_head)).map(Batch::id);
+        let mut roots = self.required_batches();
+        roots.extend(withdrawn().filter(|id| replica.store().is_own(&id.version())));
+        let needed = closure(roots, |id| batches.get(id).map_or(&[], |batch| &batch.deps));
+        withdrawn().any(|id| !needed.contains(&id))
     }
 
     fn is_settled(&self, id: &RecordId) -> bool {
@@ -103,10 +151,9 @@ impl Store {
         self.add_unsaved_work(WORK_PER_RECORD);
     }
 
-    /// Forgets everything that depends on the owners of replica ids.
-    fn discard_batches(&mut self) {
+    /// Forgets the applied and pending batches, so that they are decoded again.
+    pub(super) fn discard_batches(&mut self) {
         self.state.batches.clear();
-        self.state.excluded.clear();
         self.state.index = BlobIndex::default();
         self.history = History::new();
         self.pending.clear();
@@ -122,7 +169,12 @@ impl Store {
             for batch in self.state.batches.values_mut() {
                 batch.is_standing = is_standing(replica, batch.id);
             }
-            self.add_unsaved_work(self.state.batches.len() as u64 * WORK_PER_RECORD);
+            self.pending.clear();
+            self.state
+                .skipped
+                .retain(|id, _| !is_standing(replica, *id));
+            let count = self.state.batches.len() + self.state.skipped.len();
+            self.add_unsaved_work(count as u64 * WORK_PER_RECORD);
         }
     }
 
@@ -176,7 +228,8 @@ impl Store {
             let owner = self.state.owners.get(&op.replica);
             owner.is_some_and(|owner| deps.contains(owner)) && self.history.contains(*op)
         };
-        match manifest.base.iter().all(is_declared) {
+        let target = manifest.label.iter().flat_map(Label::target);
+        match manifest.base.iter().chain(target).all(is_declared) {
             true => Ok(()),
             false => Err(Defect::UndeclaredDependency),
         }
@@ -184,18 +237,19 @@ impl Store {
 
     /// Verifies the blobs of a pending batch. Returns `false` if a pack is missing.
     fn verify_blobs(&mut self, replica: &mut Replica, id: RecordId) -> Result<bool, SpaceError> {
+        // This device hashed its own blobs when it wrote them.
+        if replica.store().is_own(&id.version()) || self.state.verified.contains(&id) {
+            return Ok(true);
+        }
         let manifest = &self.pending[&id].manifest;
         for pack in &manifest.packs {
             if !pack.is_local(replica)? {
                 return Ok(false);
             }
         }
-        // This device hashed its own blobs when it wrote them.
-        if replica.store().is_own(&id.version()) || self.state.verified.contains(&id) {
-            return Ok(true);
-        }
         let packs = packs_of(id, manifest);
         let mut blobs: Vec<_> = manifest.blobs.iter().collect();
+        blobs.retain(|(blob, blocks)| !self.state.index.has_location(blob, &packs, blocks));
         blobs.sort_by_key(|(_, blocks)| blocks.first().map(|block| (block.pack, block.offset)));
         let mut reader = BlobReader::new(&self.state.index, replica);
         let result = blobs.iter().try_for_each(|(blob, blocks)| {
@@ -211,11 +265,7 @@ impl Store {
                 Ok(true)
             }
             Err(SpaceError::InvalidBlob) => Err(Defect::InvalidBlob.into()),
-            Err(SpaceError::DamagedPack(file)) => {
-                // The next fetch downloads it again.
-                replica.sync_mut().files_mut().remove(&file)?;
-                Ok(false)
-            }
+            Err(SpaceError::DamagedPack(_)) => Ok(false),
             Err(error) => Err(error),
         }
     }
@@ -239,7 +289,7 @@ impl Store {
             op_count: ops.len(),
             packs: manifest.packs,
             label: manifest.label,
-            is_standing: is_standing(replica, id),
+            is_standing: candidate.is_standing,
             is_in_head: false,
         };
         self.add_unsaved_work(WORK_PER_RECORD + ops.len() as u64);
@@ -296,22 +346,22 @@ impl Store {
     }
 
     fn update_reports(&mut self, replica: &Replica, blocked: &Blocked) {
-        let excluded = self.state.excluded.iter();
+        let excluded = (self.state.excluded.iter()).filter(|(id, _)| is_standing(replica, **id));
         let excluded = excluded.map(|(&record, &defect)| Warning::Excluded {
             record,
             author: author(replica, record),
             defect,
         });
-        let mut withdrawn: BTreeMap<&str, usize> = BTreeMap::new();
-        for batch in self.state.batches.values() {
-            if !batch.is_in_head && batch.has_content() {
-                *withdrawn.entry(&batch.author).or_default() += 1;
-            }
+        let applied = self.state.batches.values();
+        let applied = applied.filter(|batch| !batch.is_in_head && batch.has_content());
+        let skipped = self.state.skipped.iter();
+        let skipped = skipped.filter_map(|(id, has_content)| has_content.then_some(*id));
+        let mut withdrawn: BTreeMap<String, usize> = BTreeMap::new();
+        for id in applied.map(Batch::id).chain(skipped) {
+            *withdrawn.entry(author(replica, id)).or_default() += 1;
         }
-        let withdrawn = withdrawn.into_iter().map(|(author, batches)| {
-            let author = author.to_owned();
-            Warning::Withdrawn { author, batches }
-        });
+        let withdrawn = withdrawn.into_iter();
+        let withdrawn = withdrawn.map(|(author, batches)| Warning::Withdrawn { author, batches });
         self.warnings = excluded.chain(withdrawn).collect();
 
         let standing = blocked.keys().filter(|id| is_standing(replica, **id));
@@ -368,6 +418,7 @@ fn assemble(
         parts,
         manifest,
         ops,
+        is_standing: is_standing(replica, last.id().into()),
     }))
 }
 

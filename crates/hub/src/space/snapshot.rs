@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use hub_core::{Frontier, History, Labels, Op};
+use hub_core::{Frontier, History, Labels, Op, OpId};
 use member::replica::Replica;
 
-use super::pack::Pack;
 use super::write::Limits;
 use super::{SpaceError, State, Store};
 use crate::fs::{StateError, read_state, write_state};
@@ -20,9 +19,16 @@ impl Store {
     /// Loads the snapshot and [refreshes](Store::refresh). A snapshot that is damaged or does not
     /// match the replica is ignored with a warning. Writes no snapshot.
     ///
+    /// The history omits the withdrawn batches of other devices, unless head or the ops in `retained`
+    /// depend on them. Pass the versions that local state refers to, such as the working tree's base.
+    ///
     /// # Errors
     /// The errors of [`refresh`](Store::refresh).
-    pub fn open(snapshot_path: PathBuf, replica: &mut Replica) -> Result<Store, SpaceError> {
+    pub fn open(
+        snapshot_path: PathBuf,
+        replica: &mut Replica,
+        retained: &[OpId],
+    ) -> Result<Store, SpaceError> {
         let loaded = match read_state(&snapshot_path, FORMAT) {
             Ok(None) => Some(Default::default()),
             Ok(Some((state, ops))) => restore(state, ops, replica),
@@ -36,6 +42,7 @@ impl Store {
             // A snapshot that was ignored is replaced at the first opportunity.
             unsaved_work: if is_snapshot_ignored { u64::MAX } else { 0 },
             limits: Limits::DEFAULT,
+            retained: retained.iter().map(|op| op.replica).collect(),
             state,
             history,
             pending: BTreeMap::new(),
@@ -46,6 +53,11 @@ impl Store {
             missing_packs: Vec::new(),
         };
         store.refresh(replica)?;
+        if store.has_unneeded_batches(replica) {
+            store.discard_batches();
+            store.unsaved_work = u64::MAX;
+            store.refresh(replica)?;
+        }
         Ok(store)
     }
 
@@ -69,18 +81,12 @@ impl Store {
     }
 }
 
-/// Returns `None` unless the replica has every record and pack that the snapshot refers to.
+/// Returns `None` unless the replica has every record that the snapshot refers to.
 fn restore(state: State, ops: Vec<Op>, replica: &Replica) -> Option<(State, History)> {
     let mut records = (state.owners.values())
         .chain(state.excluded.keys())
         .chain(&state.parts);
-    let has_pack = |pack: &Pack| match pack {
-        Pack::File(file) => replica.sync().files().is_complete(&file.reference().id),
-        Pack::Inline(_) => true,
-    };
-    if !records.all(|id| replica.store().contains(&id.version()))
-        || !state.index.packs.iter().all(has_pack)
-    {
+    if !records.all(|id| replica.store().contains(&id.version())) {
         return None;
     }
     let mut history = History::new();

@@ -51,7 +51,7 @@ struct Peer {
 impl Peer {
     fn new(mut replica: Replica) -> Peer {
         let directory = tempfile::tempdir().unwrap();
-        let store = Store::open(directory.path().join("snapshot"), &mut replica).unwrap();
+        let store = Store::open(directory.path().join("snapshot"), &mut replica, &[]).unwrap();
         Peer {
             replica,
             store,
@@ -137,9 +137,18 @@ impl Peer {
         self.store.refresh(&mut self.replica).unwrap()
     }
 
+    fn save(&mut self) {
+        self.store.unsaved_work = u64::MAX;
+        assert!(self.store.save_snapshot().unwrap());
+    }
+
     fn reopen(&mut self) {
+        self.reopen_retaining(&[]);
+    }
+
+    fn reopen_retaining(&mut self, ops: &[OpId]) {
         let path = self.directory.path().join("snapshot");
-        self.store = Store::open(path, &mut self.replica).unwrap();
+        self.store = Store::open(path, &mut self.replica, ops).unwrap();
     }
 
     /// Creates files on head.
@@ -264,7 +273,7 @@ fn a_batch_beyond_every_limit_applies_only_when_complete() {
     let mut files: BTreeMap<String, Vec<u8>> = (0..100)
         .map(|number| (format!("file {number}"), noise(number, number.into())))
         .collect();
-    files.insert("large".into(), noise(200, 40 * SMALL.pack_size));
+    files.extend((200..240).map(|seed| (format!("pack {seed}"), noise(seed, SMALL.pack_size))));
     files.insert("text".into(), b"line\n".repeat(5000));
     let list: Vec<_> = files.iter().map(|(n, c)| (&**n, &c[..])).collect();
     let versions = a.record(&list);
@@ -297,8 +306,8 @@ fn a_batch_beyond_every_limit_applies_only_when_complete() {
 #[test]
 fn records_of_the_default_size_fit_in_a_version() {
     let [mut a, mut b] = Peer::group();
-    let name = "n".repeat(2 * Limits::DEFAULT.record_size - 34_000);
-    let (small, large) = (noise(1, 32_000), noise(2, 300_000).repeat(4));
+    let name = "n".repeat(2 * Limits::DEFAULT.record_size - 4000);
+    let (small, large) = (noise(1, 2000), noise(2, 300_000).repeat(4));
     assert_eq!(a.record(&[(&name, &small)]).len(), 2);
     a.record(&[("large", &large)]);
     b.pull(&mut a);
@@ -308,7 +317,8 @@ fn records_of_the_default_size_fit_in_a_version() {
 #[test]
 fn content_is_inlined_compressed_and_deduplicated() {
     let [mut a, mut b] = Peer::group();
-    let (text, random) = (b"line\n".repeat(40_000), noise(1, 50_000));
+    let (text, random) = (b"line\n".repeat(2000), noise(1, 50_000));
+    assert_eq!(file_count(&a.record(&[("4 KiB", &noise(2, 4096))])), 1);
     assert_eq!(file_count(&a.record(&[("text", &text), ("empty", b"")])), 0);
     let first = a.record(&[("one", &random), ("two", &random)]);
     let packs = file_refs(&first[0]);
@@ -333,7 +343,7 @@ fn a_duplicate_or_unreadable_large_blob_leaves_the_batch_intact() {
     }
     let [mut a, mut b] = Peer::group();
     a.store.limits = SMALL;
-    let large = noise(1, 20_000);
+    let large = noise(1, 110_000).repeat(20);
     a.record(&[("1", &large), ("2", b"x"), ("3", &large), ("4", b"y")]);
     let mut batch = a.store.begin(&mut a.replica, a.store.head()).unwrap();
     let mut content = large.as_slice().chain(Broken);
@@ -341,7 +351,7 @@ fn a_duplicate_or_unreadable_large_blob_leaves_the_batch_intact() {
     assert!(matches!(result, Err(SpaceError::Io(_))));
     b.pull(&mut a);
     let contents: Vec<_> = b.files().into_values().collect();
-    assert_eq!(contents, [&large[..], b"x", &large, b"y"]);
+    assert!(contents == [&large[..], b"x", &large, b"y"]);
 }
 
 #[test]
@@ -390,8 +400,7 @@ fn the_state_does_not_depend_on_the_order_of_arrival() {
             }
             c.refresh();
             if index % 3 == round % 3 {
-                c.store.unsaved_work = u64::MAX;
-                assert!(c.store.save_snapshot().unwrap());
+                c.save();
                 c.reopen();
             }
         }
@@ -423,6 +432,7 @@ fn removal_shrinks_head_except_for_dependencies_whose_packs_are_adopted() {
     let mut adopt = || editor.store.adopt(&mut editor.replica, now()).unwrap();
     assert_eq!((adopt().len(), adopt().len()), (1, 0));
     founder.pull(&mut editor);
+    editor.reopen();
     assert_eq!(founder.summary(), editor.summary());
 
     removed.pull(&mut founder);
@@ -455,10 +465,107 @@ fn a_damaged_local_pack_is_fetched_again_without_blaming_its_author() {
     b.pull(&mut a);
     assert!(b.summary() == a.summary());
 
+    b.save();
     damage();
     let blob = BlobId::of(&noise(1, 40_000));
-    let result = b.store.reader(&mut b.replica).read(&blob, &mut io::sink());
-    assert!(matches!(result, Err(SpaceError::DamagedPack(_))));
+    for _ in 0..2 {
+        let result = b.store.reader(&mut b.replica).read(&blob, &mut io::sink());
+        assert!(matches!(result, Err(SpaceError::DamagedPack(_))));
+        assert_eq!(b.store.packs_to_fetch(&b.replica), [packs[0]].into());
+        b.reopen();
+        assert_eq!(b.store.head(), a.store.head());
+    }
+    b.pull(&mut a);
+    assert!(b.summary() == a.summary() && b.store.packs_to_fetch(&b.replica).is_empty());
+}
+
+#[test]
+fn a_damaged_pack_that_no_host_has_confirmed_is_kept() {
+    let [mut a] = Peer::group();
+    let directory = a.directory.path().join("files");
+    let files = DiskFileStore::open(directory.clone()).unwrap();
+    a.replica.sync_mut().set_file_store(Box::new(files));
+    let content = noise(1, 4000);
+    let pack = file_refs(&a.record(&[("a", &content)])[0])[0];
+    let path = directory.join(pack.id.to_string());
+    fs::write(&path, noise(2, pack.size as usize)).unwrap();
+    let result = (a.store.reader(&mut a.replica)).read(&BlobId::of(&content), &mut io::sink());
+    assert!(matches!(result, Err(SpaceError::DamagedPack(_))) && path.exists());
+}
+
+#[test]
+fn a_withdrawn_batch_is_loaded_only_while_it_is_needed() {
+    let [mut founder, mut removed, mut editor] = Peer::group();
+    removed.record(&[("first", &noise(1, 4000))]);
+    removed.record(&[("second", b"2")]);
+    let base = removed.store.head().clone();
+    editor.pull(&mut removed);
+    editor.save();
+    founder.pull_versions(&removed);
+    assert_eq!(founder.store.missing_packs().len(), 1);
+    founder.write(access::remove(&removed.account(), Object::new()));
+    founder.refresh();
+    assert_eq!(founder.store.missing_packs(), []);
+    founder.pull(&mut removed);
+    assert!(founder.store.history().ops().is_empty());
+
+    // The snapshot has the batches at first, and lacks them later.
+    editor.pull(&mut founder);
+    for _ in 0..2 {
+        editor.reopen_retaining(&base);
+        assert!(editor.store.history().has_version(&base) && editor.store.head().is_empty());
+        assert_eq!(editor.store.warnings(), founder.store.warnings());
+        editor.save();
+        editor.reopen();
+        assert_eq!(editor.summary(), founder.summary());
+        assert!(editor.store.save_snapshot().unwrap());
+    }
+
+    editor.reopen_retaining(&base);
+    editor.record_on(&base, &[("third", b"3")]);
+    founder.pull(&mut editor);
+    assert_eq!(founder.names(), ["first", "second", "third"]);
+}
+
+#[test]
+fn a_published_label_keeps_its_withdrawn_target_in_head() {
+    for is_ref in [true, false] {
+        let [mut founder, mut removed, mut editor] = Peer::group();
+        removed.record(&[("a", &noise(1, 4000))]);
+        editor.pull(&mut removed);
+        let Peer { store, replica, .. } = &mut editor;
+        let target = store.head().clone();
+        let published = match is_ref {
+            true => store.publish_ref(replica, "release", Some(&target), now()),
+            false => store.publish_checkpoint(replica, &checkpoint(&target), now()),
+        };
+        published.unwrap();
+        founder.write(access::remove(&removed.account(), Object::new()));
+        editor.pull(&mut founder);
+        editor.reopen();
+        assert_eq!(*editor.store.head(), target);
+        let adopted = editor.store.adopt(&mut editor.replica, now()).unwrap();
+        assert_eq!(file_count(&adopted), 1);
+    }
+}
+
+#[test]
+fn a_blob_is_verified_once_per_location() {
+    let [mut a, mut b] = Peer::group();
+    let content = noise(1, 200_000);
+    let [first, second] = [0, 1].map(|_| {
+        a.record(&[("a", &content)]);
+        b.pull(&mut a);
+        std::mem::take(&mut b.store.unsaved_work)
+    });
+    assert!(5 * second < first, "{first} {second}");
+
+    let elsewhere = a.forge(0, &with_blob(&content, vec![block(0, 4, 4)]), b"data");
+    b.pull(&mut a);
+    assert_eq!(
+        b.defects(),
+        [(elsewhere.id().into(), Defect::InvalidBlob)].into()
+    );
 }
 
 #[test]
@@ -611,7 +718,15 @@ fn hostile_batches_are_excluded_without_blocking_others() {
         })),
         ..Manifest::default()
     };
-    let zeros = vec![0; 2 << 20];
+    let undeclared_label = Manifest {
+        label: Some(Label::Checkpoint(checkpoint(&head))),
+        ..Manifest::default()
+    };
+    let repeated_block = Manifest {
+        blobs: vec![(BlobId::of(b"data"), vec![block(0, 4, 4)]); 2],
+        ..mkdir("d")
+    };
+    let zeros = vec![0; (1 << 20) + 1];
     let bomb = compress_to_vec(&zeros, 6);
     let mut packs = PackWriter::new(100);
     packs.buffer = b"data".to_vec();
@@ -631,16 +746,21 @@ fn hostile_batches_are_excluded_without_blocking_others() {
         (unknown_base, Defect::UndeclaredDependency),
         (with_op(CompactOp::Delete((1, 9))), Defect::Malformed),
         (with_op(CompactOp::SetContent((0, 0), 0)), Defect::Malformed),
+        (undeclared_label, Defect::UndeclaredDependency),
         (foreign_move, Defect::ForeignReplicaId),
     ];
-    let invalid_blobs: [(Manifest, &[u8]); 9] = [
+    let invalid_blobs: [(Manifest, &[u8]); 10] = [
         (with_blob(b"else", vec![block(0, 4, 4)]), b"data"),
         (with_blob(b"data", vec![block(u32::MAX, 4, 4)]), b"data"),
         (with_blob(b"data", vec![block(0, 4, 5)]), b"data"),
-        (with_blob(b"datadata", vec![block(0, 4, 4); 2]), b"data"),
+        (repeated_block, b"data"),
+        (
+            with_blob(b"data", vec![block(0, 2, 2), block(2, 2, 2)]),
+            b"data",
+        ),
         (with_blob(b"", vec![block(0, 0, 0)]), b""),
         (
-            with_blob(&zeros, vec![block(0, bomb.len(), 2 << 20)]),
+            with_blob(&zeros, vec![block(0, bomb.len(), zeros.len())]),
             &bomb,
         ),
         (
@@ -728,14 +848,10 @@ fn the_snapshot_is_saved_when_due_and_ignored_when_unusable() {
     assert_eq!(b.store.unsaved_work, 0);
     assert!(b.summary() == a.summary());
 
-    // A replica without the snapshot's records, and then without its packs.
-    let mut c = a.new_device();
-    for _ in 0..2 {
-        let store = Store::open(path.clone(), &mut c.replica).unwrap();
-        assert_eq!(store.warnings(), [Warning::SnapshotIgnored]);
-        assert!(store.batches().all(|batch| batch.op_count() == 2));
-        c.pull_versions(&a);
-    }
+    // A replica without the snapshot's records.
+    let store = Store::open(path.clone(), &mut a.new_device().replica, &[]).unwrap();
+    assert_eq!(store.warnings(), [Warning::SnapshotIgnored]);
+    assert_eq!(store.batches().count(), 0);
 
     fs::write(&path, "damaged").unwrap();
     b.reopen();

@@ -136,6 +136,7 @@ impl Store {
             return Ok(Vec::new());
         }
         let manifest = Manifest {
+            deps: self.batches_of(&checkpoint.frontier)?,
             label: Some(Label::Checkpoint(checkpoint.clone())),
             ..Manifest::default()
         };
@@ -157,9 +158,11 @@ impl Store {
         let batch = self.begin(replica, &Frontier::default())?;
         let mut labels = self.labels.clone();
         let record = labels.move_published_ref(&self.history, name, target, batch.replica_id())?;
+        // The move stays valid if its target or the moves that it supersedes are withdrawn.
+        let mut deps = self.batches_of(&record.supersedes)?;
+        deps.extend(self.batches_of(record.target.as_deref().unwrap_or_default())?);
         let manifest = Manifest {
-            // The move stays valid if the moves that it supersedes are withdrawn.
-            deps: self.batches_of(&record.supersedes)?,
+            deps,
             label: Some(Label::Move(record)),
             ..Manifest::default()
         };
