@@ -3,7 +3,7 @@
 //! The order makes it crash-safe: stage all contents, flush, write the marker, change the tree by atomic renames,
 //! flush, save the index, remove the marker.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -12,12 +12,12 @@ use std::time::SystemTime;
 
 use hub_core::BlobId;
 use rustix::fs::{
-    AtFlags, Mode, OFlags, RenameFlags, chmodat, fsync, mkdirat, openat, renameat, renameat_with,
-    statat, unlinkat,
+    Access, AtFlags, Mode, OFlags, RenameFlags, accessat, chmodat, fsync, mkdirat, openat,
+    renameat, renameat_with, statat, unlinkat,
 };
 use rustix::io::Errno;
 
-use super::directory::{Cursor, is_absent, is_bad_name};
+use super::directory::{Cursor, MAX_FSYNCS, flush_file_system, is_absent, is_bad_name};
 use super::index::Entry;
 use super::names::{COPY_NAME, MAX_NAME, join, split};
 use super::plan::{Occupant, Plan, Step};
@@ -27,8 +27,6 @@ use super::{
 };
 
 const STAGING: &str = "tmp/checkout";
-/// Up to this many steps are flushed individually, because `syncfs` also waits for other programs' writes.
-const MAX_FSYNCS: usize = 16;
 const CREATE: OFlags = OFlags::WRONLY
     .union(OFlags::CREATE)
     .union(OFlags::EXCL)
@@ -63,6 +61,7 @@ pub(super) fn apply(
             failed: HashMap::new(),
             flush_all: resumed || steps.len() > MAX_FSYNCS,
         };
+        applier.check_access(&steps)?;
         applier.stage(&steps, blobs)?;
         between_steps()?;
         crate::fs::write_state(&marker, MARKER_FORMAT, &applier.checkout.index.target)?;
@@ -122,6 +121,20 @@ struct Applier<'a> {
 }
 
 impl Applier<'_> {
+    /// Fails before the marker exists, so that a read-only directory does not also block recording.
+    fn check_access(&mut self, steps: &[Step]) -> Result<(), Error> {
+        let mut checked = HashSet::new();
+        for path in steps.iter().map(|step| step.path(&self.checkout.index)) {
+            if checked.insert(split(path).0)
+                && let Ok((directory, _)) = self.cursor.parent(path)
+            {
+                accessat(directory, ".", Access::WRITE_OK, AtFlags::empty())
+                    .map_err(Error::unwritable(path))?;
+            }
+        }
+        Ok(())
+    }
+
     fn stage(&mut self, steps: &[Step], blobs: &mut impl BlobSource) -> Result<(), Error> {
         let files: Vec<_> = steps
             .iter()
@@ -161,7 +174,7 @@ impl Applier<'_> {
             Step::RemoveFile(old) => {
                 if self.protect(old)?.is_some() {
                     self.unlink(&old.path, AtFlags::empty())
-                        .map_err(Error::io(&old.path))?;
+                        .map_err(Error::unwritable(&old.path))?;
                     self.checkout.removed += 1;
                 }
                 Ok(())
@@ -171,7 +184,7 @@ impl Applier<'_> {
                     self.checkout.index.kept.push(path.clone());
                     Ok(())
                 }
-                result => result.map_err(Error::io(path)),
+                result => result.map_err(Error::unwritable(path)),
             },
             Step::SetAside(path) => self.set_aside(path),
             Step::MakeDirectory(entry) => {
@@ -179,10 +192,21 @@ impl Applier<'_> {
                 self.finish_entry(*entry, result)
             }
             Step::Write { entry, replaces } => {
-                let mode = replaces
-                    .as_ref()
-                    .map_or(Ok(None), |old| self.protect(old))?;
-                let result = self.place(*entry, mode);
+                let protect = |applier: &mut Self| {
+                    replaces
+                        .as_ref()
+                        .map_or(Ok(None), |old| applier.protect(old))
+                };
+                let mode = protect(self)?;
+                let mut result = self.place(*entry, mode, false);
+                if result == Err(Errno::XDEV) {
+                    // The destination is below a mount point. Copying takes time, so check the old file again.
+                    result = self.copy(*entry, mode);
+                    if result.is_ok() {
+                        let mode = protect(self)?;
+                        result = self.place(*entry, mode, true);
+                    }
+                }
                 self.checkout.written += usize::from(result.is_ok());
                 self.finish_entry(*entry, result)
             }
@@ -192,10 +216,20 @@ impl Applier<'_> {
     /// Returns the mode of a tracked file that is safe to destroy, and sets aside one that has changed.
     fn protect(&mut self, old: &Entry) -> Result<Option<u32>, Error> {
         match Occupant::of(&mut self.cursor, &old.path, Some(old))? {
-            Occupant::File { blob, mode, .. } if Some(blob) == old.blob => Ok(Some(mode)),
+            Occupant::File { stat, blob, mode }
+                if Some(blob) == old.blob && self.is_unchanged(&old.path, stat) =>
+            {
+                Ok(Some(mode))
+            }
             Occupant::File { .. } => self.set_aside(&old.path).map(|()| None),
             _ => Ok(None),
         }
+    }
+
+    /// Detects a write while the file was being hashed.
+    fn is_unchanged(&mut self, path: &str, stat: Stat) -> bool {
+        let metadata = self.cursor.open(path).and_then(|file| file.metadata());
+        metadata.is_ok_and(|metadata| Stat::of(&metadata).untrusted() == stat.untrusted())
     }
 
     fn set_aside(&mut self, path: &str) -> Result<(), Error> {
@@ -206,7 +240,7 @@ impl Applier<'_> {
             match rename_new(directory, name, directory, &aside) {
                 Err(Errno::EXIST) => continue,
                 Err(Errno::NOENT) => {}
-                Err(error) => return Err(Error::io(path)(error)),
+                Err(error) => return Err(Error::unwritable(path)(error)),
                 Ok(()) => self.checkout.set_aside.push(join(split(path).0, &aside)),
             }
             break;
@@ -241,39 +275,59 @@ impl Applier<'_> {
         }
     }
 
-    /// Moves a staged file into the tree. It replaces a file only if given that file's mode.
-    fn place(&mut self, position: usize, replaced_mode: Option<u32>) -> Result<(), Errno> {
+    /// Moves a staged file, or its copy, into the tree. It replaces a file only if given that file's mode.
+    fn place(
+        &mut self,
+        position: usize,
+        replaced_mode: Option<u32>,
+        copied: bool,
+    ) -> Result<(), Errno> {
         let (directory, name) = self
             .cursor
             .parent(&self.checkout.index.entries[position].path)?;
-        let install = |source: BorrowedFd<'_>, source_name: &str| match replaced_mode {
-            Some(_) => renameat(source, source_name, directory, name),
-            None => rename_new(source, source_name, directory, name),
-        };
         let staged = position.to_string();
-        let mode = Mode::from_raw_mode(replaced_mode.map_or(0o666, |mode| mode & 0o777) as _);
-        if replaced_mode.is_some() {
-            chmodat(self.staging, &staged, mode, AtFlags::empty())?;
-        }
-        match install(self.staging.as_fd(), &staged) {
-            Err(Errno::XDEV) => {
-                // The destination is below a mount point.
-                unlinkat(directory, COPY_NAME, AtFlags::empty()).ok();
-                let mut source = File::from(openat(
+        let (source, source_name) = if copied {
+            (directory, COPY_NAME)
+        } else {
+            (self.staging.as_fd(), &*staged)
+        };
+        match replaced_mode {
+            Some(_) => {
+                chmodat(
                     self.staging,
                     &staged,
-                    OFlags::RDONLY | OFlags::CLOEXEC,
-                    Mode::empty(),
-                )?);
-                let mut copy = File::from(openat(directory, COPY_NAME, CREATE, mode)?);
-                io::copy(&mut source, &mut copy)
-                    .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
-                fsync(&copy)?;
-                install(directory, COPY_NAME)?;
-                fsync(directory)
+                    permissions(replaced_mode),
+                    AtFlags::empty(),
+                )?;
+                renameat(source, source_name, directory, name)?;
             }
-            result => result,
+            None => rename_new(source, source_name, directory, name)?,
         }
+        if copied { fsync(directory) } else { Ok(()) }
+    }
+
+    /// Copies a staged file to its destination directory, under a temporary name.
+    fn copy(&mut self, position: usize, replaced_mode: Option<u32>) -> Result<(), Errno> {
+        let (directory, _) = self
+            .cursor
+            .parent(&self.checkout.index.entries[position].path)?;
+        unlinkat(directory, COPY_NAME, AtFlags::empty()).ok();
+        let flags = OFlags::RDONLY | OFlags::CLOEXEC;
+        let mut source = File::from(openat(
+            self.staging,
+            position.to_string(),
+            flags,
+            Mode::empty(),
+        )?);
+        let mut copy = File::from(openat(
+            directory,
+            COPY_NAME,
+            CREATE,
+            permissions(replaced_mode),
+        )?);
+        io::copy(&mut source, &mut copy)
+            .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+        fsync(&copy)
     }
 
     /// Caches the stat of a created path, or notes why it could not be created.
@@ -295,7 +349,7 @@ impl Applier<'_> {
             }
             Err(error) if is_bad_name(error) => Reason::ReservedName,
             Err(error) if is_absent(error) || error == Errno::EXIST => Reason::Obstructed,
-            Err(error) => return Err(Error::io(&entry.path)(error)),
+            Err(error) => return Err(Error::unwritable(&entry.path)(error)),
         };
         self.failed.insert(entry.path.clone(), reason);
         Ok(())
@@ -319,29 +373,20 @@ impl Applier<'_> {
     }
 
     /// Makes the directory changes of `steps` durable or, with `flush_all`, everything.
-    fn flush(&mut self, steps: &[Step]) -> Result<(), Errno> {
+    fn flush(&mut self, steps: &[Step]) -> io::Result<()> {
         if self.flush_all {
-            #[cfg(target_os = "linux")]
-            rustix::fs::syncfs(self.staging)?;
-            #[cfg(not(target_os = "linux"))]
-            rustix::fs::sync();
-            return Ok(());
+            return flush_file_system(self.staging);
         }
-        for step in steps {
-            let path = match step {
-                Step::RemoveFile(Entry { path, .. })
-                | Step::RemoveDirectory(path)
-                | Step::SetAside(path) => path,
-                Step::MakeDirectory(entry) | Step::Write { entry, .. } => {
-                    &self.checkout.index.entries[*entry].path
-                }
-            };
-            if let Ok((directory, _)) = self.cursor.parent(path) {
-                fsync(directory)?;
-            }
-        }
-        Ok(())
+        let paths: Vec<_> = steps
+            .iter()
+            .map(|step| step.path(&self.checkout.index))
+            .collect();
+        self.cursor.flush(&paths)
     }
+}
+
+fn permissions(replaced_mode: Option<u32>) -> Mode {
+    Mode::from_raw_mode(replaced_mode.map_or(0o666, |mode| mode & 0o777) as _)
 }
 
 /// Renames without replacing anything.

@@ -10,6 +10,8 @@ use rustix::io::Errno;
 
 use super::names::split;
 
+/// Up to this many paths are flushed individually, because `syncfs` also waits for other programs' writes.
+pub(super) const MAX_FSYNCS: usize = 16;
 /// `NONBLOCK` keeps a FIFO from blocking the open.
 const READ: OFlags = OFlags::RDONLY
     .union(OFlags::NOFOLLOW)
@@ -66,6 +68,38 @@ impl Cursor {
         let (parent, name) = self.parent(path)?;
         Ok(openat(parent, name, READ, Mode::empty())?.into())
     }
+
+    /// Makes `paths` and their directory entries durable. Missing and unreadable ones are skipped.
+    pub(super) fn flush(&mut self, paths: &[&str]) -> io::Result<()> {
+        if paths.len() > MAX_FSYNCS {
+            return flush_file_system(&self.root);
+        }
+        for path in paths {
+            if let Ok(file) = self.open(path) {
+                file.sync_all()?;
+            }
+            if let Ok((directory, _)) = self.parent(path) {
+                rustix::fs::fsync(directory)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Makes everything on the file system of `file` durable.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+pub(super) fn flush_file_system(file: &File) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    rustix::fs::syncfs(file)?;
+    #[cfg(not(target_os = "linux"))]
+    rustix::fs::sync();
+    Ok(())
+}
+
+/// Whether a directory is on another device than its parent.
+pub(super) fn is_mount_point(path: &Path) -> bool {
+    let device = |path: &Path| rustix::fs::lstat(path).map(|stat| stat.st_dev);
+    matches!((device(path), device(&path.join(".."))), (Ok(own), Ok(parent)) if own != parent)
 }
 
 /// Opens a regular file for reading, unless its last name is a symlink.

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use rustix::io::Errno;
+
 use crate::fs::StateError;
 
 /// An error from a caller's callback.
@@ -13,7 +15,7 @@ pub enum Error {
     /// A state file could not be read or written.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The index is missing or invalid.
+    /// The index is missing or invalid, or the marker of an interrupted checkout is invalid.
     #[error(
         "the index is missing or damaged; run `hub checkout` to rebuild it, which overwrites no file"
     )]
@@ -26,9 +28,19 @@ pub enum Error {
         /// The cause.
         source: io::Error,
     },
-    /// `.hubignore` cannot be used.
-    #[error("cannot use .hubignore; correct or remove it")]
-    IgnoreRules(#[source] BoxError),
+    /// A checkout cannot create, replace or remove a path.
+    #[error(
+        "cannot change {path:?}; make it and its directory writable or free some space, then run `hub checkout`"
+    )]
+    Unwritable {
+        /// The path in the working tree.
+        path: String,
+        /// The cause.
+        source: io::Error,
+    },
+    /// A checkout would change the contents of a directory that is no longer a mount point.
+    #[error("{0:?} is no longer a mount point; mount it again, or rename or remove it")]
+    Unmounted(String),
     /// A checkout would lose unrecorded changes at these paths.
     #[error(
         "unrecorded changes to {} would be overwritten or removed; record them, or discard them with `hub checkout --force`",
@@ -72,6 +84,13 @@ pub enum Error {
 impl Error {
     pub(super) fn io<E: Into<io::Error>>(path: &str) -> impl FnOnce(E) -> Self {
         move |source| Self::Io {
+            path: path.to_owned(),
+            source: source.into(),
+        }
+    }
+
+    pub(super) fn unwritable(path: &str) -> impl FnOnce(Errno) -> Self {
+        move |source| Self::Unwritable {
             path: path.to_owned(),
             source: source.into(),
         }

@@ -2,16 +2,19 @@
 
 use std::fs;
 use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 
+use hub_core::BlobId;
 use ignore::Match;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
+use super::Index;
 use super::directory::open_regular;
 use super::names::{join, split};
-use super::{BoxError, Error};
 
-const FILE_NAME: &str = ".hubignore";
+pub(super) const FILE_NAME: &str = ".hubignore";
 const DEFAULTS: [&str; 12] = [
     "*.swp",
     "*.swo",
@@ -28,6 +31,10 @@ const DEFAULTS: [&str; 12] = [
     ".git",
 ];
 const MAX_EMACS_LOCK: u64 = 256;
+/// The size limit of `.hubignore`, in bytes.
+pub(super) const MAX_RULES: u64 = 64 * 1024;
+/// An editor's temporary copy that is older than this is a leftover, not a save in progress.
+const MAX_SAVE_SECONDS: u64 = 2;
 
 /// The source of the rule that ignores a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,19 +45,49 @@ pub(super) enum Rule {
 
 pub(super) struct IgnoreRules<'a> {
     root: &'a Path,
-    patterns: Gitignore,
+    /// `None` if `.hubignore` is unreadable, too large or too complex.
+    patterns: Option<Gitignore>,
+    withheld: &'a [String],
 }
 
 impl<'a> IgnoreRules<'a> {
-    /// Fails if `.hubignore` is unreadable, since a record would otherwise publish the files that it lists.
-    pub(super) fn load(root: &'a Path) -> Result<Self, Error> {
-        let patterns = patterns(&root.join(FILE_NAME)).map_err(Error::IgnoreRules)?;
-        Ok(Self { root, patterns })
+    pub(super) fn load(root: &'a Path, index: &'a Index) -> Self {
+        let file = root.join(FILE_NAME);
+        let bytes = match read(&file, MAX_RULES) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound || file.is_dir() => {
+                Some(Vec::new())
+            }
+            result => result.ok(),
+        };
+        // An empty file may have been truncated by a save in progress.
+        let edited = bytes.as_ref().is_some_and(|bytes| {
+            !bytes.is_empty() && index.blob_at(FILE_NAME) != Some(BlobId::of(bytes))
+        });
+        Self {
+            root,
+            patterns: bytes.and_then(|bytes| patterns(&String::from_utf8_lossy(&bytes))),
+            withheld: if edited { &[] } else { &index.withheld },
+        }
+    }
+
+    /// Unusable rules ignore every path but their own file. An error instead would also block the corrected file.
+    pub(super) fn are_usable(&self) -> bool {
+        self.patterns.is_some()
     }
 
     /// The rule that ignores `path` itself. The caller checks its ancestors.
     pub(super) fn rule(&self, path: &str, is_directory: bool) -> Option<Rule> {
-        match self.patterns.matched(path, is_directory) {
+        let Some(patterns) = &self.patterns else {
+            return (path != FILE_NAME).then_some(Rule::User);
+        };
+        if self
+            .withheld
+            .binary_search_by(|withheld| withheld.as_str().cmp(path))
+            .is_ok()
+        {
+            return Some(Rule::User);
+        }
+        match patterns.matched(path, is_directory) {
             Match::Ignore(glob) if glob.from().is_some() => Some(Rule::User),
             Match::Ignore(_) => Some(Rule::Default),
             Match::None if !is_directory && self.is_editor_file(path) => Some(Rule::Default),
@@ -74,41 +111,46 @@ impl<'a> IgnoreRules<'a> {
         name.starts_with(".#")
             && metadata(path).is_ok_and(|file| {
                 file.is_symlink()
-                    || (file.is_file()
-                        && file.len() <= MAX_EMACS_LOCK
-                        && read_text(&self.root.join(path))
-                            .is_ok_and(|text| text.contains('@') && text.lines().count() == 1))
+                    || read(&self.root.join(path), MAX_EMACS_LOCK).is_ok_and(|bytes| {
+                        bytes.contains(&b'@')
+                            && String::from_utf8_lossy(&bytes).lines().count() == 1
+                    })
             })
     }
 }
 
-/// Whether `path` is missing while an editor's temporary copy of it exists.
+/// Whether `path` is missing while an editor's recent temporary copy of it exists.
 pub(super) fn is_being_saved(root: &Path, path: &str) -> bool {
-    let exists = |suffix: &str| fs::symlink_metadata(root.join([path, suffix].concat())).is_ok();
-    !exists("")
+    let metadata = |suffix: &str| fs::symlink_metadata(root.join([path, suffix].concat()));
+    let now = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs() as i64);
+    metadata("").is_err()
         && ["~", "___jb_old___", "___jb_tmp___"]
             .into_iter()
-            .any(exists)
+            .flat_map(metadata)
+            .any(|copy| copy.ctime().abs_diff(now) <= MAX_SAVE_SECONDS)
 }
 
-fn patterns(file: &Path) -> Result<Gitignore, BoxError> {
-    let text = match read_text(file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound || file.is_dir() => String::new(),
-        result => result?,
-    };
+fn patterns(text: &str) -> Option<Gitignore> {
     let mut builder = GitignoreBuilder::new(".");
     for line in DEFAULTS {
-        builder.add_line(None, line)?;
+        builder.add_line(None, line).ok()?;
     }
     for line in text.trim_start_matches('\u{feff}').lines() {
-        // As in git, a malformed pattern matches nothing. An error would stop every device that syncs the file.
+        // As in git, a malformed pattern matches nothing.
         builder.add_line(Some(FILE_NAME.into()), line).ok();
     }
-    Ok(builder.build()?)
+    builder.build().ok()
 }
 
-fn read_text(path: &Path) -> io::Result<String> {
+/// Reads a regular file of at most `limit` bytes.
+fn read(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    open_regular(path)?.read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    if open_regular(path)?
+        .take(limit + 1)
+        .read_to_end(&mut bytes)? as u64
+        > limit
+    {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    Ok(bytes)
 }

@@ -1,11 +1,13 @@
 //! The index: the version that the tree shows, and the node and cached metadata of each path on disk.
 
 use std::fmt;
+use std::path::Path;
 
 use hub_core::{BlobId, Frontier, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::Target;
+use super::directory::is_mount_point;
 use super::stat::Stat;
 
 /// Why a path of the base version is not on disk.
@@ -62,6 +64,11 @@ pub struct Index {
     pub(super) unmaterialized: Vec<(String, Reason)>,
     /// Sorted.
     pub(super) kept: Vec<String>,
+    /// The untracked paths that `.hubignore` has ignored since its last local edit. They stay ignored until the next
+    /// one, so that losing the file or receiving other rules never publishes them. Sorted.
+    pub(super) withheld: Vec<String>,
+    /// The directories that were mount points when recorded.
+    pub(super) mounts: Vec<String>,
 }
 
 impl Index {
@@ -96,6 +103,10 @@ impl Index {
             .find_map(|is_directory| Some(self.entries[self.find(path, is_directory)?].node))
     }
 
+    pub(super) fn blob_at(&self, path: &str) -> Option<BlobId> {
+        self.entries[self.find(path, false)?].blob
+    }
+
     /// The position of the entry with this path and kind.
     pub(super) fn find(&self, path: &str, is_directory: bool) -> Option<usize> {
         let position = self
@@ -103,6 +114,25 @@ impl Index {
             .binary_search_by(|entry| entry.path.as_str().cmp(path))
             .ok()?;
         (self.entries[position].is_directory() == is_directory).then_some(position)
+    }
+
+    /// Whether `path` was a mount point and no longer is, so that its contents are hidden rather than deleted.
+    pub(super) fn is_unmounted(&self, root: &Path, path: &str) -> bool {
+        self.mounts.iter().any(|mount| mount == path)
+            && root.join(path).is_dir()
+            && !is_mount_point(&root.join(path))
+    }
+
+    pub(super) fn contents_below(
+        &self,
+        directory: &str,
+    ) -> impl Iterator<Item = (&str, Option<BlobId>)> {
+        self.entries.iter().filter_map(move |entry| {
+            Some((
+                entry.path.strip_prefix(directory)?.strip_prefix('/')?,
+                entry.blob,
+            ))
+        })
     }
 
     pub(super) fn is_kept(&self, path: &str) -> bool {

@@ -2,6 +2,18 @@
 //!
 //! Paths are UTF-8, relative to the root and separated by `/`. Everything that writes needs the repository lock;
 //! [`Worktree::load_index`] and [`Worktree::scan`] only read.
+//!
+//! Known limits:
+//! - A write through a descriptor that was opened before a checkout replaced the file, or between the last `stat` and
+//!   the rename, is lost.
+//! - One unwritable directory fails the whole checkout.
+//! - Deleting a directory also deletes its unmaterialized children. They remain in the history.
+//! - If a checkout changes paths below a directory that a symlink has replaced, they become unmaterialized, and
+//!   moving the directory back records it as new.
+//! - Rebuilding the index, or renaming a parent directory, releases paths that only lost ignore rules had matched.
+//! - A symlink that replaces a directory during a scan can expose names outside the tree, but no contents.
+//! - A bind mount of the same file system is not recognized as a mount point, and a large record flushes only the
+//!   root's file system.
 
 mod apply;
 mod directory;
@@ -38,6 +50,9 @@ pub const STATE_DIRECTORY: &str = ".hub";
 const INDEX: &str = "index";
 const NEXT_INDEX: &str = "index.next";
 const INDEX_FORMAT: &str = "hub/index/1";
+/// A copy of the index's target, for rebuilding a damaged index.
+const BASE: &str = "base";
+const BASE_FORMAT: &str = "hub/base/1";
 const MARKER: &str = "checkout-in-progress";
 const MARKER_FORMAT: &str = "hub/checkout/1";
 
@@ -91,6 +106,7 @@ impl Worktree {
 
     /// Reads the index. A missing or invalid one is [`Error::DamagedIndex`]; see [`Self::rebuild_index`].
     pub fn load_index(&self) -> Result<Index, Error> {
+        self.interrupted_checkout()?;
         match fs::read_state(&self.state_path(INDEX), INDEX_FORMAT) {
             Ok(None) | Err(StateError::Damaged { .. }) => Err(Error::DamagedIndex),
             Ok(Some(index)) => Ok(index),
@@ -98,21 +114,41 @@ impl Worktree {
         }
     }
 
+    /// The version that the tree showed before its index was damaged, if known. Pass it to [`Self::rebuild_index`].
+    pub fn last_target(&self) -> Option<Target> {
+        self.interrupted_checkout().ok()?;
+        fs::read_state(&self.state_path(BASE), BASE_FORMAT).ok()?
+    }
+
     /// Saves a new index for a tree that shows `target`, without changing the tree. Files that differ from
     /// `projection` then appear as modified, and missing ones are unmaterialized rather than deleted.
+    ///
+    /// Unless `target` is [`Self::last_target`], the tree becomes pinned: the differences may be outdated files, and
+    /// recording them would revert newer work. Let the user review them before the next checkout.
     pub fn rebuild_index(&self, target: &Target, projection: &Projection) -> Result<Index, Error> {
-        let index = plan::rebuild_index(self, target, projection)?;
+        let mut index = plan::rebuild_index(self, target, projection)?;
+        let last = self
+            .last_target()
+            .filter(|last| last.version == target.version);
+        index.target.pinned = last.is_none_or(|last| last.pinned);
         self.save_index(&index)?;
+        if self.interrupted_checkout().is_err() {
+            fs::remove(&self.state_path(MARKER))?;
+        }
         Ok(index)
     }
 
     /// Replaces the index.
     pub fn save_index(&self, index: &Index) -> Result<(), Error> {
-        Ok(fs::write_state(
-            &self.state_path(INDEX),
-            INDEX_FORMAT,
-            index,
-        )?)
+        fs::write_state(&self.state_path(INDEX), INDEX_FORMAT, index)?;
+        self.save_base(index)
+    }
+
+    fn save_base(&self, index: &Index) -> Result<(), Error> {
+        if self.last_target().as_ref() != Some(&index.target) {
+            fs::write_state(&self.state_path(BASE), BASE_FORMAT, &index.target)?;
+        }
+        Ok(())
     }
 
     /// Writes the index of a record whose ops are about to be committed.
@@ -126,10 +162,8 @@ impl Worktree {
 
     /// Makes the prepared index current, once its ops are committed.
     pub fn promote_index(&self) -> Result<(), Error> {
-        Ok(fs::rename(
-            &self.state_path(NEXT_INDEX),
-            &self.state_path(INDEX),
-        )?)
+        fs::rename(&self.state_path(NEXT_INDEX), &self.state_path(INDEX))?;
+        self.save_base(&self.load_index()?)
     }
 
     /// After an interrupted record, promotes the prepared index if its base was committed, and otherwise discards it.
@@ -148,9 +182,14 @@ impl Worktree {
         Scan::new(self, index)
     }
 
-    /// The target of an interrupted checkout. Call [`Self::checkout`] with it before recording.
+    /// The target of an interrupted checkout. Call [`Self::checkout`] with it before recording or
+    /// checking out another version.
     pub fn interrupted_checkout(&self) -> Result<Option<Target>, Error> {
-        Ok(fs::read_state(&self.state_path(MARKER), MARKER_FORMAT)?)
+        match fs::read_state(&self.state_path(MARKER), MARKER_FORMAT) {
+            // The tree is between the index and an unknown version.
+            Err(StateError::Damaged { .. }) => Err(Error::DamagedIndex),
+            result => Ok(result?),
+        }
     }
 
     /// Makes the tree show `projection`, which is that of `target`, and saves the new index.

@@ -11,11 +11,12 @@ use hub_core::{BlobId, Kind, Projection, ROOT};
 use rustix::fs::FileType;
 
 use super::directory::Cursor;
-use super::ignore_rules::IgnoreRules;
+use super::ignore_rules::{FILE_NAME, IgnoreRules};
 use super::index::Entry;
 use super::names::{self, ancestors, fold_case, split};
 use super::scan::{self, Content};
 use super::stat::{self, Identity, Stat};
+use super::walk::walk;
 use super::{Error, Index, Reason, Target, Worktree};
 
 /// One change to the tree. A number is a position in the new index's entries.
@@ -28,6 +29,18 @@ pub(super) enum Step {
         entry: usize,
         replaces: Option<Entry>,
     },
+}
+
+impl Step {
+    /// The path that the step changes. `index` is the new index.
+    pub(super) fn path<'a>(&'a self, index: &'a Index) -> &'a str {
+        match self {
+            Self::RemoveFile(Entry { path, .. })
+            | Self::RemoveDirectory(path)
+            | Self::SetAside(path) => path,
+            Self::MakeDirectory(entry) | Self::Write { entry, .. } => &index.entries[*entry].path,
+        }
+    }
 }
 
 pub(super) struct Plan {
@@ -48,22 +61,47 @@ impl Plan {
         folds_case: bool,
     ) -> Result<Self, Error> {
         let root = worktree.root();
+        let interrupted = worktree.interrupted_checkout()?;
+        if interrupted
+            .as_ref()
+            .is_some_and(|marker| marker.version != target.version)
+        {
+            return Err(Error::CheckoutInterrupted);
+        }
         let forced = force.then(|| index_of_disk(worktree, index)).transpose()?;
         let wanted = wanted_index(root, target, projection, folds_case);
+        // Changes below an unmounted directory would be reverted by the first record after it is mounted again.
+        for mount in index
+            .mounts
+            .iter()
+            .filter(|mount| index.is_unmounted(root, mount))
+        {
+            if !index.contents_below(mount).eq(wanted.contents_below(mount)) {
+                return Err(Error::Unmounted(mount.clone()));
+            }
+        }
+        let mut withheld = index.withheld.clone();
+        if wanted.blob_at(FILE_NAME) != index.blob_at(FILE_NAME) {
+            withheld.extend(walk(root, index)?.withheld);
+            withheld.sort();
+            withheld.dedup();
+        }
         let mut planner = Planner {
             old: forced.as_ref().unwrap_or(index),
             cursor: Cursor::new(root).map_err(Error::io("."))?,
-            rules: IgnoreRules::load(root)?,
+            rules: IgnoreRules::load(root, index),
             obstructed: index.unmaterialized().map(|(path, _)| path).collect(),
             removed: HashSet::new(),
             refused: Vec::new(),
             plan: Self {
                 index: Index {
                     target: target.clone(),
+                    withheld,
+                    mounts: index.mounts.clone(),
                     ..Index::default()
                 },
                 steps: Vec::new(),
-                resumed: worktree.state_path(super::MARKER).exists(),
+                resumed: interrupted.is_some(),
             },
         };
         planner.plan_removals(&wanted)?;
@@ -141,7 +179,7 @@ pub(super) fn rebuild_index(
     projection: &Projection,
 ) -> Result<Index, Error> {
     let mut index = wanted_index(worktree.root(), target, projection, worktree.folds_case());
-    let listing = super::walk::walk(worktree.root(), &index)?;
+    let listing = walk(worktree.root(), &index)?;
     let mut stats = vec![None; index.entries.len()];
     for item in listing.items {
         if let Some(entry) = item.tracked {
@@ -288,7 +326,9 @@ impl Planner<'_> {
             let (path, parent) = (entry.path.as_str(), split(&entry.path).0);
             let action = match tracked(entry) {
                 _ if skipped.contains(parent) => Action::Skip,
-                Some(old) if !changed.contains(path) => Action::Keep(old.stat),
+                Some(old) if !changed.contains(path) && !self.was_removed(entry) => {
+                    Action::Keep(old.stat)
+                }
                 _ if created.contains(parent) => Action::Create,
                 old => self.action(entry, old)?,
             };
@@ -320,6 +360,15 @@ impl Planner<'_> {
             self.plan.index.entries.push(entry);
         }
         Ok(())
+    }
+
+    /// Whether an interrupted checkout may have removed `entry`. A forced one also rewrites unchanged entries.
+    fn was_removed(&mut self, entry: &Entry) -> bool {
+        self.plan.resumed
+            && self
+                .cursor
+                .file_type(&entry.path)
+                .is_ok_and(|kind| kind.is_none_or(|kind| kind.is_dir() != entry.is_directory()))
     }
 
     /// Decides how to put `entry` on disk. `old` is the tracked entry of the same path and kind.

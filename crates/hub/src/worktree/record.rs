@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use hub_core::{BlobId, Draft, DraftError, Kind, ROOT};
 
-use super::directory::Cursor;
+use super::directory::{Cursor, is_mount_point};
 use super::index::Entry;
 use super::names::split;
 use super::scan::Content;
@@ -28,6 +28,8 @@ impl Scan<'_> {
     ///
     /// `store` gets each new or modified file that is not empty, once and in path order, with its size in bytes. It
     /// reads the file to its end, stores the content and returns its id.
+    ///
+    /// If a deletion or rename is still in progress, nothing is recorded and its path is [`SkipReason::Unstable`].
     pub fn record(
         &self,
         draft: &mut Draft<'_>,
@@ -42,9 +44,18 @@ impl Scan<'_> {
                 blocked.into_iter().map(|blocked| blocked.path).collect(),
             ));
         }
-        let mut cursor = Cursor::new(self.worktree.root()).map_err(Error::io("."))?;
-        let items = &self.listing.items;
+        let changes = self.changes();
         let mut skipped = self.listing.skipped.clone();
+        let unconfirmed = self.unconfirmed(&changes)?;
+        if !unconfirmed.is_empty() {
+            let reason = SkipReason::Unstable;
+            skipped.extend(unconfirmed.into_iter().map(|path| Skipped { path, reason }));
+            let index = self.index.clone();
+            return Ok(Recorded { index, skipped });
+        }
+        let root = self.worktree.root();
+        let mut cursor = Cursor::new(root).map_err(Error::io("."))?;
+        let items = &self.listing.items;
         let mut nodes = vec![ROOT; items.len()];
         let mut entries = Vec::with_capacity(items.len());
 
@@ -118,6 +129,20 @@ impl Scan<'_> {
             draft.delete(entry.node).map_err(rejected(&entry.path))?;
         }
 
+        // After a power loss, a file that is older than the index would be recorded as a change.
+        let changed: Vec<_> = changes.iter().map(|change| change.path.as_str()).collect();
+        cursor.flush(&changed).map_err(Error::io("."))?;
+
+        let mounted = items
+            .iter()
+            .filter(|item| item.is_directory && is_mount_point(&root.join(&item.path)));
+        let unmounted = skipped
+            .iter()
+            .filter(|skipped| skipped.reason == SkipReason::Unmounted);
+        let mounts = mounted
+            .map(|item| item.path.clone())
+            .chain(unmounted.map(|skipped| skipped.path.clone()))
+            .collect();
         entries.extend_from_slice(&self.unseen);
         entries.sort_by(|a, b| a.path.cmp(&b.path));
         entries.dedup_by(|unseen, seen| unseen.path == seen.path);
@@ -133,6 +158,8 @@ impl Scan<'_> {
             entries,
             unmaterialized: self.index.unmaterialized.clone(),
             kept: self.listing.kept.clone(),
+            withheld: self.listing.withheld.clone(),
+            mounts,
         };
         Ok(Recorded { index, skipped })
     }

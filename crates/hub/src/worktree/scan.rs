@@ -1,6 +1,6 @@
 //! Compares the tree with the index.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 use std::time::SystemTime;
 
@@ -72,7 +72,7 @@ pub struct Scan<'a> {
     pub(super) contents: Vec<Content>,
     /// The top-most deleted entries.
     pub(super) deleted: Vec<&'a Entry>,
-    /// Entries that may still exist in unreadable directories, at their current paths.
+    /// Entries that may still exist at or below skipped paths, at their current paths.
     pub(super) unseen: Vec<Entry>,
 }
 
@@ -194,6 +194,36 @@ impl<'a> Scan<'a> {
             })
     }
 
+    /// The deleted and renamed paths that a second scan does not confirm. A walk is not atomic, so it can miss a
+    /// path that is being saved or moved.
+    pub(super) fn unconfirmed(&self, changes: &[Change]) -> Result<BTreeSet<String>, Error> {
+        fn departures(changes: &[Change]) -> BTreeSet<(&String, Option<&String>)> {
+            changes
+                .iter()
+                .filter_map(|change| match &change.kind {
+                    ChangeKind::Deleted => Some((&change.path, None)),
+                    ChangeKind::Renamed { from, .. } => Some((from, Some(&change.path))),
+                    ChangeKind::Added | ChangeKind::Modified => None,
+                })
+                .collect()
+        }
+        let first = departures(changes);
+        if first.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let saving = first
+            .iter()
+            .filter(|(path, _)| is_being_saved(self.worktree.root(), path));
+        let mut paths: BTreeSet<_> = saving.map(|&(path, _)| path.clone()).collect();
+        let changes = Scan::new(self.worktree, self.index)?.changes();
+        paths.extend(
+            first
+                .symmetric_difference(&departures(&changes))
+                .map(|&(path, _)| path.clone()),
+        );
+        Ok(paths)
+    }
+
     /// The entry that is paired with an item.
     pub(super) fn entry(&self, item: usize) -> Option<&'a Entry> {
         self.matching.entry_of[item].map(|entry| &self.index.entries[entry])
@@ -232,6 +262,12 @@ impl<'a> Scan<'a> {
 
     fn classify_missing_entries(&mut self) {
         let index = self.index;
+        let skipped: HashSet<_> = self
+            .listing
+            .skipped
+            .iter()
+            .map(|skipped| skipped.path.as_str())
+            .collect();
         let mut unseen_directories: HashMap<&str, String> = HashMap::new();
         for (entry, _) in index
             .entries
@@ -247,7 +283,11 @@ impl<'a> Scan<'a> {
                 }
             };
             let path = match (parent_on_disk, unseen_directories.get(parent)) {
-                (Some(parent), _) if self.listing.incomplete.contains(parent) => join(parent, name),
+                (Some(parent), _)
+                    if skipped.contains(parent) || skipped.contains(&*join(parent, name)) =>
+                {
+                    join(parent, name)
+                }
                 (Some(_), _) => {
                     self.deleted.push(entry);
                     continue;

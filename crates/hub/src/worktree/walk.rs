@@ -1,11 +1,11 @@
 //! Lists the tree in parallel, one level at a time, applying the ignore rules.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::fs::{self, DirEntry};
 use std::path::Path;
 use std::{fmt, io};
 
-use super::ignore_rules::{IgnoreRules, Rule};
+use super::ignore_rules::{FILE_NAME, IgnoreRules, MAX_RULES, Rule};
 use super::names::{self, join};
 use super::stat::{Identity, Stat};
 use super::{Error, Index, Reason, STATE_DIRECTORY, parallel};
@@ -43,6 +43,10 @@ pub enum SkipReason {
     Unreadable(io::ErrorKind),
     /// It changed while being read. Its last recorded state is kept.
     Unstable,
+    /// It was a mount point and no longer is. Its last recorded state is kept.
+    Unmounted,
+    /// It is `.hubignore` and cannot be used, so all untracked paths are ignored.
+    UnusableRules,
 }
 
 impl fmt::Display for SkipReason {
@@ -54,6 +58,12 @@ impl fmt::Display for SkipReason {
             Self::Unusable(reason) => write!(formatter, "{reason}"),
             Self::Unreadable(kind) => write!(formatter, "unreadable: {kind}"),
             Self::Unstable => formatter.write_str("changed while being read; record again"),
+            Self::Unmounted => formatter
+                .write_str("no longer a mount point; mount it again, or rename or remove it"),
+            Self::UnusableRules => write!(
+                formatter,
+                "unreadable, too complex or over {MAX_RULES} bytes; all new files are ignored until it is corrected"
+            ),
         }
     }
 }
@@ -77,9 +87,10 @@ pub(super) struct Listing {
     /// A directory precedes its contents.
     pub(super) items: Vec<Item>,
     pub(super) ignored: Vec<Ignored>,
+    /// A tracked path that is missing at or below one of these is not deleted.
     pub(super) skipped: Vec<Skipped>,
-    /// Directories that were not listed completely, so that a missing child is no evidence of a deletion.
-    pub(super) incomplete: HashSet<String>,
+    /// The next value of [`Index::withheld`].
+    pub(super) withheld: Vec<String>,
     /// The index's kept directories that still contain nothing to record. They are not in `items`.
     pub(super) kept: Vec<String>,
 }
@@ -89,7 +100,7 @@ pub(super) fn walk(root: &Path, index: &Index) -> Result<Listing, Error> {
     let walker = Walker {
         root,
         index,
-        rules: IgnoreRules::load(root)?,
+        rules: IgnoreRules::load(root, index),
         directories: directories
             .map(|entry| (entry.stat.identity, entry.path.as_str()))
             .collect(),
@@ -106,7 +117,6 @@ pub(super) fn walk(root: &Path, index: &Index) -> Result<Listing, Error> {
             let directory = &all.items[position];
             let mut listing = Listing::default();
             if let Err(error) = walker.list(Some((position, directory)), &mut listing) {
-                listing.incomplete.insert(directory.path.clone());
                 listing.skip(directory.path.clone(), SkipReason::Unreadable(error.kind()));
             }
             listing
@@ -115,13 +125,19 @@ pub(super) fn walk(root: &Path, index: &Index) -> Result<Listing, Error> {
             all.items.extend(listing.items);
             all.ignored.extend(listing.ignored);
             all.skipped.extend(listing.skipped);
-            all.incomplete.extend(listing.incomplete);
         }
     }
     if !index.kept.is_empty() {
         all.hide_kept_directories(index);
     }
     all.ignored.sort();
+    if walker.rules.are_usable() {
+        let by_user = all.ignored.iter().filter(|ignored| !ignored.by_default);
+        all.withheld = by_user.map(|ignored| ignored.path.clone()).collect();
+    } else {
+        all.withheld.clone_from(&index.withheld);
+        all.skip(FILE_NAME.to_owned(), SkipReason::UnusableRules);
+    }
     Ok(all)
 }
 
@@ -168,7 +184,6 @@ impl Walker<'_> {
             if let Err(error) = self.visit(directory, &child, listing) {
                 let path = join(directory_path, &child.file_name().to_string_lossy());
                 if error.kind() != io::ErrorKind::NotFound || self.index.node_at(&path).is_some() {
-                    listing.incomplete.insert(directory_path.to_owned());
                     listing.skip(path, SkipReason::Unreadable(error.kind()));
                 }
             }
@@ -207,14 +222,13 @@ impl Walker<'_> {
         } else if name.to_str().is_none() {
             listing.skip(path, SkipReason::NotUtf8);
         } else if let Some(reason) = names::unusable(self.root, &path) {
-            if tracked.or_else(was_tracked).is_some() {
-                listing.incomplete.insert(directory_path.to_owned());
-            }
             listing.skip(path, SkipReason::Unusable(reason));
         } else if file_type.is_symlink() {
             listing.skip(path, SkipReason::Symlink);
         } else if !is_directory && !file_type.is_file() {
             listing.skip(path, SkipReason::SpecialFile);
+        } else if is_directory && self.index.is_unmounted(self.root, &path) {
+            listing.skip(path, SkipReason::Unmounted);
         } else {
             let stat = Stat::of(&child.metadata()?);
             listing.items.push(Item {

@@ -198,3 +198,27 @@ fn files_are_copied_if_staged_on_another_file_system() {
         (files("a=2 d/b=3"), String::new())
     );
 }
+
+#[test]
+fn an_interrupted_forced_checkout_resumes_without_force_and_only_to_its_target() {
+    for point in 1.. {
+        let mut tree = Fixture::new("a=1 b=2 d/x=3");
+        let (version, other) = (tree.index().base().clone(), tree.version("c=4"));
+        for path in ["a", "b", "d"] {
+            tree.remove(path);
+        }
+        tree.write("b/ d=file");
+        if !tree.interrupt(tree.plan(&version, true).unwrap(), point) {
+            assert!(point > 6);
+            break;
+        }
+        assert!(matches!(
+            tree.checkout(&other),
+            Err(Error::CheckoutInterrupted)
+        ));
+        for path in tree.checkout(&version).unwrap().set_aside {
+            tree.remove(&path);
+        }
+        assert_eq!(tree.disk(), files("a=1 b=2 d/x=3"));
+    }
+}

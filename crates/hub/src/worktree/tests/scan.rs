@@ -258,8 +258,15 @@ fn unreadable_paths_are_not_deletions() {
     let (ops, skipped) = tree.record_with(|_| ()).unwrap();
     assert_eq!((ops.len(), skipped.len()), (1, 4));
     assert_eq!(tree.recorded(), files("a=1 moved/s/x=2 e/y=3"));
-    set_modes(&tree, [0o700; 4]);
+    set_modes(&tree, [0o700, 0o700, 0o700, 0o500]);
     assert_eq!(tree.status(), "+new");
+
+    // A read-only directory fails a checkout before it starts, so recording still works.
+    let error = tree.switch("a=5 moved/s/x=2 e/y=6").unwrap_err();
+    assert!(matches!(error, Error::Unwritable { path, .. } if path == "e/y"));
+    tree.record();
+    assert_eq!(tree.recorded(), files("a=1 new=4 moved/s/x=2 e/y=3"));
+    set_modes(&tree, [0o700; 4]);
 }
 
 #[test]
@@ -319,5 +326,119 @@ fn a_prepared_index_is_promoted_only_if_its_ops_were_committed() {
             .recover_index(|_| panic!("nothing is left to recover"))
             .unwrap();
         assert_eq!(&tree.index(), expected);
+        assert_eq!(tree.worktree.last_target().unwrap(), expected.target);
     }
+}
+
+#[test]
+fn a_deletion_or_rename_is_recorded_only_if_a_second_scan_confirms_it() {
+    for (from, to, finish, status) in [
+        ("x", "x~", (|t| t.write("x=saved")) as fn(&Fixture), "*x"),
+        ("d", ".hub/d", |t| t.rename(".hub/d", "e"), "d>e"),
+    ] {
+        let mut tree = Fixture::new("x=1 d/y=2");
+        tree.rename(from, to);
+        let (worktree, index) = (tree.worktree.clone(), tree.index());
+        let scan = worktree.scan(&index).unwrap();
+        finish(&tree);
+        let (ops, recorded) = tree.author(index.base(), |draft, _| {
+            scan.record(draft, |_, _| panic!("no content")).unwrap()
+        });
+        assert_eq!((ops, &recorded.index), (vec![], &index));
+        assert_eq!(
+            recorded.skipped,
+            [Skipped {
+                path: from.into(),
+                reason: SkipReason::Unstable
+            }]
+        );
+        assert_eq!(tree.status(), status);
+    }
+    let mut tree = Fixture::new("x=1");
+    tree.rename("x", "x~");
+    assert_eq!(tree.record(), []);
+}
+
+#[test]
+fn a_symlink_or_an_unmounted_directory_hides_paths_without_deleting_them() {
+    let mut tree = Fixture::new("photos/a=1 disk/b=2 gone=3");
+    let mut index = tree.index();
+    index.mounts.push("disk".into());
+    tree.worktree.save_index(&index).unwrap();
+    for path in ["photos", "disk/b", "gone"] {
+        tree.remove(path);
+    }
+    symlink("/elsewhere", tree.path("photos")).unwrap();
+    for _ in 0..2 {
+        tree.record();
+        assert_eq!(tree.recorded(), files("photos/a=1 disk/b=2"));
+    }
+    assert!(
+        matches!(tree.switch("photos/a=1 disk/b=4"), Err(Error::Unmounted(path)) if path == "disk")
+    );
+    tree.switch("photos/a=1 disk/b=2 c=5").unwrap();
+    assert_eq!((tree.disk(), tree.record()), (files("disk/ c=5"), vec![]));
+    assert!(directory::is_mount_point(Path::new("/dev")));
+}
+
+#[test]
+fn ignored_paths_stay_ignored_until_the_rules_are_edited_locally() {
+    for remote in ["", ".hubignore=!.env"] {
+        let mut tree = Fixture::new(".hubignore=.env");
+        tree.write(".env=secret");
+        tree.switch(remote).unwrap();
+        assert_eq!((tree.record(), tree.status()), (vec![], String::new()));
+        tree.write(".hubignore=other");
+        assert!(tree.status().contains("+.env"));
+    }
+    let mut tree = Fixture::new(".hubignore=.env .env=secret");
+    tree.write(".hubignore=");
+    assert_eq!(tree.status(), "*.hubignore");
+    tree.remove(".hubignore");
+    tree.record();
+    assert_eq!((tree.recorded(), tree.status()), (files(""), String::new()));
+}
+
+#[test]
+fn unusable_rules_ignore_new_files_until_a_correction_arrives() {
+    let mut tree = Fixture::new("a=1");
+    tree.switch(&format!("a=1 .hubignore={}", "#".repeat(70_000)))
+        .unwrap();
+    tree.write("a=2 new=3");
+    let (ops, skipped) = tree.record_with(|_| ()).unwrap();
+    assert_eq!(
+        (ops.len(), skipped[0].reason),
+        (1, SkipReason::UnusableRules)
+    );
+    tree.switch("a=2 .hubignore=other").unwrap();
+    assert_eq!(tree.status(), "+new");
+}
+
+#[test]
+fn an_index_rebuilt_for_an_unknown_base_is_pinned() {
+    let mut tree = Fixture::new("a=1");
+    let base = tree.index().target;
+    let head = Target {
+        version: tree.version("a=2"),
+        pinned: false,
+    };
+    let pins = |target: &Target| {
+        let projection = tree.projection(&target.version);
+        tree.worktree
+            .rebuild_index(target, &projection)
+            .unwrap()
+            .is_pinned()
+    };
+    tree.remove(".hub/index");
+    assert_eq!(tree.worktree.last_target().as_ref(), Some(&base));
+    assert!(!pins(&base));
+
+    tree.write(".hub/checkout-in-progress=junk");
+    assert!(matches!(
+        tree.worktree.load_index(),
+        Err(Error::DamagedIndex)
+    ));
+    assert_eq!(tree.worktree.last_target(), None);
+    assert!(pins(&head));
+    assert_eq!(tree.status(), "*a");
 }
