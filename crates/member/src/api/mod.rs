@@ -35,6 +35,7 @@ use std::time::Duration;
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::url::NodeUrl;
+use tokio::sync::watch;
 
 use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::folder::{FolderError, MemberFolder};
@@ -52,6 +53,7 @@ pub struct Member {
     folder: MemberFolder,
     timeout: Duration,
     notices: Vec<Notice>,
+    uploaded: watch::Sender<(u64, u64)>,
 }
 
 impl Member {
@@ -61,6 +63,7 @@ impl Member {
             folder,
             timeout: DEFAULT_TIMEOUT,
             notices: Vec::new(),
+            uploaded: watch::Sender::default(),
         }
     }
 
@@ -83,6 +86,11 @@ impl Member {
     /// Takes the [`notices`](Member::notices).
     pub fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.notices)
+    }
+
+    /// Returns the sent and the total bytes of the files that a sync is uploading to one host.
+    pub fn upload_progress(&self) -> watch::Receiver<(u64, u64)> {
+        self.uploaded.subscribe()
     }
 
     /// Founds a space with one role, `editor`. The next sync uploads it to the account's hosts.

@@ -6,6 +6,7 @@ use backon::{BackoffBuilder, ExponentialBuilder};
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use minca_record::files::CHUNK_SIZE;
 use minca_record::json::Text;
 use minca_record::url::NodeUrl;
 use minca_record::version::Version;
@@ -292,9 +293,18 @@ impl Member {
                 connection.push(replica, version).await?;
             }
             connection.sync_until_level(replica, self.timeout).await?;
-            let files = replica.unconfirmed_files(&connection.node());
+            let node = connection.node();
+            let files = replica.unconfirmed_files(&node);
+            let total = files.iter().map(|file| file.size).sum();
+            let report = |replica: &Replica| {
+                let sent = files.iter().map(|file| {
+                    let chunks = replica.sync().chunks_served(&node, &file.id) as u64;
+                    file.size.min(chunks * CHUNK_SIZE)
+                });
+                self.uploaded.send_replace((sent.sum(), total));
+            };
             connection
-                .serve_until_stored(replica, &files, self.timeout, |_| {})
+                .serve_until_stored(replica, &files, self.timeout, report)
                 .await
         };
         if let Err(error) = pushed.await {

@@ -16,7 +16,7 @@ const ADMISSION_DENIED: &str = "The account may have been removed (`holdfast mem
     still restoring it, or this device's clock is wrong";
 
 /// Appends the remedy to a command's error, if it is one of the library's.
-pub(super) fn add_hint(error: anyhow::Error) -> anyhow::Error {
+pub fn add_hint(error: anyhow::Error) -> anyhow::Error {
     let Some(cause) = error.downcast_ref::<MemberError>() else {
         return error;
     };
@@ -29,7 +29,7 @@ pub(super) fn explain(error: &MemberError) -> String {
 }
 
 /// Takes the member's notices as sentences.
-pub(super) fn take_messages(member: &mut Member) -> Vec<String> {
+pub fn take_messages(member: &mut Member) -> Vec<String> {
     let notices = member.take_notices().into_iter();
     let messages = notices.map(|notice| match &notice {
         Notice::Failed(MemberError::DetachFailed(_) | MemberError::DepartureUnconfirmed(_)) => {

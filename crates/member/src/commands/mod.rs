@@ -13,7 +13,10 @@ mod spaces;
 mod sync;
 mod unlock;
 
-pub use output::format_error;
+pub use access::invites::parse_lifetime;
+pub use hints::{add_hint, take_messages};
+pub use output::{escape_control, format_error};
+pub use unlock::FolderArgs;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};

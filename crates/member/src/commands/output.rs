@@ -111,7 +111,7 @@ pub(super) fn display_error(error: &anyhow::Error) -> String {
 }
 
 /// Escapes control characters in untrusted text.
-pub(super) fn escape_control(text: &str) -> String {
+pub fn escape_control(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match character.is_control() {

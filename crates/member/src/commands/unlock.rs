@@ -32,7 +32,7 @@ type Secret = Zeroizing<String>;
 
 /// The flags that locate and unlock an account.
 #[derive(Clone, Debug, Args)]
-pub(super) struct FolderArgs {
+pub struct FolderArgs {
     /// The data folder. Several clients can use it at once, also through a file sync service.
     #[arg(
         long,
@@ -77,15 +77,43 @@ pub(super) struct PassphraseArgs {
 }
 
 impl FolderArgs {
+    /// Creates the flags for a program that has its own defaults.
+    pub fn new(
+        folder: PathBuf,
+        state: Option<PathBuf>,
+        account: Option<String>,
+        passphrase_file: Option<PathBuf>,
+    ) -> FolderArgs {
+        FolderArgs {
+            folder,
+            state,
+            account,
+            passphrase_file,
+        }
+    }
+
+    /// Unlocks the selected account without keeping its state directory locked, so that it can be
+    /// opened with another one. Notices are written to `out`.
+    ///
+    /// # Errors
+    /// Returns a user-facing error if there is no such account or the secret is wrong.
+    pub fn unlock_account(&self, out: Output<'_>) -> Result<Account> {
+        let data = self.data_folder()?;
+        self.unlock(&data, &self.select(&data)?, None, out)
+    }
+
     /// Unlocks and opens the selected account.
     pub(super) fn open(&self) -> Result<MemberFolder> {
         let data = self.data_folder()?;
-        self.unlock(&data, &self.select(&data)?, None)
+        self.open_account(&data, &self.select(&data)?, None)
     }
 
     /// Opens `account`, or the selected account for `None`. Creates the account if the folder is
     /// empty, or adds `account` if `--account` is an unused name, and then prints a notice, to standard error for `json`.
-    pub(super) fn open_or_create(
+    ///
+    /// # Errors
+    /// Returns a user-facing error if the account cannot be unlocked or created.
+    pub fn open_or_create(
         &self,
         account: Option<Account>,
         json: bool,
@@ -97,10 +125,12 @@ impl FolderArgs {
         let accounts = data.accounts()?;
         let did = account.as_ref().map(Account::did);
         if let Some(did) = did.filter(|did| accounts.iter().any(|known| known.did() == *did)) {
-            return self.unlock(&data, &data.select(Some(&did.to_string()))?, account);
+            return self.open_account(&data, &data.select(Some(&did.to_string()))?, account);
         }
         match (self.selects_any(&accounts), account) {
-            (_, None) if !accounts.is_empty() => self.unlock(&data, &self.select(&data)?, None),
+            (_, None) if !accounts.is_empty() => {
+                self.open_account(&data, &self.select(&data)?, None)
+            }
             (true, _) => bail!(
                 "{} belongs to a different account: use another --folder, or add this account with \
                  --account NAME",
@@ -173,31 +203,42 @@ impl FolderArgs {
         }
     }
 
-    /// Opens an account, asking for a secret unless this device has a wrap or `known` is given.
-    fn unlock(
+    fn open_account(
         &self,
         data: &DataFolder,
         summary: &AccountSummary,
         known: Option<Account>,
     ) -> Result<MemberFolder> {
+        let account = self.unlock(data, summary, known, &mut io::stderr())?;
+        Ok(data.open(summary, account)?)
+    }
+
+    /// Unlocks an account, asking for a secret unless this device has a wrap or `known` is given.
+    fn unlock(
+        &self,
+        data: &DataFolder,
+        summary: &AccountSummary,
+        known: Option<Account>,
+        out: Output<'_>,
+    ) -> Result<Account> {
         let has_passphrase = match data.unlock(summary, None) {
             Err(FolderError::Locked { has_passphrase }) => has_passphrase,
-            unlocked => return Ok(data.open(summary, unlocked?)?),
+            unlocked => return Ok(unlocked?),
         };
         let account = match known {
             Some(account) => account,
             None => data.unlock(summary, Some(&self.secret(has_passphrase)?))?,
         };
-        let folder = data.open(summary, account)?;
         // Otherwise every command would ask for the recovery code.
         if !has_passphrase {
-            notify(if folder.add_device_wrap()? {
-                NO_PASSPHRASE
-            } else {
-                NO_VAULT
-            });
+            let notice = match data.open(summary, account.clone())?.add_device_wrap()? {
+                true => NO_PASSPHRASE,
+                false => NO_VAULT,
+            };
+            // A closed standard error must not fail the command.
+            let _ = writeln!(out, "{notice}");
         }
-        Ok(folder)
+        Ok(account)
     }
 
     /// Returns the passphrase or recovery code of a locked account.

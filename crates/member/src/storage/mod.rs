@@ -11,3 +11,4 @@ pub(crate) mod writer;
 
 pub use error::StorageError;
 pub(crate) use error::Warnings;
+pub use fs::create_private_dir;

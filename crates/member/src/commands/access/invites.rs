@@ -136,7 +136,11 @@ fn close(member: &mut Member, args: &CloseArgs, out: Output<'_>) -> Result<()> {
     }
 }
 
-fn parse_lifetime(text: &str) -> Result<Duration> {
+/// Parses the lifetime of a link, such as `12h`.
+///
+/// # Errors
+/// Fails for a malformed duration, or one under a second.
+pub fn parse_lifetime(text: &str) -> Result<Duration> {
     let lifetime = humantime::parse_duration(text)?;
     ensure!(
         lifetime >= Duration::from_secs(1),
