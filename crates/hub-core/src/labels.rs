@@ -84,6 +84,14 @@ pub struct PrivateLabels {
     refs: BTreeMap<String, Frontier>,
 }
 
+impl PrivateLabels {
+    /// The versions of the checkpoints and refs.
+    pub fn versions(&self) -> impl Iterator<Item = &Frontier> {
+        let checkpoints = self.checkpoints.iter();
+        checkpoints.map(|c| &c.frontier).chain(self.refs.values())
+    }
+}
+
 /// The state of a published ref, derived from its moves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PublishedRef {

@@ -52,7 +52,8 @@ impl Store {
         })
     }
 
-    pub(super) fn packs_to_fetch(&self, replica: &Replica) -> BTreeSet<FileRef> {
+    /// Returns the packs that [`fetch_packs`](Store::fetch_packs) would download.
+    pub fn packs_to_fetch(&self, replica: &Replica) -> BTreeSet<FileRef> {
         let applied = self.state.batches.values().flat_map(|batch| &batch.packs);
         let removed = (applied.map(PackFile::reference))
             .filter(|file| !replica.sync().files().is_complete(&file.id));

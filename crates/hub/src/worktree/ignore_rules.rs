@@ -12,7 +12,7 @@ use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
 use super::Index;
 use super::directory::open_regular;
-use super::names::{join, split};
+use super::names::{ancestors, join, split};
 
 pub(super) const FILE_NAME: &str = ".hubignore";
 const DEFAULTS: [&str; 12] = [
@@ -93,6 +93,11 @@ impl<'a> IgnoreRules<'a> {
             Match::None if !is_directory && self.is_editor_file(path) => Some(Rule::Default),
             Match::None | Match::Whitelist(_) => None,
         }
+    }
+
+    /// Whether a rule ignores `path` or one of its ancestors.
+    pub(super) fn ignores(&self, path: &str, is_directory: bool) -> bool {
+        ancestors(path).any(|at| self.rule(at, at != path || is_directory).is_some())
     }
 
     /// The conditional defaults: editors use these names, but so may real files.

@@ -37,8 +37,11 @@ use std::path::{Path, PathBuf};
 use hub_core::{BlobId, Frontier, Projection};
 use serde::{Deserialize, Serialize};
 
+use self::directory::Cursor;
 pub use self::error::{BoxError, Error};
+use self::ignore_rules::IgnoreRules;
 pub use self::index::{Index, Reason};
+use self::plan::Occupant;
 pub use self::record::Recorded;
 pub use self::scan::{Blocked, Change, ChangeKind, Scan};
 pub use self::walk::{Ignored, SkipReason, Skipped};
@@ -180,6 +183,36 @@ impl Worktree {
     /// Compares the tree with `index`.
     pub fn scan<'a>(&'a self, index: &'a Index) -> Result<Scan<'a>, Error> {
         Scan::new(self, index)
+    }
+
+    /// Whether a scan would find no change at any of `paths`. Much cheaper than a scan, and `false` if in doubt.
+    pub fn matches_index(&self, index: &Index, paths: &[&str]) -> bool {
+        let rules = IgnoreRules::load(&self.root, index);
+        let Ok(mut cursor) = Cursor::new(&self.root) else {
+            return false;
+        };
+        paths.iter().all(|&path| {
+            let position = index.find(path, false).or_else(|| index.find(path, true));
+            let Some(entry) = position.map(|position| &index.entries[position]) else {
+                return match std::fs::symlink_metadata(self.root.join(path)) {
+                    Ok(metadata) => {
+                        rules.ignores(path, metadata.is_dir())
+                            || names::ancestors(path).any(|at| self.unusable(at).is_some())
+                    }
+                    Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+                };
+            };
+            match Occupant::of(&mut cursor, path, Some(entry)) {
+                Ok(Occupant::File { blob, .. }) => entry.blob == Some(blob),
+                Ok(Occupant::Directory(stat)) => stat == entry.stat,
+                _ => false,
+            }
+        })
+    }
+
+    /// Why this tree cannot hold `path`. Only its last name is checked.
+    pub fn unusable(&self, path: &str) -> Option<Reason> {
+        names::unusable(&self.root, path)
     }
 
     /// The target of an interrupted checkout. Call [`Self::checkout`] with it before recording or

@@ -379,7 +379,7 @@ impl Planner<'_> {
             Ok(Occupant::Other) => return Ok(Action::Skip),
             Ok(Occupant::Directory(stat)) => (stat, None),
             Ok(Occupant::File { stat, blob, .. }) => (stat, Some(blob)),
-            Err(_) if old.is_none() && self.is_ignored(path, false) => return Ok(Action::Skip),
+            Err(_) if old.is_none() && self.rules.ignores(path, false) => return Ok(Action::Skip),
             Err(error) => return Err(error),
         };
         Ok(
@@ -390,7 +390,9 @@ impl Planner<'_> {
                     stat,
                     ..old.clone()
                 }),
-                None if self.obstructed.contains(path) || self.is_ignored(path, blob.is_none()) => {
+                None if self.obstructed.contains(path)
+                    || self.rules.ignores(path, blob.is_none()) =>
+                {
                     Action::Skip
                 }
                 _ => {
@@ -399,14 +401,6 @@ impl Planner<'_> {
                 }
             },
         )
-    }
-
-    fn is_ignored(&self, path: &str, is_directory: bool) -> bool {
-        ancestors(path).any(|ancestor| {
-            self.rules
-                .rule(ancestor, ancestor != path || is_directory)
-                .is_some()
-        })
     }
 
     /// Handles unrecorded work at `path`. An interrupted checkout must be able to finish, so it never refuses.

@@ -1,0 +1,172 @@
+//! The command line.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Parser, Subcommand};
+use member::commands::parse_lifetime;
+
+/// End-to-end encrypted, versioned folder sync.
+#[derive(Debug, Parser)]
+#[command(
+    name = "hub",
+    version,
+    after_help = "A VERSION is `head`, a ref, `published/NAME`, a checkpoint's message, or at least \
+                  4 digits of a version id."
+)]
+pub struct Cli {
+    /// Run as if started in this directory.
+    #[arg(short = 'C', global = true, value_name = "DIR")]
+    pub(super) directory: Option<PathBuf>,
+    /// Print the result as one JSON object. `watch` prints one per event.
+    #[arg(long, global = true)]
+    pub(super) json: bool,
+    #[command(flatten)]
+    pub(super) account: AccountArgs,
+    #[command(subcommand)]
+    pub(super) command: Command,
+}
+
+/// The flags that locate and unlock the account.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Account options")]
+pub(crate) struct AccountArgs {
+    /// The account's data folder. `init` and `clone` default to $HOLDFAST_MEMBER or
+    /// $XDG_DATA_HOME/holdfast/member, and remember it.
+    #[arg(long, global = true, value_name = "DIR")]
+    pub(crate) folder: Option<PathBuf>,
+    /// The directory with the key that unlocks the account on this device. `init` and `clone`
+    /// default to $HOLDFAST_MEMBER_STATE or $XDG_STATE_HOME/holdfast, and remember it.
+    #[arg(long, global = true, value_name = "DIR")]
+    pub(crate) state: Option<PathBuf>,
+    /// The account's id, name or DID, if the data folder has several.
+    #[arg(long, global = true)]
+    pub(crate) account: Option<String>,
+    /// File with the passphrase or the recovery code. Overrides HOLDFAST_PASSPHRASE and the prompt.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) passphrase_file: Option<PathBuf>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Start tracking a directory. Creates an account if there is none.
+    Init {
+        /// Defaults to the current directory.
+        dir: Option<PathBuf>,
+        /// Subscribe to this host, such as `https://host.example`.
+        #[arg(long, value_name = "URL")]
+        host: Option<String>,
+    },
+    /// Download a shared folder into a new or empty directory.
+    Clone {
+        /// An invite from `hub invite`, or the id of one of the account's spaces.
+        #[arg(value_name = "INVITE|SPACE_ID", allow_hyphen_values = true)]
+        source: String,
+        /// Defaults to the current directory.
+        dir: Option<PathBuf>,
+    },
+    /// Sync, then print a link with which someone else can clone this folder.
+    Invite {
+        /// Allow reading only.
+        #[arg(long)]
+        view: bool,
+        /// Print a self-contained invite that does not expire.
+        #[arg(long)]
+        long: bool,
+        /// How long the link lasts, such as `12h` or `30d`. The default is 7 days.
+        #[arg(long, value_name = "DURATION", conflicts_with = "long", value_parser = parse_lifetime)]
+        expires: Option<Duration>,
+    },
+    /// Record changes, exchange them with the hosts, and update the files.
+    Sync {
+        /// First subscribe to this host.
+        #[arg(long, value_name = "URL")]
+        host: Option<String>,
+        /// Give up on a host that makes no progress for this many seconds.
+        #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+        timeout: u64,
+    },
+    /// Sync continuously until interrupted.
+    Watch,
+    /// Show unrecorded changes, conflicts and warnings.
+    Status {
+        /// Also list ignored paths.
+        #[arg(long)]
+        ignored: bool,
+    },
+    /// Record the changes in the working directory, without using the network.
+    Record {
+        /// Also create a checkpoint with this message.
+        #[arg(short, long)]
+        message: Option<String>,
+    },
+    /// Make the files match a version. Recording is paused until you return to head.
+    Checkout {
+        /// Defaults to head.
+        version: Option<String>,
+        /// Discard unrecorded changes.
+        #[arg(short, long)]
+        force: bool,
+    },
+    /// Record changes, then create a directory.
+    Mkdir { path: PathBuf },
+    /// Record changes, then create an empty file, or resolve a path's conflicts by keeping it as it is.
+    Touch { path: PathBuf },
+    /// Record changes, then move or rename a file or directory.
+    Mv { from: PathBuf, to: PathBuf },
+    /// Record changes, then delete a file or directory. Earlier versions keep it.
+    Rm { path: PathBuf },
+    /// List the paths of a version.
+    Ls {
+        /// Defaults to the version that is checked out.
+        version: Option<String>,
+    },
+    /// Print recorded content.
+    Cat {
+        #[arg(required_unless_present = "blob")]
+        path: Option<PathBuf>,
+        /// Defaults to the version that is checked out.
+        #[arg(long, value_name = "VERSION")]
+        at: Option<String>,
+        /// Print the content with this id, as shown by `status`, `show` or `ls --json`.
+        #[arg(long, value_name = "ID", conflicts_with_all = ["path", "at"])]
+        blob: Option<String>,
+    },
+    /// List the recorded versions, newest first.
+    Log {
+        /// Only those that changed this file or directory.
+        path: Option<PathBuf>,
+    },
+    /// Show a version and the changes that led to it.
+    Show { version: String },
+    /// Record changes, and create a private checkpoint of the result.
+    Commit {
+        #[arg(short, long)]
+        message: String,
+    },
+    /// Share a checkpoint or a ref with the other members. This cannot be undone.
+    Publish {
+        #[arg(value_name = "CHECKPOINT|REF")]
+        name: String,
+    },
+    /// List refs, or show, move or delete one. Published refs only move forward.
+    Ref {
+        /// A private ref, or `published/NAME`.
+        name: Option<String>,
+        version: Option<String>,
+        /// Delete the ref.
+        #[arg(short, long, requires = "name", conflicts_with = "version")]
+        delete: bool,
+    },
+    /// List records that were rejected or withdrawn, and other warnings.
+    Warnings,
+    /// Give this working directory a new device key, for example after copying it.
+    Reid {
+        /// Also restore this device's withdrawn records.
+        #[arg(long)]
+        rescue: bool,
+        /// Only report what would be done.
+        #[arg(long)]
+        dry_run: bool,
+    },
+}

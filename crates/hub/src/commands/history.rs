@@ -1,0 +1,290 @@
+//! `ls`, `cat`, `log` and `show`.
+
+use std::cmp::Reverse;
+use std::collections::HashSet;
+use std::fmt;
+use std::fs::{self, File};
+use std::io::{self, Seek, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail, ensure};
+use hub_core::{BlobId, Frontier, Kind, ReplicaId, Tree};
+use member::commands::escape_control;
+use serde::Serialize;
+
+use crate::console::{Console, count, short};
+use crate::repository::{Change, Repository};
+
+/// `cat` buffers larger content in a temporary file.
+const MAX_BUFFERED_BYTES: u64 = 32 << 20;
+
+/// Returns the state of a version argument, which defaults to the version that is checked out.
+fn tree_at(repository: &mut Repository, version: Option<&str>) -> Result<Arc<Tree>> {
+    match version {
+        Some(name) => repository.tree(&repository.resolve(name)?),
+        None => repository.base_tree(),
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct Listing {
+    version: String,
+    entries: Vec<ListedPath>,
+}
+
+#[derive(Serialize)]
+struct ListedPath {
+    path: String,
+    kind: &'static str,
+    blob: Option<String>,
+}
+
+impl fmt::Display for Listing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for entry in &self.entries {
+            let suffix = if entry.blob.is_none() { "/" } else { "" };
+            writeln!(f, "{}{suffix}", escape_control(&entry.path))?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn list(repository: &mut Repository, version: Option<&str>) -> Result<Listing> {
+    let tree = tree_at(repository, version)?;
+    let projection = tree.projection();
+    let entries = projection.iter().map(|(path, entry)| {
+        let (kind, blob) = match entry.kind {
+            Kind::File => ("file", Some(entry.blob.to_string())),
+            Kind::Directory => ("directory", None),
+        };
+        let path = path.to_owned();
+        ListedPath { path, kind, blob }
+    });
+    Ok(Listing {
+        version: tree.version().id().to_string(),
+        entries: entries.collect(),
+    })
+}
+
+/// A verified blob that can be printed without the repository.
+pub(super) struct Content {
+    blob: BlobId,
+    size: u64,
+    buffer: Buffer,
+}
+
+enum Buffer {
+    Memory(Vec<u8>),
+    File(File),
+}
+
+impl Content {
+    /// Prints the bytes. JSON has them only if they are text that was buffered in memory.
+    pub(super) fn print(self, console: &Console) -> io::Result<()> {
+        let mut out = io::stdout().lock();
+        match self.buffer {
+            buffer if console.is_json() => {
+                let text = match buffer {
+                    Buffer::Memory(bytes) => String::from_utf8(bytes).ok(),
+                    Buffer::File(_) => None,
+                };
+                let (blob, size) = (self.blob.to_string(), self.size);
+                let json = serde_json::json!({ "blob": blob, "size": size, "text": text });
+                writeln!(out, "{json}")?;
+            }
+            Buffer::Memory(bytes) => out.write_all(&bytes)?,
+            Buffer::File(mut file) => {
+                file.rewind()?;
+                io::copy(&mut file, &mut out)?;
+            }
+        }
+        out.flush()
+    }
+}
+
+pub(super) fn cat(
+    repository: &mut Repository,
+    path: Option<&Path>,
+    version: Option<&str>,
+    blob: Option<&str>,
+) -> Result<Content> {
+    let blob = match (blob, path) {
+        (Some(blob), _) => blob.parse().context("invalid content id")?,
+        (None, path) => {
+            let path = repository
+                .location()
+                .relative(path.unwrap_or(Path::new(".")))?;
+            match tree_at(repository, version)?.projection().get(&path) {
+                Some(entry) if entry.kind == Kind::File => entry.blob,
+                _ => bail!("this version has no file {path:?}: `hub ls` lists its paths"),
+            }
+        }
+    };
+    let (size, buffer) = if repository.store().blob_size(&blob) > Some(MAX_BUFFERED_BYTES) {
+        let path = repository.location().state_path("output");
+        let mut options = File::options();
+        let file = options.read(true).write(true).create(true).truncate(true);
+        let mut file = (file.open(&path)).with_context(|| format!("cannot create {path:?}"))?;
+        fs::remove_file(&path)?;
+        (repository.read_blob(&blob, &mut file)?, Buffer::File(file))
+    } else {
+        let mut bytes = Vec::new();
+        (
+            repository.read_blob(&blob, &mut bytes)?,
+            Buffer::Memory(bytes),
+        )
+    };
+    Ok(Content { blob, size, buffer })
+}
+
+#[derive(Serialize)]
+pub(super) struct Log {
+    entries: Vec<LogEntry>,
+}
+
+/// A batch of ops, or a labelled version that ends no batch, such as a merge.
+#[derive(Default, Serialize)]
+struct LogEntry {
+    version: String,
+    author: Option<String>,
+    time: Option<String>,
+    ops: usize,
+    withdrawn: bool,
+    labels: Vec<String>,
+}
+
+impl fmt::Display for Log {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for entry in &self.entries {
+            write!(f, "{}", short(&entry.version))?;
+            if let Some((time, author)) = entry.time.as_ref().zip(entry.author.as_ref()) {
+                // All DIDs start alike.
+                let author = author
+                    .get(author.len().saturating_sub(8)..)
+                    .unwrap_or(author);
+                write!(f, "  {time:.19}Z  …{author}  {}", count(entry.ops, "op"))?;
+            }
+            if entry.withdrawn {
+                write!(f, "  withdrawn")?;
+            }
+            writeln!(f, "{}", format_labels(&entry.labels))?;
+        }
+        Ok(())
+    }
+}
+
+fn format_labels(labels: &[String]) -> String {
+    match labels {
+        [] => String::new(),
+        _ => format!("  [{}]", escape_control(&labels.join(", "))),
+    }
+}
+
+pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Log> {
+    let selected = path.map(|path| batches_at(repository, path)).transpose()?;
+    let mut labels = repository.label_names()?;
+    let mut entries = Vec::new();
+    for batch in repository.store().batches() {
+        if selected
+            .as_ref()
+            .is_some_and(|ids| !ids.contains(&batch.replica()))
+        {
+            continue;
+        }
+        let version = batch.frontier();
+        let entry = LogEntry {
+            version: version.id().to_string(),
+            author: Some(batch.author().to_owned()),
+            time: Some(batch.time().to_string()),
+            ops: batch.op_count(),
+            withdrawn: !batch.is_in_head(),
+            labels: labels.remove(&version).unwrap_or_default(),
+        };
+        entries.push((version, entry));
+    }
+    for (version, labels) in labels.into_iter().filter(|_| selected.is_none()) {
+        let entry = LogEntry {
+            version: version.id().to_string(),
+            labels,
+            ..LogEntry::default()
+        };
+        entries.push((version, entry));
+    }
+    entries.sort_by_key(|(version, _)| Reverse((version.last().copied(), version.len())));
+    let entries = entries.into_iter().map(|(_, entry)| entry).collect();
+    Ok(Log { entries })
+}
+
+/// Returns the batches that changed a node at or below `path`, including deleted nodes.
+fn batches_at(repository: &mut Repository, path: &Path) -> Result<HashSet<ReplicaId>> {
+    let path = repository.location().relative(path)?;
+    let tree = repository.tree(&repository.store().history().frontier())?;
+    let is_inside = |other: String| Path::new(&other).starts_with(&path);
+    let nodes = tree.nodes().map(|node| node.id);
+    let nodes: HashSet<_> = nodes
+        .filter(|&node| tree.last_path(node).is_some_and(is_inside))
+        .chain(repository.index().node_at(&path))
+        .collect();
+    ensure!(!nodes.is_empty(), "{path:?} has never been recorded");
+    let ops = repository.store().history().ops().iter();
+    let ops = ops.filter(|op| nodes.contains(&op.node()));
+    Ok(ops.map(|op| op.id.replica).collect())
+}
+
+#[derive(Serialize)]
+pub(super) struct Shown {
+    version: String,
+    /// The version to which the changes are relative.
+    parent: String,
+    author: Option<String>,
+    time: Option<String>,
+    labels: Vec<String>,
+    changes: Vec<Change>,
+}
+
+impl fmt::Display for Shown {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "version  {}{}",
+            self.version,
+            format_labels(&self.labels)
+        )?;
+        writeln!(f, "parent   {}", self.parent)?;
+        if let Some((author, time)) = self.author.as_ref().zip(self.time.as_ref()) {
+            writeln!(f, "author   {author}\ntime     {time}")?;
+        }
+        self.changes.iter().try_for_each(|c| writeln!(f, "  {c}"))
+    }
+}
+
+pub(super) fn show(repository: &mut Repository, name: &str) -> Result<Shown> {
+    let version = repository.resolve(name)?;
+    let store = repository.store();
+    let batch = match &version[..] {
+        [op] => store.batch(op.replica),
+        _ => None,
+    };
+    // A merge is compared with the common ancestor of its heads.
+    let mut heads = version.iter().map(|&op| Frontier::from(op));
+    let parent = match batch {
+        Some(batch) => batch.base().clone(),
+        None => heads.try_fold(version.clone(), |a, b| store.history().meet(&a, &b))?,
+    };
+    let author = batch.map(|batch| batch.author().to_owned());
+    let time = batch.map(|batch| batch.time().to_string());
+    let before = repository.tree(&parent)?.projection();
+    let after = repository.tree(&version)?.projection();
+    Ok(Shown {
+        version: version.id().to_string(),
+        parent: parent.id().to_string(),
+        author,
+        time,
+        labels: repository
+            .label_names()?
+            .remove(&version)
+            .unwrap_or_default(),
+        changes: before.diff(&after).into_iter().map(Change::from).collect(),
+    })
+}

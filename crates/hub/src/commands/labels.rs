@@ -1,0 +1,81 @@
+//! `ref` and `publish`.
+
+use std::fmt;
+
+use anyhow::{Result, ensure};
+use member::commands::escape_control;
+use serde::Serialize;
+
+use crate::console::short;
+use crate::repository::Repository;
+
+#[derive(Serialize)]
+pub(super) struct Refs {
+    refs: Vec<Ref>,
+}
+
+#[derive(Serialize)]
+struct Ref {
+    name: String,
+    version: String,
+}
+
+impl fmt::Display for Refs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for Ref { name, version } in &self.refs {
+            writeln!(f, "{}  {}", short(version), escape_control(name))?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn refs(
+    repository: &mut Repository,
+    name: Option<&str>,
+    version: Option<&str>,
+    delete: bool,
+) -> Result<Refs> {
+    if let Some(name) = name.filter(|_| delete || version.is_some()) {
+        let target = version.map(|name| repository.resolve(name)).transpose()?;
+        repository.set_ref(name, target.as_ref())?;
+    }
+    let mut refs = repository.refs()?;
+    if let Some(name) = name {
+        let published = format!("published/{name}");
+        refs.retain(|(known, _)| *known == name || *known == published);
+        ensure!(delete || !refs.is_empty(), "there is no ref {name:?}");
+    }
+    let refs = refs.into_iter().map(|(name, version)| Ref {
+        name,
+        version: version.id().to_string(),
+    });
+    Ok(Refs {
+        refs: refs.collect(),
+    })
+}
+
+#[derive(Serialize)]
+pub(super) struct Published {
+    name: String,
+    kind: &'static str,
+    version: String,
+}
+
+impl fmt::Display for Published {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, name, version) = (self.kind, &self.name, short(&self.version));
+        writeln!(
+            f,
+            "Published the {kind} {name:?} at {version}. The next sync shares it."
+        )
+    }
+}
+
+pub(super) fn publish(repository: &mut Repository, name: &str) -> Result<Published> {
+    let (kind, version) = repository.publish(name)?;
+    Ok(Published {
+        name: name.to_owned(),
+        kind,
+        version: version.id().to_string(),
+    })
+}

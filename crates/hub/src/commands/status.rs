@@ -1,0 +1,177 @@
+//! `status` and `warnings`.
+
+use std::fmt::{self, Display};
+
+use anyhow::Result;
+use member::commands::escape_control;
+use serde::Serialize;
+
+use super::Session;
+use crate::console::{count, short};
+use crate::repository::{Change, ConflictReport, Location, Repository, Summary};
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Status {
+    space: String,
+    version: String,
+    head: String,
+    behind: bool,
+    pinned: bool,
+    has_host: bool,
+    changes: Vec<Change>,
+    unsynced: usize,
+    waiting: usize,
+    unmaterialized: Vec<PathProblem>,
+    skipped: Vec<PathProblem>,
+    /// Empty without `--ignored`.
+    ignored: Vec<String>,
+    hidden_by_defaults: usize,
+    tracked_but_ignored: Vec<String>,
+    conflicts: Vec<ConflictReport>,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct PathProblem {
+    path: String,
+    reason: String,
+}
+
+impl PathProblem {
+    fn new(path: &str, reason: impl Display) -> PathProblem {
+        PathProblem {
+            path: path.to_owned(),
+            reason: reason.to_string(),
+        }
+    }
+}
+
+impl Display for PathProblem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.path, self.reason)
+    }
+}
+
+impl Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (version, head) = (short(&self.version), short(&self.head));
+        match (self.pinned, self.behind) {
+            (true, _) => writeln!(
+                f,
+                "Pinned at {version}: `hub checkout` returns to head ({head})."
+            )?,
+            (_, true) => writeln!(f, "At {version}, but head is {head}: run `hub sync`.")?,
+            _ => writeln!(f, "At head ({version}).")?,
+        }
+        if !self.has_host {
+            writeln!(f, "There is no host: add one with `hub sync --host URL`.")?;
+        } else if self.unsynced > 0 {
+            writeln!(
+                f,
+                "{} not on the host yet: run `hub sync`.",
+                count(self.unsynced, "record")
+            )?;
+        }
+        if self.changes.is_empty() {
+            writeln!(f, "Nothing to record.")?;
+        }
+        section(f, "Unrecorded changes", &self.changes)?;
+        section(f, "Not written to disk", &self.unmaterialized)?;
+        section(f, "Not tracked", &self.skipped)?;
+        section(f, "Tracked although ignored", &self.tracked_but_ignored)?;
+        section(f, "Ignored", &self.ignored)?;
+        if self.hidden_by_defaults > 0 && self.ignored.is_empty() {
+            let files = count(self.hidden_by_defaults, "editor or system file");
+            writeln!(
+                f,
+                "\n{files} ignored by default: see `hub status --ignored`."
+            )?;
+        }
+        section(f, "Warnings", &self.warnings)?;
+        if !self.conflicts.is_empty() {
+            writeln!(f, "\nConflicts (run the commands in the top directory):")?;
+        }
+        self.conflicts.iter().try_for_each(|c| write!(f, "  {c}"))
+    }
+}
+
+fn section(f: &mut fmt::Formatter<'_>, title: &str, lines: &[impl Display]) -> fmt::Result {
+    if !lines.is_empty() {
+        writeln!(f, "\n{title}:")?;
+    }
+    let mut lines = lines.iter().map(|line| escape_control(&line.to_string()));
+    lines.try_for_each(|line| writeln!(f, "  {line}"))
+}
+
+/// Reads only the index and the summary, unless the summary must be rebuilt.
+pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<Status> {
+    let location = Location::discover()?;
+    location.config()?;
+    let worktree = location.worktree();
+    let mut index = worktree.load_index()?;
+    let summary = match Summary::load(&location) {
+        Some(summary) if summary.target.version == *index.base() => summary,
+        _ => {
+            let rebuild = |r: &mut Repository| Ok((r.save_caches()?, r.index().clone()));
+            let summary;
+            (summary, index) = session.with_repository(rebuild).await?;
+            summary
+        }
+    };
+    let scan = worktree.scan(&index)?;
+    let mut warnings = [&summary.waiting[..], &summary.warnings[..]].concat();
+    if !matches!(worktree.interrupted_checkout(), Ok(None)) {
+        let warning =
+            "a checkout has not finished, and some changes may be its own: run `hub checkout`";
+        warnings.push(warning.to_owned());
+    }
+    warnings.extend(scan.blocked().into_iter().map(|blocked| {
+        let (path, others) = (blocked.path, blocked.unmaterialized);
+        format!("{path:?} collides with {others:?}: rename or remove it before recording")
+    }));
+    let unmaterialized = index.unmaterialized();
+    let (skipped, ignored) = (scan.skipped().iter(), scan.ignored().iter());
+    Ok(Status {
+        version: index.base().id().to_string(),
+        head: summary.head.id().to_string(),
+        behind: summary.head != *index.base(),
+        pinned: index.is_pinned(),
+        has_host: summary.has_host,
+        changes: scan.changes().into_iter().map(Change::from).collect(),
+        unsynced: summary.unsynced,
+        waiting: summary.waiting.len(),
+        unmaterialized: Vec::from_iter(
+            unmaterialized.map(|(path, why)| PathProblem::new(path, why)),
+        ),
+        skipped: Vec::from_iter(skipped.map(|s| PathProblem::new(&s.path, s.reason))),
+        hidden_by_defaults: ignored.clone().filter(|path| path.by_default).count(),
+        ignored: Vec::from_iter(ignored.filter(|_| list_ignored).map(|i| i.path.clone())),
+        tracked_but_ignored: Vec::from_iter(scan.tracked_but_ignored().into_iter().map(Into::into)),
+        conflicts: summary.conflicts().cloned().collect(),
+        warnings,
+        space: summary.space,
+    })
+}
+
+#[derive(Serialize)]
+pub(super) struct Warnings {
+    warnings: Vec<String>,
+}
+
+impl Display for Warnings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.warnings.is_empty() {
+            writeln!(f, "No warnings.")?;
+        }
+        let mut warnings = self.warnings.iter();
+        warnings.try_for_each(|warning| writeln!(f, "{}", escape_control(warning)))
+    }
+}
+
+pub(super) fn warnings(repository: &mut Repository) -> Result<Warnings> {
+    let summary = repository.save_caches()?;
+    Ok(Warnings {
+        warnings: [summary.waiting, summary.warnings].concat(),
+    })
+}

@@ -1,0 +1,263 @@
+//! `sync`, `watch`, `invite` and `reid`.
+
+use std::fmt;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use hub_core::Frontier;
+use member::api::{DEFAULT_LINK_LIFETIME, HostInfo};
+use member::commands::escape_control;
+use member::{Member, MemberError};
+use serde::Serialize;
+
+use super::Session;
+use crate::console::{Console, count, short};
+use crate::repository::{self, Event, Repository, Summary, SyncOptions};
+
+/// The role that [`Member::found`] defines.
+const EDITOR: &str = "editor";
+
+#[derive(Serialize)]
+pub(super) struct SyncReport {
+    version: String,
+    recorded: usize,
+    updated: usize,
+    pinned: bool,
+    rescued: usize,
+    conflicts: usize,
+    waiting: usize,
+    hosts: Vec<String>,
+}
+
+impl fmt::Display for SyncReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (recorded, updated) = (count(self.recorded, "change"), count(self.updated, "file"));
+        let version = short(&self.version);
+        match self.pinned {
+            true => writeln!(
+                f,
+                "Synced, but pinned at {version}: `hub checkout` returns to head."
+            )?,
+            false => writeln!(
+                f,
+                "Synced at {version}: recorded {recorded}, updated {updated}."
+            )?,
+        }
+        if self.hosts.is_empty() {
+            writeln!(
+                f,
+                "No other device can sync yet: add a host with `hub sync --host URL`."
+            )?;
+        }
+        if self.conflicts > 0 {
+            writeln!(
+                f,
+                "{}: see `hub status`.",
+                count(self.conflicts, "open conflict")
+            )?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) async fn fetch_host(url: Option<&str>) -> Result<Option<HostInfo>> {
+    Ok(match url {
+        Some(url) => Some(HostInfo::fetch(url).await?),
+        None => None,
+    })
+}
+
+pub(super) fn warn_if_waiting(summary: &Summary, console: &Console) {
+    if let waiting @ 1.. = summary.waiting.len() {
+        console.warn(format!(
+            "waiting for the rest of {} from other devices: sync again once they have",
+            count(waiting, "change")
+        ));
+    }
+}
+
+pub(super) async fn sync(
+    session: &Session<'_>,
+    host: Option<&str>,
+    timeout_seconds: u64,
+) -> Result<SyncReport> {
+    let login = session.login()?;
+    let options = SyncOptions {
+        host: fetch_host(host).await?,
+        timeout: Duration::from_secs(timeout_seconds),
+    };
+    let (_, synced) = Box::pin(Repository::open(&login).await?.sync(&options)).await?;
+    let summary = &synced.summary;
+    warn_if_waiting(summary, &session.console);
+    Ok(SyncReport {
+        version: summary.target.version.id().to_string(),
+        recorded: synced.recorded,
+        updated: synced.updated,
+        pinned: summary.target.pinned,
+        rescued: synced.rescued,
+        conflicts: summary.conflicts().count(),
+        waiting: summary.waiting.len(),
+        hosts: synced.hosts,
+    })
+}
+
+#[derive(Serialize)]
+struct EventReport {
+    event: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    count: Option<usize>,
+    message: String,
+}
+
+impl From<Event> for EventReport {
+    fn from(event: Event) -> EventReport {
+        let report = |event, version: Option<Frontier>, count, message: &str| EventReport {
+            event,
+            version: version.map(|version| version.id().to_string()),
+            count,
+            message: message.to_owned(),
+        };
+        match event {
+            Event::Ready => report("ready", None, None, "Watching; stop with Ctrl-C"),
+            Event::Connected => report("connected", None, None, "Connected"),
+            Event::Disconnected(cause) => {
+                let message = format!("Not connected, but still recording: {cause}");
+                report("disconnected", None, None, &message)
+            }
+            Event::Recorded(version, changes) => {
+                let message = format!("Recorded {}", count(changes, "change"));
+                report("recorded", Some(version), Some(changes), &message)
+            }
+            Event::Updated(version, files) => {
+                let message = format!("Updated {}", count(files, "file"));
+                report("updated", Some(version), Some(files), &message)
+            }
+            Event::Conflicts(open) => {
+                let message = format!("{}: see `hub status`", count(open, "open conflict"));
+                report("conflicts", None, Some(open), &message)
+            }
+            Event::Synced(version) => report("synced", Some(version), None, "Synced"),
+            Event::Error(cause) => report("error", None, None, &format!("Will retry: {cause}")),
+        }
+    }
+}
+
+impl fmt::Display for EventReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let message = escape_control(&self.message);
+        match &self.version {
+            Some(version) => writeln!(f, "{message} ({})", short(version)),
+            None => writeln!(f, "{message}"),
+        }
+    }
+}
+
+pub(super) async fn watch(session: &Session<'_>) -> Result<()> {
+    // Syncing continues even if the output is closed or its disk is full.
+    let report = |event| drop(session.console.print(&EventReport::from(event)));
+    repository::watch(&session.login()?, &report).await
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Invite {
+    invite: String,
+    role: Option<&'static str>,
+    is_link: bool,
+}
+
+impl fmt::Display for Invite {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.invite)
+    }
+}
+
+pub(super) async fn invite(
+    session: &Session<'_>,
+    view_only: bool,
+    long: bool,
+    expires: Option<Duration>,
+) -> Result<Invite> {
+    let (login, console, options) = (session.login()?, &session.console, SyncOptions::default());
+    let (space, role) = (login.space()?, (!view_only).then_some(EDITOR));
+    let (repository, synced) = Box::pin(Repository::open(&login).await?.sync(&options)).await?;
+    ensure!(
+        !synced.hosts.is_empty(),
+        "an invite needs a host: add one with `hub sync --host URL`. On this device, `hub clone \
+         {space} DIR` works without one"
+    );
+    let lifetime = expires.unwrap_or(DEFAULT_LINK_LIFETIME);
+    let create = async |member: &mut Member| {
+        if !long {
+            match Box::pin(member.invite_link(space, role, lifetime)).await {
+                // A long invite cannot expire, so it is no substitute if that was asked for.
+                Err(error @ (MemberError::NoMailbox(_) | MemberError::LinkTooLarge(_)))
+                    if expires.is_none() =>
+                {
+                    console.warn(format!("creating a long invite, because {error}"));
+                }
+                link => return link.map(|link| (link, true)),
+            }
+        }
+        member.invite(space, role).map(|invite| (invite, false))
+    };
+    let (mut repository, created) = repository.with_member(options.timeout, create).await?;
+    let ((invite, is_link), mut failure) = (created?, None);
+    if !is_link {
+        // The invite works once the host has the record that opens it.
+        (repository, failure) = repository.exchange(&options).await?;
+    }
+    repository.save_caches()?;
+    if let Some(failure) = failure {
+        return Err(failure);
+    }
+    let power = if view_only { "read" } else { "read and change" };
+    let lifetime = humantime::format_duration(lifetime);
+    let validity = match is_link {
+        true => format!("It expires in {lifetime}"),
+        false => "It does not expire".to_owned(),
+    };
+    console.notify(&format!(
+        "Keep this secret: anyone can {power} the folder with `hub clone INVITE DIR`. {validity}."
+    ));
+    Ok(Invite {
+        invite: invite.text,
+        role,
+        is_link,
+    })
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Reid {
+    device: String,
+    rescued: usize,
+    dry_run: bool,
+}
+
+impl fmt::Display for Reid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (device, changes) = (&self.device, count(self.rescued, "withdrawn change"));
+        match self.dry_run {
+            true => writeln!(
+                f,
+                "Would replace the device key {device} and restore {changes}."
+            ),
+            false => writeln!(
+                f,
+                "The device key is now {device}. Restored {changes}; run `hub sync`."
+            ),
+        }
+    }
+}
+
+pub(super) fn reid(repository: &mut Repository, rescue: bool, dry_run: bool) -> Result<Reid> {
+    let (device, rescued) = repository.reid(rescue, dry_run)?;
+    Ok(Reid {
+        device,
+        rescued,
+        dry_run,
+    })
+}

@@ -1,0 +1,166 @@
+//! Terminal output: results, notices, errors with their remedies, and progress bars.
+
+use std::fmt::Display;
+use std::io::{self, BufWriter, Write};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use hub_core::Frontier;
+use indicatif::{ProgressBar, ProgressStyle};
+use member::commands::{add_hint, escape_control, format_error};
+use member::replica::WriteError;
+use serde::Serialize;
+
+use crate::space::SpaceError;
+
+/// Shorter steps get no progress bar.
+const PROGRESS_DELAY: Duration = Duration::from_millis(300);
+
+/// The standard output and error of one command.
+#[derive(Clone, Debug)]
+pub(crate) struct Console {
+    json: bool,
+    /// The flags that point `holdfast member` at this working directory's account.
+    member_flags: Arc<OnceLock<String>>,
+}
+
+impl Console {
+    pub(crate) fn new(json: bool) -> Console {
+        Console {
+            json,
+            member_flags: Arc::default(),
+        }
+    }
+
+    pub(crate) fn is_json(&self) -> bool {
+        self.json
+    }
+
+    pub(crate) fn set_member_flags(&self, flags: String) {
+        self.member_flags.get_or_init(|| flags);
+    }
+
+    /// Prints a result to standard output. This may block, so release the repository first.
+    pub(crate) fn print(&self, report: &(impl Serialize + Display)) -> io::Result<()> {
+        let mut out = BufWriter::new(io::stdout().lock());
+        match self.json {
+            true => writeln!(out, "{}", serde_json::to_string(report)?)?,
+            false => write!(out, "{report}")?,
+        }
+        out.flush()
+    }
+
+    /// Prints lines to standard error.
+    pub(crate) fn notify(&self, message: &str) {
+        for line in self.adapt(message).lines() {
+            // A closed standard error must not fail the command.
+            let _ = writeln!(io::stderr(), "{}", escape_control(line));
+        }
+    }
+
+    pub(crate) fn warn(&self, message: impl Display) {
+        self.notify(&format!("warning: {message}"));
+    }
+
+    /// Formats an error with its causes and its remedy.
+    pub(crate) fn explain(&self, error: anyhow::Error) -> String {
+        let remedy = error.chain().find_map(|cause| match cause.downcast_ref()? {
+            SpaceError::Write(error) => write_remedy(error),
+            _ => None,
+        });
+        let message = self.adapt(&format_error(&add_hint(error)));
+        // Several of `member`'s errors do not expose their I/O error as a source.
+        let disk_full = rustix::io::Errno::NOSPC.to_string();
+        let remedy = remedy.or(message
+            .contains(&disk_full)
+            .then_some("Nothing recorded is lost: free some space and repeat the command"));
+        match remedy {
+            Some(remedy) => format!("{message}. {remedy}"),
+            None => message,
+        }
+    }
+
+    /// Rewrites the commands in `member`'s hints, which assume another default folder.
+    fn adapt(&self, message: &str) -> String {
+        let flags = self.member_flags.get().map_or("", String::as_str);
+        message
+            .replace("`holdfast member sync`", "`hub sync`")
+            .replace("`holdfast member ", &format!("`holdfast member {flags}"))
+    }
+}
+
+fn write_remedy(error: &WriteError) -> Option<&'static str> {
+    Some(match error {
+        WriteError::NotMember | WriteError::NotGranted { .. } => {
+            "Your edits stay in the working directory, and `hub checkout --force` discards them. \
+             To share them, ask for an invite that is not view-only"
+        }
+        WriteError::Withdrawn => "Run `hub reid --rescue`",
+        WriteError::DeviceKeyReused | WriteError::KeyChangeDue | WriteError::Space(_) => {
+            "Run `hub sync`"
+        }
+        _ => return None,
+    })
+}
+
+/// A progress bar on standard error, if that is a terminal. Dropping it clears the bar.
+pub(crate) struct Progress {
+    template: String,
+    started: Instant,
+    bar: Option<ProgressBar>,
+}
+
+impl Progress {
+    pub(crate) fn files(label: &str) -> Progress {
+        Progress::new(label, "{pos} of {len} files")
+    }
+
+    pub(crate) fn bytes(label: &str) -> Progress {
+        Progress::new(label, "{bytes} of {total_bytes}")
+    }
+
+    fn new(label: &str, counts: &str) -> Progress {
+        Progress {
+            template: format!("{label} {{bar:30}} {counts}"),
+            started: Instant::now(),
+            bar: None,
+        }
+    }
+
+    pub(crate) fn set(&mut self, done: u64, total: u64) {
+        if self.bar.is_none() && self.started.elapsed() >= PROGRESS_DELAY {
+            let style = ProgressStyle::with_template(&self.template);
+            self.bar = style.ok().map(|s| ProgressBar::new(total).with_style(s));
+        }
+        if let Some(bar) = &self.bar {
+            bar.set_length(total);
+            bar.set_position(done);
+        }
+    }
+}
+
+/// Abbreviates a version id. Twelve digits are almost always unique, even among millions of ops.
+pub(crate) fn short(id: impl Display) -> String {
+    format!("{id:.12}")
+}
+
+pub(crate) fn short_id(version: &Frontier) -> String {
+    short(version.id())
+}
+
+/// Formats a number with a noun that has a regular plural.
+pub(crate) fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// Quotes untrusted text as one shell word that is safe to print.
+pub(crate) fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+,:@".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.to_owned()
+    } else if text.chars().any(char::is_control) {
+        format!("$'{}'", text.as_bytes().escape_ascii())
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}

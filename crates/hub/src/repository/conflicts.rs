@@ -1,0 +1,259 @@
+//! Describes open conflicts with the commands that show and resolve them, and settles them.
+
+use std::fmt;
+
+use hub_core::{
+    BlobId, Conflict, ConflictKind, Draft, DraftError, History, Kind, NodeId, OpId, Payload,
+    Projection, PublishedRef, ROOT, TRASH, Tree,
+};
+use member::commands::escape_control;
+use serde::{Deserialize, Serialize};
+
+use super::changes::split;
+use crate::console::{shell_word, short_id};
+use crate::worktree::{Index, Worktree};
+
+/// An open conflict, as shown to the user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ConflictReport {
+    kind: String,
+    path: String,
+    description: String,
+    show: Vec<Step>,
+    /// Alternatives. For a path, the first one keeps the current state.
+    resolve: Vec<Step>,
+}
+
+/// A shell command to run in the root of the working directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Step {
+    description: String,
+    command: String,
+}
+
+fn step(description: &str, command: String) -> Step {
+    Step {
+        description: description.to_owned(),
+        command,
+    }
+}
+
+impl fmt::Display for ConflictReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}: {}", escape_control(&self.path), self.description)?;
+        for step in self.show.iter().chain(&self.resolve) {
+            let label = format!("{}:", step.description);
+            writeln!(f, "    {label:<24}{}", step.command)?;
+        }
+        Ok(())
+    }
+}
+
+/// Describes the open conflicts of a tree, sorted by path.
+pub(super) fn describe_tree(
+    tree: &Tree,
+    history: &History,
+    worktree: &Worktree,
+    index: &Index,
+) -> Vec<ConflictReport> {
+    let mut open = tree.conflicts().iter().filter(|c| !c.settled).peekable();
+    if open.peek().is_none() {
+        return Vec::new();
+    }
+    let describer = Describer {
+        tree,
+        history,
+        worktree,
+        index,
+        paths: tree.projection(),
+    };
+    let mut reports: Vec<_> = open.map(|conflict| describer.describe(conflict)).collect();
+    reports.sort_by(|a, b| a.path.cmp(&b.path));
+    reports
+}
+
+/// Describes concurrent moves of a published ref (hub §4.11).
+pub(super) fn describe_ref(name: &str, state: &PublishedRef) -> ConflictReport {
+    let path = format!("published/{name}");
+    let targets = state.heads.iter().filter_map(|head| head.target.as_ref());
+    let show = targets.map(|target| step("one target", format!("hub show {}", short_id(target))));
+    let word = shell_word(&path);
+    let description = match state.heads.iter().all(|head| head.target.is_some()) {
+        true => "moved concurrently",
+        false => "deleted while it was changed elsewhere",
+    };
+    ConflictReport {
+        kind: "ref-move".to_owned(),
+        description: description.to_owned(),
+        show: show.collect(),
+        resolve: vec![
+            step("move it to head", format!("hub ref {word} head")),
+            step("delete it", format!("hub ref --delete {word}")),
+        ],
+        path,
+    }
+}
+
+/// Adds the ops that settle the conflicts of `node` and leave all paths and contents as they are.
+/// The root stands for the conflicts that have no path.
+pub(super) fn settle(tree: &Tree, node: NodeId, draft: &mut Draft) -> Result<(), DraftError> {
+    let open = tree.conflicts().iter().filter(|conflict| !conflict.settled);
+    let (contents, others): (Vec<_>, Vec<_>) = open
+        .filter(|conflict| owner(tree, conflict) == node)
+        .partition(|conflict| matches!(conflict.kind, ConflictKind::Content { .. }));
+    let Some((found, parent)) = tree.node(node).and_then(|n| Some((n, n.parent?))) else {
+        // Any later op settles these, and a file in the trash has no visible effect.
+        for conflict in contents.iter().chain(&others) {
+            let file = draft.create(TRASH, "settled", Kind::File)?;
+            if let ConflictKind::EditNotRevived { blob, .. } = conflict.kind {
+                draft.set_content(file, blob)?;
+            }
+        }
+        return Ok(());
+    };
+    if !contents.is_empty() {
+        draft.set_content(node, found.blob)?;
+    }
+    if !others.is_empty() {
+        // The projected name makes a collision suffix permanent.
+        let path = tree.path(node).unwrap_or_default();
+        draft.move_to(node, parent, split(&path).1)?;
+    }
+    Ok(())
+}
+
+/// Returns the node whose path `hub touch` needs to settle a conflict.
+fn owner(tree: &Tree, conflict: &Conflict) -> NodeId {
+    let is_live = tree.node(conflict.node).is_some_and(|node| node.live);
+    match conflict.kind {
+        ConflictKind::InvalidOp { .. } => ROOT,
+        _ if is_live => conflict.node,
+        _ => ROOT,
+    }
+}
+
+struct Describer<'a> {
+    tree: &'a Tree,
+    history: &'a History,
+    worktree: &'a Worktree,
+    index: &'a Index,
+    paths: Projection,
+}
+
+impl Describer<'_> {
+    fn describe(&self, conflict: &Conflict) -> ConflictReport {
+        let path = self.tree.last_path(conflict.node).unwrap_or_default();
+        let is_live = owner(self.tree, conflict) != ROOT;
+        let word = path_word(&path);
+        let keep = format!("hub touch {}", if is_live { &word } else { "." });
+        let mut resolve = vec![step("keep it as it is", keep)];
+        let remove = step("delete it", format!("hub rm {word}"));
+        let show_op = |op: OpId| format!("hub show {}", short_id(&op.into()));
+        let sides = ["current side", "other side"].into_iter();
+        let mut show: Vec<_> = (sides.zip(conflict.kind.ops()))
+            .map(|(side, op)| step(side, show_op(op)))
+            .collect();
+        let cat = |blob: BlobId| format!("hub cat --blob {blob}");
+        let take = |blob| {
+            let command = format!("{} > {word} && hub record", cat(blob));
+            // A redirection would follow a symlink that blocks the path.
+            let on_disk = self.worktree.root().join(&path).symlink_metadata();
+            let is_safe = match is_live {
+                true => self.index.node_at(&path) == Some(conflict.node),
+                false => self.is_free(&path) && on_disk.is_err(),
+            };
+            is_safe.then(|| step("take the other side", command))
+        };
+        let description = match conflict.kind {
+            ConflictKind::Content {
+                winner_blob,
+                loser_blob,
+                ..
+            } => {
+                show = vec![
+                    step("current side", cat(winner_blob)),
+                    step("other side", cat(loser_blob)),
+                ];
+                resolve.extend(take(loser_blob));
+                "edited concurrently; recording any new edit also resolves this"
+            }
+            ConflictKind::NameCollision { winner } => {
+                let other = self.tree.path(winner).unwrap_or_default();
+                show = vec![
+                    step("this one", self.view(&path)),
+                    step("the other one", self.view(&other)),
+                ];
+                let replace = format!("hub rm {}", path_word(&other));
+                resolve.extend([remove, step("delete the other one", replace)]);
+                "has a suffix because another file or directory has the same name"
+            }
+            ConflictKind::SameNodeMove { loser, .. } if is_live => {
+                match self.destination(loser) {
+                    None => resolve.push(remove),
+                    Some(to) if self.is_free(&to) && !to.starts_with(&format!("{path}/")) => {
+                        let command = format!("hub mv {word} {}", path_word(&to));
+                        resolve.push(step("take the other side", command));
+                    }
+                    Some(_) => {}
+                }
+                "moved here while it was moved or deleted elsewhere"
+            }
+            ConflictKind::SameNodeMove { .. } => {
+                let node = self.tree.node(conflict.node);
+                let file = node.filter(|node| node.kind == Kind::File);
+                resolve.extend(file.and_then(|file| take(file.blob)));
+                "deleted while it was moved elsewhere"
+            }
+            ConflictKind::Revived { .. } | ConflictKind::EditRevived { .. } => {
+                resolve.extend(is_live.then_some(remove));
+                "deleted elsewhere, but kept because it was edited or moved concurrently"
+            }
+            ConflictKind::EditNotRevived { blob, .. } => {
+                show.push(step("edited content", cat(blob)));
+                resolve.extend(take(blob));
+                "deleted while it was edited elsewhere"
+            }
+            ConflictKind::Cycle { .. } => "not moved, because it would have ended up inside itself",
+            ConflictKind::InvalidOp { .. } => "an invalid change was ignored",
+        };
+        ConflictReport {
+            kind: conflict.kind.label().to_owned(),
+            path,
+            description: description.to_owned(),
+            show,
+            resolve,
+        }
+    }
+
+    /// Returns the path to which an op moves its node, or `None` if it ends up deleted.
+    fn destination(&self, op: OpId) -> Option<String> {
+        let Payload::Move { parent, name, .. } = &self.history.get(op)?.payload else {
+            return None;
+        };
+        let path = format!("{}/{name}", self.tree.path(*parent)?);
+        Some(path.trim_start_matches('/').to_owned())
+    }
+
+    /// Returns whether a file could be created at `path`. A deleted node may have had any name.
+    fn is_free(&self, path: &str) -> bool {
+        let parent = split(path).0;
+        self.paths.get(path).is_none()
+            && self.worktree.unusable(path).is_none()
+            && (parent.is_empty() || self.index.node_at(parent).is_some())
+    }
+
+    fn view(&self, path: &str) -> String {
+        match self.paths.get(path).map(|entry| entry.kind) {
+            Some(Kind::File) => format!("hub cat {}", path_word(path)),
+            _ => format!("ls -R {}", path_word(path)),
+        }
+    }
+}
+
+/// Quotes a path so that no command mistakes it for an option.
+fn path_word(path: &str) -> String {
+    match path.starts_with('-') {
+        true => shell_word(&format!("./{path}")),
+        false => shell_word(path),
+    }
+}

@@ -1,0 +1,282 @@
+//! Finds a working directory, reads its configuration and unlocks its account.
+
+use std::path::{Component, Path, PathBuf};
+use std::{env, fs, io};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use member::Member;
+use member::commands::FolderArgs;
+use member::folder::DataFolder;
+use member::identity::Account;
+use minca_record::content_id::ContentId;
+use serde::{Deserialize, Serialize};
+
+use super::summary::Summary;
+use crate::commands::AccountArgs;
+use crate::console::{Console, shell_word};
+use crate::worktree::{STATE_DIRECTORY, Worktree};
+
+const CONFIG: &str = "config";
+
+/// The contents of `.hub/config`, which is JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Config {
+    /// The data folder.
+    folder: PathBuf,
+    /// The state directory that unlocks the account, unless it is the default one.
+    state: Option<PathBuf>,
+    /// The account's DID.
+    account: String,
+    space: String,
+}
+
+/// The root of a working directory.
+#[derive(Clone, Debug)]
+pub(crate) struct Location {
+    worktree: Worktree,
+}
+
+impl Location {
+    /// Refers to the absolute, canonical path `root`.
+    pub(crate) fn new(root: PathBuf) -> Location {
+        Location {
+            worktree: Worktree::new(root),
+        }
+    }
+
+    /// Finds the working directory that contains the current directory.
+    pub(crate) fn discover() -> Result<Location> {
+        let current = env::current_dir().context("cannot find the current directory")?;
+        let mut ancestors = current.ancestors();
+        let root = ancestors.find(|path| path.join(STATE_DIRECTORY).is_dir());
+        let root = root.context("not in a hub working directory: run `hub init` or `hub clone`")?;
+        Ok(Location::new(root.to_owned()))
+    }
+
+    pub(crate) fn worktree(&self) -> &Worktree {
+        &self.worktree
+    }
+
+    pub(crate) fn root(&self) -> &Path {
+        self.worktree.root()
+    }
+
+    pub(crate) fn state_directory(&self) -> PathBuf {
+        self.root().join(STATE_DIRECTORY)
+    }
+
+    /// Returns the path of a file in `.hub`.
+    pub(crate) fn state_path(&self, name: &str) -> PathBuf {
+        self.state_directory().join(name)
+    }
+
+    /// Converts a path argument to a path relative to the root, which itself is empty.
+    pub(crate) fn relative(&self, argument: &Path) -> Result<String> {
+        let path = normalize(argument)?;
+        let path = path.strip_prefix(self.root());
+        let path = path.map_err(|_| anyhow!("{argument:?} is outside the working directory"))?;
+        let text = path.to_str().map(str::to_owned);
+        text.with_context(|| format!("{argument:?} is not valid UTF-8"))
+    }
+
+    /// Returns the space, even if only the summary still names it.
+    pub(crate) fn known_space(&self) -> Option<String> {
+        let config = self.read_config().ok().flatten();
+        let summarized = || Some(Summary::load(self)?.space);
+        config.map(|config| config.space).or_else(summarized)
+    }
+
+    pub(crate) fn config(&self) -> Result<Config> {
+        if let Some(config) = self.read_config()? {
+            return Ok(config);
+        }
+        let root = shell_word(&self.root().to_string_lossy());
+        let remedy = match self.known_space() {
+            Some(space) => format!(
+                "rewrite it with `hub clone {space} {root}`, and add --folder if the account is \
+                 not in the default data folder"
+            ),
+            None => "repeat the interrupted `hub init` or `hub clone`".to_owned(),
+        };
+        bail!(
+            "{:?} is missing or damaged: {remedy}",
+            self.state_path(CONFIG)
+        )
+    }
+
+    /// Returns `None` if the file is missing or damaged.
+    fn read_config(&self) -> Result<Option<Config>> {
+        let path = self.state_path(CONFIG);
+        let config = match fs::read(&path) {
+            Ok(bytes) => serde_json::from_slice::<Config>(&bytes).ok(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => return Err(error).context(format!("cannot read {path:?}")),
+        };
+        Ok(config.filter(|config| ContentId::parse(&config.space).is_ok()))
+    }
+}
+
+/// A working directory with its unlocked account. It holds no lock.
+#[derive(Clone)]
+pub(crate) struct Login {
+    pub(super) location: Location,
+    pub(super) console: Console,
+    config: Config,
+    account: Account,
+}
+
+impl Login {
+    /// Unlocks the account of an existing working directory. Flags override its configuration.
+    pub(crate) fn new(location: Location, args: &AccountArgs, console: &Console) -> Result<Login> {
+        let mut config = location.config()?;
+        if let Some(folder) = &args.folder {
+            config.folder = normalize(folder)?;
+        }
+        config.state = optional_path(args.state.as_deref())?.or(config.state);
+        ensure!(
+            config.folder.is_dir(),
+            "the data folder {:?} is missing: if it has moved, pass its new path with --folder",
+            config.folder
+        );
+        let selector = Some(config.account.clone());
+        let flags = folder_args(&config, selector, args, console);
+        let account = unlock(&flags, console)?;
+        Ok(Login {
+            location,
+            console: console.clone(),
+            config,
+            account,
+        })
+    }
+
+    /// Unlocks an account for a new working directory. If `may_create` is set and the data folder has
+    /// none, creates one and also returns its recovery code.
+    pub(crate) fn for_new_directory(
+        location: Location,
+        args: &AccountArgs,
+        may_create: bool,
+        console: &Console,
+    ) -> Result<(Login, Option<String>)> {
+        let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
+        let variable = |name| variable(name).map(PathBuf::from);
+        let default_folder = || {
+            let base = variable("XDG_DATA_HOME").filter(|path| path.is_absolute());
+            let base = base.or_else(|| Some(env::home_dir()?.join(".local/share")))?;
+            Some(base.join("holdfast/member"))
+        };
+        let folder = args.folder.clone().or_else(|| variable("HOLDFAST_MEMBER"));
+        let folder = folder.or_else(default_folder);
+        let state = args.state.clone();
+        let state = state.or_else(|| variable("HOLDFAST_MEMBER_STATE"));
+        let mut config = Config {
+            folder: normalize(&folder.context("cannot find the home directory: set --folder")?)?,
+            state: optional_path(state.as_deref())?,
+            account: String::new(),
+            space: String::new(),
+        };
+        let state = config.state.clone().or_else(DataFolder::default_state);
+        for path in state.iter().chain([&config.folder]) {
+            let existing = path.ancestors().find_map(|path| path.canonicalize().ok());
+            ensure!(
+                !existing.is_some_and(|path| path.starts_with(location.root())),
+                "the account's keys in {path:?} would be synced with the working directory: use \
+                 another directory, or set --folder and --state"
+            );
+        }
+        let flags = folder_args(&config, args.account.clone(), args, console);
+        let data = DataFolder::new(&config.folder, &location.state_path("state"))?;
+        let is_new = may_create && data.accounts()?.is_empty();
+        let account = match is_new {
+            true => with_notices(console, |out| flags.open_or_create(None, false, out))?
+                .account()
+                .clone(),
+            false => unlock(&flags, console)?,
+        };
+        config.account = account.did().to_string();
+        let recovery_code = is_new.then(|| account.recovery_code());
+        let login = Login {
+            location,
+            console: console.clone(),
+            config,
+            account,
+        };
+        Ok((login, recovery_code))
+    }
+
+    pub(crate) fn location(&self) -> &Location {
+        &self.location
+    }
+
+    pub(crate) fn account(&self) -> &str {
+        &self.config.account
+    }
+
+    pub(crate) fn space(&self) -> Result<ContentId> {
+        Ok(ContentId::parse(&self.config.space)?)
+    }
+
+    pub(super) fn set_space(&mut self, space: ContentId) {
+        self.config.space = space.to_string();
+    }
+
+    /// Opens the account with this working directory's own device key. The caller must hold the lock.
+    pub(super) fn member(&self) -> Result<Member> {
+        let console = self.console.clone();
+        let data = DataFolder::new(&self.config.folder, &self.location.state_path("state"))?
+            .on_warning(move |message| console.warn(message));
+        let summary = data.select(Some(&self.config.account))?;
+        Ok(Member::new(data.open(&summary, self.account.clone())?))
+    }
+
+    /// Writes the configuration if it has changed. The caller must hold the lock.
+    pub(super) fn save_config(&self) -> Result<()> {
+        if self.location.read_config()?.as_ref() != Some(&self.config) {
+            let text = serde_json::to_string_pretty(&self.config)? + "\n";
+            crate::fs::write_atomic(&self.location.state_path(CONFIG), text.as_bytes())?;
+        }
+        Ok(())
+    }
+}
+
+/// Also makes the console's hints refer to this account.
+fn folder_args(
+    config: &Config,
+    account: Option<String>,
+    args: &AccountArgs,
+    console: &Console,
+) -> FolderArgs {
+    let flag = |name, path: &PathBuf| format!("--{name} {} ", shell_word(&path.to_string_lossy()));
+    let state = config.state.as_ref().map(|state| flag("state", state));
+    console.set_member_flags(flag("folder", &config.folder) + &state.unwrap_or_default());
+    let (folder, state) = (config.folder.clone(), config.state.clone());
+    FolderArgs::new(folder, state, account, args.passphrase_file.clone())
+}
+
+fn unlock(flags: &FolderArgs, console: &Console) -> Result<Account> {
+    with_notices(console, |out| flags.unlock_account(out))
+}
+
+/// Passes the output of `call` through the console.
+fn with_notices<T>(console: &Console, call: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    let mut notices = Vec::new();
+    let result = call(&mut notices);
+    console.notify(&String::from_utf8_lossy(&notices));
+    result
+}
+
+fn optional_path(path: Option<&Path>) -> Result<Option<PathBuf>> {
+    path.map(normalize).transpose()
+}
+
+/// Makes a path absolute and removes `..`, without following symlinks.
+fn normalize(path: &Path) -> Result<PathBuf> {
+    let absolute = std::path::absolute(path).with_context(|| format!("invalid path {path:?}"))?;
+    let mut normalized = PathBuf::new();
+    for component in absolute.components() {
+        match component {
+            Component::ParentDir => _ = normalized.pop(),
+            other => normalized.push(other),
+        }
+    }
+    Ok(normalized)
+}

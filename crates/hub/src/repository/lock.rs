@@ -1,0 +1,72 @@
+//! The lock on a working directory, which `watch` hands over to other commands.
+//!
+//! A process takes `queue`, then `lock`, and then releases `queue`. The holder of `lock` can
+//! therefore tell that another process is waiting, and cannot overtake it by locking again.
+
+use std::fs::{File, TryLockError};
+use std::path::Path;
+use std::pin::pin;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use super::{Location, Login};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+const CONTENTION_INTERVAL: Duration = Duration::from_millis(100);
+const NOTICE_DELAY: Duration = Duration::from_secs(3);
+
+/// Exclusive access to a working directory, until dropped.
+#[derive(Debug)]
+pub(super) struct Lock {
+    _file: File,
+}
+
+impl Lock {
+    /// Waits for the lock, and says so if that takes long.
+    pub(super) async fn acquire(login: &Login) -> Result<Lock> {
+        let mut acquired = pin!(async {
+            let _queue = Lock::wait_for(&login.location.state_path("queue")).await?;
+            Lock::wait_for(&login.location.state_path("lock")).await
+        });
+        if let Ok(result) = tokio::time::timeout(NOTICE_DELAY, &mut acquired).await {
+            return result;
+        }
+        login
+            .console
+            .notify("Waiting for another hub command in this directory...");
+        acquired.await
+    }
+
+    /// Returns once another process is waiting in [`acquire`](Lock::acquire).
+    pub(super) async fn contended(location: &Location) {
+        loop {
+            tokio::time::sleep(CONTENTION_INTERVAL).await;
+            if matches!(Lock::try_acquire(&location.state_path("queue")), Ok(None)) {
+                return;
+            }
+        }
+    }
+
+    /// Locks the file at `path`, unless another process has.
+    pub(super) fn try_acquire(path: &Path) -> Result<Option<Lock>> {
+        let context = || format!("cannot lock {path:?}");
+        let file = File::options().append(true).create(true).open(path);
+        let file = file.with_context(context)?;
+        match file.try_lock() {
+            Ok(()) => Ok(Some(Lock { _file: file })),
+            Err(TryLockError::WouldBlock) => Ok(None),
+            Err(TryLockError::Error(error)) => Err(error).with_context(context),
+        }
+    }
+
+    /// Polls, because a blocking call could not be cancelled by a signal.
+    async fn wait_for(path: &Path) -> Result<Lock> {
+        loop {
+            if let Some(lock) = Lock::try_acquire(path)? {
+                return Ok(lock);
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+}

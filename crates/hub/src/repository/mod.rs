@@ -1,0 +1,219 @@
+//! A working directory together with its space. The directory `.hub` holds:
+//!
+//! ```text
+//! config              the data folder, the account and the space
+//! index, base         the version that the files show
+//! labels              private checkpoints and refs
+//! snapshot, summary   caches, which are rebuilt when damaged
+//! state/              this working directory's device key, journal and file cache
+//! queue, lock, watch  lock files
+//! tmp/                files being staged
+//! ```
+
+mod changes;
+mod conflicts;
+mod labels;
+mod location;
+mod lock;
+mod monitor;
+mod summary;
+mod sync;
+mod watch;
+
+use std::io::Write;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use hub_core::{BlobId, Fold, Frontier, OpId, Tree};
+use member::Member;
+use member::commands::take_messages;
+use member::replica::Replica;
+use minca_record::content_id::ContentId;
+
+pub(crate) use changes::{Change, Edit};
+pub(crate) use conflicts::ConflictReport;
+pub(crate) use location::{Location, Login};
+pub(crate) use summary::Summary;
+pub(crate) use sync::SyncOptions;
+pub(crate) use watch::{Event, watch};
+
+use crate::space::{Store, Warning};
+use crate::worktree::{self, Index, Target};
+use lock::Lock;
+
+/// An open, locked working directory.
+pub(crate) struct Repository {
+    login: Login,
+    store: Store,
+    index: Index,
+    trees: TreeCache,
+    /// The summary as last loaded or computed.
+    summary: Option<Summary>,
+    // Dropped in this order, so that the lock is released last.
+    replica: Replica,
+    member: Member,
+    _lock: Lock,
+}
+
+/// Derives trees incrementally, and keeps the last one.
+struct TreeCache {
+    fold: Fold,
+    last: Option<Arc<Tree>>,
+}
+
+impl Repository {
+    /// Creates `.hub` for the space that `add_space` adds to the account, or completes it. The
+    /// configuration comes last, so its presence marks a usable working directory.
+    pub(crate) async fn create(
+        login: &mut Login,
+        add_space: impl FnOnce(&mut Member) -> Result<ContentId>,
+    ) -> Result<()> {
+        let directory = login.location.state_directory();
+        let created = member::storage::create_private_dir(&directory);
+        created.with_context(|| format!("cannot create {directory:?}"))?;
+        let _lock = Lock::acquire(login).await?;
+        login.set_space(add_space(&mut login.member()?)?);
+        if login.location.known_space().is_none() {
+            login.location.worktree().save_index(&Index::default())?;
+        }
+        login.save_config()
+    }
+
+    /// Waits for the lock and opens the working directory.
+    pub(crate) async fn open(login: &Login) -> Result<Repository> {
+        let mut repository = Repository::open_without_index(login).await?;
+        repository.load_index()?;
+        Ok(repository)
+    }
+
+    /// Like [`open`](Repository::open), but rebuilds a damaged index, which changes no file.
+    pub(crate) async fn open_and_repair(login: &Login) -> Result<Repository> {
+        let mut repository = Repository::open_without_index(login).await?;
+        match repository.load_index() {
+            Err(worktree::Error::DamagedIndex) => {}
+            loaded => return Ok(loaded.map(|()| repository)?),
+        }
+        let (worktree, store) = (login.location.worktree(), &repository.store);
+        let last = worktree.last_target();
+        let last = last.filter(|last| store.history().has_version(&last.version));
+        let is_guess = last.is_none();
+        let target = last.unwrap_or_else(|| Target {
+            version: store.head().clone(),
+            pinned: false,
+        });
+        let projection = repository.tree(&target.version)?.projection();
+        repository.index = worktree.rebuild_index(&target, &projection)?;
+        anyhow::ensure!(
+            !is_guess,
+            "rebuilt the index from head, but the changes in `hub status` may be outdated files. \
+             Keep them with `hub checkout`, or discard them with `hub checkout --force`"
+        );
+        login.console.notify("Rebuilt the index.");
+        Ok(repository)
+    }
+
+    async fn open_without_index(login: &Login) -> Result<Repository> {
+        let lock = Lock::acquire(login).await?;
+        let mut member = login.member()?;
+        let mut replica = member.replica(login.space()?)?;
+        login.save_config()?;
+        let (location, summary) = (&login.location, Summary::load(&login.location));
+        let retained = retained_ops(location, summary.as_ref());
+        let store = Store::open(location.state_path("snapshot"), &mut replica, &retained)?;
+        if store.warnings().contains(&Warning::SnapshotIgnored) {
+            login.console.warn(Warning::SnapshotIgnored);
+        }
+        let mut repository = Repository {
+            login: login.clone(),
+            store,
+            index: Index::default(),
+            trees: TreeCache {
+                fold: Fold::new(),
+                last: None,
+            },
+            summary,
+            replica,
+            member,
+            _lock: lock,
+        };
+        repository.print_notices();
+        Ok(repository)
+    }
+
+    /// Loads the index, after completing or discarding that of an interrupted record.
+    fn load_index(&mut self) -> Result<(), worktree::Error> {
+        let worktree = self.login.location.worktree();
+        worktree.recover_index(|base| self.store.history().has_version(base))?;
+        self.index = worktree.load_index()?;
+        Ok(())
+    }
+
+    pub(crate) fn location(&self) -> &Location {
+        &self.login.location
+    }
+
+    pub(crate) fn store(&self) -> &Store {
+        &self.store
+    }
+
+    pub(crate) fn index(&self) -> &Index {
+        &self.index
+    }
+
+    /// Returns the state of a version.
+    pub(crate) fn tree(&mut self, version: &Frontier) -> Result<Arc<Tree>> {
+        let TreeCache { fold, last } = &mut self.trees;
+        if let Some(tree) = last.as_ref().filter(|tree| tree.version() == version) {
+            return Ok(Arc::clone(tree));
+        }
+        *last = None;
+        let history = self.store.history();
+        if !history.has_version(fold.version()) {
+            *fold = Fold::new();
+        }
+        fold.update(history, version)?;
+        Ok(Arc::clone(last.insert(Arc::new(fold.tree(history)))))
+    }
+
+    /// Returns the state of the version that the files show.
+    pub(crate) fn base_tree(&mut self) -> Result<Arc<Tree>> {
+        self.check_base()?;
+        self.tree(&self.index.base().clone())
+    }
+
+    /// Without this check, a checkout would remove files that no known version has.
+    fn check_base(&self) -> Result<()> {
+        anyhow::ensure!(
+            self.store.history().has_version(self.index.base()),
+            "the version that is checked out is missing from the local history: run `hub sync` to \
+             download it. If no host has it, delete .hub/index and run `hub checkout`, which keeps \
+             all files"
+        );
+        Ok(())
+    }
+
+    pub(crate) fn read_blob(&mut self, blob: &BlobId, out: &mut dyn Write) -> Result<u64> {
+        Ok(self.store.reader(&mut self.replica).read(blob, out)?)
+    }
+
+    fn print_notices(&mut self) {
+        for message in take_messages(&mut self.member) {
+            self.login.console.notify(&message);
+        }
+    }
+}
+
+/// Returns the ops that local state refers to, which must stay readable even if they are withdrawn.
+fn retained_ops(location: &Location, summary: Option<&Summary>) -> Vec<OpId> {
+    let worktree = location.worktree();
+    let interrupted = worktree.interrupted_checkout().ok().flatten();
+    let targets = [worktree.last_target(), interrupted].into_iter().flatten();
+    let past = summary.into_iter().flat_map(|summary| {
+        let versions = summary.past_versions.iter();
+        versions.chain([&summary.target.version]).cloned()
+    });
+    let versions = (targets.map(|target| target.version))
+        .chain(past)
+        .chain(labels::private_versions(location));
+    versions.flat_map(|version| version.to_vec()).collect()
+}

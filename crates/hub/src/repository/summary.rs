@@ -1,0 +1,119 @@
+//! The summary: a cache that lets `status` run without the lock and without unlocking the account.
+
+use anyhow::Result;
+use hub_core::Frontier;
+use serde::{Deserialize, Serialize};
+
+use super::{ConflictReport, Location, Repository, conflicts};
+use crate::fs::{read_state, write_state};
+use crate::space::Warning;
+use crate::worktree::Target;
+
+const FILE: &str = "summary";
+const FORMAT: &str = "hub/summary/1";
+
+const MAX_PAST_VERSIONS: usize = 256;
+
+/// The state of the space when a command last opened it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Summary {
+    pub(crate) space: String,
+    /// The version that was checked out.
+    pub(crate) target: Target,
+    pub(crate) head: Frontier,
+    pub(crate) has_host: bool,
+    /// The number of this device's records that no host has confirmed.
+    pub(crate) unsynced: usize,
+    /// A sentence for each change that cannot be applied yet.
+    pub(crate) waiting: Vec<String>,
+    pub(crate) warnings: Vec<String>,
+    /// The open conflicts of `target`.
+    tree_conflicts: Vec<ConflictReport>,
+    ref_conflicts: Vec<ConflictReport>,
+    /// Recent heads that would otherwise be lost: merges, whose ids name no op, and versions with
+    /// withdrawn changes. Oldest first.
+    pub(super) past_versions: Vec<Frontier>,
+}
+
+impl Summary {
+    /// Returns `None` if the file is missing or damaged.
+    pub(crate) fn load(location: &Location) -> Option<Summary> {
+        read_state(&location.state_path(FILE), FORMAT).ok()?
+    }
+
+    pub(crate) fn conflicts(&self) -> impl Iterator<Item = &ConflictReport> {
+        self.tree_conflicts.iter().chain(&self.ref_conflicts)
+    }
+}
+
+impl Repository {
+    /// Saves the summary and the snapshot where necessary. A failure to write only causes a warning.
+    pub(crate) fn save_caches(&mut self) -> Result<Summary> {
+        self.print_notices();
+        let summary = self.summarize()?;
+        let mut saved = self.store.save_snapshot().map(drop);
+        if self.summary.as_ref() != Some(&summary) {
+            let path = self.location().state_path(FILE);
+            saved = saved.and(write_state(&path, FORMAT, &summary));
+        }
+        match saved {
+            Ok(()) => self.summary = Some(summary.clone()),
+            Err(error) => {
+                let console = &self.login.console;
+                console.warn(console.explain(error.into()));
+            }
+        }
+        Ok(summary)
+    }
+
+    fn summarize(&mut self) -> Result<Summary> {
+        let last = self.summary.clone().unwrap_or_default();
+        let (target, head) = (self.target(), self.store.head().clone());
+        let tree_conflicts = match last.target.version == target.version {
+            true => last.tree_conflicts,
+            false => {
+                let (tree, worktree) = (self.base_tree()?, self.location().worktree());
+                conflicts::describe_tree(&tree, self.store.history(), worktree, &self.index)
+            }
+        };
+        let previous = last.target.version;
+        let is_withdrawn = self.store.history().includes(&head, &previous) == Ok(false);
+        let merge = (head.len() > 1).then(|| head.clone());
+        let mut past_versions = last.past_versions;
+        for version in is_withdrawn.then_some(previous).into_iter().chain(merge) {
+            if !past_versions.contains(&version) {
+                past_versions.push(version);
+            }
+        }
+        past_versions.drain(..past_versions.len().saturating_sub(MAX_PAST_VERSIONS));
+        let mut warnings = self.store.warnings();
+        warnings.retain(|warning| *warning != Warning::SnapshotIgnored);
+        let mut warnings: Vec<_> = warnings.iter().map(Warning::to_string).collect();
+        let mut ref_conflicts = Vec::new();
+        for (name, state) in self.store.labels().published_refs(self.store.history()) {
+            if state.is_conflicted() {
+                ref_conflicts.push(conflicts::describe_ref(name, &state));
+            }
+            warnings.extend(state.warnings.iter().map(|warning| {
+                let (peer, reason) = (&warning.peer, warning.reason);
+                format!("ignoring a move of the ref {name:?} by {peer}: {reason}")
+            }));
+        }
+        if self.is_removed() {
+            warnings.push(super::sync::REMOVED.to_owned());
+        }
+        let has_host = !self.nodes()?.is_empty();
+        Ok(Summary {
+            space: self.login.space()?.to_string(),
+            target,
+            head,
+            has_host,
+            unsynced: usize::from(has_host) * self.replica.unconfirmed_writes().len(),
+            waiting: Vec::from_iter(self.store.waiting().iter().map(ToString::to_string)),
+            warnings,
+            tree_conflicts,
+            ref_conflicts,
+            past_versions,
+        })
+    }
+}

@@ -1,0 +1,161 @@
+//! Each conflict is reported with commands that work when pasted into a shell.
+
+use serde_json::{Value, json};
+
+use super::fixture::{Directory, assert_contains, column, text};
+
+/// Runs the two command lines concurrently, and returns the synced working directories and their one
+/// conflict. Ops of the second line win.
+fn conflict(files: &[&str], lines: [&str; 2]) -> (Directory, Directory, Value) {
+    let (first, second) = Directory::pair(files);
+    for (directory, line) in [&first, &second].into_iter().zip(lines) {
+        directory.shell(&format!("{line}; hub record"));
+    }
+    assert_eq!(first.json(&["sync"])["conflicts"], 1);
+    second.sync();
+    let conflict = first.status()["conflicts"][0].clone();
+    (first, second, conflict)
+}
+
+/// Tries each printed resolution on a new conflict, and compares the files of both sides with
+/// `outcomes`, in which `~` stands for a whole collision suffix. Returns the output of the commands
+/// that show the conflict.
+#[track_caller]
+fn check(kind: &str, files: &[&str], lines: [&str; 2], outcomes: &[&[&str]]) -> Vec<String> {
+    let mut shown = Vec::new();
+    for (choice, outcome) in outcomes.iter().enumerate() {
+        let (first, second, conflict) = conflict(files, lines);
+        assert_eq!(conflict["kind"], kind);
+        let commands = column(&conflict["resolve"], "command");
+        assert_eq!(commands.len(), outcomes.len(), "{conflict:#}");
+        if choice == 0 {
+            assert_contains(&first.run(&["status"]), &commands[0]);
+            let show = column(&conflict["show"], "command");
+            shown.extend(show.iter().map(|line| first.shell(line)));
+        }
+        first.shell(&commands[choice]);
+        second.sync();
+        for directory in [first, second] {
+            let status = directory.status();
+            assert_eq!(status["conflicts"], json!([]), "{}", commands[choice]);
+            assert_eq!(status["changes"], json!([]));
+            let files = directory.files().into_iter().map(|line| {
+                let parts = line.split_once('~').zip(line.split_once('='));
+                parts.map_or(line.clone(), |((name, _), (_, content))| {
+                    format!("{name}~={content}")
+                })
+            });
+            assert_eq!(Vec::from_iter(files), *outcome, "{}", commands[choice]);
+        }
+    }
+    shown
+}
+
+#[test]
+fn concurrent_edits_of_a_file_with_a_hostile_name() {
+    for name in ["-it's $(here)", "it's\n\\é"] {
+        let lines = [
+            "for f in ./*; do printf 1 > \"$f\"; done",
+            "for f in ./*; do printf 2 > \"$f\"; done",
+        ];
+        let (kept, taken) = (format!("{name}=2"), format!("{name}=1"));
+        assert_eq!(
+            check("content", &[name], lines, &[&[&kept], &[&taken]]),
+            ["2", "1"]
+        );
+    }
+}
+
+#[test]
+fn concurrent_creations_of_one_name() {
+    let outcomes: [&[&str]; 3] = [&["a=1", "a~=2"], &["a=1"], &["a=2"]];
+    let shown = check(
+        "name-collision",
+        &[],
+        ["printf 1 > a", "printf 2 > a"],
+        &outcomes,
+    );
+    assert_eq!(shown, ["2", "1"]);
+}
+
+#[test]
+fn concurrent_moves() {
+    let shown = check(
+        "same-node-move",
+        &["a"],
+        ["mv a b", "mv a c"],
+        &[&["c=a"], &["b=a"]],
+    );
+    assert_contains(&shown[0], "a -> c");
+    assert_contains(&shown[1], "a -> b");
+}
+
+#[test]
+fn a_move_and_a_delete_in_either_order() {
+    check(
+        "same-node-move",
+        &["a"],
+        ["rm a", "mv a b"],
+        &[&["b=a"], &[]],
+    );
+    check(
+        "same-node-move",
+        &["a"],
+        ["mv a b", "rm a"],
+        &[&[], &["b=a"]],
+    );
+}
+
+#[test]
+fn an_edit_or_a_move_out_of_a_deleted_directory() {
+    let lines = ["rm -r d", "printf 2 > d/a"];
+    check("edit-revived", &["d/a"], lines, &[&["d/a=2"], &[]]);
+    check(
+        "revived",
+        &["d/a"],
+        ["rm -r d", "mv d/a b"],
+        &[&["b=d/a"], &[]],
+    );
+}
+
+#[test]
+fn moves_that_form_a_cycle() {
+    let outcome = ["b/a/x=a/x", "b/y=b/y"];
+    check("cycle", &["a/x", "b/y"], ["mv a b", "mv b a"], &[&outcome]);
+}
+
+#[test]
+fn an_edit_that_two_deletes_drop_stays_readable() {
+    for (choice, outcome) in [&[][..], &["a=edited"]].into_iter().enumerate() {
+        let (first, second) = Directory::pair(&["a"]);
+        let third = first.sibling("third");
+        third.run(&["clone", &text(&first.status()["space"])]);
+        first.run(&["rm", "a"]);
+        second.run(&["rm", "a"]);
+        third.write("a", "edited");
+        third.sync();
+        let conflicts = &third.status()["conflicts"];
+        assert_eq!(column(conflicts, "kind"), ["edit-not-revived"]);
+        assert_eq!(
+            third.shell(&text(&conflicts[0]["show"][2]["command"])),
+            "edited"
+        );
+        third.shell(&text(&conflicts[0]["resolve"][choice]["command"]));
+        assert_eq!(third.status()["conflicts"], json!([]));
+        assert_eq!(third.files(), outcome);
+    }
+}
+
+#[test]
+fn the_id_of_a_merge_stays_valid() {
+    let (first, second) = Directory::pair(&[]);
+    first.run(&["touch", "a"]);
+    second.run(&["touch", "b"]);
+    let merge = first.sync();
+    second.run(&["touch", "c"]);
+    first.sync();
+    assert_eq!(
+        column(&first.json(&["show", &merge])["changes"], "path"),
+        ["a", "b"]
+    );
+}

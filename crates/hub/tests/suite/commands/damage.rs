@@ -1,0 +1,88 @@
+//! Damaged files in `.hub`: the printed remedy works, and nothing is lost.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::fixture::{Directory, assert_contains, column, quoted_command};
+
+/// Returns a working directory that is behind head and has an unrecorded edit, and its clone.
+fn with_damaged(name: &str) -> (Directory, Directory) {
+    let (first, second) = Directory::pair(&["a", "b"]);
+    second.write("b", "remote");
+    second.record();
+    first.run(&["commit", "-m", "label"]);
+    first.write("a", "local");
+    first.shell(&format!("for f in .hub/{name}; do echo garbage > $f; done"));
+    (first, second)
+}
+
+#[track_caller]
+fn assert_nothing_lost(first: &Directory, second: &Directory) {
+    assert_eq!(column(&first.status()["changes"], "path"), ["a"]);
+    assert_eq!(first.sync(), second.sync());
+    assert_eq!(second.files(), ["a=local", "b=remote"]);
+    assert_eq!(first.files(), second.files());
+    assert_eq!(first.status()["conflicts"], json!([]));
+    assert_eq!(first.output(&["sync"]).stderr, b"");
+}
+
+#[test]
+fn caches_and_leftovers_are_rebuilt_without_an_error() {
+    for name in ["snapshot", "summary", "index.next", "base"] {
+        let (first, second) = with_damaged(name);
+        assert_nothing_lost(&first, &second);
+    }
+}
+
+#[test]
+fn checkout_rebuilds_the_index() {
+    let (first, second) = with_damaged("index");
+    assert_contains(&first.error(&["status"]), "damaged");
+    first.shell(quoted_command(&first.error(&["sync"]), "hub "));
+    assert_nothing_lost(&first, &second);
+}
+
+#[test]
+fn clone_rewrites_the_configuration() {
+    let (first, second) = with_damaged("config");
+    assert_contains(&first.error(&["init"]), "damaged");
+    first.shell(quoted_command(&first.error(&["status"]), "hub clone"));
+    second.sync();
+    assert_eq!(second.files(), ["a=local", "b=remote"]);
+    assert_eq!(first.run(&["cat", "a", "--at", "label"]), "a");
+}
+
+#[test]
+fn damaged_labels_are_not_overwritten_and_do_not_stop_sync() {
+    let (first, second) = with_damaged("labels");
+    assert_contains(&first.error(&["ref", "main", "head"]), "delete it");
+    assert_eq!(first.read(".hub/labels").unwrap(), "garbage\n");
+    assert_nothing_lost(&first, &second);
+    fs::remove_file(first.root.join(".hub/labels")).unwrap();
+    first.run(&["ref", "main", "head"]);
+}
+
+#[test]
+fn a_deleted_journal_is_restored_from_the_data_folder() {
+    let (first, second) = with_damaged("state/*/spaces/*/versions.jsonl");
+    assert_contains(
+        &first.error(&["sync"]),
+        "versions.jsonl is damaged: delete it",
+    );
+    first.shell("rm .hub/state/*/spaces/*/versions.jsonl");
+    assert_nothing_lost(&first, &second);
+}
+
+#[test]
+fn files_are_kept_when_their_history_is_gone() {
+    let directory = Directory::with_files(&["a"]);
+    directory.shell("rm -r .hub/state ~/.local/share/holdfast/member/accounts/*/stores/spaces");
+    for command in ["sync", "checkout"] {
+        assert_contains(&directory.error(&[command]), "delete .hub/index");
+    }
+    directory.shell("rm .hub/index");
+    assert_contains(&directory.error(&["checkout"]), "may be outdated");
+    directory.shell("hub checkout && hub sync");
+    assert_eq!(directory.run(&["cat", "a"]), "a");
+}

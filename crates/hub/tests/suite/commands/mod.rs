@@ -1,0 +1,9 @@
+//! The commands, run as the real binary on working directories that share a data folder and have no
+//! host.
+
+mod basics;
+mod conflicts;
+mod damage;
+mod fixture;
+mod labels;
+mod watch;

@@ -1,0 +1,125 @@
+//! `watch`, beside other commands and editors.
+
+use std::fs::{self, File};
+use std::process::Child;
+
+use serde_json::Value;
+use testkit::{eventually, eventually_eq};
+
+use super::fixture::{Directory, HUB, assert_contains, column};
+
+/// A `hub watch` process. Dropping it kills the process.
+struct Watcher<'a> {
+    directory: &'a Directory,
+    process: Child,
+}
+
+impl Watcher<'_> {
+    async fn start(directory: &Directory) -> Watcher<'_> {
+        let log = File::create(directory.root.with_extension("log")).unwrap();
+        let mut command = directory.program(HUB);
+        let process = command
+            .args(["watch", "--json"])
+            .stdout(log)
+            .spawn()
+            .unwrap();
+        let watcher = Watcher { directory, process };
+        eventually_eq!(watcher.count("ready"), 1);
+        watcher
+    }
+
+    /// The number of events of one kind so far.
+    fn count(&self, kind: &str) -> usize {
+        let log = fs::read_to_string(self.directory.root.with_extension("log")).unwrap();
+        let events = log
+            .lines()
+            .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        events.filter(|event| event["event"] == kind).count()
+    }
+
+    fn stop(mut self, signal: &str) {
+        (self.directory).shell(&format!("kill -{signal} {}", self.process.id()));
+        assert!(self.process.wait().unwrap().success());
+    }
+}
+
+impl Drop for Watcher<'_> {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[tokio::test]
+async fn edits_and_commands_reach_the_other_watcher() {
+    let (first, second) = Directory::pair(&[]);
+    first.write("earlier", "1");
+    let (one, other) = (Watcher::start(&first).await, Watcher::start(&second).await);
+    assert_contains(&first.error(&["watch"]), "already running");
+    eventually_eq!(second.read("earlier").as_deref(), Some("1"));
+    second.write("new/nested/file", "2");
+    eventually_eq!(first.read("new/nested/file").as_deref(), Some("2"));
+    first.run(&["mv", "new", "moved"]);
+    eventually!(!second.root.join("new").exists());
+    eventually_eq!(second.read("moved/nested/file").as_deref(), Some("2"));
+    fs::remove_file(second.root.join("earlier")).unwrap();
+    eventually_eq!(first.read("earlier"), None);
+
+    assert_eq!(
+        (
+            one.count("recorded"),
+            one.count("error"),
+            other.count("error")
+        ),
+        (1, 0, 0)
+    );
+    one.stop("INT");
+    other.stop("TERM");
+    assert_eq!(first.sync(), second.sync());
+}
+
+#[tokio::test]
+async fn a_slow_save_is_recorded_as_one_edit() {
+    let (first, second) = Directory::pair(&["a"]);
+    fs::rename(first.root.join("a"), first.root.join("a___jb_old___")).unwrap();
+    let watcher = Watcher::start(&first).await;
+    // The watcher scans while these commands run.
+    second.run(&["touch", "b"]);
+    first.run(&["log"]);
+    first.write("a", "saved");
+    eventually_eq!(watcher.count("recorded"), 1);
+    assert_eq!(
+        column(&first.json(&["log", "a"])["entries"], "version").len(),
+        2
+    );
+}
+
+#[tokio::test]
+async fn a_pinned_tree_is_left_alone_until_it_returns_to_head() {
+    let (first, second) = Directory::pair(&["a"]);
+    let old = first.record();
+    first.run(&["rm", "a"]);
+    let watcher = Watcher::start(&first).await;
+    first.run(&["checkout", &old]);
+    first.write("local", "");
+    second.run(&["touch", "remote"]);
+    let head = second.sync();
+    eventually_eq!(first.status()["head"], Value::from(&*head));
+    assert_eq!(first.files(), ["a=a", "local="]);
+
+    first.run(&["checkout"]);
+    eventually_eq!(watcher.count("recorded"), 1);
+    assert_eq!(first.run(&["ls"]), "local\nremote\n");
+}
+
+#[tokio::test]
+async fn an_error_is_reported_and_retried() {
+    let directory = Directory::with_files(&[]);
+    directory.write(".hub/index.next.tmp/obstacle", "");
+    let watcher = Watcher::start(&directory).await;
+    directory.write("a", "a");
+    eventually_eq!(watcher.count("error"), 1);
+    fs::remove_dir_all(directory.root.join(".hub/index.next.tmp")).unwrap();
+    eventually_eq!(watcher.count("recorded"), 1);
+    assert_eq!(directory.run(&["cat", "a"]), "a");
+}

@@ -1,0 +1,9 @@
+//! Integration tests of `hub`, in one binary to keep linking short.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    unreachable_pub,
+    reason = "test code"
+)]
+
+mod commands;
