@@ -180,20 +180,6 @@ impl<'a> Scan<'a> {
         blocked
     }
 
-    /// Whether the scan missed a tracked file because an editor is saving it (hub §1.6). `watch` should scan again.
-    pub fn save_in_progress(&self) -> bool {
-        self.index
-            .entries
-            .iter()
-            .zip(&self.matching.item_of)
-            .any(|(entry, item)| {
-                let in_place = item.is_some_and(|item| self.listing.items[item].path == entry.path);
-                !in_place
-                    && !entry.is_directory()
-                    && is_being_saved(self.worktree.root(), &entry.path)
-            })
-    }
-
     /// The deleted and renamed paths that a second scan does not confirm. A walk is not atomic, so it can miss a
     /// path that is being saved or moved.
     pub(super) fn unconfirmed(&self, changes: &[Change]) -> Result<BTreeSet<String>, Error> {

@@ -61,10 +61,9 @@ fn rules_override_defaults_and_tracked_paths_stay_tracked() {
 #[test]
 fn each_editor_save_is_one_modification() {
     let saving = |tree: &Fixture| {
-        tree.worktree
-            .scan(&tree.index())
-            .unwrap()
-            .save_in_progress()
+        let index = tree.index();
+        let scan = tree.worktree.scan(&index).unwrap();
+        !scan.unconfirmed(&scan.changes()).unwrap().is_empty()
     };
     let mut tree = Fixture::new("x=0");
     let node = tree.node("x");
