@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use hub_core::Frontier;
 use indicatif::{ProgressBar, ProgressStyle};
+use member::MemberError;
 use member::commands::{add_hint, escape_control, format_error};
 use member::replica::WriteError;
 use serde::Serialize;
@@ -15,6 +16,11 @@ use crate::space::SpaceError;
 
 /// Shorter steps get no progress bar.
 const PROGRESS_DELAY: Duration = Duration::from_millis(300);
+
+const NOT_ADMITTED: &str = "This account was probably removed from the shared folder, or its invite \
+    has ended. The files and the history on this device remain readable, and `hub clone NEW_INVITE .` \
+    rejoins. Otherwise the host does not store the space (see `holdfast member host status`), or \
+    this device's clock is wrong";
 
 /// The standard output and error of one command.
 #[derive(Clone, Debug)]
@@ -68,24 +74,33 @@ impl Console {
             SpaceError::Write(error) => write_remedy(error),
             _ => None,
         });
-        let message = self.adapt(&format_error(&add_hint(error)));
+        let (error, remedy) = match error.downcast_ref::<MemberError>() {
+            // `member`'s remedy is to leave the space, which would delete the history.
+            Some(cause) if cause.is_admission_denied() || cause.is_former_member() => {
+                (error, Some(NOT_ADMITTED))
+            }
+            _ => (add_hint(error), remedy),
+        };
+        let message = format_error(&error);
         // Several of `member`'s errors do not expose their I/O error as a source.
         let disk_full = rustix::io::Errno::NOSPC.to_string();
         let remedy = remedy.or(message
             .contains(&disk_full)
             .then_some("Nothing recorded is lost: free some space and repeat the command"));
-        match remedy {
+        self.adapt(&match remedy {
             Some(remedy) => format!("{message}. {remedy}"),
             None => message,
-        }
+        })
     }
 
-    /// Rewrites the commands in `member`'s hints, which assume another default folder.
+    /// Rewrites the commands in `member`'s hints, which assume another default folder. Idempotent.
     fn adapt(&self, message: &str) -> String {
         let flags = self.member_flags.get().map_or("", String::as_str);
+        let qualified = format!("`holdfast member {flags}");
         message
+            .replace(&qualified, "`holdfast member ")
             .replace("`holdfast member sync`", "`hub sync`")
-            .replace("`holdfast member ", &format!("`holdfast member {flags}"))
+            .replace("`holdfast member ", &qualified)
     }
 }
 

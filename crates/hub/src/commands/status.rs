@@ -112,6 +112,13 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
     let mut index = worktree.load_index()?;
     let summary = match Summary::load(&location) {
         Some(summary) if summary.target.version == *index.base() => summary,
+        // Another command has changed the index, and will update the summary next.
+        Some(mut summary) if location.is_locked() => {
+            if summary.head == summary.target.version && !index.is_pinned() {
+                summary.head = index.base().clone();
+            }
+            summary
+        }
         _ => {
             let rebuild = |r: &mut Repository| Ok((r.save_caches()?, r.index().clone()));
             let summary;

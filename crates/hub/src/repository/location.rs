@@ -11,6 +11,7 @@ use member::identity::Account;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 
+use super::lock::Lock;
 use super::summary::Summary;
 use crate::commands::AccountArgs;
 use crate::console::{Console, shell_word};
@@ -68,6 +69,11 @@ impl Location {
     /// Returns the path of a file in `.hub`.
     pub(crate) fn state_path(&self, name: &str) -> PathBuf {
         self.state_directory().join(name)
+    }
+
+    /// Returns whether a command holds the lock.
+    pub(crate) fn is_locked(&self) -> bool {
+        matches!(Lock::try_acquire(&self.state_path("lock")), Ok(None))
     }
 
     /// Converts a path argument to a path relative to the root, which itself is empty.
@@ -164,9 +170,13 @@ impl Login {
             let base = base.or_else(|| Some(env::home_dir()?.join(".local/share")))?;
             Some(base.join("holdfast/member"))
         };
-        let folder = args.folder.clone().or_else(|| variable("HOLDFAST_MEMBER"));
+        // A repeated clone keeps its account.
+        let old = location.read_config()?;
+        let folder = args.folder.clone().or_else(|| Some(old.clone()?.folder));
+        let folder = folder.or_else(|| variable("HOLDFAST_MEMBER"));
         let folder = folder.or_else(default_folder);
-        let state = args.state.clone();
+        let account = args.account.clone().or_else(|| Some(old.clone()?.account));
+        let state = args.state.clone().or_else(|| old?.state);
         let state = state.or_else(|| variable("HOLDFAST_MEMBER_STATE"));
         let mut config = Config {
             folder: normalize(&folder.context("cannot find the home directory: set --folder")?)?,
@@ -183,7 +193,7 @@ impl Login {
                  another directory, or set --folder and --state"
             );
         }
-        let flags = folder_args(&config, args.account.clone(), args, console);
+        let flags = folder_args(&config, account, args, console);
         let data = DataFolder::new(&config.folder, &location.state_path("state"))?;
         let is_new = may_create && data.accounts()?.is_empty();
         let account = match is_new {

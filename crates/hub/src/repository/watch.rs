@@ -272,7 +272,7 @@ impl Watcher<'_> {
         }
         let updated = updated?;
         self.updating.reset();
-        self.last_error = None;
+        self.last_error.take_if(|_| !self.recording.has_failed());
         (self.report)(Event::Updated(repository.index.base().clone(), updated));
         Ok(())
     }
@@ -438,7 +438,9 @@ impl Retry {
     fn start(&mut self) -> bool {
         let is_due = Instant::now() >= self.next_at;
         if is_due {
-            let delay = self.min_delay * (1 << self.attempts.min(16));
+            let delay = self
+                .min_delay
+                .mul_f64(1.5_f64.powf(self.attempts.min(32).into()));
             self.next_at = Instant::now() + delay.min(self.max_delay);
             self.attempts = self.attempts.saturating_add(1);
         }

@@ -441,3 +441,15 @@ fn an_index_rebuilt_for_an_unknown_base_is_pinned() {
     assert!(pins(&head));
     assert_eq!(tree.status(), "*a");
 }
+
+#[test]
+fn only_real_changes_fail_to_match_the_index() {
+    let tree = Fixture::new(".hubignore=build d/same=0 d/edited=0 removed=0");
+    tree.write("d/same=0 d/edited=1 build/out=0 .git/HEAD=0 new=0");
+    tree.remove("removed");
+    let matches = |paths: &[&str]| tree.worktree.matches_index(&tree.index(), paths);
+    assert!(matches(&["d", "d/same", "build/out", ".git/HEAD", "gone"]));
+    for path in ["d/edited", "removed", "new"] {
+        assert!(!matches(&["d", path]), "{path}");
+    }
+}

@@ -21,6 +21,10 @@ fn init_creates_one_account_and_its_hints_name_the_data_folder() {
     let hint = format!("`holdfast member --folder {} passphrase`", folder.display());
     assert_contains(&notices, &hint);
     assert_contains(&first.error(&["init"]), "already");
+    let other = first.sibling("other");
+    let error = other.error(&["clone", &text(&created["space"]), "--folder", "../empty"]);
+    assert_contains(&error, "/empty init`");
+    assert_eq!(error.matches("--folder").count(), 2, "{error}");
 
     let second = first.json(&["init", "../second"]);
     assert_eq!(second["account"], created["account"]);
