@@ -5,7 +5,7 @@ use std::fs::{self, File};
 
 use anyhow::{Context, Result, bail, ensure};
 use clock::UnixTime;
-use hub_core::{BlobId, Draft, Frontier, Kind, NodeId, Projection, ROOT};
+use hub_core::{BlobId, Draft, Frontier, Kind, NodeId, OpId, Projection, ROOT};
 use member::commands::escape_control;
 use minca_record::version::Version;
 use serde::Serialize;
@@ -106,9 +106,9 @@ impl Repository {
         let scan = worktree.scan(&self.index)?;
         let mut changes = scan.changes();
         let mut batch = self.store.begin(&mut self.replica, tree.version())?;
-        let mut draft = Draft::new(&tree, batch.replica_id(), batch.counter_floor());
+        let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
         let (mut progress, mut done) = (Progress::files("Recording"), 0);
-        let recorded = scan.record(&mut draft, |file, _| {
+        let mut recorded = scan.record(&mut draft, |file, _| {
             done += 1;
             progress.set(done, changes.len() as u64);
             Ok(self.store.add_blob(&mut self.replica, &mut batch, file)?)
@@ -132,8 +132,11 @@ impl Repository {
             }
             return Ok(Recording::default());
         }
+        let provisional = batch.provisional_id();
+        let batch = self.store.seal(&mut self.replica, batch, ops)?;
+        (recorded.index).replace_replica(provisional, batch.replica_id());
         worktree.prepare_index(&recorded.index)?;
-        let records = (self.store).commit(&mut self.replica, batch, ops, UnixTime::now())?;
+        let records = (self.store).commit(&mut self.replica, batch, UnixTime::now())?;
         worktree.promote_index()?;
         self.index = recorded.index;
         // The ops may have changed the suffixes of colliding names.
@@ -167,7 +170,7 @@ impl Repository {
         let tree = self.base_tree()?;
         let before = tree.projection();
         let batch = self.store.begin(&mut self.replica, tree.version())?;
-        let mut draft = Draft::new(&tree, batch.replica_id(), batch.counter_floor());
+        let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
         let existing = |path: &str| match before.get(path) {
             Some(entry) => Ok(entry.node),
             None => bail!("{path:?} is not a tracked file or directory"),
@@ -200,10 +203,12 @@ impl Repository {
             Edit::Remove(path) => draft.delete(existing(path)?)?,
         }
         let ops = draft.finish();
-        let Some(version) = ops.last().map(|op| Frontier::from(op.id)) else {
+        let Some(counter) = ops.last().map(|op| op.id.counter) else {
             return Ok(changes);
         };
-        (self.store).commit(&mut self.replica, batch, ops, UnixTime::now())?;
+        let batch = self.store.seal(&mut self.replica, batch, ops)?;
+        let version = OpId::new(counter, batch.replica_id()).into();
+        (self.store).commit(&mut self.replica, batch, UnixTime::now())?;
         let after = self.tree(&version)?.projection();
         if let Some((from, to)) = rename.filter(|(from, _)| after.get(from).is_none()) {
             // Unlike the checkout, which takes over if this fails, it keeps modes and ignored files.

@@ -352,7 +352,7 @@ impl Watcher<'_> {
         if self.download.start()
             && !repository
                 .store
-                .packs_to_fetch(&repository.replica)
+                .missing_packs(&repository.replica)
                 .is_empty()
         {
             return repository.fetch_packs(connection, FETCH_TIMEOUT).await;

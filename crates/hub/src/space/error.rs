@@ -64,12 +64,9 @@ pub enum Defect {
     /// The record lacks `retain`, so an edit could erase it.
     #[error("its record is not retained")]
     NotRetained,
-    /// A part or a stamp has a replica id that is not derived from the batch's author.
-    #[error("it uses a replica id that belongs to another author")]
+    /// A ref move's stamp does not have the replica id of its batch.
+    #[error("it uses a replica id that belongs to another change")]
     ForeignReplicaId,
-    /// A record with a lower version id has the same replica id.
-    #[error("it reuses the replica id of another change")]
-    ReusedReplicaId,
     /// A counter is not above those of its dependencies (hub §4.5).
     #[error("its counter is not above those of its dependencies")]
     LamportViolation,

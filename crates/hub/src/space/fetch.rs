@@ -13,8 +13,7 @@ use super::{Changes, SpaceError, Store};
 
 impl Store {
     /// Refreshes the store, downloads the [missing packs](Store::missing_packs) and applies their
-    /// batches. Also replaces the packs that were removed as damaged. `on_progress` receives the
-    /// completed and the total number of bytes.
+    /// batches. `on_progress` receives the completed and the total number of bytes.
     ///
     /// A pack that the host lacks is skipped, and its batch keeps [waiting](Store::waiting).
     ///
@@ -29,7 +28,7 @@ impl Store {
         mut on_progress: impl FnMut(u64, u64),
     ) -> Result<Changes, SpaceError> {
         let before = self.refresh(replica)?;
-        let packs = self.packs_to_fetch(replica);
+        let packs = self.missing_packs(replica);
         if packs.is_empty() {
             return Ok(before);
         }
@@ -52,12 +51,19 @@ impl Store {
         })
     }
 
-    /// Returns the packs that [`fetch_packs`](Store::fetch_packs) would download.
-    pub fn packs_to_fetch(&self, replica: &Replica) -> BTreeSet<FileRef> {
+    /// Returns the packs that waiting batches need, and those that were removed as damaged.
+    pub fn missing_packs(&self, replica: &Replica) -> Vec<FileRef> {
         let applied = self.state.batches.values().flat_map(|batch| &batch.packs);
-        let removed = (applied.map(PackFile::reference))
-            .filter(|file| !replica.sync().files().is_complete(&file.id));
-        removed.chain(self.missing_packs()).collect()
+        let removed =
+            applied.filter(|pack| !replica.sync().files().is_complete(&pack.reference().id));
+        let pending = self
+            .pending
+            .values()
+            .flat_map(|batch| &batch.manifest.packs);
+        // The next refresh reports an I/O error.
+        let absent = pending.filter(|pack| matches!(pack.is_local(replica), Ok(false)));
+        let missing: BTreeSet<_> = removed.chain(absent).map(PackFile::reference).collect();
+        missing.into_iter().collect()
     }
 }
 

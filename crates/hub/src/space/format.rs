@@ -52,10 +52,28 @@ impl fmt::Display for RecordId {
     }
 }
 
-/// Derives a batch's replica id from the DID of its signing key, so that no other key can use it.
-pub(super) fn derive_replica_id(signer: &str, salt: &[u8; 16]) -> ReplicaId {
-    let hasher = Sha256::new_with_prefix("hub/replica-id/1\n");
-    let digest = hasher.chain_update(signer).chain_update(salt).finalize();
+/// Returns the id that stands for a batch's own replica id within its manifest.
+pub(super) fn provisional_id(signer: &str, salt: &[u8; 16]) -> ReplicaId {
+    let hasher = Sha256::new_with_prefix("hub/provisional-id/1\n");
+    truncate(hasher.chain_update(signer).chain_update(salt))
+}
+
+/// Derives a batch's replica id from its signer and contents, so that no other ops can have it.
+pub(super) fn derive_replica_id(
+    provisional: ReplicaId,
+    manifest: &[u8],
+    inline: &[u8],
+) -> ReplicaId {
+    let hasher = Sha256::new_with_prefix("hub/replica-id/1\n").chain_update(provisional.as_bytes());
+    truncate(
+        hasher
+            .chain_update(Sha256::digest(manifest))
+            .chain_update(inline),
+    )
+}
+
+fn truncate(hasher: Sha256) -> ReplicaId {
+    let digest = hasher.finalize();
     ReplicaId::from_bytes(std::array::from_fn(|index| digest[index]))
 }
 
@@ -125,7 +143,7 @@ pub(super) struct Manifest {
     pub(super) deps: Vec<RecordId>,
     pub(super) base: Frontier,
     pub(super) first_counter: u64,
-    /// The replica ids that `ops` refer to.
+    /// The replica ids that `ops` refer to, with the [`provisional_id`] for the batch's own.
     pub(super) replicas: Vec<ReplicaId>,
     pub(super) ops: Vec<CompactOp>,
     pub(super) packs: Vec<PackFile>,
@@ -186,6 +204,17 @@ impl Manifest {
         self.ops = ops.collect();
         self.replicas = replicas.values;
         blobs.values
+    }
+
+    /// Replaces the provisional id with the replica id.
+    pub(super) fn resolve(&mut self, provisional: ReplicaId, replica: ReplicaId) {
+        let stamp = match &mut self.label {
+            Some(Label::Move(record)) => Some(&mut record.stamp.replica),
+            _ => None,
+        };
+        let ids = self.replicas.iter_mut().chain(stamp);
+        ids.filter(|id| **id == provisional)
+            .for_each(|id| *id = replica);
     }
 
     /// Checks the counters, and decodes the ops.

@@ -23,14 +23,13 @@ use std::path::PathBuf;
 use clock::UnixTime;
 use hub_core::{BlobId, Frontier, History, Labels, OpId, ReplicaId};
 use member::replica::Replica;
-use minca_record::files::FileRef;
 use serde::{Deserialize, Serialize};
 
 pub use error::{Defect, Missing, SpaceError, Waiting, Warning};
 pub use format::RecordId;
 pub use pack::BlobReader;
 pub use rescue::{Cause, RescuePlan};
-pub use write::BatchWriter;
+pub use write::{BatchWriter, SealedBatch};
 
 use format::Label;
 use pack::{BlobIndex, PackFile};
@@ -52,7 +51,6 @@ pub struct Store {
     labels: Labels,
     warnings: Vec<Warning>,
     waiting: Vec<Waiting>,
-    missing_packs: Vec<FileRef>,
 }
 
 /// The part of a [`Store`] that the snapshot holds, besides the history.
@@ -65,8 +63,8 @@ struct State {
     skipped: BTreeMap<RecordId, bool>,
     /// The records that are not the last of their batch.
     parts: HashSet<RecordId>,
-    /// The lowest record that claims each replica id.
-    owners: HashMap<ReplicaId, RecordId>,
+    /// An applied or else a skipped batch for each replica id. Batches that share one are identical.
+    by_replica: HashMap<ReplicaId, RecordId>,
     /// The batches whose blobs have been verified. A rebuild does not verify them again.
     verified: HashSet<RecordId>,
     index: BlobIndex,
@@ -179,12 +177,13 @@ impl Store {
         let batches = self.state.batches.values();
         let mut batches: Vec<_> = batches.filter(|batch| batch.op_count > 0).collect();
         batches.sort_by_key(|batch| Reverse(batch.last_op));
+        batches.dedup_by_key(|batch| batch.last_op);
         batches.into_iter()
     }
 
     /// Returns the batch with this replica id, if it is complete and applied.
     pub fn batch(&self, replica: ReplicaId) -> Option<&Batch> {
-        self.state.batches.get(self.state.owners.get(&replica)?)
+        self.state.batches.get(self.state.by_replica.get(&replica)?)
     }
 
     /// Returns the current warnings. Those about ref moves are in the [labels](Store::labels).
@@ -196,11 +195,6 @@ impl Store {
     /// Returns the batches that belong in head, but cannot be applied yet.
     pub fn waiting(&self) -> Vec<Waiting> {
         self.waiting.clone()
-    }
-
-    /// Returns the packs that unapplied batches need and the replica lacks.
-    pub fn missing_packs(&self) -> Vec<FileRef> {
-        self.missing_packs.clone()
     }
 
     /// Returns whether the blob can be read, and used in a batch without adding it again.

@@ -10,10 +10,12 @@ use hub_core::{History, Labels, Op, OpId, ReplicaId};
 use member::replica::Replica;
 use member::sync::gatekeeper::author_account;
 use minca_access::history::Verdict;
-use minca_record::files::{FileRef, file_refs};
+use minca_record::files::file_refs;
 use minca_record::version::Version;
 
-use super::format::{COLLECTION, Label, Manifest, Record, decode, derive_replica_id};
+use super::format::{
+    COLLECTION, Label, Manifest, Record, decode, derive_replica_id, provisional_id,
+};
 use super::pack::{BlobIndex, BlobReader, Pack};
 use super::{Batch, Changes, Defect, Missing, RecordId, SpaceError, Store, Waiting, Warning};
 
@@ -25,7 +27,7 @@ const VERIFIED_BYTES_PER_WORK: u64 = 512;
 pub(super) struct Candidate {
     replica: ReplicaId,
     parts: Vec<RecordId>,
-    manifest: Manifest,
+    pub(super) manifest: Manifest,
     ops: Vec<Op>,
     is_standing: bool,
 }
@@ -41,12 +43,7 @@ impl Store {
     pub fn refresh(&mut self, replica: &mut Replica) -> Result<Changes, SpaceError> {
         self.recheck_verdicts(replica);
         let mut blocked = Blocked::new();
-        while !self.decode_new_records(replica, &mut blocked) {
-            self.discard_batches();
-            self.state.excluded.clear();
-            self.state.skipped.clear();
-            blocked.clear();
-        }
+        self.decode_new_records(replica, &mut blocked);
         self.load_needed(replica);
         let applied = self.apply_pending(replica, &mut blocked);
         // Head must match the history even after an error.
@@ -55,9 +52,7 @@ impl Store {
         applied.map(|()| changes)
     }
 
-    /// Returns `false` if a record took over the replica id of another, which requires a rebuild.
-    fn decode_new_records(&mut self, replica: &Replica, blocked: &mut Blocked) -> bool {
-        let mut is_consistent = true;
+    fn decode_new_records(&mut self, replica: &Replica, blocked: &mut Blocked) {
         for version in replica.store().versions_in(COLLECTION) {
             let id = RecordId::from(version.id());
             if version.seq() != 0
@@ -77,39 +72,28 @@ impl Store {
                     self.add_unsaved_work(WORK_PER_RECORD);
                     continue;
                 }
-                Ok(Some(record)) => {
-                    let claimed = replica_id(version, &record);
-                    let owner = self.state.owners.entry(claimed).or_insert(id);
-                    if id < *owner {
-                        *owner = id;
-                        is_consistent = false;
-                    }
-                    match *owner == id {
-                        true => assemble(replica, version, record),
-                        false => Err(Defect::ReusedReplicaId),
-                    }
-                }
+                Ok(Some(record)) => assemble(replica, version, record),
                 Err(defect) => Err(defect),
             };
             match result {
                 Ok(Some(batch)) if batch.is_standing || replica.store().is_own(&version.id()) => {
                     self.pending.insert(id, batch);
                 }
-                Ok(Some(Candidate { manifest, ops, .. })) => {
-                    let has_content = !ops.is_empty() || manifest.label.is_some();
+                Ok(Some(batch)) => {
+                    let has_content = !batch.ops.is_empty() || batch.manifest.label.is_some();
                     self.state.skipped.insert(id, has_content);
-                    self.add_unsaved_work(WORK_PER_RECORD + ops.len() as u64);
+                    self.state.by_replica.entry(batch.replica).or_insert(id);
+                    self.add_unsaved_work(WORK_PER_RECORD + batch.ops.len() as u64);
                 }
                 Ok(None) => drop(blocked.insert(id, Missing::Part)),
                 Err(defect) => self.exclude(id, defect),
             }
         }
-        is_consistent
     }
 
     /// Returns the retained batches and the direct dependencies of the pending ones.
     fn required_batches(&self) -> Vec<RecordId> {
-        let retained = (self.retained.iter()).filter_map(|id| self.state.owners.get(id));
+        let retained = (self.retained.iter()).filter_map(|id| self.state.by_replica.get(id));
         let deps = self.pending.values().flat_map(|batch| &batch.manifest.deps);
         retained.chain(deps).copied().collect()
     }
@@ -214,20 +198,18 @@ impl Store {
             blocked.remove(&id);
             queue.extend(dependents.remove(&id).into_iter().flatten());
         }
-        self.missing_packs = self.find_missing_packs(replica)?;
         Ok(())
     }
 
     /// Checks a batch whose dependencies are all settled.
     fn check_deps(&self, manifest: &Manifest) -> Result<(), Defect> {
-        let deps: HashSet<&RecordId> = manifest.deps.iter().collect();
+        let deps = &manifest.deps;
         if deps.iter().any(|dep| self.state.excluded.contains_key(dep)) {
             return Err(Defect::ExcludedDependency);
         }
-        let is_declared = |op: &OpId| {
-            let owner = self.state.owners.get(&op.replica);
-            owner.is_some_and(|owner| deps.contains(owner)) && self.history.contains(*op)
-        };
+        let batches = deps.iter().filter_map(|dep| self.state.batches.get(dep));
+        let declared: HashSet<_> = batches.map(Batch::replica).collect();
+        let is_declared = |op: &OpId| declared.contains(&op.replica) && self.history.contains(*op);
         let target = manifest.label.iter().flat_map(Label::target);
         match manifest.base.iter().chain(target).all(is_declared) {
             true => Ok(()),
@@ -298,20 +280,9 @@ impl Store {
             // The earlier checks cover every reason for a rejection.
             self.history.insert(op).map_err(|_| Defect::Malformed)?;
         }
+        self.state.by_replica.insert(batch.replica, id);
         self.state.batches.insert(id, batch);
         Ok(())
-    }
-
-    fn find_missing_packs(&self, replica: &Replica) -> Result<Vec<FileRef>, SpaceError> {
-        let mut missing = BTreeSet::new();
-        for candidate in self.pending.values() {
-            for pack in &candidate.manifest.packs {
-                if !pack.is_local(replica)? {
-                    missing.insert(pack.reference());
-                }
-            }
-        }
-        Ok(missing.into_iter().collect())
     }
 
     fn update_head(&mut self) -> Changes {
@@ -321,12 +292,14 @@ impl Store {
             batches.get(id).map_or(&[], |batch| &batch.deps)
         });
         let (mut last_ops, mut bases) = (Vec::new(), HashSet::<OpId>::new());
+        let mut replicas = HashSet::new();
         self.labels = Labels::default();
         for batch in batches.values_mut() {
             batch.is_in_head = in_head.contains(&batch.id);
             if !batch.is_in_head {
                 continue;
             }
+            replicas.insert(batch.replica);
             last_ops.extend(batch.last_op);
             bases.extend(batch.base.iter());
             match batch.label.clone() {
@@ -338,7 +311,7 @@ impl Store {
         // Only the first op of a batch can depend on the last op of another.
         last_ops.retain(|op| !bases.contains(op));
         let previous = std::mem::replace(&mut self.head, last_ops.into());
-        let is_kept = |op: &OpId| self.batch(op.replica).is_some_and(Batch::is_in_head);
+        let is_kept = |op: &OpId| replicas.contains(&op.replica);
         Changes {
             head_changed: previous != self.head,
             head_shrank: !previous.iter().all(is_kept),
@@ -385,36 +358,43 @@ fn assemble(
     last: &Version,
     record: Record,
 ) -> Result<Option<Candidate>, Defect> {
-    let claimed = replica_id(last, &record);
     let parts = record.parts.unwrap_or_default();
-    // Repeating a part would let a small record allocate any amount of memory.
-    if parts.iter().collect::<HashSet<_>>().len() != parts.len() {
-        return Err(Defect::Malformed);
-    }
-    let (mut data, mut attached) = (Vec::new(), BTreeSet::from_iter(file_refs(last)));
-    for id in &parts {
+    let (mut chunks, mut attached) = (vec![record.data], BTreeSet::from_iter(file_refs(last)));
+    for (id, distance) in parts.iter().rev().zip(1..) {
         let version = replica.store().get(&id.version());
         let Some((version, part)) = version.zip(Record::load(replica, *id)?) else {
             return Ok(None);
         };
-        if replica_id(version, &part) != claimed {
-            return Err(Defect::ForeignReplicaId);
+        // The parts directly precede the last record in its signer's log. Otherwise small records
+        // could repeat or share large parts, and cost any amount of memory.
+        if version.author() != last.author()
+            || part.parts.is_some()
+            || last.log().n.checked_sub(distance) != Some(version.log().n)
+        {
+            return Err(Defect::Malformed);
         }
-        data.extend(part.data);
+        chunks.push(part.data);
         attached.extend(file_refs(version));
     }
-    data.extend(record.data);
-    let manifest: Manifest = decode(&data)?;
-    let ops = manifest.decode_ops(claimed)?;
+    let mut data = Vec::new();
+    chunks
+        .into_iter()
+        .rev()
+        .for_each(|chunk| data.extend(chunk));
+    let mut manifest: Manifest = decode(&data)?;
+    let provisional = provisional_id(last.author().as_str().unwrap_or_default(), &record.salt);
+    let replica_id = derive_replica_id(provisional, &data, &record.inline);
+    manifest.resolve(provisional, replica_id);
+    let ops = manifest.decode_ops(replica_id)?;
     manifest.check_blocks(record.inline.len())?;
     if !(manifest.packs.iter()).all(|pack| attached.contains(&pack.reference())) {
         return Err(Defect::UnattachedPack);
     }
-    if matches!(&manifest.label, Some(Label::Move(record)) if record.stamp.replica != claimed) {
+    if matches!(&manifest.label, Some(Label::Move(record)) if record.stamp.replica != replica_id) {
         return Err(Defect::ForeignReplicaId);
     }
     Ok(Some(Candidate {
-        replica: claimed,
+        replica: replica_id,
         parts,
         manifest,
         ops,
@@ -440,10 +420,6 @@ fn closure<'a>(
 fn packs_of(id: RecordId, manifest: &Manifest) -> Vec<Pack> {
     let files = manifest.packs.iter().copied().map(Pack::File);
     files.chain([Pack::Inline(id)]).collect()
-}
-
-fn replica_id(version: &Version, record: &Record) -> ReplicaId {
-    derive_replica_id(version.author().as_str().unwrap_or_default(), &record.salt)
 }
 
 fn author(replica: &Replica, id: RecordId) -> String {

@@ -50,7 +50,6 @@ impl Store {
             labels: Labels::default(),
             warnings: Vec::new(),
             waiting: Vec::new(),
-            missing_packs: Vec::new(),
         };
         store.refresh(replica)?;
         if store.has_unneeded_batches(replica) {
@@ -83,7 +82,8 @@ impl Store {
 
 /// Returns `None` unless the replica has every record that the snapshot refers to.
 fn restore(state: State, ops: Vec<Op>, replica: &Replica) -> Option<(State, History)> {
-    let mut records = (state.owners.values())
+    let mut records = (state.batches.keys())
+        .chain(state.skipped.keys())
         .chain(state.excluded.keys())
         .chain(&state.parts);
     if !records.all(|id| replica.store().contains(&id.version())) {

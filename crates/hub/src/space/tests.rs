@@ -12,13 +12,14 @@ use member::storage::files::DiskFileStore;
 use member::storage::local_store::LocalStore;
 use member::sync::Effect;
 use minca_record::base64url;
-use minca_record::files::file_refs;
+use minca_record::content_id::ContentId;
+use minca_record::files::{FileRef, file_refs};
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::version::Version;
 use miniz_oxide::deflate::compress_to_vec;
 use tempfile::TempDir;
 
-use super::format::{COLLECTION, CompactOp, Manifest, Record, derive_replica_id, encode};
+use super::format::{COLLECTION, CompactOp, Manifest, Record, encode};
 use super::pack::{Block, PackWriter};
 use super::write::{Limits, to_write};
 use super::*;
@@ -160,13 +161,17 @@ impl Peer {
         let Peer { replica, store, .. } = self;
         let mut batch = store.begin(replica, base).unwrap();
         let tree = store.history().tree(base).unwrap();
-        let mut draft = Draft::new(&tree, batch.replica_id(), batch.counter_floor());
+        let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
         for &(name, mut content) in files {
             let blob = store.add_blob(replica, &mut batch, &mut content).unwrap();
             let node = draft.create(ROOT, name, Kind::File).unwrap();
             draft.set_content(node, blob).unwrap();
         }
-        store.commit(replica, batch, draft.finish(), now()).unwrap()
+        let sealed = store.seal(replica, batch, draft.finish()).unwrap();
+        let replica_id = sealed.replica_id();
+        let versions = store.commit(replica, sealed, now()).unwrap();
+        assert!(store.batch(replica_id).is_some());
+        versions
     }
 
     /// Returns the files of head.
@@ -290,12 +295,12 @@ fn a_batch_beyond_every_limit_applies_only_when_complete() {
     assert_eq!(b.missing(), [Missing::Part]);
     b.receive(&parts[0]);
     b.refresh();
-    let packs = b.store.missing_packs();
+    let packs = b.store.missing_packs(&b.replica);
     assert_eq!(packs.len(), file_count(&versions));
     packs[1..].iter().for_each(|pack| b.copy_pack(&mut a, pack));
     assert_eq!(b.refresh(), Changes::default());
     assert_eq!(b.missing(), [Missing::Pack]);
-    assert_eq!(b.store.missing_packs(), packs[..1]);
+    assert_eq!(b.store.missing_packs(&b.replica), packs[..1]);
     b.copy_pack(&mut a, &packs[0]);
     assert!(b.refresh().head_changed);
     assert_eq!(b.summary(), a.summary());
@@ -365,13 +370,14 @@ fn the_state_does_not_depend_on_the_order_of_arrival() {
     let head = b.store.head().clone();
     let published = b.store.publish_ref(&mut b.replica, "r", Some(&head), now());
     versions.extend(published.unwrap());
-    // Two batches with one replica id, each with a dependent.
-    let reused = derive_replica_id(&b.replica.device().did().to_string(), &[1; 16]);
-    let twins = ["x", "y"].map(|name| b.forge(1, &mkdir(name), b""));
-    let dependents = [0, 1].map(|index| {
+    // Reusing a salt displaces no batch, and repeating a batch adds no ops.
+    let twins = ["x", "y", "y"].map(|name| b.forge(1, &mkdir(name), b""));
+    b.refresh();
+    let dependents = [0, 1, 2].map(|index| {
+        let twin = &b.store.state.batches[&twins[index].id().into()];
         let manifest = Manifest {
-            deps: vec![twins[index].id().into()],
-            base: OpId::new(1, reused).into(),
+            deps: vec![twin.id()],
+            base: twin.frontier(),
             first_counter: 2,
             ..mkdir("z")
         };
@@ -379,13 +385,8 @@ fn the_state_does_not_depend_on_the_order_of_arrival() {
     });
     versions.extend(twins.iter().chain(&dependents).cloned());
     a.pull(&mut b);
-    let loser = usize::from(RecordId::from(twins[0].id()) < twins[1].id().into());
-    let defects = [
-        (twins[loser].id().into(), Defect::ReusedReplicaId),
-        (dependents[loser].id().into(), Defect::ExcludedDependency),
-    ];
-    assert_eq!(a.defects(), defects.into());
-    assert_eq!(a.store.head().len(), 3);
+    assert_eq!(a.defects(), [].into());
+    assert_eq!((a.store.head().len(), a.store.batches().count()), (5, 8));
 
     for round in 0..8 {
         match round % 2 {
@@ -461,7 +462,7 @@ fn a_damaged_local_pack_is_fetched_again_without_blaming_its_author() {
     damage();
     b.pull_versions(&a);
     assert_eq!(b.store.warnings(), []);
-    assert_eq!(b.store.missing_packs(), packs);
+    assert_eq!(b.store.missing_packs(&b.replica), packs);
     b.pull(&mut a);
     assert!(b.summary() == a.summary());
 
@@ -471,12 +472,12 @@ fn a_damaged_local_pack_is_fetched_again_without_blaming_its_author() {
     for _ in 0..2 {
         let result = b.store.reader(&mut b.replica).read(&blob, &mut io::sink());
         assert!(matches!(result, Err(SpaceError::DamagedPack(_))));
-        assert_eq!(b.store.packs_to_fetch(&b.replica), [packs[0]].into());
+        assert_eq!(b.store.missing_packs(&b.replica), packs);
         b.reopen();
         assert_eq!(b.store.head(), a.store.head());
     }
     b.pull(&mut a);
-    assert!(b.summary() == a.summary() && b.store.packs_to_fetch(&b.replica).is_empty());
+    assert!(b.summary() == a.summary() && b.store.missing_packs(&b.replica).is_empty());
 }
 
 #[test]
@@ -502,10 +503,10 @@ fn a_withdrawn_batch_is_loaded_only_while_it_is_needed() {
     editor.pull(&mut removed);
     editor.save();
     founder.pull_versions(&removed);
-    assert_eq!(founder.store.missing_packs().len(), 1);
+    assert_eq!(founder.store.missing_packs(&founder.replica).len(), 1);
     founder.write(access::remove(&removed.account(), Object::new()));
     founder.refresh();
-    assert_eq!(founder.store.missing_packs(), []);
+    assert_eq!(founder.store.missing_packs(&founder.replica), []);
     founder.pull(&mut removed);
     assert!(founder.store.history().ops().is_empty());
 
@@ -783,9 +784,9 @@ fn hostile_batches_are_excluded_without_blocking_others() {
     };
     let valid = |salt| last_record(salt, &mkdir("d"), b"");
     let unattached = |record| to_write(&record, &[]).unwrap();
-    let with_parts = |salt, count| Record {
-        parts: Some(vec![good[0].id().into(); count]),
-        ..valid(salt)
+    let with_part = |part: ContentId| Record {
+        parts: Some(vec![part.into()]),
+        ..valid(102)
     };
     let unretained = Write {
         retain: false,
@@ -798,18 +799,25 @@ fn hostile_batches_are_excluded_without_blocking_others() {
         (raw(base64url::encode(&[9]).into()), Defect::UnknownFormat),
         (unretained, Defect::NotRetained),
         (unattached(in_pack), Defect::UnattachedPack),
-        (unattached(with_parts(102, 1)), Defect::ForeignReplicaId),
-        (unattached(with_parts(103, 2)), Defect::Malformed),
+        (unattached(with_part(good[0].id())), Defect::Malformed),
     ] {
         expected.insert(hostile.write(write).id().into(), defect);
     }
+    let part = Record {
+        parts: None,
+        data: Vec::new(),
+        ..valid(102)
+    };
+    let part = hostile.write(unattached(part)).id();
+    let [_, sharing] = [0, 1].map(|_| hostile.write(unattached(with_part(part))));
+    expected.insert(sharing.id().into(), Defect::Malformed);
     // The highest valid counter must not push an author on an older base over the limit.
     hostile.forge(104, &on_head(vec![good_id], 2 + MAX_COUNTER_GAP), b"");
 
     honest.pull(&mut hostile);
     honest.record_on(&Frontier::default(), &[("later", b"later")]);
     assert_eq!(honest.defects(), expected);
-    assert_eq!((honest.store.head().len(), honest.names().len()), (2, 2));
+    assert_eq!((honest.store.head().len(), honest.names().len()), (3, 2));
     let warnings = honest.store.warnings();
     assert_eq!(warnings.len(), expected.len());
     assert!((warnings.iter()).all(|warning| warning.to_string().contains(&hostile.account())));

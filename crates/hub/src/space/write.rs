@@ -14,6 +14,7 @@ use minca_record::version::Version;
 
 use super::format::{
     COLLECTION, INLINE_LIMIT, Interner, Label, Manifest, Record, derive_replica_id, encode,
+    provisional_id,
 };
 use super::pack::{Block, Pack, PackFile, PackWriter};
 use super::{Batch, Defect, RecordId, SpaceError, Store};
@@ -46,14 +47,40 @@ pub struct BatchWriter {
 }
 
 impl BatchWriter {
-    /// Returns the replica id that the ops must have. No other batch has it.
-    pub fn replica_id(&self) -> ReplicaId {
-        derive_replica_id(&self.signer.to_string(), &self.salt)
+    /// Returns the replica id to draft the ops with. [Sealing](Store::seal) replaces it.
+    pub fn provisional_id(&self) -> ReplicaId {
+        provisional_id(&self.signer.to_string(), &self.salt)
     }
 
     /// Returns the greatest known counter, for [`Draft::new`](hub_core::Draft::new).
     pub fn counter_floor(&self) -> u64 {
         self.counter_floor
+    }
+
+    fn seal(self, manifest: Manifest) -> Result<SealedBatch, Defect> {
+        let data = encode(&manifest)?;
+        Ok(SealedBatch {
+            replica: derive_replica_id(self.provisional_id(), &data, &self.packs.buffer),
+            writer: self,
+            data,
+            packs: manifest.packs,
+        })
+    }
+}
+
+/// A batch whose contents are final, and which is ready to be [committed](Store::commit).
+pub struct SealedBatch {
+    replica: ReplicaId,
+    writer: BatchWriter,
+    /// The encoded manifest.
+    data: Vec<u8>,
+    packs: Vec<PackFile>,
+}
+
+impl SealedBatch {
+    /// Returns the replica id that replaces the provisional one in all op and node ids.
+    pub fn replica_id(&self) -> ReplicaId {
+        self.replica
     }
 }
 
@@ -89,22 +116,19 @@ impl Store {
         Ok(id)
     }
 
-    /// Writes a batch durably, applies it and returns its records. Writes nothing without ops.
+    /// Completes a batch, which determines its replica id.
     ///
-    /// `ops` must come from one [`Draft`](hub_core::Draft) with the batch's base and replica id.
+    /// `ops` must come from one [`Draft`](hub_core::Draft) with the batch's base and provisional id.
     ///
     /// # Errors
-    /// [`SpaceError`]. The batch has no effect unless its last record was written.
-    pub fn commit(
-        &mut self,
+    /// [`SpaceError::InvalidBatch`] for other ops or none, or an error of reading or storing blobs.
+    pub fn seal(
+        &self,
         replica: &mut Replica,
         mut batch: BatchWriter,
         ops: Vec<Op>,
-        now: UnixTime,
-    ) -> Result<Vec<Version>, SpaceError> {
-        let Some(first) = ops.first() else {
-            return Ok(Vec::new());
-        };
+    ) -> Result<SealedBatch, SpaceError> {
+        let first = ops.first().ok_or(Defect::Malformed)?;
         let mut manifest = Manifest {
             deps: self.batches_of(&batch.base)?,
             base: batch.base.clone(),
@@ -114,11 +138,11 @@ impl Store {
         let blobs = manifest.set_ops(&ops);
         self.locate_blobs(replica, &mut batch, &blobs, &mut manifest)?;
         // The format cannot express other ids or dependencies.
-        if manifest.decode_ops(batch.replica_id())? != ops {
+        if manifest.decode_ops(batch.provisional_id())? != ops {
             return Err(Defect::Malformed.into());
         }
         drop(ops);
-        self.write_batch(replica, batch, manifest, now)
+        Ok(batch.seal(manifest)?)
     }
 
     /// Publishes a checkpoint and returns its records, or none if it is already published.
@@ -157,7 +181,8 @@ impl Store {
     ) -> Result<Vec<Version>, SpaceError> {
         let batch = self.begin(replica, &Frontier::default())?;
         let mut labels = self.labels.clone();
-        let record = labels.move_published_ref(&self.history, name, target, batch.replica_id())?;
+        let record =
+            labels.move_published_ref(&self.history, name, target, batch.provisional_id())?;
         // The move stays valid if its target or the moves that it supersedes are withdrawn.
         let mut deps = self.batches_of(&record.supersedes)?;
         deps.extend(self.batches_of(record.target.as_deref().unwrap_or_default())?);
@@ -241,7 +266,7 @@ impl Store {
         Ok(())
     }
 
-    /// Writes a batch as the fewest records that fit its data and packs, and applies it.
+    /// Seals and commits a batch without ops.
     pub(super) fn write_batch(
         &mut self,
         replica: &mut Replica,
@@ -249,22 +274,34 @@ impl Store {
         manifest: Manifest,
         now: UnixTime,
     ) -> Result<Vec<Version>, SpaceError> {
-        if replica.device().did() != batch.signer {
+        self.commit(replica, batch.seal(manifest)?, now)
+    }
+
+    /// Writes a batch durably as the fewest records that fit, applies it and returns the records.
+    ///
+    /// # Errors
+    /// [`SpaceError`]. The batch has no effect unless its last record was written.
+    pub fn commit(
+        &mut self,
+        replica: &mut Replica,
+        batch: SealedBatch,
+        now: UnixTime,
+    ) -> Result<Vec<Version>, SpaceError> {
+        if replica.device().did() != batch.writer.signer {
             return Err(WriteError::DeviceKeyReused.into());
         }
-        let (data, inline) = (encode(&manifest)?, batch.packs.buffer);
+        let (data, inline) = (batch.data, batch.writer.packs.buffer);
         let mut chunks = data.chunks(self.limits.record_size);
-        let mut packs = manifest.packs.chunks(MAX_FILES);
+        let mut packs = batch.packs.chunks(MAX_FILES);
         // The last record also holds the inline pack and the ids of the others.
         let size = data.len() + inline.len();
         let parts = (size / self.limits.record_size).max(packs.len().saturating_sub(1));
-        drop(manifest.ops);
         let mut versions: Vec<Version> = Vec::new();
         for number in 0..=parts {
             let is_last = number == parts;
             let ids = || versions.iter().map(|part| part.id().into()).collect();
             let record = Record {
-                salt: batch.salt,
+                salt: batch.writer.salt,
                 parts: is_last.then(ids),
                 data: chunks.next().unwrap_or_default().to_vec(),
                 inline: if is_last { inline.clone() } else { Vec::new() },

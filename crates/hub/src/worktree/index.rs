@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
-use hub_core::{BlobId, Frontier, NodeId};
+use hub_core::{BlobId, Frontier, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
 use super::Target;
@@ -105,6 +105,15 @@ impl Index {
 
     pub(super) fn blob_at(&self, path: &str) -> Option<BlobId> {
         self.entries[self.find(path, false)?].blob
+    }
+
+    /// Replaces the replica id that a record was drafted with by the one that it is committed with.
+    pub fn replace_replica(&mut self, from: ReplicaId, to: ReplicaId) {
+        let mut base = self.base().to_vec();
+        let nodes = self.entries.iter_mut().map(|entry| &mut entry.node);
+        let ids = nodes.chain(&mut base).filter(|id| id.replica == from);
+        ids.for_each(|id| id.replica = to);
+        self.target.version = base.into();
     }
 
     /// The position of the entry with this path and kind.
