@@ -104,7 +104,7 @@ pub(super) enum Command {
     Checkout {
         /// Defaults to head.
         version: Option<String>,
-        /// Discard unrecorded changes.
+        /// Discard unrecorded changes to tracked files. New files are kept.
         #[arg(short, long)]
         force: bool,
     },

@@ -10,6 +10,7 @@ use member::commands::escape_control;
 use minca_record::version::Version;
 use serde::Serialize;
 
+use super::sync::REMOVED;
 use super::{Repository, conflicts};
 use crate::console::{Progress, count, short_id};
 use crate::space::BlobReader;
@@ -96,9 +97,11 @@ impl Repository {
     /// Records the changes in the working directory.
     pub(crate) fn record(&mut self) -> Result<Recording> {
         self.resume_checkout()?;
+        ensure!(!self.is_removed(), REMOVED);
         ensure!(
             !self.index.is_pinned(),
-            "cannot record while pinned at {}: return to head with `hub checkout`",
+            "cannot record while pinned at {}: move any edited files aside, return to head with \
+             `hub checkout`, and move them back",
             short_id(self.index.base())
         );
         let tree = self.base_tree()?;
@@ -117,6 +120,7 @@ impl Repository {
         drop((scan, tree, progress));
         for skipped in &recorded.skipped {
             if ops.is_empty() && skipped.reason == SkipReason::Unstable {
+                self.replica.remove_unreferenced_files()?;
                 return Err(Unstable(skipped.path.clone()).into());
             }
             if let SkipReason::Unreadable(_) | SkipReason::Unstable = skipped.reason {
@@ -149,11 +153,18 @@ impl Repository {
     pub(crate) fn checkout(&mut self, version: Option<Frontier>, force: bool) -> Result<usize> {
         let resumed = self.resume_checkout()?;
         self.check_base()?;
+        // Head lacks a removed account's last changes.
+        let follows_head = version.is_none() && !self.index.is_pinned();
+        ensure!(!(follows_head && self.is_removed()), REMOVED);
         let (history, head, base) = (self.store.history(), self.store.head(), self.index.base());
         let version = version.unwrap_or_else(|| head.clone());
         let pinned = version != *head;
         let is_shrinking = !pinned && !self.index.is_pinned() && !history.includes(head, base)?;
         let previous = short_id(base);
+        if is_shrinking {
+            // Only a label keeps withdrawn changes readable when the caches are rebuilt.
+            self.add_checkpoint("before changes were withdrawn")?;
+        }
         let updated = self.apply(&Target { version, pinned }, force)?;
         if is_shrinking {
             self.login.console.warn(format!(
@@ -216,7 +227,8 @@ impl Repository {
             let _ = fs::rename(root.join(from), root.join(to));
         }
         let pinned = false;
-        self.apply(&Target { version, pinned }, false)?;
+        self.apply(&Target { version, pinned }, false)
+            .context("the change was recorded, but not applied to the files")?;
         changes.extend(before.diff(&after).into_iter().map(Change::from));
         Ok(changes)
     }

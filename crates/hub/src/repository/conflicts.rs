@@ -155,7 +155,8 @@ impl Describer<'_> {
             .collect();
         let cat = |blob: BlobId| format!("hub cat --blob {blob}");
         let take = |blob| {
-            let command = format!("{} > {word} && hub record", cat(blob));
+            // The first record saves any edit that the redirection would overwrite.
+            let command = format!("hub record && {} > {word} && hub record", cat(blob));
             // A redirection would follow a symlink that blocks the path.
             let on_disk = self.worktree.root().join(&path).symlink_metadata();
             let is_safe = match is_live {

@@ -28,6 +28,8 @@ pub(super) struct Monitor {
     /// The times of the first and the last change since the last scan.
     pending: Option<(Instant, Instant)>,
     not_before: Instant,
+    /// The number of times that the pending scan was postponed.
+    deferrals: u32,
     scanned_at: Instant,
 }
 
@@ -66,6 +68,7 @@ impl Monitor {
             has_lost_events,
             pending: Some((now, now)),
             not_before: now,
+            deferrals: 0,
             scanned_at: now,
         }
     }
@@ -106,12 +109,15 @@ impl Monitor {
         self.pending = Some((self.pending.map_or(now, |(first, _)| first), now));
     }
 
-    /// Postpones the scan that is due.
-    pub(super) fn defer(&mut self) {
-        self.not_before = Instant::now() + 4 * DEBOUNCE;
+    /// Postpones the scan that is due, by a growing multiple of the failed attempt's duration.
+    pub(super) fn defer(&mut self, duration: Duration) {
+        self.deferrals = (self.deferrals + 1).min(5);
+        let delay = duration * (1 << self.deferrals);
+        self.not_before = Instant::now() + delay.clamp(4 * DEBOUNCE, RESCAN_INTERVAL);
     }
 
     pub(super) fn scanned(&mut self) {
+        self.deferrals = 0;
         self.pending = None;
         self.scanned_at = Instant::now();
     }

@@ -17,7 +17,7 @@ use crate::console::{Progress, count};
 pub(super) const REMOVED: &str = "this account was removed from the shared folder, so it no longer \
     syncs. The files and the history on this device remain readable";
 
-/// A rescue or a late record needs another exchange, and one can follow from the other.
+/// A rescue or a record needs another exchange, and one can follow from the other.
 const MAX_ROUNDS: usize = 4;
 
 /// The options of an exchange with the hosts.
@@ -51,24 +51,32 @@ pub(crate) struct Synced {
 }
 
 impl Repository {
-    /// Records, exchanges with the hosts and checks out head. A pinned tree only exchanges. Each step
-    /// runs even if an earlier one failed.
+    /// Exchanges with the hosts, records, uploads the result and checks out head. A pinned tree only
+    /// exchanges. Each step runs even if an earlier one failed.
     pub(crate) async fn sync(mut self, options: &SyncOptions) -> Result<(Repository, Synced)> {
         let mut options = options.clone();
-        let mut recorded = self.record_unless_pinned();
-        let (mut rescued, mut failure) = (0, None);
-        for _ in 0..MAX_ROUNDS {
+        let (mut recorded, mut rescued, mut failure) = (Ok(0), 0, None);
+        for round in 0..MAX_ROUNDS {
+            // Exchange first, so that nothing is encrypted with a key that a removed member has.
             (self, failure) = Box::pin(self.exchange(&options)).await?;
-            options.host = None;
+            options.host.take_if(|_| failure.is_none());
+            // Keeps `status` current. The last save reports any error.
+            self.save_caches().ok();
             failure = failure.or(Box::pin(self.download(options.timeout)).await.err());
             let known = self.replica.store().len();
-            rescued += self.repair()?.0;
+            match self.repair() {
+                Ok((batches, _)) => rescued += batches,
+                Err(error) => failure = failure.or(Some(error)),
+            }
             if recorded.is_err() {
                 // The exchange may have brought the membership, key or version that was missing.
                 self.load_index()?;
-                recorded = self.record_unless_pinned();
             }
-            if failure.is_some() || self.replica.store().len() == known {
+            if round == 0 || recorded.is_err() {
+                recorded = self.record_unless_pinned();
+                self.save_caches().ok();
+            }
+            if self.replica.store().len() == known {
                 break;
             }
         }

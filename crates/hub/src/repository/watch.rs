@@ -41,6 +41,7 @@ const EXCHANGE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval at which a space without a host is checked for one.
 const NO_HOST_INTERVAL: Duration = Duration::from_secs(5);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
+const PINNED: &str = "not recording while pinned: return to head with `hub checkout`";
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
 /// An occurrence that `watch` reports.
@@ -71,6 +72,8 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
         login,
         report,
         monitor: Monitor::new(login),
+        resuming: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
+        repairing: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
         recording: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
         updating: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
         download: Retry::new(Duration::from_millis(50), Duration::from_secs(5)),
@@ -81,6 +84,7 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
         failed_connects: 0,
         conflicts: 0,
         is_ready: false,
+        has_exchanged: false,
         is_connected: None,
         last_error: None,
     };
@@ -96,6 +100,8 @@ struct Watcher<'a> {
     login: &'a Login,
     report: &'a dyn Fn(Event),
     monitor: Monitor,
+    resuming: Retry,
+    repairing: Retry,
     recording: Retry,
     updating: Retry,
     download: Retry,
@@ -107,6 +113,8 @@ struct Watcher<'a> {
     failed_connects: usize,
     conflicts: usize,
     is_ready: bool,
+    /// Recording waits for the first attempt to exchange, which may bring a new space key.
+    has_exchanged: bool,
     /// The connection state that was last reported.
     is_connected: Option<bool>,
     last_error: Option<String>,
@@ -144,7 +152,6 @@ impl Watcher<'_> {
         if !replace(&mut self.is_ready, true) {
             (self.report)(Event::Ready);
         }
-        repository.resume_checkout()?;
         loop {
             let mut records = Vec::new();
             if mirrored_at.elapsed() >= MIRROR_INTERVAL {
@@ -158,12 +165,21 @@ impl Watcher<'_> {
             let is_changed = known != Some(state(&repository));
             if is_changed {
                 repository.store.refresh(&mut repository.replica)?;
+                self.download.reset();
+            }
+            // These two steps may need the host, so a failure must not prevent connecting.
+            if (is_changed || self.repairing.has_failed()) && self.repairing.start() {
                 if repository.is_key_forked() {
                     close(&mut link, &mut repository).await;
                 }
                 records.extend(self.maintain(&mut repository, link.is_some())?);
+                self.repairing.reset();
             }
             let base = repository.target();
+            if (known.is_none() || self.resuming.has_failed()) && self.resuming.start() {
+                repository.resume_checkout()?;
+                self.resuming.reset();
+            }
             records.extend(self.record(&mut repository)?);
             self.update(&mut repository)?;
             if !records.is_empty() {
@@ -201,7 +217,7 @@ impl Watcher<'_> {
 
     /// Makes the writes that new records call for.
     fn maintain(&mut self, repository: &mut Repository, is_online: bool) -> Result<Vec<Version>> {
-        let mut records = repository.repair()?.1;
+        let mut records = Vec::new();
         if is_online {
             let mut entry = repository.member.folder().space(self.login.space()?)?;
             let written = (repository.member).maintain(&mut entry, &mut repository.replica)?;
@@ -210,27 +226,31 @@ impl Watcher<'_> {
                 self.exchange_at = Instant::now();
                 repository.store.refresh(&mut repository.replica)?;
                 records.extend(written);
-                records.extend(repository.repair()?.1);
             }
         }
-        self.download.reset();
+        records.extend(repository.repair()?.1);
         Ok(records)
     }
 
     fn record(&mut self, repository: &mut Repository) -> Result<Vec<Version>> {
-        if !self.monitor.is_due(repository)
-            || repository.index.is_pinned()
-            || !self.recording.start()
-        {
+        if !self.has_exchanged || !self.monitor.is_due(repository) {
             return Ok(Vec::new());
         }
+        if repository.index.is_pinned() {
+            self.report_error(PINNED.to_owned());
+            return Ok(Vec::new());
+        }
+        if !self.recording.start() {
+            return Ok(Vec::new());
+        }
+        let started = Instant::now();
         let recording = match repository.record() {
             Err(error) if error.is::<Unstable>() => None,
             recording => Some(recording?),
         };
         self.recording.reset();
         let Some(recording) = recording else {
-            self.monitor.defer();
+            self.monitor.defer(started.elapsed());
             return Ok(Vec::new());
         };
         self.monitor.scanned();
@@ -281,7 +301,9 @@ impl Watcher<'_> {
     async fn connect(&mut self, mut repository: Repository) -> Result<(Repository, Option<Link>)> {
         let mut failure = None;
         if Instant::now() >= self.exchange_at {
-            (repository, failure) = repository.exchange(&SyncOptions::default()).await?;
+            let exchanged = repository.exchange(&SyncOptions::default()).await;
+            self.has_exchanged = true;
+            (repository, failure) = exchanged?;
             if failure.is_none() {
                 self.exchange_at = Instant::now() + EXCHANGE_INTERVAL;
             }

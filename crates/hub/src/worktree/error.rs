@@ -43,7 +43,7 @@ pub enum Error {
     Unmounted(String),
     /// A checkout would lose unrecorded changes at these paths.
     #[error(
-        "unrecorded changes to {} would be overwritten or removed; record them, or discard them with `hub checkout --force`",
+        "unrecorded changes to {} would be overwritten or removed; record them or, while pinned, move the files aside. `hub checkout --force` discards edits to tracked files",
         list(.0)
     )]
     UnrecordedChanges(Vec<String>),

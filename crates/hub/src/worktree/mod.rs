@@ -228,8 +228,9 @@ impl Worktree {
     /// Makes the tree show `projection`, which is that of `target`, and saves the new index.
     ///
     /// Unrelated unrecorded changes are kept. If others would be overwritten or removed, nothing changes and the error
-    /// is [`Error::UnrecordedChanges`]; after an interrupted checkout they are set aside instead. `force` discards all
-    /// unrecorded changes, including new files. Ignored files, symlinks and special files are never touched: a path
+    /// is [`Error::UnrecordedChanges`]; after an interrupted checkout they are set aside instead. `force` discards the
+    /// changes to tracked paths, and keeps new files, setting aside those that are in the way.
+    /// Ignored files, symlinks and special files are never touched: a path
     /// that one of them occupies stays unmaterialized until a later checkout finds it free.
     ///
     /// Contents are staged in `.hub` first, so an unreadable blob leaves the tree unchanged.

@@ -93,6 +93,7 @@ impl Plan {
             obstructed: index.unmaterialized().map(|(path, _)| path).collect(),
             removed: HashSet::new(),
             refused: Vec::new(),
+            force,
             plan: Self {
                 index: Index {
                     target: target.clone(),
@@ -147,11 +148,14 @@ fn wanted_index(root: &Path, target: &Target, projection: &Projection, folds_cas
     index
 }
 
-/// An index in which every unrecorded change counts as recorded, so that a checkout from it discards them.
+/// An index in which every change to a tracked path counts as recorded, so that a checkout from it discards them.
 fn index_of_disk(worktree: &Worktree, index: &Index) -> Result<Index, Error> {
     let scan = worktree.scan(index)?;
     let mut entries = Vec::new();
     for (position, item) in scan.listing.items.iter().enumerate() {
+        if item.tracked.is_none() {
+            continue;
+        }
         let blob = match scan.contents[position] {
             Content::Same => scan.entry(position).and_then(|entry| entry.blob),
             _ => Some(scan::hash(worktree, item).map_err(Error::io(&item.path))?),
@@ -263,6 +267,7 @@ struct Planner<'a> {
     /// The files to be removed. By inode, because a case-insensitive file system also finds them under other names.
     removed: HashSet<Identity>,
     refused: Vec<String>,
+    force: bool,
     plan: Plan,
 }
 
@@ -390,7 +395,7 @@ impl Planner<'_> {
                     stat,
                     ..old.clone()
                 }),
-                None if self.obstructed.contains(path)
+                None if (!self.force && self.obstructed.contains(path))
                     || self.rules.ignores(path, blob.is_none()) =>
                 {
                     Action::Skip
@@ -403,9 +408,9 @@ impl Planner<'_> {
         )
     }
 
-    /// Handles unrecorded work at `path`. An interrupted checkout must be able to finish, so it never refuses.
+    /// Handles unrecorded work at `path`. A forced or interrupted checkout must finish, so it never refuses.
     fn conflict(&mut self, path: &str) {
-        if self.plan.resumed {
+        if self.force || self.plan.resumed {
             self.plan.steps.push(Step::SetAside(path.to_owned()));
         } else {
             self.refused.push(path.to_owned());

@@ -24,13 +24,13 @@ fn unrecorded_work_is_refused_if_in_the_way_and_otherwise_kept() {
 }
 
 #[test]
-fn force_discards_unrecorded_changes_but_no_ignored_file() {
+fn force_discards_edits_but_no_new_or_ignored_file() {
     let mut tree = Fixture::new("a=1 b=2 c=3");
     tree.remove("b");
     tree.rename("c", "moved");
-    tree.write("a=x new/file=y new/.DS_Store=mine a.swp=mine");
+    tree.write("a=x d=mine new/file=y new/.DS_Store=mine a.swp=mine");
     let target = Target {
-        version: tree.version("a=1 b=2 c=3 a.swp=theirs"),
+        version: tree.version("a=1 b=2 c=3 d=4 a.swp=theirs"),
         pinned: true,
     };
     let (index, projection) = (tree.index(), tree.projection(&target.version));
@@ -39,12 +39,11 @@ fn force_discards_unrecorded_changes_but_no_ignored_file() {
         .unwrap();
     assert_eq!(
         tree.disk(),
-        files("a=1 b=2 c=3 new/.DS_Store=mine a.swp=mine")
+        files(
+            "a=1 b=2 c=3 d=4 d.unrecorded-1=mine moved=3 new/file=y new/.DS_Store=mine a.swp=mine"
+        )
     );
-    assert_eq!(
-        (tree.status(), tree.index().is_pinned()),
-        (String::new(), true)
-    );
+    assert!(tree.index().is_pinned());
 }
 
 #[test]
@@ -216,9 +215,8 @@ fn an_interrupted_forced_checkout_resumes_without_force_and_only_to_its_target()
             tree.checkout(&other),
             Err(Error::CheckoutInterrupted)
         ));
-        for path in tree.checkout(&version).unwrap().set_aside {
-            tree.remove(&path);
-        }
-        assert_eq!(tree.disk(), files("a=1 b=2 d/x=3"));
+        tree.checkout(&version).unwrap();
+        let expected = "a=1 b=2 d/x=3 b.unrecorded-1/ d.unrecorded-1=file";
+        assert_eq!(tree.disk(), files(expected));
     }
 }

@@ -71,6 +71,11 @@ proptest! {
         for (files, point, edits) in rounds {
             let (version, force) = (tree.version_of(&files), !edits.is_empty());
             edits.into_iter().for_each(|change| edit(&tree, change));
+            // A forced checkout keeps new paths.
+            let listing = crate::worktree::walk::walk(tree.worktree.root(), &tree.index()).unwrap();
+            for item in listing.items.iter().rev().filter(|item| item.tracked.is_none()) {
+                tree.remove(&item.path);
+            }
             if tree.interrupt(tree.plan(&version, force).unwrap(), point) {
                 tree.apply(tree.plan(&version, force).unwrap()).unwrap();
             }

@@ -128,8 +128,9 @@ fn an_old_version_is_pinned_until_checkout_returns_to_head() {
 
     assert_contains(&first.error(&["checkout"]), "--force");
     assert_eq!(first.files(), ["a=unrecorded"]);
+    first.write("c", "mine");
     assert_eq!(first.json(&["checkout", "--force"])["pinned"], false);
-    assert_eq!(first.files(), ["a=new", "b=b"]);
+    assert_eq!(first.files(), ["a=new", "b=b", "c=mine"]);
 }
 
 #[test]
