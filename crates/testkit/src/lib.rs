@@ -3,8 +3,9 @@
 //! - Signed test data: [`signer`], [`shapes`], and [`accounts`] for the hosting vectors.
 //! - Buckets: [`s3_server`] and [`garage_server`], and the wrappers [`flaky_bucket`] and
 //!   [`metered_bucket`].
-//! - Other processes: [`postgres_server`], [`smtp_server`] and [`cluster`]. [`services`] checks that
-//!   a test declares the programs it needs.
+//! - Other processes: [`host_process`], [`postgres_server`], [`smtp_server`] and [`cluster`].
+//!   [`services`] checks that a test declares the programs it needs.
+//! - Faults: [`strace`] for crashes, and [`small_disk`].
 //! - Payments: [`stripe_server`].
 //! - Network: [`wan_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid
 //!   traffic.
@@ -13,11 +14,15 @@
 //! Depends only on the protocol crates, so testing one server crate never rebuilds another.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test code")]
 
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
 pub mod accounts;
 pub mod cluster;
 pub mod file_client;
 pub mod flaky_bucket;
 pub mod garage_server;
+pub mod host_process;
 pub mod metered_bucket;
 pub mod poll;
 pub mod postgres_server;
@@ -26,7 +31,31 @@ pub mod s3_server;
 pub mod services;
 pub mod shapes;
 pub mod signer;
+pub mod small_disk;
 pub mod smtp_server;
+pub mod strace;
 pub mod stripe_server;
 pub mod tls_proxy;
 pub mod wan_proxy;
+
+/// Whether to run the tests that take minutes.
+pub fn slow_tests_enabled() -> bool {
+    std::env::var_os("HOLDFAST_SLOW_TESTS").is_some()
+}
+
+/// All files below `folder`, sorted. Empty if the folder does not exist.
+pub fn files_below(folder: &Path) -> Vec<PathBuf> {
+    let entries = match std::fs::read_dir(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Vec::new(),
+        entries => entries.unwrap(),
+    };
+    let mut files = Vec::new();
+    for path in entries.map(|entry| entry.unwrap().path()) {
+        match path.is_dir() {
+            true => files.extend(files_below(&path)),
+            false => files.push(path),
+        }
+    }
+    files.sort();
+    files
+}

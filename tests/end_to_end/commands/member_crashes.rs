@@ -4,16 +4,15 @@
 //! A first run under strace lists the command's changes. Then, for each one, strace kills the command
 //! on a fresh copy of the device just before that system call. A killed `write` is also checked with
 //! half of its bytes written. To cover another command, prepare a [`Device`] and call
-//! [`Device::kill_at_every_change`]. This simulates a crash of the process, not a power failure.
+//! [`Device::kill_at_every_change`].
 #![allow(
     clippy::print_stdout,
     reason = "the last kill point explains a failure"
 )]
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::fs::{self, OpenOptions};
 use std::io::Write;
-use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -22,17 +21,12 @@ use member::folder::{DataFolder, FolderError, MemberFolder};
 use member::replica::Replica;
 use member::space::OpenedBody;
 use member::storage::files::content_length;
-use minca_record::hex;
 use tempfile::TempDir;
+use testkit::strace::{Threads, Trace};
 
 use crate::support::{
     BINARY, FREE_HOSTING, Kit, folder_flags, member, now, open_folder, recover, state_dir,
 };
-
-/// Names that the platform lacks are ignored because of the `?`.
-const SYSTEM_CALLS: &str = "openat,write,ftruncate,?mkdir,mkdirat,?rename,?renameat,renameat2,\
-                            ?unlink,unlinkat,?rmdir,?chmod,fchmodat";
-const SIGKILL: i32 = 9;
 
 /// A data folder, its state directory and any input files, in the commands' working directory.
 struct Device(TempDir);
@@ -72,73 +66,32 @@ impl Device {
         copy
     }
 
-    /// Runs the binary under strace. Returns the log, and whether the command was killed.
-    fn trace(&self, arguments: &[&str], kill_at: Option<&str>) -> (String, bool) {
-        let mut strace = Command::new("strace");
-        strace.args(["-o", "trace", "-y", "-xx", "-s", "1000000"]);
-        strace.arg(format!("--trace={SYSTEM_CALLS}"));
-        strace.args(kill_at.map(|call| format!("--inject={call}:signal=KILL")));
-        strace
-            .args([BINARY, "member"])
-            .args(folder_flags(&self.folder()));
-        let output = strace.args(arguments).current_dir(self.0.path()).output();
-        let output = output.expect("strace must be installed");
-        let is_killed = output.status.signal() == Some(SIGKILL);
-        assert!(is_killed || output.status.success(), "{output:?}");
-        (fs::read_to_string(self.path("trace")).unwrap(), is_killed)
-    }
-
-    /// Returns the file and the bytes of a logged `write` to a file of this device.
-    fn parse_write(&self, line: &str) -> Option<(PathBuf, Vec<u8>)> {
-        let decode = |text: &str| hex::decode(&text.replace("\\x", ""));
-        let (_, rest) = line.strip_prefix("write(")?.split_once('<')?;
-        let (path, rest) = rest.split_once(">, \"")?;
-        let path = PathBuf::from(String::from_utf8(decode(path)?).ok()?);
-        let bytes = decode(rest.split_once('"')?.0)?;
-        path.starts_with(self.path("")).then_some((path, bytes))
-    }
-
-    /// Returns the logged changes and the first output, as `name:when=N`.
-    fn kill_points(&self, log: &str) -> Vec<String> {
-        let (mut counts, mut points, mut has_output) = (HashMap::new(), Vec::new(), false);
-        for line in log.lines() {
-            let Some((name, _)) = line.split_once('(') else {
-                continue;
-            };
-            let count = counts
-                .entry(name)
-                .and_modify(|count| *count += 1)
-                .or_insert(1);
-            let is_point = match name {
-                "write" if line.starts_with("write(1<") => {
-                    !std::mem::replace(&mut has_output, true)
-                }
-                "write" => self.parse_write(line).is_some(),
-                "openat" => line.contains("O_CREAT"),
-                _ => line.ends_with("= 0"),
-            };
-            points.extend(is_point.then(|| format!("{name}:when={count}")));
-        }
-        points
+    fn trace(&self, arguments: &[&str], kill_at: Option<&str>) -> Trace {
+        let mut command = Command::new(BINARY);
+        command.arg("member").args(folder_flags(&self.folder()));
+        Trace::run(
+            command.args(arguments),
+            &self.path(""),
+            Threads::Main,
+            kill_at,
+        )
     }
 
     /// Calls `check` on a copy of this device for each way of interrupting the command, and for a
     /// complete run. Its second argument is whether the command got as far as reporting success.
     async fn kill_at_every_change(&self, arguments: &[&str], check: impl AsyncFn(&Device, bool)) {
-        testkit::services::assert_declared("strace");
         let complete = self.copy();
-        let points = complete.kill_points(&complete.trace(arguments, None).0);
+        let points = complete.trace(arguments, None).kill_points();
         check(&complete, true).await;
         let (mut kills, mut torn_writes) = (0, 0);
         for point in &points {
             println!("killing at {point}");
             let device = self.copy();
             // A command that uses the network may make fewer calls this time.
-            let (log, is_killed) = device.trace(arguments, Some(point));
-            kills += usize::from(is_killed);
-            let is_acknowledged = log.contains("\nwrite(1<");
-            let last_call = log.lines().rfind(|line| line.ends_with("= ?"));
-            if let Some((path, bytes)) = last_call.and_then(|line| device.parse_write(line)) {
+            let trace = device.trace(arguments, Some(point));
+            kills += usize::from(trace.is_killed_at_change());
+            let is_acknowledged = trace.has_output();
+            if let Some((path, bytes)) = trace.interrupted_write() {
                 let torn = device.copy();
                 let path = torn
                     .0

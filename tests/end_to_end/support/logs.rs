@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use parking_lot::Mutex;
+pub use testkit::host_process::is_warning_or_error;
 use tracing_subscriber::EnvFilter;
 
 /// Captures the host's logs at every level. Excludes the client's WebSocket library and the test S3
@@ -24,10 +25,6 @@ pub fn assert_no_secrets(secrets: &[String], logged: &str, metrics: &str) {
             "a metric contains a secret"
         );
     }
-}
-
-pub fn is_warning_or_error(line: &str) -> bool {
-    line.contains(" WARN ") || line.contains(" ERROR ")
 }
 
 /// Everything logged in this process so far.

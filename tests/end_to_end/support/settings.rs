@@ -3,20 +3,11 @@
 use std::time::Duration;
 
 use holdfast::config::{Config, LoadedConfig};
+pub use testkit::host_process::link_override;
+pub use testkit::slow_tests_enabled;
 
 /// Timeout for operations that should complete quickly.
 pub const WAIT: Duration = Duration::from_secs(20);
-
-/// `TEST_LINK=grpc` or `channel` selects the link of every host. By default, a [`Kit`] uses gRPC
-/// and a spawned process uses a channel, so that one run covers both.
-pub fn link_override() -> Option<String> {
-    std::env::var("TEST_LINK").ok()
-}
-
-/// Whether to run the tests that take minutes.
-pub fn slow_tests_enabled() -> bool {
-    std::env::var_os("HOLDFAST_SLOW_TESTS").is_some()
-}
 
 /// The number of kills per test.
 pub fn kill_count() -> usize {

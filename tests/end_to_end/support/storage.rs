@@ -1,12 +1,12 @@
 //! Direct access to a host's database and bucket folder, to prepare or damage them.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection as _};
 use store::postgres::{PostgresOptions, migrate};
+pub use testkit::files_below;
 use testkit::postgres_server::Server;
 
 use super::kit::Kit;
@@ -62,23 +62,6 @@ pub fn flip_bit(file: &Path) {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(file, bytes).unwrap();
-}
-
-/// All files below `folder`, sorted. Empty if the folder does not exist.
-pub fn files_below(folder: &Path) -> Vec<PathBuf> {
-    let entries = match std::fs::read_dir(folder) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Vec::new(),
-        entries => entries.unwrap(),
-    };
-    let mut files = Vec::new();
-    for path in entries.map(|entry| entry.unwrap().path()) {
-        match path.is_dir() {
-            true => files.extend(files_below(&path)),
-            false => files.push(path),
-        }
-    }
-    files.sort();
-    files
 }
 
 /// All segment files below `folder`, sorted.

@@ -21,8 +21,7 @@ use tempfile::TempDir;
 use crate::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
 use crate::poll::TIMEOUT;
 use crate::postgres_server::Server;
-use node::reserve_port;
-pub use node::{Node, Role, Route};
+pub use node::{Node, Role, Route, reserve_port};
 pub use proxy::Proxy;
 use proxy::Upstream;
 

@@ -55,7 +55,7 @@ pub struct Node {
 
 /// Binds a port without listening. The kernel then assigns it to no other socket, but a server that
 /// asks for it by number can listen on it.
-pub(super) fn reserve_port() -> TcpSocket {
+pub fn reserve_port() -> TcpSocket {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
     socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();

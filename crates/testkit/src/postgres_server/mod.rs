@@ -4,7 +4,6 @@
 mod backup;
 mod pgbouncer;
 pub mod proxy;
-mod small_disk;
 mod tls;
 
 use std::ffi::OsStr;
@@ -14,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use small_disk::SmallDisk;
+use crate::small_disk::SmallDisk;
 use tempfile::TempDir;
 
 pub use pgbouncer::PgBouncer;

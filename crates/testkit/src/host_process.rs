@@ -9,12 +9,33 @@ use std::process::{Child, Command, Stdio};
 
 use minca_record::url::NodeUrl;
 
-use super::binary::holdfast;
-use super::logs::is_warning_or_error;
-use super::settings::link_override;
-
 /// The name of the log file in the host's data folder.
 pub const LOG: &str = "log";
+
+/// The `holdfast` binary in the target folder of the running test or benchmark.
+///
+/// # Panics
+/// If it has not been built. Cargo builds it only for the tests of its own package.
+pub fn binary() -> PathBuf {
+    let test = std::env::current_exe().unwrap();
+    let binary = test.ancestors().nth(2).unwrap().join("holdfast");
+    assert!(
+        binary.is_file(),
+        "{} is missing: run `cargo build -p holdfast`, with `--release` for a benchmark",
+        binary.display()
+    );
+    binary
+}
+
+/// `TEST_LINK=grpc` or `channel` selects the link of every host. By default, an in-process host uses
+/// gRPC and a spawned process uses a channel, so that one run covers both.
+pub fn link_override() -> Option<String> {
+    std::env::var("TEST_LINK").ok()
+}
+
+pub fn is_warning_or_error(line: &str) -> bool {
+    line.contains(" WARN ") || line.contains(" ERROR ")
+}
 
 /// A host process that may not be ready yet. Dropping it kills the process.
 pub struct Process {
@@ -25,16 +46,21 @@ pub struct Process {
 impl Process {
     /// Starts a host in `folder` with additional flags.
     pub fn start(folder: &Path, flags: &[&str]) -> Process {
-        Process::spawn(holdfast(folder, "serve"), folder, flags)
+        let mut serve = Command::new(binary());
+        serve.args(["serve", "--data"]).arg(folder);
+        Process::spawn(serve, folder, flags)
     }
 
-    /// Runs a prepared `serve` command, with its log in `folder`.
+    /// Runs a prepared `serve` command, with its log in `folder`. It listens on a free port unless
+    /// `flags` has `--listen`.
     pub fn spawn(mut serve: Command, folder: &Path, flags: &[&str]) -> Process {
         std::fs::create_dir_all(folder).unwrap();
         let log = folder.join(LOG);
         let log_file = File::options().create(true).append(true).open(&log);
+        let has_address = flags.iter().any(|flag| flag.starts_with("--listen"));
         let child = serve
-            .args(["--listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0"])
+            .args((!has_address).then_some("--listen=127.0.0.1:0"))
+            .arg("--metrics-listen=127.0.0.1:0")
             .args(link_override().map(|link| format!("--local-link={link}")))
             .args(flags)
             .stdout(Stdio::piped())

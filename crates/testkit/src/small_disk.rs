@@ -10,7 +10,8 @@ use std::process::{Child, Command, Stdio};
 const MOUNT_SCRIPT: &str = r#"mount -t tmpfs -o size="$1" small "$0" && echo && exec cat"#;
 const FILLER: &str = "filler";
 
-pub(super) struct SmallDisk {
+/// A mounted disk. Dropping it unmounts it.
+pub struct SmallDisk {
     /// The process that keeps the mount namespace alive.
     holder: Child,
     folder: PathBuf,
@@ -18,7 +19,7 @@ pub(super) struct SmallDisk {
 
 impl SmallDisk {
     /// Mounts a disk at `folder`. Returns `None` if this process may not mount file systems.
-    pub(super) fn mount(folder: PathBuf, mebibytes: u32) -> Option<SmallDisk> {
+    pub fn mount(folder: PathBuf, mebibytes: u32) -> Option<SmallDisk> {
         std::fs::create_dir_all(&folder).unwrap();
         let mut holder = Command::new("unshare")
             .args(["--mount", "sh", "-c", MOUNT_SCRIPT])
@@ -36,33 +37,35 @@ impl SmallDisk {
     }
 
     /// The mount point inside the namespace.
-    pub(super) fn folder(&self) -> &Path {
+    pub fn folder(&self) -> &Path {
         &self.folder
     }
 
     /// The path through which processes outside the namespace can reach the disk.
-    pub(super) fn outside_path(&self) -> PathBuf {
+    pub fn outside_path(&self) -> PathBuf {
         let root = format!("/proc/{}/root", self.holder.id());
         Path::new(&root).join(self.folder.strip_prefix("/").unwrap())
     }
 
     /// Wraps `program` so that it runs inside the mount namespace.
-    pub(super) fn in_namespace(&self, program: &Command) -> Command {
+    pub fn in_namespace(&self, program: &Command) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--mount=/proc/{}/ns/mnt", self.holder.id()));
         command.arg(program.get_program()).args(program.get_args());
+        let variables = program.get_envs();
+        command.envs(variables.filter_map(|(name, value)| Some((name, value?))));
         command.current_dir("/");
         command
     }
 
     /// Fills the disk completely.
-    pub(super) fn fill(&self) {
+    pub fn fill(&self) {
         let mut filler = File::create(self.outside_path().join(FILLER)).unwrap();
         while filler.write_all(&[0; 4_096]).is_ok() {}
     }
 
     /// Undoes [`SmallDisk::fill`].
-    pub(super) fn free(&self) {
+    pub fn free(&self) {
         std::fs::remove_file(self.outside_path().join(FILLER)).unwrap();
     }
 }
