@@ -1,0 +1,144 @@
+//! Kills `record`, `sync` and `checkout` 200 times in total, just before file system changes.
+//!
+//! Each test keeps using the same device, so damage from one kill would also affect later rounds.
+
+use std::fs;
+
+use testkit::strace::{Threads, Trace};
+
+use super::fixture::{Device, Host, noise, text};
+
+/// Calls `round` once without a kill point to list the changes, and then with points spread over
+/// all of them, until `kills` rounds were killed.
+fn kill_repeatedly(kills: usize, mut round: impl FnMut(usize, Option<&str>) -> Trace) {
+    let points = round(1, None).kill_points();
+    let (mut attempts, mut killed) = (0, 0);
+    while killed < kills {
+        let position = attempts * points.len().max(kills) / kills + attempts / kills;
+        let point = &points[position % points.len()];
+        println!("killing at {point}");
+        killed += usize::from(round(attempts + 2, Some(point)).is_killed_at_change());
+        attempts += 1;
+        assert!(attempts < 3 * kills, "only {killed} kills at {points:?}");
+    }
+    println!(
+        "{kills} kills in {attempts} runs, at {} points",
+        points.len()
+    );
+}
+
+fn trace(device: &Device, arguments: &[&str], kill_at: Option<&str>) -> Trace {
+    let command = device.command(arguments);
+    Trace::run(&command, &device.home, Threads::All, kill_at)
+}
+
+/// Edits, adds, renames and deletes files in `directory`. Rounds must be consecutive from 0.
+fn change_files(device: &Device, directory: &str, round: usize) {
+    let path = |name: &str, round: usize| format!("{directory}/{name}-{round}");
+    let seed = path("content", round);
+    device.write(&path("edited", 0), &seed);
+    // Too large to be stored inline, so it needs a pack.
+    device.write(&(path("added", round) + "/file"), noise(&seed, 40_000));
+    let Some(previous) = round.checked_sub(1) else {
+        return device.write(&path("renamed", 0), directory);
+    };
+    let [from, to] = [previous, round].map(|round| device.root.join(path("renamed", round)));
+    fs::rename(from, to).unwrap();
+    fs::remove_dir_all(device.root.join(path("added", previous))).unwrap();
+}
+
+#[test]
+fn a_killed_record_is_recorded_exactly_once() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    change_files(&alice, "alice", 0);
+    let mut versions = vec![(alice.sync(), alice.tree())];
+    kill_repeatedly(75, |round, kill_at| {
+        change_files(&alice, "alice", round);
+        let tree = alice.tree();
+        let trace = trace(&alice, &["record"], kill_at);
+        alice.run(&["status"]);
+        let repeated = alice.run(&["record"]);
+        let is_recorded = repeated["changes"].as_array().unwrap().is_empty();
+        assert!(is_recorded || !trace.has_output(), "{repeated:#}");
+        alice.assert_tree(&tree);
+        versions.push((text(&repeated["version"]), tree));
+        trace
+    });
+
+    let bob = host.join("bob", &alice);
+    alice.assert_settled();
+    assert_eq!(bob.log_length(), versions.len());
+    for (version, tree) in &versions {
+        bob.run(&["checkout", version]);
+        bob.assert_tree(tree);
+    }
+}
+
+#[test]
+fn a_killed_sync_converges_with_the_next_one() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    change_files(&alice, "alice", 0);
+    let bob = host.join("bob", &alice);
+    change_files(&bob, "bob", 0);
+    bob.sync();
+    alice.sync();
+    // The same changes in a plain directory give the expected files.
+    let model = Device::new(host.path("model"));
+    change_files(&model, "alice", 0);
+    change_files(&model, "bob", 0);
+    let mut records = 2;
+    kill_repeatedly(50, |round, kill_at| {
+        change_files(&bob, "bob", round);
+        change_files(&model, "bob", round);
+        bob.sync();
+        bob.assert_tree(&model.tree());
+
+        change_files(&alice, "alice", round);
+        change_files(&model, "alice", round);
+        let trace = trace(&alice, &["sync"], kill_at);
+        alice.sync();
+        alice.assert_tree(&model.tree());
+        records += 2;
+        trace
+    });
+
+    assert_eq!(bob.sync(), alice.sync());
+    for device in [&alice, &bob] {
+        device.assert_tree(&model.tree());
+        device.assert_settled();
+        assert_eq!(device.log_length(), records);
+        assert_eq!(device.run(&["warnings"])["warnings"], serde_json::json!([]));
+    }
+}
+
+#[test]
+fn a_killed_checkout_is_completed_and_never_recorded() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    let versions = [0, 1].map(|round| {
+        change_files(&alice, "first", round);
+        change_files(&alice, "second", round);
+        // One path is a file in one version and a directory in the other.
+        let _ = fs::remove_file(alice.root.join("kind"));
+        alice.write(["kind", "kind/file"][round], "kind");
+        (alice.sync(), alice.tree())
+    });
+    let mut current = 1;
+    kill_repeatedly(75, |_, kill_at| {
+        let target = 1 - current;
+        let trace = trace(&alice, &["checkout", &versions[target].0], kill_at);
+        // This would record a partial checkout if it were not completed first.
+        let version = alice.sync();
+        current = versions.iter().position(|(id, _)| *id == version).unwrap();
+        assert!(current == target || !trace.has_output());
+        alice.assert_tree(&versions[current].1);
+        trace
+    });
+
+    alice.run(&["checkout"]);
+    alice.assert_tree(&versions[1].1);
+    alice.assert_settled();
+    assert_eq!(alice.log_length(), 2);
+}

@@ -1,0 +1,336 @@
+//! A host process, and devices that run the `hub` binary. The benchmark also uses this file.
+//!
+//! The variables `HOLDFAST` and `HUB` select other binaries.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, sync_channel};
+
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+use tempfile::TempDir;
+use testkit::cluster::reserve_port;
+use testkit::host_process::{self, Process, RunningHost};
+use testkit::poll::TIMEOUT;
+use tokio::net::TcpSocket;
+
+/// A host with default settings, which keeps its address across restarts. Its temporary folder
+/// also holds the devices.
+pub struct Host {
+    process: Option<RunningHost>,
+    flags: Vec<String>,
+    port: TcpSocket,
+    folder: TempDir,
+}
+
+impl Host {
+    pub fn start(flags: &[&str]) -> Host {
+        let port = reserve_port();
+        let listen = format!("--listen={}", port.local_addr().unwrap());
+        let flags = flags.iter().map(|flag| flag.to_string());
+        let mut host = Host {
+            process: None,
+            flags: flags.chain([listen]).collect(),
+            port,
+            folder: tempfile::tempdir().unwrap(),
+        };
+        host.start_again();
+        host
+    }
+
+    pub fn start_again(&mut self) {
+        let flags: Vec<_> = self.flags.iter().map(String::as_str).collect();
+        let process = Process::spawn(self.command(&["serve"]), &self.data(), &flags);
+        self.process = Some(process.until_serving());
+    }
+
+    /// Stops gracefully, which flushes the database to the bucket.
+    pub fn stop(&mut self) {
+        assert!(self.process.take().unwrap().stop());
+    }
+
+    pub fn kill(&mut self) {
+        self.process.take().unwrap().kill();
+    }
+
+    pub fn url(&self) -> String {
+        format!("http://{}", self.port.local_addr().unwrap())
+    }
+
+    /// A path in the temporary folder.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().canonicalize().unwrap().join(name)
+    }
+
+    /// The folder with the database, the bucket and the log.
+    pub fn data(&self) -> PathBuf {
+        self.path("host")
+    }
+
+    /// An operator's command.
+    pub fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = holdfast();
+        command.args(arguments).arg("--data").arg(self.data());
+        command
+    }
+
+    /// Flushes the database, and returns the number of write requests to the bucket since the start.
+    pub async fn bucket_writes(&self) -> u64 {
+        let read = |name| fs::read_to_string(self.data().join(name)).unwrap();
+        let admin = read("admin.address").trim().parse().unwrap();
+        request(admin, "POST /admin/flush", read("admin.token").trim()).await;
+        let address = self.process.as_ref().unwrap().metrics_address;
+        let metrics = request(address, "GET /metrics", "none").await;
+        let operations = metrics
+            .lines()
+            .filter_map(|line| line.strip_prefix("minca_host_bucket_operations_total{"));
+        let writes = ["\"put\"", "\"multipart\"", "\"copy\""];
+        operations
+            .filter(|line| writes.iter().any(|name| line.contains(name)))
+            .map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap())
+            .sum()
+    }
+
+    /// Creates an account that subscribes to this host, with an empty working directory.
+    pub fn init(&self, name: &str) -> Device {
+        let device = Device::new(self.path(name));
+        device.run(&["init", "--host", &self.url()]);
+        device
+    }
+
+    /// Creates an account that clones the working directory of `owner`.
+    pub fn join(&self, name: &str, owner: &Device) -> Device {
+        let device = Device::new(self.path(name));
+        device.run(&["clone", &owner.invite()]);
+        device
+    }
+}
+
+async fn request(address: SocketAddr, line: &str, token: &str) -> String {
+    let request = format!(
+        "{line} HTTP/1.1\r\nHost: {address}\r\nAuthorization: Bearer {token}\r\n\
+         Content-Length: 0\r\nConnection: close\r\n\r\n"
+    );
+    let response = testkit::raw_client::http(address, request.as_bytes(), TIMEOUT).await;
+    let response = response.unwrap();
+    assert!(response.status < 300, "{line}: {}", response.status);
+    String::from_utf8(response.body).unwrap()
+}
+
+fn holdfast() -> Command {
+    Command::new(std::env::var_os("HOLDFAST").map_or_else(host_process::binary, PathBuf::from))
+}
+
+pub fn hub_binary() -> PathBuf {
+    std::env::var_os("HUB").map_or(env!("CARGO_BIN_EXE_hub").into(), PathBuf::from)
+}
+
+/// A home directory with an account and one working directory.
+pub struct Device {
+    pub home: PathBuf,
+    pub root: PathBuf,
+}
+
+impl Device {
+    pub fn new(home: PathBuf) -> Device {
+        let root = home.join("work");
+        fs::create_dir_all(&root).unwrap();
+        Device { home, root }
+    }
+
+    /// Overrides every variable that could lead `command` to the real home directory.
+    pub fn isolate(&self, mut command: Command) -> Command {
+        command.env("HOME", &self.home);
+        command.env("HOLDFAST_MEMBER", self.home.join("member"));
+        command.env("HOLDFAST_MEMBER_STATE", self.home.join("state"));
+        command.env("HOLDFAST_PASSPHRASE", "");
+        command
+    }
+
+    pub fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = self.isolate(Command::new(hub_binary()));
+        command.arg("-C").arg(&self.root).args(arguments);
+        command
+    }
+
+    /// Runs a command that must succeed, and returns its JSON output.
+    #[track_caller]
+    pub fn run(&self, arguments: &[&str]) -> Value {
+        serde_json::from_slice(&output(self.command(arguments).arg("--json"))).unwrap()
+    }
+
+    /// Runs `holdfast member` on this device's account.
+    #[track_caller]
+    pub fn member(&self, arguments: &[&str]) -> Vec<u8> {
+        output(self.isolate(holdfast()).arg("member").args(arguments))
+    }
+
+    /// Syncs, and returns the resulting version.
+    #[track_caller]
+    pub fn sync(&self) -> String {
+        text(&self.run(&["sync"])["version"])
+    }
+
+    pub fn invite(&self) -> String {
+        text(&self.run(&["invite"])["invite"])
+    }
+
+    /// The number of recorded versions.
+    pub fn log_length(&self) -> usize {
+        self.run(&["log"])["entries"].as_array().unwrap().len()
+    }
+
+    /// Writes a file, and creates its directories.
+    pub fn write(&self, path: &str, content: impl AsRef<[u8]>) {
+        let path = self.root.join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
+    }
+
+    /// The text of a file, or `None` if it is missing.
+    pub fn read(&self, path: &str) -> Option<String> {
+        fs::read_to_string(self.root.join(path)).ok()
+    }
+
+    pub fn tree(&self) -> Tree {
+        Tree::read(&self.root)
+    }
+
+    /// Asserts that the files equal `expected`, byte for byte.
+    #[track_caller]
+    pub fn assert_tree(&self, expected: &Tree) {
+        let actual = self.tree();
+        let paths = actual.differences(expected);
+        assert!(paths.is_empty(), "{:?} differs at {paths:?}", self.root);
+    }
+
+    /// Asserts that nothing is unrecorded, unsynced, missing or in conflict.
+    #[track_caller]
+    pub fn assert_settled(&self) {
+        let status = self.run(&["status"]);
+        let is_empty = |name: &str| status[name].as_array().unwrap().is_empty();
+        let is_settled = ["changes", "conflicts", "unmaterialized"].map(is_empty) == [true; 3]
+            && status["version"] == status["head"]
+            && status["unsynced"] == 0
+            && status["waiting"] == 0;
+        assert!(is_settled, "{status:#}");
+    }
+
+    /// Starts `hub watch`, and waits until it is connected.
+    pub fn watch(&self) -> Watcher {
+        let mut command = self.command(&["watch", "--json"]);
+        let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
+        let lines = BufReader::new(process.stdout.take().unwrap()).lines();
+        let (sender, events) = sync_channel(10_000);
+        std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|l| sender.send(l)));
+        let watcher = Watcher { process, events };
+        watcher.wait_for("connected");
+        watcher
+    }
+}
+
+/// A `hub watch` process. Dropping it kills the process.
+pub struct Watcher {
+    process: Child,
+    events: Receiver<String>,
+}
+
+impl Watcher {
+    /// Consumes events up to the next one of this kind.
+    #[track_caller]
+    pub fn wait_for(&self, kind: &str) {
+        let mut skipped = Vec::new();
+        while let Ok(line) = self.events.recv_timeout(TIMEOUT) {
+            if serde_json::from_str::<Value>(&line).unwrap()["event"] == kind {
+                return;
+            }
+            skipped.push(line);
+            assert!(skipped.len() < 1_000, "no {kind} event in {skipped:#?}");
+        }
+        panic!("no {kind} event in {skipped:#?}");
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// The paths below a directory, except its `.hub`, with the SHA-256 of each file.
+#[derive(Clone, Default, PartialEq)]
+pub struct Tree(pub BTreeMap<String, Option<[u8; 32]>>);
+
+impl Tree {
+    pub fn read(root: &Path) -> Tree {
+        let (mut tree, mut pending) = (Tree::default(), vec![root.to_owned()]);
+        while let Some(directory) = pending.pop() {
+            for entry in fs::read_dir(directory).unwrap() {
+                let path = entry.unwrap().path();
+                let name = path.strip_prefix(root).unwrap().to_str().unwrap();
+                if path.is_file() {
+                    let hash = Sha256::digest(fs::read(&path).unwrap());
+                    tree.0.insert(name.to_owned(), Some(hash.into()));
+                } else if name != ".hub" {
+                    tree.0.insert(name.to_owned(), None);
+                    pending.push(path);
+                }
+            }
+        }
+        tree
+    }
+
+    /// The paths that differ or that only one tree has, parents first.
+    pub fn differences<'a>(&'a self, other: &'a Tree) -> BTreeSet<&'a String> {
+        let paths = self.0.keys().chain(other.0.keys());
+        paths
+            .filter(|path| self.0.get(*path) != other.0.get(*path))
+            .collect()
+    }
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+#[track_caller]
+pub fn output(command: &mut Command) -> Vec<u8> {
+    let output = command.output().unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {errors}");
+    output.stdout
+}
+
+/// Runs a command that must exit with 1, and returns its standard error.
+#[track_caller]
+pub fn failure(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert_eq!(output.status.code(), Some(1), "{command:?}: {output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+pub fn copy_directory(from: &Path, to: &Path) {
+    output(Command::new("cp").arg("-a").arg(from).arg(to));
+}
+
+#[track_caller]
+pub fn text(value: &Value) -> String {
+    value.as_str().unwrap().to_owned()
+}
+
+/// Incompressible bytes that depend only on `seed`.
+pub fn noise(seed: &str, length: usize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    while bytes.len() < length {
+        bytes.extend_from_slice(&Sha256::digest(format!("{seed} {}", bytes.len())));
+    }
+    bytes.truncate(length);
+    bytes
+}
+
+/// The path of one of many small files: 100 in each directory, two levels deep.
+pub fn numbered_path(number: usize) -> String {
+    format!("d{}/d{}/f{number}.txt", number / 10_000, number / 100 % 100)
+}

@@ -1,0 +1,9 @@
+//! End-to-end tests of the `hub` binary against a `holdfast` process.
+
+mod confidentiality;
+mod crashes;
+mod fixture;
+mod full_disk;
+mod hostile;
+mod replay;
+mod sync;
