@@ -199,6 +199,8 @@ fn write_on_a_copied_device(device: &Device, observer: &Device) {
     let mut sync = || rescued += device.run(&["sync"])["rescued"].as_u64().unwrap();
     for name in names {
         device.write(&note(name), noise(name, 100_000));
+        // A sync alone would receive the other copy's records first, and so avoid the fork.
+        device.run(&["record"]);
         sync();
         switch_machine();
     }
