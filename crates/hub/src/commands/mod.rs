@@ -96,7 +96,8 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
     }
     let printed = match command {
         Command::Init { dir, host } => {
-            console.print(&setup::init(session, dir.as_deref(), host.as_deref()).await?)
+            let init = setup::init(session, dir.as_deref(), host.as_deref());
+            console.print(&Box::pin(init).await?)
         }
         Command::Clone { source, dir } => {
             console.print(&setup::clone(session, source, dir.as_deref()).await?)
