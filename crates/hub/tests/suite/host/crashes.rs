@@ -1,4 +1,5 @@
-//! Kills `record`, `sync` and `checkout` 200 times in total, just before file system changes.
+//! Kills `record`, `sync` and `checkout` just before file system changes: 200 times in total with
+//! `HOLDFAST_SLOW_TESTS`, and otherwise 40 times.
 //!
 //! Each test keeps using the same device, so damage from one kill would also affect later rounds.
 
@@ -9,8 +10,14 @@ use testkit::strace::{Threads, Trace};
 use super::fixture::{Device, Host, noise, text};
 
 /// Calls `round` once without a kill point to list the changes, and then with points spread over
-/// all of them, until `kills` rounds were killed.
+/// all of them, until `kills` rounds were killed, or a fifth of that in a quick run.
+#[allow(clippy::print_stdout, reason = "shown when a test fails")]
 fn kill_repeatedly(kills: usize, mut round: impl FnMut(usize, Option<&str>) -> Trace) {
+    let limit = 3 * kills;
+    let kills = match testkit::slow_tests_enabled() {
+        true => kills,
+        false => kills / 5,
+    };
     let points = round(1, None).kill_points();
     let (mut attempts, mut killed) = (0, 0);
     while killed < kills {
@@ -19,7 +26,7 @@ fn kill_repeatedly(kills: usize, mut round: impl FnMut(usize, Option<&str>) -> T
         println!("killing at {point}");
         killed += usize::from(round(attempts + 2, Some(point)).is_killed_at_change());
         attempts += 1;
-        assert!(attempts < 3 * kills, "only {killed} kills at {points:?}");
+        assert!(attempts < limit, "only {killed} kills at {points:?}");
     }
     println!(
         "{kills} kills in {attempts} runs, at {} points",

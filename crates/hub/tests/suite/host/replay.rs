@@ -27,6 +27,7 @@ struct Source {
 }
 
 impl Source {
+    #[allow(clippy::print_stdout, reason = "shown when a test fails")]
     fn new(directory: PathBuf) -> Source {
         let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mut git = Command::new("git");
