@@ -20,13 +20,15 @@ use crate::sql::transaction::Transaction;
 use crate::traits::PassStore;
 
 /// Queues all records in the collection `$2` of the carry spaces `$1`, oldest first. SQLite takes a
-/// single carry space.
+/// single carry space. The `LIMIT` keeps Postgres from scanning all spaces.
 pub(crate) const QUEUE_ALL: Sql = Sql::PerDatabase {
     postgres:
         "INSERT INTO changed_passes AS queued (shard, carry_space, key, version)
         SELECT s.shard, s.id, r.key, v.id
         FROM unnest($1::bytea[]) AS requested (id)
-        JOIN spaces s USING (id)
+        CROSS JOIN LATERAL (
+            SELECT space, id, shard, deleting_since FROM spaces WHERE id = requested.id LIMIT 1
+        ) s
         JOIN collections c ON c.space = s.space AND sha256(c.name::bytea) = sha256($2::text::bytea)
         JOIN versions v ON v.space = c.space AND v.collection = c.collection
         JOIN records r ON r.space = v.space AND r.key = v.key AND r.current = v.no
