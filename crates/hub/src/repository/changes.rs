@@ -169,7 +169,8 @@ impl Repository {
         if is_shrinking {
             self.login.console.warn(format!(
                 "some changes were withdrawn (see `hub warnings`), so the files no longer show \
-                 them. Read them with `hub ls {previous}` and `hub cat PATH --at {previous}`"
+                 them. Read them with `hub ls {previous}` and `hub cat PATH --at {previous}`. \
+                 `hub reid --rescue` restores those that this device made"
             ));
         }
         Ok(resumed + updated)

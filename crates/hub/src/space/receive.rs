@@ -53,6 +53,7 @@ impl Store {
     }
 
     fn decode_new_records(&mut self, replica: &Replica, blocked: &mut Blocked) {
+        let has_own_key = signed_with_own_key(replica);
         for version in replica.store().versions_in(COLLECTION) {
             let id = RecordId::from(version.id());
             if version.seq() != 0
@@ -76,7 +77,7 @@ impl Store {
                 Err(defect) => Err(defect),
             };
             match result {
-                Ok(Some(batch)) if batch.is_standing || replica.store().is_own(&version.id()) => {
+                Ok(Some(batch)) if batch.is_standing || has_own_key(id) => {
                     self.pending.insert(id, batch);
                 }
                 Ok(Some(batch)) => {
@@ -118,7 +119,8 @@ impl Store {
         let batches = &self.state.batches;
         let withdrawn = || (batches.values().filter(|batch| !batch.is_in_head)).map(Batch::id);
         let mut roots = self.required_batches();
-        roots.extend(withdrawn().filter(|id| replica.store().is_own(&id.version())));
+        let has_own_key = signed_with_own_key(replica);
+        roots.extend(withdrawn().filter(|id| has_own_key(*id)));
         let needed = closure(roots, |id| batches.get(id).map_or(&[], |batch| &batch.deps));
         withdrawn().any(|id| !needed.contains(&id))
     }
@@ -426,6 +428,17 @@ fn author(replica: &Replica, id: RecordId) -> String {
     let version = replica.store().get(&id.version());
     let account = version.and_then(|version| author_account(version));
     account.map(|did| did.to_string()).unwrap_or_default()
+}
+
+/// Returns a test for the records of this device and its copies, which share a key.
+pub(super) fn signed_with_own_key(replica: &Replica) -> impl Fn(RecordId) -> bool {
+    let store = replica.store();
+    let own = (store.versions_in(COLLECTION)).filter(|version| store.is_own(&version.id()));
+    let keys: HashSet<_> = own.map(|version| version.author().as_str()).collect();
+    move |id| {
+        let version = store.get(&id.version());
+        version.is_some_and(|version| keys.contains(&version.author().as_str()))
+    }
 }
 
 fn is_standing(replica: &Replica, id: RecordId) -> bool {

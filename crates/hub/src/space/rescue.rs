@@ -11,6 +11,7 @@ use minca_record::version::Version;
 
 use super::format::{COLLECTION, Manifest};
 use super::pack::PackFile;
+use super::receive::signed_with_own_key;
 use super::{Batch, RecordId, SpaceError, Store};
 
 /// The reason that a batch was withdrawn.
@@ -62,11 +63,14 @@ impl Store {
             let version = replica.store().get(&batch.id.version())?;
             let key = Did::parse(version.author().as_str()?).ok()?;
             let cause = cause(&key, version.log().n).unwrap_or(Cause::Removal);
-            Some((batch.id, batch.op_count, cause))
+            // A fork also withdraws the other copy's batches, and that copy may be a lost disk. The
+            // other user of a revoked key may be a thief.
+            let is_wanted = cause == Cause::Fork || replica.store().is_own(&version.id());
+            is_wanted.then_some((batch.id, batch.op_count, cause))
         };
-        let withdrawn = self.state.batches.values().filter(|batch| {
-            !batch.is_in_head && batch.has_content() && replica.store().is_own(&batch.id.version())
-        });
+        let has_own_key = signed_with_own_key(replica);
+        let withdrawn = (self.state.batches.values())
+            .filter(|batch| !batch.is_in_head && batch.has_content() && has_own_key(batch.id));
         RescuePlan {
             batches: withdrawn.filter_map(plan).collect(),
             needs_new_key: replica.needs_key_rotation()

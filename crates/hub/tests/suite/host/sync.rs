@@ -1,4 +1,4 @@
-//! The cost of many small files, `watch`, and a copied working directory.
+//! The cost of many small files, `watch`, and copied or restored devices.
 
 use testkit::eventually_eq;
 
@@ -74,6 +74,29 @@ fn a_working_directory_copied_on_one_machine_keeps_the_edits_of_both() {
     }
     for device in [&original, &copy, &bob] {
         assert_eq!(Vec::from_iter(device.tree().0.keys()), ["copy", "original"]);
+        device.assert_settled();
+    }
+}
+
+#[test]
+fn a_device_restored_from_a_backup_keeps_what_it_had_synced_since() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    let bob = host.join("bob", &alice);
+    let backup = host.path("backup");
+    copy_directory(&alice.home, &backup);
+    alice.write("earlier", noise("earlier", 40_000));
+    alice.sync();
+
+    std::fs::remove_dir_all(&alice.home).unwrap();
+    std::fs::rename(&backup, &alice.home).unwrap();
+    alice.write("later", "later");
+    // Recording before the first sync forks the device key.
+    alice.run(&["record"]);
+    assert_eq!(alice.run(&["sync"])["rescued"], 2);
+    bob.sync();
+    for device in [&alice, &bob] {
+        assert_eq!(Vec::from_iter(device.tree().0.keys()), ["earlier", "later"]);
         device.assert_settled();
     }
 }
