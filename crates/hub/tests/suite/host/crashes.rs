@@ -18,7 +18,9 @@ fn kill_repeatedly(kills: usize, mut round: impl FnMut(usize, Option<&str>) -> T
         true => kills,
         false => kills / 5,
     };
-    let points = round(1, None).kill_points();
+    let mut points = round(1, None).kill_points();
+    // The number of opens varies too much between runs, and a write follows each new file anyway.
+    points.retain(|point| !point.starts_with("openat"));
     let (mut attempts, mut killed) = (0, 0);
     while killed < kills {
         let position = attempts * points.len().max(kills) / kills + attempts / kills;
