@@ -13,6 +13,7 @@ async fn run(folder: &Path, command: &str, variables: &[(&str, &str)]) -> Result
     program.args(command.split_whitespace()).current_dir(folder);
     program.env_clear().envs(variables.iter().copied());
     if command.starts_with("member") {
+        program.env("HOLDFAST_MEMBER", "member");
         program.env("HOLDFAST_MEMBER_STATE", "state");
     }
     let output = program.output().await.unwrap();

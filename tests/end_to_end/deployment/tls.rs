@@ -67,6 +67,7 @@ fn member(folder: &Path, arguments: &str) -> String {
     let mut command = Command::new(BINARY);
     command.arg("member").args(arguments.split(' '));
     command.current_dir(folder);
+    command.env("HOLDFAST_MEMBER", "member");
     command.env("HOLDFAST_MEMBER_STATE", "state");
     expect_success(command.env("SSL_CERT_FILE", "current/tls.crt"))
 }

@@ -34,13 +34,9 @@ type Secret = Zeroizing<String>;
 #[derive(Clone, Debug, Args)]
 pub struct FolderArgs {
     /// The data folder. Several clients can use it at once, also through a file sync service.
-    #[arg(
-        long,
-        global = true,
-        default_value = "holdfast-member",
-        env = "HOLDFAST_MEMBER"
-    )]
-    folder: PathBuf,
+    /// Defaults to $HOLDFAST_MEMBER or $XDG_DATA_HOME/holdfast/member.
+    #[arg(long, global = true)]
+    folder: Option<PathBuf>,
     /// Directory for this device's key and caches, outside the data folder. Defaults to
     /// $XDG_STATE_HOME/holdfast.
     #[arg(long, global = true, env = "HOLDFAST_MEMBER_STATE")]
@@ -85,7 +81,7 @@ impl FolderArgs {
         passphrase_file: Option<PathBuf>,
     ) -> FolderArgs {
         FolderArgs {
-            folder,
+            folder: Some(folder),
             state,
             account,
             passphrase_file,
@@ -134,7 +130,7 @@ impl FolderArgs {
             (true, _) => bail!(
                 "{} belongs to a different account: use another --folder, or add this account with \
                  --account NAME",
-                self.folder.display()
+                self.folder()?.display()
             ),
             (false, account) => {
                 let is_new = account.is_none();
@@ -150,8 +146,13 @@ impl FolderArgs {
         }
     }
 
-    /// Reads a recovery code from the terminal without echo, or as a line of piped standard input.
+    /// Reads a recovery code from `--passphrase-file` or the environment, unless they hold a
+    /// passphrase. Otherwise asks on the terminal, or reads a line of piped standard input.
     pub(super) fn read_recovery_code(&self) -> Result<Account> {
+        let configured = self.configured_secret()?;
+        if let Some(account) = configured.and_then(|secret| parse_printed_code(&secret)) {
+            return Ok(account);
+        }
         let mut code = Secret::default();
         if io::stdin().is_terminal() {
             code = prompt("Recovery code")?.context("there is no terminal to prompt on")?;
@@ -160,13 +161,20 @@ impl FolderArgs {
                 .read_line(&mut code)
                 .context("reading standard input")?;
         }
-        Ok(Account::from_recovery_code(&code)?)
+        Account::from_recovery_code(&code).map_err(|error| {
+            anyhow!("{error}, on standard input, in {PASSPHRASE_VARIABLE} or in --passphrase-file")
+        })
+    }
+
+    fn folder(&self) -> Result<PathBuf> {
+        let folder = self.folder.clone().or_else(DataFolder::default_path);
+        folder.context("cannot find the home directory: set --folder")
     }
 
     fn data_folder(&self) -> Result<DataFolder> {
         let state = self.state.clone().or_else(DataFolder::default_state);
         let state = state.context("cannot find the home directory: set --state")?;
-        match DataFolder::new(&self.folder, &state) {
+        match DataFolder::new(&self.folder()?, &state) {
             Err(error @ FolderError::StateInsideFolder(_)) => {
                 bail!("{error}: change --state or --folder")
             }
@@ -274,8 +282,11 @@ impl FolderArgs {
             None => prompt_new_passphrase()?,
             configured => configured,
         };
-        let passphrase = passphrase.as_deref().and_then(|text| non_empty(text));
         let account = account.map_or_else(|| Account::new(&mut SystemRandomness), Ok)?;
+        // The recovery code of `recover` must not become the passphrase.
+        let is_code = |text| parse_printed_code(text).is_some_and(|a| a.did() == account.did());
+        let passphrase = passphrase.as_deref().and_then(|text| non_empty(text));
+        let passphrase = passphrase.filter(|text| !is_code(text));
         let name = self.account.as_deref().unwrap_or(DEFAULT_NAME);
         Ok((
             data.create(name, account, passphrase)?,
@@ -285,7 +296,8 @@ impl FolderArgs {
 }
 
 pub(super) fn init(flags: &FolderArgs, args: &JsonArgs, out: Output<'_>) -> Result<()> {
-    let (data, path) = (flags.data_folder()?, flags.folder.display());
+    let (data, path) = (flags.data_folder()?, flags.folder()?);
+    let path = path.display();
     if flags.selects_any(&data.accounts()?) {
         bail!("{path}: this folder already has an account; add another with --account NEW_NAME");
     }
@@ -379,6 +391,12 @@ fn read_secret(path: &Path) -> Result<Secret> {
     Ok(Secret::new(
         text.lines().next().unwrap_or_default().to_owned(),
     ))
+}
+
+/// Requires the printed form, because any passphrase of 26 letters also parses as a recovery code.
+fn parse_printed_code(secret: &str) -> Option<Account> {
+    let account = Account::from_recovery_code(secret).ok();
+    account.filter(|account| account.recovery_code().eq_ignore_ascii_case(secret.trim()))
 }
 
 fn non_empty(text: &str) -> Option<&str> {

@@ -40,6 +40,15 @@ impl DataFolder {
         })
     }
 
+    /// Returns `$HOLDFAST_MEMBER`, or else `holdfast/member` in `$XDG_DATA_HOME` or `~/.local/share`.
+    /// Returns `None` if the user has no home directory.
+    pub fn default_path() -> Option<PathBuf> {
+        let configured = std::env::var_os("HOLDFAST_MEMBER").filter(|path| !path.is_empty());
+        let standard =
+            || Some(base_directory("XDG_DATA_HOME", ".local/share")?.join("holdfast/member"));
+        configured.map(PathBuf::from).or_else(standard)
+    }
+
     /// Returns the platform's directory for application state, with `holdfast` appended. Returns
     /// `None` if the user has no home directory.
     pub fn default_state() -> Option<PathBuf> {
@@ -47,10 +56,7 @@ impl DataFolder {
             true => "Library/Application Support",
             false => ".local/state",
         };
-        let configured = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
-        let base = configured.filter(|path| path.is_absolute());
-        let base = base.or_else(|| Some(std::env::home_dir()?.join(in_home)))?;
-        Some(base.join("holdfast"))
+        Some(base_directory("XDG_STATE_HOME", in_home)?.join("holdfast"))
     }
 
     /// Sets the handler for problems that do not fail an operation, such as a damaged space or an
@@ -203,4 +209,11 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf, StorageError> {
         Ok(resolved)
     };
     resolve().map_err(StorageError::at(path))
+}
+
+/// Returns the absolute path in an XDG variable, or else a directory in the home directory.
+fn base_directory(variable: &str, in_home: &str) -> Option<PathBuf> {
+    let configured = std::env::var_os(variable).map(PathBuf::from);
+    let configured = configured.filter(|path| path.is_absolute());
+    configured.or_else(|| Some(std::env::home_dir()?.join(in_home)))
 }

@@ -94,11 +94,7 @@ async fn create(
         }
     }
     if args.link {
-        writeln!(
-            out,
-            "The link expires in {}.",
-            humantime::format_duration(lifetime)
-        )?;
+        writeln!(out, "The link expires in {}.", format_lifetime(lifetime))?;
     }
     let power = if role.is_some() { "join" } else { "read" };
     writeln!(
@@ -147,4 +143,23 @@ pub fn parse_lifetime(text: &str) -> Result<Duration> {
         "a link must last at least 1s"
     );
     Ok(lifetime)
+}
+
+/// Formats a link's lifetime in whole seconds, as in `1 day 12 hours`.
+pub fn format_lifetime(lifetime: Duration) -> String {
+    let (mut rest, mut parts) = (lifetime.as_secs(), Vec::new());
+    for (unit, seconds) in [
+        ("day", 86_400),
+        ("hour", 3_600),
+        ("minute", 60),
+        ("second", 1),
+    ] {
+        match rest / seconds {
+            0 => {}
+            1 => parts.push(format!("1 {unit}")),
+            number => parts.push(format!("{number} {unit}s")),
+        }
+        rest %= seconds;
+    }
+    parts.join(" ")
 }
