@@ -22,6 +22,10 @@ const NOT_ADMITTED: &str = "This account was probably removed from the shared fo
     rejoins. Otherwise the host does not store the space (see `holdfast member host status`), or \
     this device's clock is wrong";
 
+const READ_ONLY: &str = "To share changes, get an invite that is not view-only and run `hub clone \
+    INVITE .`. Edits stay on this device, but updates stop if an edited file also changes elsewhere; \
+    `hub checkout --force` discards edits to tracked files";
+
 /// The standard output and error of one command.
 #[derive(Clone, Debug)]
 pub(crate) struct Console {
@@ -71,6 +75,7 @@ impl Console {
     /// Formats an error with its causes and its remedy.
     pub(crate) fn explain(&self, error: anyhow::Error) -> String {
         let remedy = error.chain().find_map(|cause| match cause.downcast_ref()? {
+            SpaceError::ReadOnly => Some(READ_ONLY),
             SpaceError::Write(error) => write_remedy(error),
             _ => None,
         });
@@ -93,7 +98,7 @@ impl Console {
         })
     }
 
-    /// Rewrites the commands in `member`'s hints, which assume another default folder. Idempotent.
+    /// Rewrites the commands in `member`'s hints to select this account. Idempotent.
     fn adapt(&self, message: &str) -> String {
         let flags = self.member_flags.get().map_or("", String::as_str);
         let qualified = format!("`holdfast member {flags}");
@@ -106,10 +111,6 @@ impl Console {
 
 fn write_remedy(error: &WriteError) -> Option<&'static str> {
     Some(match error {
-        WriteError::NotMember | WriteError::NotGranted { .. } => {
-            "Your edits stay in the working directory, and `hub checkout --force` discards them. \
-             To share them, ask for an invite that is not view-only"
-        }
         WriteError::Withdrawn => "Run `hub reid --rescue`",
         WriteError::DeviceKeyReused | WriteError::KeyChangeDue | WriteError::Space(_) => {
             "Run `hub sync`"

@@ -5,13 +5,14 @@ use std::{fmt, fs};
 
 use anyhow::{Context, Result, bail, ensure};
 use member::api::resolve_invite;
+use member::commands::escape_control;
 use member::space::Visibility;
 use minca_record::content_id::ContentId;
 use serde::Serialize;
 
 use super::Session;
 use super::sync::warn_if_waiting;
-use crate::console::short;
+use crate::console::{Console, short};
 use crate::repository::{Location, Login, Repository, SyncOptions};
 use crate::worktree::STATE_DIRECTORY;
 
@@ -28,6 +29,9 @@ pub(super) struct Created {
     recovery_code: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
+    /// The hosts of a new space.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hosts: Vec<String>,
 }
 
 impl Created {
@@ -38,6 +42,7 @@ impl Created {
             account: login.account().to_owned(),
             recovery_code,
             version,
+            hosts: Vec::new(),
         })
     }
 }
@@ -50,6 +55,9 @@ impl fmt::Display for Created {
         }
         writeln!(f, "  space    {}", self.space)?;
         writeln!(f, "  account  {}", self.account)?;
+        for host in &self.hosts {
+            writeln!(f, "  host     {}", escape_control(host))?;
+        }
         writeln!(
             f,
             "Run `hub sync` to record and exchange changes, or `hub watch` to keep doing so."
@@ -69,6 +77,7 @@ pub(super) async fn init(
         let root = location.root();
         bail!("{root:?} is already a working directory; `hub sync --host URL` adds a host");
     }
+    warn_if_nested(&location, &session.console);
     let (mut login, recovery_code) =
         Login::for_new_directory(location, session.account, true, &session.console)?;
     Repository::create(&mut login, |member| {
@@ -82,7 +91,8 @@ pub(super) async fn init(
             host,
             ..SyncOptions::default()
         };
-        let (mut repository, failure) = repository.exchange(&options).await?;
+        let failure;
+        (repository, failure) = repository.exchange(&options).await?;
         repository.save_caches()?;
         if let Some(failure) = failure {
             let context =
@@ -90,7 +100,10 @@ pub(super) async fn init(
             return Err(failure.context(context));
         }
     }
-    Created::new(&login, recovery_code, None)
+    Ok(Created {
+        hosts: repository.account_hosts()?,
+        ..Created::new(&login, recovery_code, None)?
+    })
 }
 
 pub(super) async fn clone(
@@ -120,6 +133,7 @@ pub(super) async fn clone(
             "{root:?} is not empty: name a new directory, as in `hub clone INVITE DIR`"
         ),
     }
+    warn_if_nested(&location, &session.console);
     let (mut login, recovery_code) = Login::for_new_directory(
         location,
         session.account,
@@ -143,6 +157,16 @@ pub(super) async fn clone(
     warn_if_waiting(&synced.summary, &session.console);
     let version = synced.summary.target.version.id().to_string();
     Created::new(&login, recovery_code, Some(version))
+}
+
+fn warn_if_nested(location: &Location, console: &Console) {
+    if let Some(outer) = location.root().parent().and_then(Location::containing) {
+        console.warn(format!(
+            "the enclosing working directory {:?} also syncs these files, unless its .hubignore \
+             excludes them",
+            outer.root()
+        ));
+    }
 }
 
 /// Returns the canonical path of `directory`, which defaults to the current one.

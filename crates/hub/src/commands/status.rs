@@ -7,8 +7,10 @@ use member::commands::escape_control;
 use serde::Serialize;
 
 use super::Session;
-use crate::console::{count, short};
+use crate::console::{count, short, short_id};
 use crate::repository::{Change, ConflictReport, Location, Repository, Summary};
+
+const MAX_WITHDRAWN_LISTED: usize = 10;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -178,7 +180,18 @@ impl Display for Warnings {
 
 pub(super) fn warnings(repository: &mut Repository) -> Result<Warnings> {
     let summary = repository.save_caches()?;
-    Ok(Warnings {
-        warnings: [summary.waiting, summary.warnings].concat(),
-    })
+    let mut warnings = [summary.waiting, summary.warnings].concat();
+    // Not part of the summary, because the next command may no longer load the same batches.
+    let withdrawn = repository.store().batches().filter(|b| !b.is_in_head());
+    let mut ids = withdrawn.map(|batch| short_id(&batch.frontier()));
+    let mut listed = Vec::from_iter(ids.by_ref().take(MAX_WITHDRAWN_LISTED)).join(", ");
+    if let more @ 1.. = ids.count() {
+        listed = format!("{listed} and {more} more in `hub log`");
+    }
+    if !listed.is_empty() {
+        warnings.push(format!(
+            "`hub show` displays the withdrawn versions on this device: {listed}"
+        ));
+    }
+    Ok(Warnings { warnings })
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use hub_core::Frontier;
 use member::api::{DEFAULT_LINK_LIFETIME, HostInfo};
-use member::commands::escape_control;
+use member::commands::{escape_control, format_lifetime};
 use member::{Member, MemberError};
 use serde::Serialize;
 
@@ -214,9 +214,8 @@ pub(super) async fn invite(
         return Err(failure);
     }
     let power = if view_only { "read" } else { "read and change" };
-    let lifetime = humantime::format_duration(lifetime);
     let validity = match is_link {
-        true => format!("It expires in {lifetime}"),
+        true => format!("It expires in {}", format_lifetime(lifetime)),
         false => "It does not expire".to_owned(),
     };
     console.notify(&format!(

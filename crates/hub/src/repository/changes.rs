@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::sync::REMOVED;
 use super::{Repository, conflicts};
 use crate::console::{Progress, count, short_id};
-use crate::space::BlobReader;
+use crate::space::{BlobReader, check_writable};
 use crate::worktree::{self, BlobSource, BoxError, ChangeKind, SkipReason, Target};
 
 /// A change to one path, as shown to the user.
@@ -108,6 +108,9 @@ impl Repository {
         let worktree = self.login.location.worktree();
         let scan = worktree.scan(&self.index)?;
         let mut changes = scan.changes();
+        if !changes.is_empty() {
+            check_writable(&mut self.replica)?;
+        }
         let mut batch = self.store.begin(&mut self.replica, tree.version())?;
         let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
         let (mut progress, mut done) = (Progress::files("Recording"), 0);
@@ -189,13 +192,12 @@ impl Repository {
         };
         let mut rename = None;
         match edit {
-            Edit::Touch(path) if path.is_empty() => conflicts::settle(&tree, ROOT, &mut draft)?,
-            Edit::Touch(path) if before.get(path).is_some() => {
-                conflicts::settle(&tree, existing(path)?, &mut draft)?;
-            }
             Edit::Touch(path) => {
-                let (parent, name) = self.free_place(&before, path)?;
-                draft.create(parent, name, Kind::File)?;
+                let exists = path.is_empty() || before.get(path).is_some();
+                if !conflicts::settle(&tree, path, &mut draft)? && !exists {
+                    let (parent, name) = self.free_place(&before, path)?;
+                    draft.create(parent, name, Kind::File)?;
+                }
             }
             Edit::MakeDirectory(path) => {
                 let (parent, name) = self.free_place(&before, path)?;

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use hub_core::{
-    BlobId, Conflict, ConflictKind, Draft, DraftError, History, Kind, NodeId, OpId, Payload,
-    Projection, PublishedRef, ROOT, TRASH, Tree,
+    BlobId, Conflict, ConflictKind, Draft, DraftError, History, Kind, Node, OpId, Payload,
+    Projection, PublishedRef, TRASH, Tree,
 };
 use member::commands::escape_control;
 use serde::{Deserialize, Serialize};
@@ -94,42 +94,49 @@ pub(super) fn describe_ref(name: &str, state: &PublishedRef) -> ConflictReport {
     }
 }
 
-/// Adds the ops that settle the conflicts of `node` and leave all paths and contents as they are.
-/// The root stands for the conflicts that have no path.
-pub(super) fn settle(tree: &Tree, node: NodeId, draft: &mut Draft) -> Result<(), DraftError> {
-    let open = tree.conflicts().iter().filter(|conflict| !conflict.settled);
-    let (contents, others): (Vec<_>, Vec<_>) = open
-        .filter(|conflict| owner(tree, conflict) == node)
-        .partition(|conflict| matches!(conflict.kind, ConflictKind::Content { .. }));
-    let Some((found, parent)) = tree.node(node).and_then(|n| Some((n, n.parent?))) else {
-        // Any later op settles these, and a file in the trash has no visible effect.
-        for conflict in contents.iter().chain(&others) {
-            let file = draft.create(TRASH, "settled", Kind::File)?;
-            if let ConflictKind::EditNotRevived { blob, .. } = conflict.kind {
+/// Adds the ops that settle the conflicts at `path` and leave all paths and contents as they are.
+/// Returns whether there are any.
+pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<bool, DraftError> {
+    for conflict in tree.conflicts().iter().filter(|conflict| !conflict.settled) {
+        let shown = tree.last_path(conflict.node).unwrap_or_default();
+        if path != shown && path != settling_path(tree, conflict, &shown) {
+            continue;
+        }
+        let live = live_node(tree, conflict).and_then(|node| Some((node, node.parent?)));
+        match (&conflict.kind, live) {
+            // A file in the trash has no visible effect.
+            (&ConflictKind::EditNotRevived { blob, .. }, _) => {
+                let file = draft.create(TRASH, "settled", Kind::File)?;
                 draft.set_content(file, blob)?;
             }
+            (_, None) => _ = draft.create(TRASH, "settled", Kind::File)?,
+            (ConflictKind::Content { .. }, Some((node, _))) => {
+                draft.set_content(node.id, node.blob)?
+            }
+            // The projected name makes a collision suffix permanent.
+            (_, Some((node, parent))) => draft.move_to(node.id, parent, split(&shown).1)?,
         }
-        return Ok(());
-    };
-    if !contents.is_empty() {
-        draft.set_content(node, found.blob)?;
     }
-    if !others.is_empty() {
-        // The projected name makes a collision suffix permanent.
-        let path = tree.path(node).unwrap_or_default();
-        draft.move_to(node, parent, split(&path).1)?;
-    }
-    Ok(())
+    Ok(!draft.ops().is_empty())
 }
 
-/// Returns the node whose path `hub touch` needs to settle a conflict.
-fn owner(tree: &Tree, conflict: &Conflict) -> NodeId {
-    let is_live = tree.node(conflict.node).is_some_and(|node| node.live);
-    match conflict.kind {
-        ConflictKind::InvalidOp { .. } => ROOT,
-        _ if is_live => conflict.node,
-        _ => ROOT,
+/// Returns the path for `hub touch` that settles the conflict at `path`.
+///
+/// Any later op settles a deleted node's conflicts, except for a dropped edit. They use the root,
+/// because touching their own path would by then create a file. So do paths that no argument can hold.
+fn settling_path<'a>(tree: &Tree, conflict: &Conflict, path: &'a str) -> &'a str {
+    let is_dropped_edit = matches!(conflict.kind, ConflictKind::EditNotRevived { .. });
+    match (is_dropped_edit || live_node(tree, conflict).is_some()) && !path.contains('\0') {
+        true => path,
+        false => "",
     }
+}
+
+/// Returns the affected node, unless it is deleted or the op was invalid.
+fn live_node<'a>(tree: &'a Tree, conflict: &Conflict) -> Option<Node<'a>> {
+    let is_invalid = matches!(conflict.kind, ConflictKind::InvalidOp { .. });
+    tree.node(conflict.node)
+        .filter(|node| node.live && !is_invalid)
 }
 
 struct Describer<'a> {
@@ -143,9 +150,12 @@ struct Describer<'a> {
 impl Describer<'_> {
     fn describe(&self, conflict: &Conflict) -> ConflictReport {
         let path = self.tree.last_path(conflict.node).unwrap_or_default();
-        let is_live = owner(self.tree, conflict) != ROOT;
+        let is_live = live_node(self.tree, conflict).is_some();
         let word = path_word(&path);
-        let keep = format!("hub touch {}", if is_live { &word } else { "." });
+        let keep = match settling_path(self.tree, conflict, &path) {
+            "" => "hub touch .".to_owned(),
+            _ => format!("hub touch {word}"),
+        };
         let mut resolve = vec![step("keep it as it is", keep)];
         let remove = step("delete it", format!("hub rm {word}"));
         let show_op = |op: OpId| format!("hub show {}", short_id(&op.into()));

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clock::UnixTime;
 use hub_core::{
-    Checkpoint, Frontier, Labels, PrivateLabels, ReplicaId, ResolveError, VersionIndex, Visibility,
+    Checkpoint, Frontier, Labels, PrivateLabels, ResolveError, VersionIndex, Visibility,
 };
-use sha2::{Digest, Sha256};
 
 use super::{Location, Repository};
 use crate::console::short_id;
 use crate::fs::{StateError, read_state, write_state};
+use crate::space::checkpoint_author;
 
 const FILE: &str = "labels";
 const FORMAT: &str = "hub/labels/1";
@@ -93,13 +93,10 @@ impl Repository {
 
     /// Adds a private checkpoint of the version that is checked out.
     pub(crate) fn add_checkpoint(&mut self, message: &str) -> Result<()> {
-        // Replica ids last for one batch only, so the author is derived from the account.
-        let mut author = [0; 16];
-        author.copy_from_slice(&Sha256::digest(self.login.account())[..16]);
         let checkpoint = Checkpoint {
             message: message.to_owned(),
             frontier: self.index.base().clone(),
-            author: ReplicaId::from_bytes(author),
+            author: checkpoint_author(self.login.account()),
             note: None,
         };
         let mut labels = self.labels()?;

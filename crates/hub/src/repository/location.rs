@@ -48,10 +48,14 @@ impl Location {
     /// Finds the working directory that contains the current directory.
     pub(crate) fn discover() -> Result<Location> {
         let current = env::current_dir().context("cannot find the current directory")?;
-        let mut ancestors = current.ancestors();
-        let root = ancestors.find(|path| path.join(STATE_DIRECTORY).is_dir());
-        let root = root.context("not in a hub working directory: run `hub init` or `hub clone`")?;
-        Ok(Location::new(root.to_owned()))
+        Location::containing(&current)
+            .context("not in a hub working directory: run `hub init` or `hub clone`")
+    }
+
+    /// Finds the innermost working directory at or above `path`.
+    pub(crate) fn containing(path: &Path) -> Option<Location> {
+        let root = (path.ancestors()).find(|path| path.join(STATE_DIRECTORY).is_dir())?;
+        Some(Location::new(root.to_owned()))
     }
 
     pub(crate) fn worktree(&self) -> &Worktree {
@@ -163,21 +167,14 @@ impl Login {
         may_create: bool,
         console: &Console,
     ) -> Result<(Login, Option<String>)> {
-        let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
-        let variable = |name| variable(name).map(PathBuf::from);
-        let default_folder = || {
-            let base = variable("XDG_DATA_HOME").filter(|path| path.is_absolute());
-            let base = base.or_else(|| Some(env::home_dir()?.join(".local/share")))?;
-            Some(base.join("holdfast/member"))
-        };
         // A repeated clone keeps its account.
         let old = location.read_config()?;
         let folder = args.folder.clone().or_else(|| Some(old.clone()?.folder));
-        let folder = folder.or_else(|| variable("HOLDFAST_MEMBER"));
-        let folder = folder.or_else(default_folder);
+        let folder = folder.or_else(DataFolder::default_path);
         let account = args.account.clone().or_else(|| Some(old.clone()?.account));
-        let state = args.state.clone().or_else(|| old?.state);
-        let state = state.or_else(|| variable("HOLDFAST_MEMBER_STATE"));
+        let state = args.state.clone().or_else(|| old.clone()?.state);
+        let variable = env::var_os("HOLDFAST_MEMBER_STATE").filter(|value| !value.is_empty());
+        let state = state.or(variable.map(PathBuf::from));
         let mut config = Config {
             folder: normalize(&folder.context("cannot find the home directory: set --folder")?)?,
             state: optional_path(state.as_deref())?,
@@ -193,8 +190,19 @@ impl Login {
                  another directory, or set --folder and --state"
             );
         }
-        let flags = folder_args(&config, account, args, console);
         let data = DataFolder::new(&config.folder, &location.state_path("state"))?;
+        if let Some(old) = &old {
+            let selected = data.select(account.as_deref());
+            ensure!(
+                selected.is_ok_and(|selected| selected.did().to_string() == old.account),
+                "{:?} is the working directory of another account, {} in {:?}: clone into a new \
+                 directory, or select that account with --folder and --account",
+                location.root(),
+                old.account,
+                old.folder
+            );
+        }
+        let flags = folder_args(&config, account, args, console);
         let is_new = may_create && data.accounts()?.is_empty();
         let account = match is_new {
             true => with_notices(console, |out| flags.open_or_create(None, false, out))?

@@ -102,7 +102,7 @@ impl Repository {
         if self.is_removed() {
             warnings.push(super::sync::REMOVED.to_owned());
         }
-        let has_host = !self.nodes()?.is_empty();
+        let has_host = !self.nodes()?.is_empty() || !self.account_hosts()?.is_empty();
         Ok(Summary {
             space: self.login.space()?.to_string(),
             target,

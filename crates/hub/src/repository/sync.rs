@@ -219,6 +219,12 @@ impl Repository {
         Ok(nodes_to_dial(&entry, &self.replica))
     }
 
+    /// Returns the URLs of the account's hosts. A new space gets them with its first sync.
+    pub(crate) fn account_hosts(&mut self) -> Result<Vec<String>> {
+        let hosts = self.member.hosts()?.into_iter();
+        Ok(hosts.map(|host| host.url).collect())
+    }
+
     pub(super) fn is_removed(&self) -> bool {
         let account = self.replica.device().account().did();
         let mut history = self.replica.gatekeeper().history();

@@ -180,8 +180,11 @@ impl Watcher<'_> {
                 repository.resume_checkout()?;
                 self.resuming.reset();
             }
-            records.extend(self.record(&mut repository)?);
-            self.update(&mut repository)?;
+            // Both would resume too, and end the session before it can download a missing pack.
+            if !self.resuming.has_failed() {
+                records.extend(self.record(&mut repository)?);
+                self.update(&mut repository)?;
+            }
             if !records.is_empty() {
                 repository.replica.sync_mirrors()?;
             }
@@ -246,6 +249,11 @@ impl Watcher<'_> {
         let started = Instant::now();
         let recording = match repository.record() {
             Err(error) if error.is::<Unstable>() => None,
+            // A viewer stays connected, to receive updates.
+            Err(error) if matches!(error.downcast_ref(), Some(SpaceError::ReadOnly)) => {
+                self.report_error(self.login.console.explain(error));
+                return Ok(Vec::new());
+            }
             recording => Some(recording?),
         };
         self.recording.reset();

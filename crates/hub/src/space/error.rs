@@ -34,9 +34,12 @@ pub enum SpaceError {
     /// Other members would exclude the new batch, so it was not written.
     #[error("the change was not recorded because {0}")]
     InvalidBatch(#[from] Defect),
-    /// A record could not be written.
+    /// The account has no role that allows writing, as after a view-only invite.
+    #[error("nothing was recorded, because this account has read-only access")]
+    ReadOnly,
+    /// A record could not be written for another reason.
     #[error(transparent)]
-    Write(#[from] WriteError),
+    Write(WriteError),
     /// A pack could not be stored.
     #[error(transparent)]
     File(#[from] FileError),
@@ -49,6 +52,15 @@ pub enum SpaceError {
     /// Reading or writing content failed.
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+impl From<WriteError> for SpaceError {
+    fn from(error: WriteError) -> SpaceError {
+        match error {
+            WriteError::NotMember | WriteError::NotGranted { .. } => SpaceError::ReadOnly,
+            error => SpaceError::Write(error),
+        }
+    }
 }
 
 /// The reason that every member excludes a batch.

@@ -72,6 +72,11 @@ pub(super) fn derive_replica_id(
     )
 }
 
+/// Returns the author of an account's checkpoints. Other replica ids last for one batch only.
+pub fn checkpoint_author(account: &str) -> ReplicaId {
+    truncate(Sha256::new_with_prefix(account))
+}
+
 fn truncate(hasher: Sha256) -> ReplicaId {
     let digest = hasher.finalize();
     ReplicaId::from_bytes(std::array::from_fn(|index| digest[index]))

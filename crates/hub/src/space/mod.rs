@@ -22,11 +22,11 @@ use std::path::PathBuf;
 
 use clock::UnixTime;
 use hub_core::{BlobId, Frontier, History, Labels, OpId, ReplicaId};
-use member::replica::Replica;
+use member::replica::{Replica, Write};
 use serde::{Deserialize, Serialize};
 
 pub use error::{Defect, Missing, SpaceError, Waiting, Warning};
-pub use format::RecordId;
+pub use format::{RecordId, checkpoint_author};
 pub use pack::BlobReader;
 pub use rescue::{Cause, RescuePlan};
 pub use write::{BatchWriter, SealedBatch};
@@ -145,6 +145,15 @@ impl Batch {
     fn has_content(&self) -> bool {
         self.op_count > 0 || self.label.is_some()
     }
+}
+
+/// Checks that this device may write a batch, without writing anything.
+///
+/// # Errors
+/// [`SpaceError::ReadOnly`] or [`SpaceError::Write`].
+pub fn check_writable(replica: &mut Replica) -> Result<(), SpaceError> {
+    let write = Write::new(format::COLLECTION, None, Some("".into()));
+    Ok(replica.prepare(write, UnixTime::now()).map(drop)?)
 }
 
 /// The effect of a [`refresh`](Store::refresh) on head.

@@ -14,7 +14,8 @@ use minca_record::files::file_refs;
 use minca_record::version::Version;
 
 use super::format::{
-    COLLECTION, Label, Manifest, Record, decode, derive_replica_id, provisional_id,
+    COLLECTION, Label, Manifest, Record, checkpoint_author, decode, derive_replica_id,
+    provisional_id,
 };
 use super::pack::{BlobIndex, BlobReader, Pack};
 use super::{Batch, Changes, Defect, Missing, RecordId, SpaceError, Store, Waiting, Warning};
@@ -305,7 +306,11 @@ impl Store {
             last_ops.extend(batch.last_op);
             bases.extend(batch.base.iter());
             match batch.label.clone() {
-                Some(Label::Checkpoint(checkpoint)) => self.labels.receive_checkpoint(checkpoint),
+                Some(Label::Checkpoint(mut checkpoint)) => {
+                    // The publisher could name any author.
+                    checkpoint.author = checkpoint_author(&batch.author);
+                    self.labels.receive_checkpoint(checkpoint);
+                }
                 Some(Label::Move(record)) => self.labels.receive_move(record, &batch.author),
                 None => {}
             }

@@ -82,7 +82,7 @@ impl Store {
     /// [adopts](Store::adopt) their packs. Returns the new records.
     ///
     /// # Errors
-    /// [`SpaceError::Write`] if the device key or the account cannot write.
+    /// [`SpaceError::ReadOnly`], or [`SpaceError::Write`] if the device key cannot write.
     pub fn rescue(
         &mut self,
         replica: &mut Replica,
@@ -129,9 +129,7 @@ impl Store {
         }
         let batch = self.begin(replica, &Frontier::default())?;
         match self.write_batch(replica, batch, manifest, now) {
-            Err(SpaceError::Write(
-                WriteError::NotMember | WriteError::NotGranted { .. } | WriteError::Withdrawn,
-            )) => Ok(Vec::new()),
+            Err(SpaceError::ReadOnly | SpaceError::Write(WriteError::Withdrawn)) => Ok(Vec::new()),
             result => result,
         }
     }

@@ -602,7 +602,8 @@ fn a_copied_device_rescues_both_branches_and_their_labels() {
     copy.pull(&mut founder);
     original.record(&[("original", &noise(1, 40_000))]);
     copy.record(&[("copy", &noise(2, 40_000))]);
-    let label = checkpoint(copy.store.head());
+    let mut label = checkpoint(copy.store.head());
+    label.author = checkpoint_author(&founder.account());
     (copy
         .store
         .publish_checkpoint(&mut copy.replica, &label, now()))
@@ -631,6 +632,8 @@ fn a_copied_device_rescues_both_branches_and_their_labels() {
     founder.pull(&mut copy);
     assert_eq!(founder.names(), ["copy", "original"]);
     assert_eq!(founder.store.warnings(), []);
+    // The signer replaces the claimed author.
+    label.author = checkpoint_author(&copy.account());
     let checkpoints = founder.store.labels().checkpoints(founder.store.history());
     assert_eq!(checkpoints, [(&label, hub_core::Visibility::Published)]);
 }
