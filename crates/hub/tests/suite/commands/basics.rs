@@ -64,6 +64,24 @@ fn clone_refuses_other_files_and_can_be_repeated() {
     assert_eq!(fs::read_dir(&third.root).unwrap().count(), 1);
     let other = text(&third.json(&["init"])["space"]);
     assert_contains(&second.error(&["clone", &other]), "another space");
+
+    let elsewhere = first.sibling("elsewhere");
+    elsewhere.run(&["init", "--folder", "../account"]);
+    let error = second.error(&["clone", &space, "--folder", "../account"]);
+    assert_contains(&error, "working directory of another account");
+}
+
+#[test]
+fn a_nested_working_directory_causes_a_warning_and_its_state_is_not_synced() {
+    let outer = Directory::with_files(&["inner/a"]);
+    let output = outer.output(&["init", "inner"]);
+    assert!(output.status.success());
+    assert_contains(
+        str::from_utf8(&output.stderr).unwrap(),
+        "also syncs these files",
+    );
+    outer.sync();
+    assert_eq!(outer.run(&["ls"]), "inner/\ninner/a\n");
 }
 
 #[test]

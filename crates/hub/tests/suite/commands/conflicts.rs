@@ -125,25 +125,36 @@ fn moves_that_form_a_cycle() {
 }
 
 #[test]
-fn an_edit_that_two_deletes_drop_stays_readable() {
-    for (choice, outcome) in [&[][..], &["a=edited"]].into_iter().enumerate() {
-        let (first, second) = Directory::pair(&["a"]);
-        let third = first.sibling("third");
-        third.run(&["clone", &text(&first.status()["space"])]);
-        first.run(&["rm", "a"]);
-        second.run(&["rm", "a"]);
-        third.write("a", "edited");
-        third.sync();
-        let conflicts = &third.status()["conflicts"];
-        assert_eq!(column(conflicts, "kind"), ["edit-not-revived"]);
-        assert_eq!(
-            third.shell(&text(&conflicts[0]["show"][2]["command"])),
-            "edited"
-        );
-        third.shell(&text(&conflicts[0]["resolve"][choice]["command"]));
-        assert_eq!(third.status()["conflicts"], json!([]));
-        assert_eq!(third.files(), outcome);
+fn taking_the_other_side_first_records_an_unrecorded_edit() {
+    let (first, _second, conflict) = conflict(&["a"], ["printf 1 > a", "printf 2 > a"]);
+    first.write("a", "unrecorded");
+    first.shell(&text(&conflict["resolve"][1]["command"]));
+    assert_eq!(first.files(), ["a=1"]);
+    let parent = text(&first.json(&["show", "head"])["parent"]);
+    assert_eq!(first.run(&["cat", "a", "--at", &parent]), "unrecorded");
+}
+
+#[test]
+fn edits_that_two_deletes_drop_stay_readable_until_each_is_resolved() {
+    let (first, second) = Directory::pair(&["a", "b", "c"]);
+    let third = first.sibling("third");
+    third.run(&["clone", &text(&first.status()["space"])]);
+    for directory in [&first, &second] {
+        directory.shell("rm a b c; hub record");
     }
+    third.shell("for f in a b c; do printf edited-$f > $f; done; hub sync; hub touch .");
+    let conflicts = &third.status()["conflicts"];
+    assert_eq!(column(conflicts, "kind"), ["edit-not-revived"; 3]);
+    let run = |row: usize, list: &str, step: usize| {
+        third.shell(&text(&conflicts[row][list][step]["command"]))
+    };
+    assert_eq!(run(0, "show", 2), "edited-a");
+    for (row, choice) in [0, 1, 0].into_iter().enumerate() {
+        run(row, "resolve", choice);
+        let open = column(&third.status()["conflicts"], "path");
+        assert_eq!(open, ["b", "c"][row..]);
+    }
+    assert_eq!(third.files(), ["b=edited-b"]);
 }
 
 #[test]

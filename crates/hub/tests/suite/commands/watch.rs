@@ -105,6 +105,8 @@ async fn a_pinned_tree_is_left_alone_until_it_returns_to_head() {
     second.run(&["touch", "remote"]);
     let head = second.sync();
     eventually_eq!(first.status()["head"], Value::from(&*head));
+    eventually_eq!(watcher.count("error"), 1);
+    assert_contains(&first.read("../first.log").unwrap(), "while pinned");
     assert_eq!(first.files(), ["a=a", "local="]);
 
     first.run(&["checkout"]);

@@ -10,6 +10,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
 
+use member::folder::MemberFolder;
+use member::replica::Replica;
+use minca_record::content_id::ContentId;
+use minca_record::files::FileId;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
@@ -145,7 +149,8 @@ impl Device {
     /// Overrides every variable that could lead `command` to the real home directory.
     pub fn isolate(&self, mut command: Command) -> Command {
         command.env("HOME", &self.home);
-        command.env("HOLDFAST_MEMBER", self.home.join("member"));
+        command.env_remove("HOLDFAST_MEMBER");
+        command.env("XDG_DATA_HOME", &self.home);
         command.env("HOLDFAST_MEMBER_STATE", self.home.join("state"));
         command.env("HOLDFAST_PASSPHRASE", "");
         command
@@ -167,6 +172,33 @@ impl Device {
     #[track_caller]
     pub fn member(&self, arguments: &[&str]) -> Vec<u8> {
         output(self.isolate(holdfast()).arg("member").args(arguments))
+    }
+
+    pub fn data_folder(&self) -> PathBuf {
+        self.home.join("holdfast/member")
+    }
+
+    pub fn account(&self) -> String {
+        let config: Value = serde_json::from_str(&self.read(".hub/config").unwrap()).unwrap();
+        text(&config["account"])
+    }
+
+    pub fn space(&self) -> String {
+        text(&self.run(&["status"])["space"])
+    }
+
+    /// Opens the space as `holdfast member` would. The replica is valid while the folder is open.
+    pub fn open_replica(&self) -> (MemberFolder, Replica) {
+        let space = ContentId::parse(&self.space()).unwrap();
+        let folder = MemberFolder::open(&self.data_folder(), &self.home.join("state"), None);
+        let folder = folder.unwrap();
+        let replica = folder.replica(&folder.space(space).unwrap()).unwrap();
+        (folder, replica)
+    }
+
+    /// Removes the account of `other` from the space, without syncing.
+    pub fn remove(&self, other: &Device) {
+        self.member(&["remove", &other.account(), "--space", &self.space()]);
     }
 
     /// Syncs, and returns the resulting version.
@@ -222,14 +254,18 @@ impl Device {
 
     /// Starts `hub watch`, and waits until it is connected.
     pub fn watch(&self) -> Watcher {
+        let watcher = self.spawn_watch();
+        watcher.wait_for("connected");
+        watcher
+    }
+
+    pub fn spawn_watch(&self) -> Watcher {
         let mut command = self.command(&["watch", "--json"]);
         let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
         let lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let (sender, events) = sync_channel(10_000);
         std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|l| sender.send(l)));
-        let watcher = Watcher { process, events };
-        watcher.wait_for("connected");
-        watcher
+        Watcher { process, events }
     }
 }
 
@@ -240,13 +276,13 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// Consumes events up to the next one of this kind.
+    /// Consumes events up to the next one of this kind, and returns it.
     #[track_caller]
-    pub fn wait_for(&self, kind: &str) {
+    pub fn wait_for(&self, kind: &str) -> String {
         let mut skipped = Vec::new();
         while let Ok(line) = self.events.recv_timeout(TIMEOUT) {
             if serde_json::from_str::<Value>(&line).unwrap()["event"] == kind {
-                return;
+                return line;
             }
             skipped.push(line);
             assert!(skipped.len() < 1_000, "no {kind} event in {skipped:#?}");
@@ -309,6 +345,13 @@ pub fn failure(command: &mut Command) -> String {
     let output = command.output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{command:?}: {output:?}");
     String::from_utf8(output.stderr).unwrap()
+}
+
+/// The copies of packs below `directory`.
+pub fn packs(directory: &Path) -> Vec<PathBuf> {
+    let mut files = testkit::files_below(directory);
+    files.retain(|file| FileId::parse(file.file_name().unwrap().to_str().unwrap()).is_some());
+    files
 }
 
 pub fn copy_directory(from: &Path, to: &Path) {

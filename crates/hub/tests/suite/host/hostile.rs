@@ -7,17 +7,12 @@ use std::os::unix::fs::symlink;
 use clock::UnixTime;
 use hub::space::Store;
 use hub_core::{Frontier, Kind, Op, OpId, Payload, ROOT};
-use member::folder::MemberFolder;
-use minca_record::content_id::ContentId;
 
-use super::fixture::{Device, Host, Tree, output, text};
+use super::fixture::{Device, Host, Tree, output};
 
 /// Writes a batch that creates these paths, whose names are not validated.
 fn forge_batch(device: &Device, paths: &[&[&str]]) {
-    let space = ContentId::parse(&text(&device.run(&["status"])["space"])).unwrap();
-    let [data, state] = ["member", "state"].map(|name| device.home.join(name));
-    let folder = MemberFolder::open(&data, &state, None).unwrap();
-    let mut replica = folder.replica(&folder.space(space).unwrap()).unwrap();
+    let (_folder, mut replica) = device.open_replica();
     let mut store = Store::open(device.home.join("snapshot"), &mut replica, &[]).unwrap();
     let mut batch = store.begin(&mut replica, &Frontier::default()).unwrap();
     let blob = store.add_blob(&mut replica, &mut batch, &mut &b"hostile"[..]);

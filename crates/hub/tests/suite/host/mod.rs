@@ -5,5 +5,6 @@ mod crashes;
 mod fixture;
 mod full_disk;
 mod hostile;
+mod members;
 mod replay;
 mod sync;

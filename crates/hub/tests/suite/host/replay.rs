@@ -221,10 +221,9 @@ fn write_on_a_copied_device(device: &Device, observer: &Device) {
 }
 
 /// Removes `member`, and checks that nothing passes between it and `owner` afterwards.
-fn remove_member(owner: &Device, member: &Device, account: &str) {
+fn remove_member(owner: &Device, member: &Device) {
     let before = converge(&[owner, member]);
-    let space = text(&owner.run(&["status"])["space"]);
-    owner.member(&["remove", account, "--space", &space]);
+    owner.remove(member);
     owner.write(&note("after-removal"), "secret");
     owner.sync();
 
@@ -257,13 +256,12 @@ fn three_devices_converge_on_the_history_of_this_repository() {
     let alice = host.init("alice");
     alice.write(&note("shared"), "initial");
     let bob = host.join("bob", &alice);
-    let carol = Device::new(host.path("carol"));
-    let carols_account = text(&carol.run(&["clone", &alice.invite()])["account"]);
+    let carol = host.join("carol", &alice);
 
     let mut source = Source::new(host.path("source"));
     let samples = replay(&mut source, [&alice, &bob, &carol]);
     write_on_a_copied_device(&bob, &alice);
-    remove_member(&alice, &carol, &carols_account);
+    remove_member(&alice, &carol);
     let tree = converge(&[&alice, &bob]);
 
     // The invite is older than the restore, so only the bucket can supply the clone. A short link

@@ -1,8 +1,10 @@
-//! The cost of many small files, `watch`, and copied or restored devices.
+//! The cost of many small files, `watch`, damaged packs, and copied or restored devices.
 
-use testkit::eventually_eq;
+use std::fs;
 
-use super::fixture::{Device, Host, copy_directory, noise, numbered_path};
+use testkit::{eventually, eventually_eq};
+
+use super::fixture::{Device, Host, copy_directory, failure, noise, numbered_path, output, packs};
 
 #[tokio::test]
 async fn ten_thousand_small_files_take_at_most_fifty_bucket_writes() {
@@ -48,13 +50,52 @@ async fn watch_carries_edits_both_ways_and_across_a_host_restart() {
     host.start_again();
     eventually_eq!(bob.read("from-alice").as_deref(), Some("offline"));
     eventually_eq!(alice.read("from-bob").as_deref(), Some("offline"));
-    std::fs::remove_file(bob.root.join("plan")).unwrap();
+    fs::remove_file(bob.root.join("plan")).unwrap();
     eventually_eq!(alice.read("plan").is_some(), false);
 
     drop(watchers);
     assert_eq!(alice.sync(), bob.sync());
     bob.assert_tree(&alice.tree());
     bob.assert_settled();
+}
+
+#[tokio::test]
+async fn sync_and_a_resuming_watch_download_a_damaged_pack_again() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    let bob = host.join("bob", &alice);
+    let content = noise("large", 40_000);
+    alice.write("large", &content);
+    alice.sync();
+    // The checkout fails after it has begun to change files.
+    bob.write(".hub/index.tmp/obstacle", "");
+    failure(&mut bob.command(&["sync"]));
+    fs::remove_dir_all(bob.root.join(".hub/index.tmp")).unwrap();
+    fs::remove_file(bob.root.join("large")).unwrap();
+    let damage = || {
+        let [pack] = &packs(&bob.root.join(".hub/state"))[..] else {
+            panic!("expected one pack");
+        };
+        fs::write(pack, vec![0; fs::read(pack).unwrap().len()]).unwrap();
+        // Otherwise the data folder would supply the pack.
+        for copy in packs(&bob.data_folder()) {
+            fs::remove_file(copy).unwrap();
+        }
+    };
+
+    damage();
+    let watcher = bob.spawn_watch();
+    // The checkout cannot resume until the watcher has connected.
+    watcher.wait_for("error");
+    eventually!(bob.root.join("large").exists());
+    drop(watcher);
+    bob.sync();
+    bob.assert_tree(&alice.tree());
+
+    damage();
+    assert!(failure(&mut bob.command(&["cat", "large"])).contains("run `hub sync`"));
+    bob.sync();
+    assert!(output(&mut bob.command(&["cat", "large"])) == content);
 }
 
 #[test]
@@ -88,8 +129,8 @@ fn a_device_restored_from_a_backup_keeps_what_it_had_synced_since() {
     alice.write("earlier", noise("earlier", 40_000));
     alice.sync();
 
-    std::fs::remove_dir_all(&alice.home).unwrap();
-    std::fs::rename(&backup, &alice.home).unwrap();
+    fs::remove_dir_all(&alice.home).unwrap();
+    fs::rename(&backup, &alice.home).unwrap();
     alice.write("later", "later");
     // Recording before the first sync forks the device key.
     alice.run(&["record"]);

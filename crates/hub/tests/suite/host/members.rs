@@ -1,0 +1,156 @@
+//! Recovered accounts, viewers and removed members.
+
+use std::fs::{self, File};
+
+use member::space::OpenedBody;
+use member::sync::gatekeeper::author_account;
+use serde_json::Value;
+use testkit::eventually_eq;
+
+use super::fixture::{Device, Host, failure, noise, output, packs, text};
+
+#[test]
+fn hub_uses_the_account_and_the_host_that_member_recovers() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("a", "a");
+    alice.sync();
+    let printed = alice.member(&["recovery-code", "--json"]);
+    let code = text(&serde_json::from_slice::<Value>(&printed).unwrap()["recoveryCode"]);
+    let file = host.path("code");
+    fs::write(&file, code + "\n").unwrap();
+
+    let mut laptop = Device::new(host.path("laptop"));
+    laptop.member(&[
+        "recover",
+        &host.url(),
+        "--passphrase-file",
+        file.to_str().unwrap(),
+    ]);
+    // This needs neither --folder nor a passphrase.
+    laptop.run(&["clone", &alice.space()]);
+    laptop.assert_tree(&alice.tree());
+
+    let created = String::from_utf8(output(&mut laptop.command(&["init", "../new"]))).unwrap();
+    assert!(
+        created.contains(&format!("host     {}", host.url())),
+        "{created}"
+    );
+    laptop.root = laptop.home.join("new");
+    assert_eq!(laptop.run(&["status"])["hasHost"], true);
+}
+
+#[tokio::test]
+async fn a_viewer_with_local_edits_receives_updates_and_can_become_an_editor() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("edited", "first");
+    let invited = alice
+        .command(&["invite", "--view", "--expires=36h"])
+        .output();
+    let invited = invited.unwrap();
+    let notice = String::from_utf8(invited.stderr).unwrap();
+    assert!(notice.contains("expires in 1 day 12 hours."), "{notice}");
+    let viewer = Device::new(host.path("viewer"));
+    viewer.run(&["clone", str::from_utf8(&invited.stdout).unwrap().trim()]);
+
+    let edit = noise("large enough for a pack", 40_000);
+    viewer.write("edited", &edit);
+    let error = failure(&mut viewer.command(&["record"]));
+    assert!(
+        error.contains("read-only") && error.contains("`hub clone INVITE .`"),
+        "{error}"
+    );
+    assert!(packs(&viewer.home).is_empty());
+
+    alice.write("other", "by sync");
+    alice.sync();
+    assert!(failure(&mut viewer.command(&["sync"])).contains("read-only"));
+    assert_eq!(viewer.read("other").unwrap(), "by sync");
+    let watcher = viewer.watch();
+    assert!(watcher.wait_for("error").contains("read-only"));
+    alice.write("other", "by watch");
+    alice.sync();
+    eventually_eq!(viewer.read("other").as_deref(), Some("by watch"));
+    drop(watcher);
+
+    viewer.run(&["clone", &alice.invite(), "."]);
+    alice.sync();
+    assert!(fs::read(alice.root.join("edited")).unwrap() == edit);
+}
+
+#[test]
+fn a_removed_member_cannot_decrypt_the_next_change_of_sync_or_watch() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("before", "before");
+    let [syncing, watching, removed] = ["bob", "carol", "dave"].map(|name| host.join(name, &alice));
+    alice.sync();
+
+    // The watcher waits for the lock, so its first scan is due as soon as it starts.
+    watching.write("by-watch", "secret");
+    let lock = File::open(watching.root.join(".hub/lock")).unwrap();
+    lock.lock().unwrap();
+    let watcher = watching.spawn_watch();
+    alice.remove(&removed);
+    alice.sync();
+    syncing.write("by-sync", "secret");
+    syncing.sync();
+    drop(lock);
+    watcher.wait_for("recorded");
+    watcher.wait_for("synced");
+    alice.sync();
+
+    let ((_folder, replica), (_other_folder, keys)) =
+        (alice.open_replica(), removed.open_replica());
+    let is_readable = [&alice, &syncing, &watching].map(|author| {
+        let account = author.account();
+        let mut batches = replica.store().versions_in("hub.batch");
+        let batch = batches.find(|batch| author_account(batch).unwrap().to_string() == account);
+        matches!(keys.space().open(batch.unwrap()), OpenedBody::Body(_))
+    });
+    assert_eq!(is_readable, [true, false, false]);
+}
+
+#[test]
+fn withdrawn_changes_stay_with_their_author_and_readable_for_their_receivers() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    let [bob, removed] = ["bob", "carol"].map(|name| host.join(name, &alice));
+    alice.sync();
+    removed.write("last", "withdrawn");
+    let version = removed.sync();
+    bob.sync();
+    alice.remove(&removed);
+    alice.sync();
+
+    bob.sync();
+    assert_eq!(bob.read("last"), None);
+    // Only the checkpoint still refers to the version.
+    fs::remove_file(bob.root.join(".hub/summary")).unwrap();
+    fs::remove_file(bob.root.join(".hub/snapshot")).ok();
+    let warnings = bob.run(&["warnings"]).to_string();
+    assert!(warnings.contains(&version[..12]), "{warnings}");
+    assert_eq!(
+        bob.run(&["show", &version[..12]])["changes"][0]["path"],
+        "last"
+    );
+    assert_eq!(
+        bob.run(&["cat", "last", "--at", &version])["text"],
+        "withdrawn"
+    );
+
+    // The host refuses the account, so the removal arrives through a mirror.
+    for device in [&alice, &removed] {
+        device.member(&["mirror", "add", host.path("mirror").to_str().unwrap()]);
+    }
+    let is_refused = ["record", "checkout", "sync"].map(|command| {
+        let output = removed.command(&[command]).output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        !output.status.success() && error.contains("hub: this account was removed")
+    });
+    assert_eq!(
+        (is_refused, removed.read("last").as_deref()),
+        ([true; 3], Some("withdrawn"))
+    );
+}
