@@ -1,6 +1,6 @@
 //! The fold of the sorted ops, maintained incrementally by undo and redo (hub §2.3, §2.4).
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::mem;
 use std::sync::Arc;
 
@@ -28,6 +28,20 @@ pub(crate) struct Slot {
     /// The step that last set the content.
     pub(crate) edited: Option<usize>,
     children: usize,
+}
+
+/// Returns the slot of a node.
+pub(crate) fn slot_of(slots: &[Slot], id: NodeId) -> Option<usize> {
+    match id {
+        ROOT => Some(ROOT_SLOT),
+        TRASH => Some(TRASH_SLOT),
+        // A new file's content usually follows its creation.
+        _ if slots.last()?.id == id => Some(slots.len() - 1),
+        _ => {
+            let found = slots[TRASH_SLOT + 1..].binary_search_by_key(&id, |slot| slot.id);
+            found.ok().map(|at| TRASH_SLOT + 1 + at)
+        }
+    }
 }
 
 /// An op and its effect, with the replaced values that an undo needs.
@@ -66,7 +80,6 @@ pub(crate) enum Effect {
 pub struct Fold {
     pub(crate) version: Frontier,
     pub(crate) slots: Vec<Slot>,
-    pub(crate) slot_of: HashMap<NodeId, usize>,
     pub(crate) steps: Vec<Step>,
 }
 
@@ -82,7 +95,6 @@ impl Fold {
         let mut fold = Self {
             version: Frontier::default(),
             slots: Vec::new(),
-            slot_of: HashMap::new(),
             steps: Vec::new(),
         };
         fold.create(ROOT, Kind::Directory, ROOT_SLOT, "");
@@ -127,12 +139,16 @@ impl Fold {
     /// Derives the state and conflicts of the current version, in time linear in its size.
     /// `history` must have that version.
     pub fn tree(&self, history: &History) -> Tree {
-        let (slots, slot_of) = (self.slots.clone(), self.slot_of.clone());
-        Tree::new(history, self.version.clone(), slots, slot_of, &self.steps)
+        Tree::new(
+            history,
+            self.version.clone(),
+            self.slots.clone(),
+            &self.steps,
+        )
     }
 
     pub(crate) fn into_tree(self, history: &History) -> Tree {
-        Tree::new(history, self.version, self.slots, self.slot_of, &self.steps)
+        Tree::new(history, self.version, self.slots, &self.steps)
     }
 
     fn apply(&mut self, op: &Op) -> Result<Effect, InvalidOp> {
@@ -177,7 +193,6 @@ impl Fold {
             Effect::Invalid(_) | Effect::Cycle { .. } => {}
             Effect::Create => {
                 if let Some(slot) = self.slots.pop() {
-                    self.slot_of.remove(&slot.id);
                     self.slots[slot.parent].children -= 1;
                 }
             }
@@ -203,12 +218,11 @@ impl Fold {
     }
 
     fn target(&self, node: NodeId) -> Result<usize, InvalidOp> {
-        let slot = self.slot_of.get(&node);
-        slot.copied().ok_or(InvalidOp::UnknownNode)
+        slot_of(&self.slots, node).ok_or(InvalidOp::UnknownNode)
     }
 
     fn destination(&self, parent: NodeId, name: &str) -> Result<usize, InvalidOp> {
-        let slot = self.slot_of.get(&parent).copied();
+        let slot = slot_of(&self.slots, parent);
         check_destination(slot.map(|slot| self.slots[slot].kind), name)?;
         slot.ok_or(InvalidOp::UnknownParent)
     }
@@ -230,7 +244,6 @@ impl Fold {
     }
 
     fn create(&mut self, id: NodeId, kind: Kind, parent: usize, name: &str) {
-        self.slot_of.insert(id, self.slots.len());
         self.slots.push(Slot {
             id,
             kind,

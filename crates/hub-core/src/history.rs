@@ -1,6 +1,6 @@
 //! The causally closed op set, and the algebra of its versions (hub §3.1–3.3, §4.3).
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::graph::Graph;
 use crate::{Fold, Frontier, NodeId, Op, OpId, Rejection, ReplicaId, Tree};
@@ -26,7 +26,9 @@ pub enum Relation {
 #[derive(Clone, Debug, Default)]
 pub struct History {
     ops: Vec<Op>,
-    positions: HashMap<OpId, usize>,
+    /// The position of the first op of each run. A run's ops are adjacent, and have one replica and
+    /// consecutive counters.
+    runs: BTreeMap<(ReplicaId, u64), usize>,
     graph: Graph,
     heads: BTreeSet<OpId>,
 }
@@ -40,7 +42,6 @@ impl History {
     /// Allocates room for `additional` more ops.
     pub fn reserve(&mut self, additional: usize) {
         self.ops.reserve(additional);
-        self.positions.reserve(additional);
     }
 
     /// Adds an op whose dependencies are all present. Returns `false` for a duplicate. An error
@@ -58,7 +59,11 @@ impl History {
         for dep in op.deps.iter() {
             self.heads.remove(dep);
         }
-        self.positions.insert(op.id, self.ops.len());
+        let OpId { counter, replica } = op.id;
+        let previous = counter.checked_sub(1).map(|at| OpId::new(at, replica));
+        if self.ops.last().is_none_or(|last| Some(last.id) != previous) {
+            self.runs.insert((replica, counter), self.ops.len());
+        }
         self.ops.push(op);
         Ok(true)
     }
@@ -179,11 +184,10 @@ impl History {
     }
 
     fn position(&self, id: OpId) -> Option<usize> {
-        // Most ops depend on the op that was inserted just before them.
-        match self.ops.last() {
-            Some(last) if last.id == id => Some(self.ops.len() - 1),
-            _ => self.positions.get(&id).copied(),
-        }
+        let mut runs = self.runs.range((id.replica, 0)..=(id.replica, id.counter));
+        let (&(_, first), &start) = runs.next_back()?;
+        let at = start.checked_add(usize::try_from(id.counter - first).ok()?)?;
+        (self.ops.get(at)?.id == id).then_some(at)
     }
 
     fn resolve(&self, ids: &[OpId]) -> Result<Vec<usize>, MissingOp> {

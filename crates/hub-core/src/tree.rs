@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::fold::{Effect, ROOT_SLOT, Slot, Step, TRASH_SLOT};
+use crate::fold::{Effect, ROOT_SLOT, Slot, Step, TRASH_SLOT, slot_of};
 use crate::projection::suffixed_name;
 use crate::{
     BlobId, Conflict, ConflictKind, Entry, Frontier, History, Kind, MAX_PATH_BYTES, NodeId,
@@ -29,7 +29,6 @@ pub struct Node<'a> {
 pub struct Tree {
     version: Frontier,
     slots: Vec<Slot>,
-    slot_of: HashMap<NodeId, usize>,
     live: Vec<bool>,
     /// The live slots except the root, sorted by parent, name and id.
     siblings: Vec<usize>,
@@ -45,7 +44,6 @@ impl Tree {
         history: &History,
         version: Frontier,
         mut slots: Vec<Slot>,
-        slot_of: HashMap<NodeId, usize>,
         steps: &[Step],
     ) -> Self {
         let mut found = Vec::new();
@@ -60,8 +58,8 @@ impl Tree {
         let rewrites = conflict::rewrites(history, steps, &found);
         let mut conflicts: Vec<_> = (found.into_iter())
             .map(|(node, kind)| {
-                let slot = slot_of.get(&node).filter(|&&slot| live[slot]);
-                let slot = slot.map(|&slot| &slots[slot]);
+                let slot = slot_of(&slots, node).filter(|&slot| live[slot]);
+                let slot = slot.map(|slot| &slots[slot]);
                 let settled = conflict::is_settled(history, steps, &rewrites, slot, &kind);
                 Conflict {
                     node,
@@ -74,7 +72,6 @@ impl Tree {
         Self {
             version,
             slots,
-            slot_of,
             live,
             siblings,
             suffixed,
@@ -90,7 +87,7 @@ impl Tree {
 
     /// The node with this id, live or not.
     pub fn node(&self, id: NodeId) -> Option<Node<'_>> {
-        self.slot_of.get(&id).map(|&slot| self.node_at(slot))
+        slot_of(&self.slots, id).map(|slot| self.node_at(slot))
     }
 
     /// All nodes, including deleted ones, the root and the trash.
@@ -112,7 +109,7 @@ impl Tree {
     /// Like [`path`](Self::path), but a deleted node is shown in the directory that last held it.
     /// For display only: the path may now belong to another node.
     pub fn last_path(&self, id: NodeId) -> Option<String> {
-        let mut slot = *self.slot_of.get(&id)?;
+        let mut slot = slot_of(&self.slots, id)?;
         let mut names = Vec::new();
         // Former parents can form a cycle.
         let mut deleted = HashSet::new();
@@ -161,8 +158,8 @@ impl Tree {
 
     /// Whether the node's last move was a delete, which an edit has undone.
     pub(crate) fn is_edit_revived(&self, id: NodeId) -> bool {
-        self.slot_of.get(&id).is_some_and(|slot| {
-            self.slots[*slot].parent != TRASH_SLOT && self.former_parents.contains_key(slot)
+        slot_of(&self.slots, id).is_some_and(|slot| {
+            self.slots[slot].parent != TRASH_SLOT && self.former_parents.contains_key(&slot)
         })
     }
 
