@@ -5,6 +5,10 @@ use std::process::ExitCode;
 use clap::Parser;
 use hub::commands::{Cli, run};
 
+/// Opening a large repository makes several small allocations per file.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     run(&Cli::parse())
 }

@@ -144,7 +144,7 @@ impl Repository {
         (recorded.index).replace_replica(provisional, batch.replica_id());
         worktree.prepare_index(&recorded.index)?;
         let records = (self.store).commit(&mut self.replica, batch, UnixTime::now())?;
-        worktree.promote_index()?;
+        worktree.promote_index(&recorded.index)?;
         self.index = recorded.index;
         // The ops may have changed the suffixes of colliding names.
         self.apply(&self.target(), false)?;

@@ -1,6 +1,7 @@
 //! The index: the version that the tree shows, and the node and cached metadata of each path on disk.
 
 use std::fmt;
+use std::ops::Range;
 use std::path::Path;
 
 use hub_core::{BlobId, Frontier, NodeId, ReplicaId};
@@ -8,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Target;
 use super::directory::is_mount_point;
+use super::names::join;
 use super::stat::Stat;
 
 /// Why a path of the base version is not on disk.
@@ -118,11 +120,45 @@ impl Index {
 
     /// The position of the entry with this path and kind.
     pub(super) fn find(&self, path: &str, is_directory: bool) -> Option<usize> {
-        let position = self
-            .entries
+        self.find_in(0..self.entries.len(), path, is_directory)
+    }
+
+    /// Like [`find`](Self::find), among the entries in `range`.
+    pub(super) fn find_in(
+        &self,
+        range: Range<usize>,
+        path: &str,
+        is_directory: bool,
+    ) -> Option<usize> {
+        let entries = &self.entries[range.clone()];
+        let at = entries
             .binary_search_by(|entry| entry.path.as_str().cmp(path))
             .ok()?;
-        (self.entries[position].is_directory() == is_directory).then_some(position)
+        (entries[at].is_directory() == is_directory).then_some(range.start + at)
+    }
+
+    /// The positions of the entries below `directory`, which is empty for the root.
+    pub(super) fn range_below(&self, directory: &str) -> Range<usize> {
+        let prefix = join(directory, "");
+        let start = self.entries.partition_point(|entry| entry.path < prefix);
+        let count = self.entries[start..].partition_point(|entry| entry.path.starts_with(&prefix));
+        start..start + count
+    }
+
+    /// Pairs each entry with the one in `other` that has the same path and kind.
+    pub(super) fn paired_with<'a>(
+        &'a self,
+        other: &'a Index,
+    ) -> impl Iterator<Item = (&'a Entry, Option<&'a Entry>)> {
+        let mut others = other.entries.iter().peekable();
+        self.entries.iter().map(move |entry| {
+            while others.next_if(|other| other.path < entry.path).is_some() {}
+            let same = others.next_if(|other| other.path == entry.path);
+            (
+                entry,
+                same.filter(|same| same.is_directory() == entry.is_directory()),
+            )
+        })
     }
 
     /// Whether `path` was a mount point and no longer is, so that its contents are hidden rather than deleted.

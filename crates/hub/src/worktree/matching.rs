@@ -38,10 +38,25 @@ impl Matching {
     }
 
     /// Whether the item's directory or name differs from that of its entry.
-    pub(super) fn is_moved(&self, index: &Index, item: &Item, entry: usize) -> bool {
-        self.old_parent(index, item)
-            .map(|parent| (parent, split(&item.path).1))
-            != Some(split(&index.entries[entry].path))
+    pub(super) fn is_moved(
+        &self,
+        index: &Index,
+        items: &[Item],
+        item: usize,
+        entry: usize,
+    ) -> bool {
+        !self.is_in_place(items, item)
+            && (self.old_parent(index, &items[item]))
+                .map(|parent| (parent, split(&items[item].path).1))
+                != Some(split(&index.entries[entry].path))
+    }
+
+    /// Whether the item and its directory are paired with the entries at their own paths. This common case needs no
+    /// comparison of paths.
+    fn is_in_place(&self, items: &[Item], item: usize) -> bool {
+        let has_own_entry =
+            |at: usize| items[at].tracked.is_some() && self.entry_of[at] == items[at].tracked;
+        has_own_entry(item) && items[item].parent.is_none_or(has_own_entry)
     }
 
     /// The indexed path of the item's directory, unless that is new.
@@ -85,7 +100,7 @@ impl Matching {
 
     fn pair_by_position(&mut self, index: &Index, items: &[Item]) {
         for first in 0..items.len() {
-            let mut next = Some(first);
+            let mut next = (!self.is_in_place(items, first)).then_some(first);
             while let Some(position) = next.take() {
                 let item = &items[position];
                 let (parent, name) = split(&item.path);

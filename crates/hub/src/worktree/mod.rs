@@ -163,10 +163,10 @@ impl Worktree {
         )?)
     }
 
-    /// Makes the prepared index current, once its ops are committed.
-    pub fn promote_index(&self) -> Result<(), Error> {
+    /// Makes the prepared `index` current, once its ops are committed.
+    pub fn promote_index(&self, index: &Index) -> Result<(), Error> {
         fs::rename(&self.state_path(NEXT_INDEX), &self.state_path(INDEX))?;
-        self.save_base(&self.load_index()?)
+        self.save_base(index)
     }
 
     /// After an interrupted record, promotes the prepared index if its base was committed, and otherwise discards it.
@@ -174,7 +174,7 @@ impl Worktree {
         let path = self.state_path(NEXT_INDEX);
         match fs::read_state::<Index>(&path, INDEX_FORMAT) {
             Ok(None) => Ok(()),
-            Ok(Some(index)) if is_committed(index.base()) => self.promote_index(),
+            Ok(Some(index)) if is_committed(index.base()) => self.promote_index(&index),
             Ok(Some(_)) | Err(StateError::Damaged { .. }) => Ok(fs::remove(&path)?),
             Err(error) => Err(error.into()),
         }

@@ -106,7 +106,7 @@ impl Plan {
             },
         };
         planner.plan_removals(&wanted)?;
-        planner.plan_additions(wanted)?;
+        planner.plan_additions(&wanted)?;
         if planner.refused.is_empty() {
             return Ok(planner.plan);
         }
@@ -274,13 +274,14 @@ struct Planner<'a> {
 impl Planner<'_> {
     fn plan_removals(&mut self, wanted: &Index) -> Result<(), Error> {
         let old = self.old;
-        let tracked = old
-            .entries
+        let removed = old.paired_with(wanted).filter(|(_, new)| new.is_none());
+        let kept = old
+            .kept
             .iter()
-            .map(|entry| (&entry.path, (!entry.is_directory()).then_some(entry)));
-        let mut unwanted: Vec<_> = tracked
-            .chain(old.kept.iter().map(|path| (path, None)))
-            .filter(|(path, file)| wanted.find(path, file.is_none()).is_none())
+            .filter(|path| wanted.find(path, true).is_none());
+        let mut unwanted: Vec<_> = removed
+            .map(|(entry, _)| (&entry.path, (!entry.is_directory()).then_some(entry)))
+            .chain(kept.map(|path| (path, None)))
             .collect();
         unwanted.sort_by_key(|(path, _)| *path);
         for (path, file) in unwanted.into_iter().rev() {
@@ -306,18 +307,13 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn plan_additions(&mut self, wanted: Index) -> Result<(), Error> {
+    fn plan_additions(&mut self, wanted: &Index) -> Result<(), Error> {
         let old = self.old;
-        let tracked = |entry: &Entry| {
-            old.find(&entry.path, entry.is_directory())
-                .map(|position| &old.entries[position])
-        };
         // The directories above a changed path are examined too, since they may have been deleted or replaced.
         let mut changed = HashSet::new();
-        for entry in wanted
-            .entries
-            .iter()
-            .filter(|entry| tracked(entry).is_none_or(|old| old.blob != entry.blob))
+        for (entry, _) in wanted
+            .paired_with(old)
+            .filter(|(entry, old)| old.is_none_or(|old| old.blob != entry.blob))
         {
             for path in ancestors(&entry.path) {
                 if !changed.insert(path) {
@@ -325,11 +321,15 @@ impl Planner<'_> {
                 }
             }
         }
-        self.plan.index.unmaterialized = wanted.unmaterialized;
+        self.plan
+            .index
+            .unmaterialized
+            .clone_from(&wanted.unmaterialized);
+        self.plan.index.entries.reserve(wanted.entries.len());
         let (mut created, mut skipped) = (HashSet::new(), HashSet::new());
-        for entry in &wanted.entries {
+        for (entry, tracked) in wanted.paired_with(old) {
             let (path, parent) = (entry.path.as_str(), split(&entry.path).0);
-            let action = match tracked(entry) {
+            let action = match tracked {
                 _ if skipped.contains(parent) => Action::Skip,
                 Some(old) if !changed.contains(path) && !self.was_removed(entry) => {
                     Action::Keep(old.stat)

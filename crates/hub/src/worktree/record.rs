@@ -91,7 +91,7 @@ impl Scan<'_> {
             let node = match self.matching.entry_of[position] {
                 Some(entry) => {
                     let node = self.index.entries[entry].node;
-                    if self.matching.is_moved(self.index, item, entry) {
+                    if self.matching.is_moved(self.index, items, position, entry) {
                         draft
                             .move_to(node, parent, name)
                             .map_err(rejected(&item.path))?;

@@ -99,28 +99,24 @@ impl<'a> Scan<'a> {
 
     /// The unrecorded changes, sorted by path.
     pub fn changes(&self) -> Vec<Change> {
-        let present = self
-            .listing
-            .items
-            .iter()
-            .enumerate()
-            .filter_map(|(position, item)| {
-                let modified = self.contents[position] == Content::Different;
-                let kind = match self.matching.entry_of[position] {
-                    None => ChangeKind::Added,
-                    Some(entry) if self.matching.is_moved(self.index, item, entry) => {
-                        let from = self.index.entries[entry].path.clone();
-                        ChangeKind::Renamed { from, modified }
-                    }
-                    Some(_) if modified => ChangeKind::Modified,
-                    Some(_) => return None,
-                };
-                Some(Change {
-                    path: item.path.clone(),
-                    kind,
-                    is_directory: item.is_directory,
-                })
-            });
+        let items = &self.listing.items;
+        let present = items.iter().enumerate().filter_map(|(position, item)| {
+            let modified = self.contents[position] == Content::Different;
+            let kind = match self.matching.entry_of[position] {
+                None => ChangeKind::Added,
+                Some(entry) if self.matching.is_moved(self.index, items, position, entry) => {
+                    let from = self.index.entries[entry].path.clone();
+                    ChangeKind::Renamed { from, modified }
+                }
+                Some(_) if modified => ChangeKind::Modified,
+                Some(_) => return None,
+            };
+            Some(Change {
+                path: item.path.clone(),
+                kind,
+                is_directory: item.is_directory,
+            })
+        });
         let deleted = self.deleted.iter().map(|entry| Change {
             path: entry.path.clone(),
             kind: ChangeKind::Deleted,

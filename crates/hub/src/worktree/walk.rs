@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::fs::{self, DirEntry};
+use std::ops::Range;
 use std::path::Path;
 use std::{fmt, io};
 
@@ -179,9 +180,10 @@ struct Walker<'a> {
 impl Walker<'_> {
     fn list(&self, directory: Option<(usize, &Item)>, listing: &mut Listing) -> io::Result<()> {
         let directory_path = directory.map_or("", |(_, item)| &item.path);
+        let entries = self.index.range_below(directory_path);
         for child in fs::read_dir(self.root.join(directory_path))? {
             let child = child?;
-            if let Err(error) = self.visit(directory, &child, listing) {
+            if let Err(error) = self.visit(directory, entries.clone(), &child, listing) {
                 let path = join(directory_path, &child.file_name().to_string_lossy());
                 if error.kind() != io::ErrorKind::NotFound || self.index.node_at(&path).is_some() {
                     listing.skip(path, SkipReason::Unreadable(error.kind()));
@@ -191,9 +193,11 @@ impl Walker<'_> {
         Ok(())
     }
 
+    /// `entries` are the index's entries below the directory.
     fn visit(
         &self,
         directory: Option<(usize, &Item)>,
+        entries: Range<usize>,
         child: &DirEntry,
         listing: &mut Listing,
     ) -> io::Result<()> {
@@ -206,7 +210,7 @@ impl Walker<'_> {
         }
         let file_type = child.file_type()?;
         let is_directory = file_type.is_dir();
-        let tracked = self.index.find(&path, is_directory);
+        let tracked = self.index.find_in(entries, &path, is_directory);
         // A tracked file stays tracked when its directory is renamed.
         let was_tracked = || {
             let old_directory = self.directories.get(&directory?.stat.identity)?;
