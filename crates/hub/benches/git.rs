@@ -172,10 +172,17 @@ async fn run(files: usize) -> usize {
         [hub(&ours, &["record"]), git_commit(&theirs)]
     });
     report.compare("record of one edit, ms", 1.0, &edits);
+    let syncs = (0..RUNS).map(|run| {
+        write(0, &format!("synced edit {run}"));
+        let cost = hub(&ours, &["sync"]);
+        report.note_memory(0, cost);
+        cost.milliseconds
+    });
+    let sync = median(syncs.collect());
+    report.value("sync of one edit, ms", sync, None, None);
     let [hub_peak, git_peak] = report.peak_megabytes;
     report.value("peak memory, MB", hub_peak, Some(git_peak), Some(500.0));
 
-    ours.sync();
     clone.sync();
     let (_watchers, path) = ([ours.watch(), clone.watch()], numbered_path(0));
     let mut latencies = Vec::new();
