@@ -183,7 +183,7 @@ impl Repository {
     async fn download(&mut self, timeout: Duration) -> Result<()> {
         let mut result = Ok(());
         for node in self.nodes()? {
-            if self.store.missing_packs(&self.replica).is_empty() {
+            if self.store.missing_packs(&mut self.replica).is_empty() {
                 break;
             }
             result = async {

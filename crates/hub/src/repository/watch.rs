@@ -382,7 +382,7 @@ impl Watcher<'_> {
         if self.download.start()
             && !repository
                 .store
-                .missing_packs(&repository.replica)
+                .missing_packs(&mut repository.replica)
                 .is_empty()
         {
             return repository.fetch_packs(connection, FETCH_TIMEOUT).await;

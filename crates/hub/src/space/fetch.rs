@@ -52,17 +52,18 @@ impl Store {
     }
 
     /// Returns the packs that waiting batches need, and those that were removed as damaged.
-    pub fn missing_packs(&self, replica: &Replica) -> Vec<FileRef> {
+    pub fn missing_packs(&self, replica: &mut Replica) -> Vec<FileRef> {
         let applied = self.state.batches.values().flat_map(|batch| &batch.packs);
-        let removed =
-            applied.filter(|pack| !replica.sync().files().is_complete(&pack.reference().id));
+        let mut missing: BTreeSet<_> = applied.map(PackFile::reference).collect();
+        // Reading the pack reports an I/O error.
+        let files = replica.sync_mut().files_mut();
+        missing.retain(|pack| matches!(files.ensure_local(&pack.id), Ok(false)));
         let pending = self
             .pending
             .values()
             .flat_map(|batch| &batch.manifest.packs);
-        // The next refresh reports an I/O error.
         let absent = pending.filter(|pack| matches!(pack.is_local(replica), Ok(false)));
-        let missing: BTreeSet<_> = removed.chain(absent).map(PackFile::reference).collect();
+        missing.extend(absent.map(PackFile::reference));
         missing.into_iter().collect()
     }
 }

@@ -56,9 +56,9 @@ impl PackFile {
     }
 
     /// Returns whether the replica has the complete file, with the stated size.
-    pub(super) fn is_local(&self, replica: &Replica) -> Result<bool, SpaceError> {
-        let (files, id) = (replica.sync().files(), self.reference().id);
-        Ok(files.is_complete(&id)
+    pub(super) fn is_local(&self, replica: &mut Replica) -> Result<bool, SpaceError> {
+        let (files, id) = (replica.sync_mut().files_mut(), self.reference().id);
+        Ok(files.ensure_local(&id)?
             && files
                 .chunk_list(&id)?
                 .is_some_and(|list| list.size() == self.size))

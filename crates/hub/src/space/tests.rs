@@ -295,12 +295,12 @@ fn a_batch_beyond_every_limit_applies_only_when_complete() {
     assert_eq!(b.missing(), [Missing::Part]);
     b.receive(&parts[0]);
     b.refresh();
-    let packs = b.store.missing_packs(&b.replica);
+    let packs = b.store.missing_packs(&mut b.replica);
     assert_eq!(packs.len(), file_count(&versions));
     packs[1..].iter().for_each(|pack| b.copy_pack(&mut a, pack));
     assert_eq!(b.refresh(), Changes::default());
     assert_eq!(b.missing(), [Missing::Pack]);
-    assert_eq!(b.store.missing_packs(&b.replica), packs[..1]);
+    assert_eq!(b.store.missing_packs(&mut b.replica), packs[..1]);
     b.copy_pack(&mut a, &packs[0]);
     assert!(b.refresh().head_changed);
     assert_eq!(b.summary(), a.summary());
@@ -462,7 +462,7 @@ fn a_damaged_local_pack_is_fetched_again_without_blaming_its_author() {
     damage();
     b.pull_versions(&a);
     assert_eq!(b.store.warnings(), []);
-    assert_eq!(b.store.missing_packs(&b.replica), packs);
+    assert_eq!(b.store.missing_packs(&mut b.replica), packs);
     b.pull(&mut a);
     assert!(b.summary() == a.summary());
 
@@ -472,12 +472,12 @@ fn a_damaged_local_pack_is_fetched_again_without_blaming_its_author() {
     for _ in 0..2 {
         let result = b.store.reader(&mut b.replica).read(&blob, &mut io::sink());
         assert!(matches!(result, Err(SpaceError::DamagedPack(_))));
-        assert_eq!(b.store.missing_packs(&b.replica), packs);
+        assert_eq!(b.store.missing_packs(&mut b.replica), packs);
         b.reopen();
         assert_eq!(b.store.head(), a.store.head());
     }
     b.pull(&mut a);
-    assert!(b.summary() == a.summary() && b.store.missing_packs(&b.replica).is_empty());
+    assert!(b.summary() == a.summary() && b.store.missing_packs(&mut b.replica).is_empty());
 }
 
 #[test]
@@ -503,10 +503,10 @@ fn a_withdrawn_batch_is_loaded_only_while_it_is_needed() {
     editor.pull(&mut removed);
     editor.save();
     founder.pull_versions(&removed);
-    assert_eq!(founder.store.missing_packs(&founder.replica).len(), 1);
+    assert_eq!(founder.store.missing_packs(&mut founder.replica).len(), 1);
     founder.write(access::remove(&removed.account(), Object::new()));
     founder.refresh();
-    assert_eq!(founder.store.missing_packs(&founder.replica), []);
+    assert_eq!(founder.store.missing_packs(&mut founder.replica), []);
     founder.pull(&mut removed);
     assert!(founder.store.history().ops().is_empty());
 

@@ -76,10 +76,9 @@ async fn sync_and_a_resuming_watch_download_a_damaged_pack_again() {
         let [pack] = &packs(&bob.root.join(".hub/state"))[..] else {
             panic!("expected one pack");
         };
-        fs::write(pack, vec![0; fs::read(pack).unwrap().len()]).unwrap();
-        // Otherwise the data folder would supply the pack.
-        for copy in packs(&bob.data_folder()) {
-            fs::remove_file(copy).unwrap();
+        // An intact copy in the data folder would replace the damaged one.
+        for copy in packs(&bob.data_folder()).iter().chain([pack]) {
+            fs::write(copy, vec![0; fs::read(copy).unwrap().len()]).unwrap();
         }
     };
 

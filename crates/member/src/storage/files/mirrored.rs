@@ -218,6 +218,19 @@ impl FileStore for MirroredFileStore {
         self.cache.is_complete(file) || self.mirrored_list(file).is_some()
     }
 
+    fn ensure_local(&mut self, file: &FileId) -> io::Result<bool> {
+        if !self.cache.is_complete(file)
+            && let Some(list) = self.mirrored_list(file)
+        {
+            for index in indexes(&list) {
+                if !self.has_chunk(file, index)? {
+                    break;
+                }
+            }
+        }
+        Ok(self.cache.is_complete(file))
+    }
+
     fn has_chunk(&mut self, file: &FileId, index: u32) -> io::Result<bool> {
         let was_complete = self.cache.is_complete(file);
         if self.cache.has_chunk(file, index)? {

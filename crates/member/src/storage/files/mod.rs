@@ -68,6 +68,15 @@ pub trait FileStore: Debug + Send {
     /// Returns whether every chunk of a file is stored.
     fn is_complete(&self, file: &FileId) -> bool;
 
+    /// Like [`is_complete`](FileStore::is_complete), but first copies a file that only a mirror
+    /// has, so that a damaged mirror does not count.
+    ///
+    /// # Errors
+    /// Fails if the copy cannot be written.
+    fn ensure_local(&mut self, file: &FileId) -> io::Result<bool> {
+        Ok(self.is_complete(file))
+    }
+
     /// Returns whether a chunk is stored. The first call after a restart reads and verifies the
     /// chunk.
     ///
