@@ -4,29 +4,37 @@
 //! A first run under strace lists the command's changes. Then, for each one, strace kills the command
 //! on a fresh copy of the device just before that system call. A killed `write` is also checked with
 //! half of its bytes written. To cover another command, prepare a [`Device`] and call
-//! [`Device::kill_at_every_change`].
+//! [`Device::kill_at_every_change`]. If the command writes to a host, use [`assert_resumes`].
 #![allow(
     clippy::print_stdout,
     reason = "the last kill point explains a failure"
 )]
 
+use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeSet, HashSet};
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use member::folder::entry::Purpose;
+use holdfast::admin::client::AdminClient;
+use hyper::Method;
+use member::folder::entry::{Purpose, SpaceEntry};
 use member::folder::{DataFolder, FolderError, MemberFolder};
 use member::replica::Replica;
 use member::space::OpenedBody;
 use member::storage::files::content_length;
+use minca_record::did::Did;
 use tempfile::TempDir;
 use testkit::strace::{Threads, Trace};
 
 use crate::support::{
-    BINARY, FREE_HOSTING, Kit, folder_flags, member, now, open_folder, recover, state_dir,
+    BINARY, FREE_HOSTING, Kit, create_link, folder_flags, member, now, open_folder, recover,
+    slow_tests_enabled, state_dir,
 };
+
+/// The number of kills in [`assert_resumes`] without `HOLDFAST_SLOW_TESTS`.
+const QUICK_KILLS: usize = 4;
 
 /// A data folder, its state directory and any input files, in the commands' working directory.
 struct Device(TempDir);
@@ -43,6 +51,21 @@ impl Device {
         device.run(&["found", "Notes"]).await;
         device.run(&["write", "app.note", "\"kept\""]).await;
         fs::write(device.path("film"), vec![7; 300_000]).unwrap();
+        device
+    }
+
+    /// Creates a device that has synced the note `kept` and a file with a host.
+    async fn subscribed(kit: &Kit) -> Device {
+        let device = Device::with_file().await;
+        device.run(&["host", "use", &kit.http_url()]).await;
+        device
+    }
+
+    /// Like [`with_note`](Device::with_note), with a file in the space.
+    async fn with_file() -> Device {
+        let device = Device::with_note().await;
+        let film = device.path("film");
+        device.run(&["file", "put", film.to_str().unwrap()]).await;
         device
     }
 
@@ -77,35 +100,9 @@ impl Device {
         )
     }
 
-    /// Calls `check` on a copy of this device for each way of interrupting the command, and for a
-    /// complete run. Its second argument is whether the command got as far as reporting success.
+    /// Runs [`kill_at_changes`] on copies of this device, without a limit.
     async fn kill_at_every_change(&self, arguments: &[&str], check: impl AsyncFn(&Device, bool)) {
-        let complete = self.copy();
-        let points = complete.trace(arguments, None).kill_points();
-        check(&complete, true).await;
-        let (mut kills, mut torn_writes) = (0, 0);
-        for point in &points {
-            println!("killing at {point}");
-            let device = self.copy();
-            // A command that uses the network may make fewer calls this time.
-            let trace = device.trace(arguments, Some(point));
-            kills += usize::from(trace.is_killed_at_change());
-            let is_acknowledged = trace.has_output();
-            if let Some((path, bytes)) = trace.interrupted_write() {
-                let torn = device.copy();
-                let path = torn
-                    .0
-                    .path()
-                    .join(path.strip_prefix(device.path("")).unwrap());
-                let mut file = OpenOptions::new().append(true).open(path).unwrap();
-                file.write_all(&bytes[..bytes.len() / 2]).unwrap();
-                check(&torn, is_acknowledged).await;
-                torn_writes += 1;
-            }
-            check(&device, is_acknowledged).await;
-        }
-        println!("{kills} kills, {torn_writes} torn writes");
-        assert!(kills > points.len() / 2, "{kills} of {points:?}");
+        kill_at_changes(async || self.copy(), arguments, usize::MAX, check).await;
     }
 
     /// Like [`kill_at_every_change`](Device::kill_at_every_change), for a command after which
@@ -150,6 +147,140 @@ impl Device {
         let account = data.unlock(&summary, Some(secret)).unwrap();
         data.open(&summary, account).unwrap()
     }
+
+    /// Returns the DIDs of the account and of the device key, if the folder has an account.
+    fn identity(&self) -> Option<(Did, Did)> {
+        let folder = self.folder();
+        match MemberFolder::open(&folder, &state_dir(&folder), None) {
+            Err(FolderError::NoAccount(_)) => None,
+            opened => Some(
+                opened
+                    .map(|it| (it.account().did(), it.device().did()))
+                    .unwrap(),
+            ),
+        }
+    }
+
+    /// Downloads the file of the only space, and returns the [`contents`].
+    async fn download(&self) -> BTreeSet<String> {
+        let files = replicas(&open_folder(&self.folder()))
+            .next()
+            .unwrap()
+            .records(Some("app.file"));
+        let copy = self.path("copy");
+        self.run(&["file", "get", &files[0].key, copy.to_str().unwrap()])
+            .await;
+        contents(&open_folder(&self.folder()))
+    }
+
+    /// Writes the recovery code to a file, and returns the flag that reads it.
+    fn recovery_flag(&self) -> String {
+        let code = open_folder(&self.folder()).account().recovery_code();
+        fs::write(self.path("code"), code).unwrap();
+        format!("--passphrase-file={}", self.path("code").display())
+    }
+}
+
+/// Calls `check` after a complete run of the command, and then after each way of interrupting it, up
+/// to `limit` kills. Each run gets its own device from `prepare`. The second argument of `check` is
+/// whether the command began to print.
+async fn kill_at_changes(
+    prepare: impl AsyncFn() -> Device,
+    arguments: &[&str],
+    limit: usize,
+    check: impl AsyncFn(&Device, bool),
+) {
+    let complete = prepare().await;
+    let points = complete.trace(arguments, None).kill_points();
+    check(&complete, true).await;
+    let rounds = points
+        .iter()
+        .flat_map(|point| [(point, false), (point, true)]);
+    let rounds = rounds.filter(|(point, is_torn)| !is_torn || point.starts_with("write"));
+    let mut rounds: Vec<_> = (0_u32..).zip(rounds).collect();
+    // Fibonacci hashing spreads the first rounds evenly over the command.
+    rounds.sort_by_key(|(index, _)| index.wrapping_mul(0x9e37_79b9));
+    let (mut kills, mut torn_writes) = (0, 0);
+    for &(_, (point, is_torn)) in &rounds {
+        println!("killing at {point}, torn: {is_torn}");
+        let device = prepare().await;
+        // A command that uses the network may make fewer calls this time.
+        let trace = device.trace(arguments, Some(point));
+        if let Some((path, bytes)) = trace.interrupted_write().filter(|_| is_torn) {
+            let mut file = OpenOptions::new().append(true).open(path).unwrap();
+            file.write_all(&bytes[..bytes.len() / 2]).unwrap();
+            torn_writes += 1;
+        }
+        check(&device, trace.has_output()).await;
+        kills += usize::from(trace.is_killed_at_change());
+        if kills == limit {
+            break;
+        }
+    }
+    println!(
+        "{kills} kills of {} possible, {torn_writes} torn writes",
+        rounds.len()
+    );
+    assert!(
+        kills >= limit.min(points.len() / 2 + 1),
+        "{kills} of {points:?}"
+    );
+}
+
+/// Kills a command, repeats it, and calls `finish`. The device must keep its account and its key, and
+/// end with the same [`sync_state`] as after one complete run.
+///
+/// `prepare` must create a new device key each time, because copies would fork it on the host.
+async fn assert_resumes(
+    prepare: impl AsyncFn() -> Device,
+    arguments: &[&str],
+    finish: impl AsyncFn(&Device),
+) {
+    let expected = OnceCell::new();
+    let check = async |device: &Device, _| {
+        // Opening a folder repairs it, which must be left to the repeated command.
+        let identity = device.copy().identity();
+        if expected.get().is_some() {
+            device.run(arguments).await;
+        }
+        finish(device).await;
+        assert!(identity.is_none() || identity == device.identity());
+        let data = DataFolder::new(&device.folder(), &state_dir(&device.folder())).unwrap();
+        assert_eq!(data.accounts().unwrap().len(), 1);
+        let code = open_folder(&device.folder()).account().recovery_code();
+        let state = sync_state(&device.open("folder.state", &code));
+        assert_eq!(&state, expected.get_or_init(|| state.clone()));
+    };
+    let limit = if slow_tests_enabled() {
+        usize::MAX
+    } else {
+        QUICK_KILLS
+    };
+    kill_at_changes(prepare, arguments, limit, check).await;
+}
+
+/// Describes each space, including the account's own: its hosts, and the collections of the versions
+/// that this device wrote. No join may be pending.
+fn sync_state(folder: &MemberFolder) -> Vec<String> {
+    let device = folder.device().did().to_string();
+    let describe = |entry: SpaceEntry| {
+        let replica = folder.replica(&entry).unwrap();
+        assert_no_fork(&replica);
+        assert!(entry.invite_secret.is_none());
+        let own = replica.store().versions();
+        let own = own.filter(|version| version.author().as_str() == Some(&device));
+        let mut written: Vec<_> = own.map(|version| version.collection()).collect();
+        written.sort_unstable();
+        let name = entry.space.constitution().name().to_string_lossy();
+        format!(
+            "{name}: {:?} {:?} {written:?}",
+            entry.nodes, entry.invited_nodes
+        )
+    };
+    let spaces = folder.spaces().unwrap();
+    let mut state: Vec<_> = spaces.into_iter().map(describe).collect();
+    state.sort();
+    state
 }
 
 /// Opens the spaces other than the account's own.
@@ -368,5 +499,100 @@ async fn sync_of_a_new_space_and_a_new_key_survives() {
         assert_eq!(contents(&device.open("new-state", &code)), expected);
     };
     second.kill_at_every_change(&["sync"], check).await;
+    kit.finish().await;
+}
+
+/// Kills `join`, or the `sync` that completes it if `kills_sync`, on devices without an account.
+async fn assert_join_resumes(is_link: bool, kills_sync: bool) {
+    let kit = Kit::start_with(FREE_HOSTING).await;
+    let owner = Device::subscribed(&kit).await;
+    let output = match is_link {
+        true => create_link(&owner.folder(), &["open", "editor"]).await,
+        false => owner.run(&["invite", "open", "editor"]).await,
+    };
+    owner.run(&["sync"]).await;
+    let join = ["join", output.lines().last().unwrap()];
+    let expected = contents(&open_folder(&owner.folder()));
+    let readers = || {
+        replicas(&open_folder(&owner.folder()))
+            .next()
+            .unwrap()
+            .readers()
+    };
+    let prepare = async || {
+        let guest = Device::empty();
+        if kills_sync {
+            guest.run(&join).await;
+        }
+        guest
+    };
+    let finish = async |guest: &Device| {
+        if !kills_sync {
+            guest.run(&["sync"]).await;
+        }
+        assert_eq!(guest.download().await, expected);
+        let mut members = readers();
+        assert!(members.insert(guest.identity().unwrap().0));
+        owner.run(&["sync"]).await;
+        assert_eq!(readers(), members);
+    };
+    assert_resumes(prepare, if kills_sync { &["sync"] } else { &join }, finish).await;
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn join_with_a_short_link_resumes() {
+    Box::pin(assert_join_resumes(true, false)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn join_with_a_long_invite_resumes() {
+    Box::pin(assert_join_resumes(false, false)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sync_that_completes_a_join_resumes() {
+    Box::pin(assert_join_resumes(false, true)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn host_use_resumes() {
+    let flags = [FREE_HOSTING, &["--hosting-new-subscriptions-per-day=10000"]].concat();
+    let kit = Kit::start_with(&flags).await;
+    let (url, admin) = (kit.http_url(), AdminClient::new(&kit.config().data));
+    let expected = contents(&open_folder(&Device::with_file().await.folder()));
+    let accounts = Cell::new(0);
+    let finish = async |device: &Device| {
+        accounts.set(accounts.get() + 1);
+        let listed = admin.call(Method::GET, "/admin/subscriptions", Vec::new());
+        let subscriptions: Vec<serde_json::Value> = listed.await.unwrap();
+        assert_eq!(subscriptions.len(), accounts.get());
+        // The host has everything, without another sync.
+        let second = Device::empty();
+        second
+            .run(&["recover", &url, &device.recovery_flag()])
+            .await;
+        assert_eq!(second.download().await, expected);
+    };
+    Box::pin(assert_resumes(
+        Device::with_file,
+        &["host", "use", &url],
+        finish,
+    ))
+    .await;
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recover_resumes() {
+    let kit = Kit::start_with(FREE_HOSTING).await;
+    let lost = Device::subscribed(&kit).await;
+    lost.run(&["key", "change"]).await;
+    lost.run(&["write", "app.note", "\"new\""]).await;
+    lost.run(&["sync"]).await;
+    let expected = contents(&open_folder(&lost.folder()));
+    let finish = async |device: &Device| assert_eq!(device.download().await, expected);
+    let recover = ["recover", &kit.http_url(), &lost.recovery_flag()];
+    Box::pin(assert_resumes(async || Device::empty(), &recover, finish)).await;
     kit.finish().await;
 }

@@ -6,5 +6,6 @@ mod explain;
 mod export_import;
 mod load;
 mod member_crashes;
+mod member_watch;
 mod operator;
 mod verify;
