@@ -26,6 +26,9 @@ const READ_ONLY: &str = "To share changes, get an invite that is not view-only a
     INVITE .`. Edits stay on this device, but updates stop if an edited file also changes elsewhere; \
     `hub checkout --force` discards edits to tracked files";
 
+const DAMAGED_UPLOAD: &str = "Changes that depend on it cannot reach other devices. Clone into a new \
+    directory, and copy your changed files there";
+
 /// The standard output and error of one command.
 #[derive(Clone, Debug)]
 pub(crate) struct Console {
@@ -84,6 +87,7 @@ impl Console {
             Some(cause) if cause.is_admission_denied() || cause.is_former_member() => {
                 (error, Some(NOT_ADMITTED))
             }
+            Some(MemberError::DamagedFile) => (error, Some(DAMAGED_UPLOAD)),
             _ => (add_hint(error), remedy),
         };
         let message = format_error(&error);

@@ -66,6 +66,9 @@ pub enum MemberError {
     /// The records are in sync, but the host stopped fetching files.
     #[error("the host did not fetch all files; the subscription may be over quota")]
     FilesNotStored,
+    /// The host lacks a file, and this device has no intact copy of it.
+    #[error("a file cannot be uploaded, because its copies on this device are damaged")]
+    DamagedFile,
 
     /// A host URL is malformed.
     #[error(

@@ -308,6 +308,7 @@ impl Member {
                 .await
         };
         if let Err(error) = pushed.await {
+            let node = connection.node();
             return Err(match close_after_error(connection, replica, error).await {
                 MemberError::Sync {
                     source:
@@ -316,7 +317,10 @@ impl Member {
                             ..
                         },
                     ..
-                } => MemberError::FilesNotStored,
+                } => match replica.has_damaged_upload(&node) {
+                    true => MemberError::DamagedFile,
+                    false => MemberError::FilesNotStored,
+                },
                 error => error,
             });
         }

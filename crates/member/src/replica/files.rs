@@ -15,7 +15,9 @@ use thiserror::Error;
 
 use super::{Replica, Write, WriteError};
 use crate::space::OpenedBody;
-use crate::storage::files::{FileError, OpenError, SealedFile, open_range, seal_into};
+use crate::storage::files::{
+    FileError, OpenError, SealedFile, chunks_for_range, open_range, seal_into,
+};
 use crate::storage::local_store::JournalError;
 use crate::sync::{Effect, Event, TransferError};
 
@@ -142,6 +144,14 @@ impl Replica {
             }
         }
         files.into_values().collect()
+    }
+
+    /// Returns whether one of the [`unconfirmed_files`](Self::unconfirmed_files) is unreadable.
+    pub(crate) fn has_damaged_upload(&mut self, peer: &Did) -> bool {
+        self.unconfirmed_files(peer).iter().any(|file| {
+            let mut chunks = chunks_for_range(file.size, &(0..file.size));
+            chunks.any(|index| !matches!(self.sync.files_mut().chunk(&file.id, index), Ok(Some(_))))
+        })
     }
 
     /// Records that `peer` has stored these files.

@@ -1,6 +1,7 @@
 //! The cost of many small files, `watch`, damaged packs, and copied or restored devices.
 
 use std::fs;
+use std::path::Path;
 
 use testkit::{eventually, eventually_eq};
 
@@ -59,6 +60,31 @@ async fn watch_carries_edits_both_ways_and_across_a_host_restart() {
     bob.assert_settled();
 }
 
+fn zero(file: impl AsRef<Path>) {
+    fs::write(&file, vec![0; fs::read(&file).unwrap().len()]).unwrap();
+}
+
+#[test]
+fn a_damaged_pack_is_uploaded_from_the_data_folder_or_reported() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    let record = |name| {
+        alice.write(name, noise(name, 40_000));
+        alice.run(&["record"]);
+    };
+    record("repaired");
+    packs(&alice.root.join(".hub/state")).iter().for_each(zero);
+    host.join("bob", &alice).assert_tree(&alice.tree());
+
+    record("lost");
+    packs(&alice.home).iter().for_each(zero);
+    let error = failure(&mut alice.command(&["sync", "--timeout=3"]));
+    assert!(
+        error.contains("are damaged. Changes that depend on it"),
+        "{error}"
+    );
+}
+
 #[tokio::test]
 async fn sync_and_a_resuming_watch_download_a_damaged_pack_again() {
     let host = Host::start(&[]);
@@ -77,9 +103,10 @@ async fn sync_and_a_resuming_watch_download_a_damaged_pack_again() {
             panic!("expected one pack");
         };
         // An intact copy in the data folder would replace the damaged one.
-        for copy in packs(&bob.data_folder()).iter().chain([pack]) {
-            fs::write(copy, vec![0; fs::read(copy).unwrap().len()]).unwrap();
-        }
+        packs(&bob.data_folder())
+            .iter()
+            .chain([pack])
+            .for_each(zero);
     };
 
     damage();

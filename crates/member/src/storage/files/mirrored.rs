@@ -150,12 +150,12 @@ fn read_chunk(writer: &Directory, list: &ChunkList, index: u32) -> Option<Vec<u8
     list.matches_chunk(index.into(), &chunk).then_some(chunk)
 }
 
-/// A local file cache that fills missing chunks from mirrors.
+/// A local file cache that reads missing and damaged chunks from mirrors.
 #[derive(Debug)]
 pub(crate) struct MirroredFileStore {
     cache: DiskFileStore,
     mirrors: Vec<FileMirror>,
-    /// The chunk list of the file that was last read from a mirror.
+    /// The chunk list of the file that was last read. The cache has this list too.
     reading: Option<ChunkList>,
     completed: Sender<FileId>,
 }
@@ -184,6 +184,12 @@ impl MirroredFileStore {
             // The receiver is gone once the mirrors are closed.
             let _ = self.completed.send(*file);
         }
+    }
+
+    fn mirrored_chunk(&self, list: &ChunkList, index: u32) -> Option<Vec<u8>> {
+        self.mirrors
+            .iter()
+            .find_map(|mirror| mirror.chunk(list, index))
     }
 
     fn mirrored_list(&self, file: &FileId) -> Option<ChunkList> {
@@ -247,11 +253,7 @@ impl FileStore for MirroredFileStore {
             self.cache.begin(&list)?;
             self.reading = Some(list);
         }
-        let read = |list| {
-            self.mirrors
-                .iter()
-                .find_map(|mirror| mirror.chunk(list, index))
-        };
+        let read = |list| self.mirrored_chunk(list, index);
         let Some(chunk) = self.reading.as_ref().and_then(read) else {
             return Ok(false);
         };
@@ -266,10 +268,17 @@ impl FileStore for MirroredFileStore {
     }
 
     fn chunk(&mut self, file: &FileId, index: u32) -> io::Result<Option<Vec<u8>>> {
-        match self.has_chunk(file, index)? {
-            true => self.cache.chunk(file, index),
-            false => Ok(None),
+        if !self.has_chunk(file, index)? {
+            return Ok(None);
         }
+        if self.reading.as_ref().is_none_or(|list| list.id() != *file) {
+            self.reading = self.cache.chunk_list(file)?;
+        }
+        let cached = self.cache.chunk(file, index)?;
+        Ok(self.reading.as_ref().and_then(|list| {
+            let intact = cached.filter(|chunk| list.matches_chunk(index.into(), chunk));
+            intact.or_else(|| self.mirrored_chunk(list, index))
+        }))
     }
 
     fn file_ids(&self) -> io::Result<Vec<FileId>> {
