@@ -110,12 +110,14 @@ pub(super) enum Command {
     },
     /// Record changes, then create a directory.
     Mkdir { path: PathBuf },
-    /// Record changes, then create an empty file, or resolve a path's conflicts by keeping it as it is.
+    /// Record changes, then create an empty file unless the path exists.
     Touch { path: PathBuf },
     /// Record changes, then move or rename a file or directory.
     Mv { from: PathBuf, to: PathBuf },
     /// Record changes, then delete a file or directory. Earlier versions keep it.
     Rm { path: PathBuf },
+    /// Record changes, then resolve any conflicts of a path by keeping it as it is.
+    Resolve { path: PathBuf },
     /// List the paths of a version.
     Ls {
         /// Defaults to the version that is checked out.

@@ -1,4 +1,4 @@
-//! `record`, `commit`, `checkout`, `mkdir`, `touch`, `mv` and `rm`.
+//! `record`, `commit`, `checkout`, `mkdir`, `touch`, `mv`, `rm` and `resolve`.
 
 use std::fmt;
 

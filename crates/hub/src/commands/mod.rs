@@ -124,6 +124,7 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         Command::Mkdir { path } => edit(Edit::MakeDirectory(relative(path)?)).await?,
         Command::Touch { path } => edit(Edit::Touch(relative(path)?)).await?,
         Command::Rm { path } => edit(Edit::Remove(relative(path)?)).await?,
+        Command::Resolve { path } => edit(Edit::Resolve(relative(path)?)).await?,
         Command::Mv { from, to } => {
             let (from, to) = (relative(from)?, relative(to)?);
             edit(Edit::Move { from, to }).await?

@@ -91,6 +91,7 @@ pub(crate) enum Edit {
     Touch(String),
     Move { from: String, to: String },
     Remove(String),
+    Resolve(String),
 }
 
 impl Repository {
@@ -192,12 +193,10 @@ impl Repository {
         };
         let mut rename = None;
         match edit {
+            Edit::Touch(path) if path.is_empty() || before.get(path).is_some() => {}
             Edit::Touch(path) => {
-                let exists = path.is_empty() || before.get(path).is_some();
-                if !conflicts::settle(&tree, path, &mut draft)? && !exists {
-                    let (parent, name) = self.free_place(&before, path)?;
-                    draft.create(parent, name, Kind::File)?;
-                }
+                let (parent, name) = self.free_place(&before, path)?;
+                draft.create(parent, name, Kind::File)?;
             }
             Edit::MakeDirectory(path) => {
                 let (parent, name) = self.free_place(&before, path)?;
@@ -215,6 +214,7 @@ impl Repository {
                 rename = Some((from, to));
             }
             Edit::Remove(path) => draft.delete(existing(path)?)?,
+            Edit::Resolve(path) => conflicts::settle(&tree, path, &mut draft)?,
         }
         let ops = draft.finish();
         let Some(counter) = ops.last().map(|op| op.id.counter) else {
@@ -304,7 +304,7 @@ impl BlobSource for Blobs<'_> {
     }
 }
 
-fn directory_at(paths: &Projection, path: &str) -> Option<NodeId> {
+pub(super) fn directory_at(paths: &Projection, path: &str) -> Option<NodeId> {
     let entry = paths.get(path).filter(|e| e.kind == Kind::Directory);
     entry.map(|e| e.node).or(path.is_empty().then_some(ROOT))
 }

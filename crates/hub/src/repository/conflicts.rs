@@ -9,7 +9,7 @@ use hub_core::{
 use member::commands::escape_control;
 use serde::{Deserialize, Serialize};
 
-use super::changes::split;
+use super::changes::{directory_at, split};
 use crate::console::{shell_word, short_id};
 use crate::worktree::{Index, Worktree};
 
@@ -95,13 +95,15 @@ pub(super) fn describe_ref(name: &str, state: &PublishedRef) -> ConflictReport {
 }
 
 /// Adds the ops that settle the conflicts at `path` and leave all paths and contents as they are.
-/// Returns whether there are any.
-pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<bool, DraftError> {
-    for conflict in tree.conflicts().iter().filter(|conflict| !conflict.settled) {
-        let shown = tree.last_path(conflict.node).unwrap_or_default();
-        if path != shown && path != settling_path(tree, conflict, &shown) {
-            continue;
-        }
+/// The conflicts of deleted nodes that had this path wait until its current node has none.
+pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<(), DraftError> {
+    let open = tree.conflicts().iter().filter(|conflict| !conflict.settled);
+    let (live, deleted): (Vec<_>, Vec<_>) = open
+        .filter(|conflict| {
+            settling_path(&tree.last_path(conflict.node).unwrap_or_default()) == path
+        })
+        .partition(|conflict| live_node(tree, conflict).is_some());
+    for conflict in if live.is_empty() { deleted } else { live } {
         let live = live_node(tree, conflict).and_then(|node| Some((node, node.parent?)));
         match (&conflict.kind, live) {
             // A file in the trash has no visible effect.
@@ -114,22 +116,18 @@ pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<bool,
                 draft.set_content(node.id, node.blob)?
             }
             // The projected name makes a collision suffix permanent.
-            (_, Some((node, parent))) => draft.move_to(node.id, parent, split(&shown).1)?,
+            (_, Some((node, parent))) => {
+                let projected = tree.path(node.id).unwrap_or_default();
+                draft.move_to(node.id, parent, split(&projected).1)?;
+            }
         }
     }
-    Ok(!draft.ops().is_empty())
+    Ok(())
 }
 
-/// Returns the path for `hub touch` that settles the conflict at `path`.
-///
-/// Any later op settles a deleted node's conflicts, except for a dropped edit. They use the root,
-/// because touching their own path would by then create a file. So do paths that no argument can hold.
-fn settling_path<'a>(tree: &Tree, conflict: &Conflict, path: &'a str) -> &'a str {
-    let is_dropped_edit = matches!(conflict.kind, ConflictKind::EditNotRevived { .. });
-    match (is_dropped_edit || live_node(tree, conflict).is_some()) && !path.contains('\0') {
-        true => path,
-        false => "",
-    }
+/// Returns the path for `hub resolve`. The root stands for paths that no argument can hold.
+fn settling_path(path: &str) -> &str {
+    if path.contains('\0') { "" } else { path }
 }
 
 /// Returns the affected node, unless it is deleted or the op was invalid.
@@ -152,9 +150,9 @@ impl Describer<'_> {
         let path = self.tree.last_path(conflict.node).unwrap_or_default();
         let is_live = live_node(self.tree, conflict).is_some();
         let word = path_word(&path);
-        let keep = match settling_path(self.tree, conflict, &path) {
-            "" => "hub touch .".to_owned(),
-            _ => format!("hub touch {word}"),
+        let keep = match settling_path(&path) {
+            "" => "hub resolve .".to_owned(),
+            _ => format!("hub resolve {word}"),
         };
         let mut resolve = vec![step("keep it as it is", keep)];
         let remove = step("delete it", format!("hub rm {word}"));
@@ -248,8 +246,10 @@ impl Describer<'_> {
     /// Returns whether a file could be created at `path`. A deleted node may have had any name.
     fn is_free(&self, path: &str) -> bool {
         let parent = split(path).0;
+        let is_directory = directory_at(&self.paths, parent).is_some();
         self.paths.get(path).is_none()
             && self.worktree.unusable(path).is_none()
+            && is_directory
             && (parent.is_empty() || self.index.node_at(parent).is_some())
     }
 

@@ -134,15 +134,24 @@ fn taking_the_other_side_first_records_an_unrecorded_edit() {
     assert_eq!(first.run(&["cat", "a", "--at", &parent]), "unrecorded");
 }
 
-#[test]
-fn edits_that_two_deletes_drop_stay_readable_until_each_is_resolved() {
-    let (first, second) = Directory::pair(&["a", "b", "c"]);
+/// Deletes `deleted` in two working directories, and runs `edit` concurrently in a third. Returns the
+/// first and the third, synced.
+fn drop_edits(files: &[&str], deleted: &str, edit: &str) -> (Directory, Directory) {
+    let (first, second) = Directory::pair(files);
     let third = first.sibling("third");
     third.run(&["clone", &text(&first.status()["space"])]);
     for directory in [&first, &second] {
-        directory.shell("rm a b c; hub record");
+        directory.shell(&format!("rm -r {deleted}; hub record"));
     }
-    third.shell("for f in a b c; do printf edited-$f > $f; done; hub sync; hub touch .");
+    third.shell(&format!("{edit}; hub sync"));
+    first.sync();
+    (first, third)
+}
+
+#[test]
+fn edits_that_two_deletes_drop_stay_readable_until_each_is_resolved() {
+    let edit = "for f in a b c; do printf edited-$f > $f; done";
+    let (_first, third) = drop_edits(&["a", "b", "c"], "a b c", edit);
     let conflicts = &third.status()["conflicts"];
     assert_eq!(column(conflicts, "kind"), ["edit-not-revived"; 3]);
     let run = |row: usize, list: &str, step: usize| {
@@ -155,6 +164,31 @@ fn edits_that_two_deletes_drop_stay_readable_until_each_is_resolved() {
         assert_eq!(open, ["b", "c"][row..]);
     }
     assert_eq!(third.files(), ["b=edited-b"]);
+}
+
+#[test]
+fn resolving_a_reused_path_keeps_the_dropped_edit_and_creates_nothing() {
+    let edit = "printf dropped > a; printf dropped-too > d/b";
+    let (first, third) = drop_edits(&["a", "d/b"], "a d", edit);
+    first.shell("printf new > a; printf file > d; hub sync");
+    third.shell("hub sync; printf 1 > a; hub record");
+    first.shell("printf 2 > a; hub sync");
+    let resolve = |path| {
+        first.run(&["resolve", path]);
+        first.status()["conflicts"].clone()
+    };
+    let conflicts = resolve("a");
+    assert_eq!(column(&conflicts, "kind"), ["edit-not-revived"; 2]);
+    // The other side cannot be written below a file.
+    assert_eq!(
+        column(&conflicts[1]["resolve"], "command"),
+        ["hub resolve d/b"]
+    );
+    assert_eq!(column(&resolve("a"), "path"), ["d/b"]);
+    for _ in 0..2 {
+        assert_eq!(resolve("d/b"), json!([]));
+    }
+    assert_eq!(first.files(), ["a=2", "d=file"]);
 }
 
 #[test]
