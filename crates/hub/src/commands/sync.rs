@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 use hub_core::Frontier;
 use member::api::{DEFAULT_LINK_LIFETIME, HostInfo};
 use member::commands::{escape_control, format_lifetime};
+use member::replica::WriteError;
 use member::{Member, MemberError};
 use serde::Serialize;
 
@@ -204,6 +205,13 @@ pub(super) async fn invite(
         member.invite(space, role).map(|invite| (invite, false))
     };
     let (mut repository, created) = repository.with_member(options.timeout, create).await?;
+    ensure!(
+        !matches!(
+            created,
+            Err(MemberError::Write(WriteError::ChangeNotGranted { .. }))
+        ),
+        "this account may not invite editors: ask the folder's founder for an invite"
+    );
     let ((invite, is_link), mut failure) = (created?, None);
     if !is_link {
         // The invite works once the host has the record that opens it.

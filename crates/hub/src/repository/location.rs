@@ -196,7 +196,8 @@ impl Login {
             ensure!(
                 selected.is_ok_and(|selected| selected.did().to_string() == old.account),
                 "{:?} is the working directory of another account, {} in {:?}: clone into a new \
-                 directory, or select that account with --folder and --account",
+                 directory, or select that account with --folder and --account. If its data \
+                 folder is lost, `holdfast member recover HOST_URL` restores it",
                 location.root(),
                 old.account,
                 old.folder

@@ -90,22 +90,26 @@ impl Repository {
             false => self.checkout(None, false),
         };
         let summary = self.save_caches();
+        let warn = |error| self.login.console.warn(self.login.console.explain(error));
         if let Some(failure) = failure {
             let context = match recorded {
-                Ok(_) if !self.index.is_pinned() => {
-                    "local changes are recorded, but the sync with the host failed"
-                }
+                Ok(1..) => "local changes are recorded, but the sync with the host failed",
                 _ => "the sync with the host failed",
             };
-            if let Err(error) = recorded.and(updated) {
-                self.login.console.warn(self.login.console.explain(error));
-            }
+            recorded.and(updated).map_err(warn).ok();
             return Err(failure.context(context));
         }
+        let (recorded, updated) = match (recorded, updated) {
+            (Err(error), Err(blocked)) => {
+                warn(blocked.context("the files were not updated"));
+                return Err(error);
+            }
+            (recorded, updated) => (recorded?, updated?),
+        };
         self.replica.sync_mirrors()?;
         let synced = Synced {
-            recorded: recorded?,
-            updated: updated?,
+            recorded,
+            updated,
             rescued,
             hosts: self.nodes()?,
             summary: summary?,

@@ -74,9 +74,16 @@ async fn a_viewer_with_local_edits_receives_updates_and_can_become_an_editor() {
     eventually_eq!(viewer.read("other").as_deref(), Some("by watch"));
     drop(watcher);
 
+    viewer.write("in the way", "unrecorded");
+    alice.write("in the way", "recorded");
+    alice.sync();
+    assert!(failure(&mut viewer.command(&["sync"])).contains("in the way"));
+    fs::remove_file(viewer.root.join("in the way")).unwrap();
+
     viewer.run(&["clone", &alice.invite(), "."]);
     alice.sync();
     assert!(fs::read(alice.root.join("edited")).unwrap() == edit);
+    assert!(failure(&mut viewer.command(&["invite"])).contains("ask the folder's founder"));
 }
 
 #[test]
