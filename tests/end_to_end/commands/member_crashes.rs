@@ -33,9 +33,6 @@ use crate::support::{
     slow_tests_enabled, state_dir,
 };
 
-/// The number of kills in [`assert_resumes`] without `HOLDFAST_SLOW_TESTS`.
-const QUICK_KILLS: usize = 4;
-
 /// A data folder, its state directory and any input files, in the commands' working directory.
 struct Device(TempDir);
 
@@ -251,12 +248,15 @@ async fn assert_resumes(
         let state = sync_state(&device.open("folder.state", &code));
         assert_eq!(&state, expected.get_or_init(|| state.clone()));
     };
-    let limit = if slow_tests_enabled() {
-        usize::MAX
-    } else {
-        QUICK_KILLS
-    };
-    kill_at_changes(prepare, arguments, limit, check).await;
+    kill_at_changes(prepare, arguments, kill_limit(4), check).await;
+}
+
+/// Returns `quick`, or no limit with `HOLDFAST_SLOW_TESTS`.
+fn kill_limit(quick: usize) -> usize {
+    match slow_tests_enabled() {
+        true => usize::MAX,
+        false => quick,
+    }
 }
 
 /// Describes each space, including the account's own: its hosts, and the collections of the versions
@@ -498,7 +498,7 @@ async fn sync_of_a_new_space_and_a_new_key_survives() {
         device.run(&["sync"]).await;
         assert_eq!(contents(&device.open("new-state", &code)), expected);
     };
-    second.kill_at_every_change(&["sync"], check).await;
+    kill_at_changes(async || second.copy(), &["sync"], kill_limit(30), check).await;
     kit.finish().await;
 }
 
