@@ -250,8 +250,8 @@ fn restore_from_bucket(host: &mut Host) {
     host.start_again();
 }
 
-#[test]
-fn three_devices_converge_on_the_history_of_this_repository() {
+#[tokio::test]
+async fn three_devices_converge_on_the_history_of_this_repository() {
     let mut host = Host::start(&[]);
     let alice = host.init("alice");
     alice.write(&note("shared"), "initial");
@@ -267,9 +267,12 @@ fn three_devices_converge_on_the_history_of_this_repository() {
     // The invite is older than the restore, so only the bucket can supply the clone. A short link
     // would not work until the background restore had reached it.
     let invite = text(&alice.run(&["invite", "--long"])["invite"]);
+    let head = alice.sync();
     restore_from_bucket(&mut host);
     let dave = Device::new(host.path("dave"));
     dave.run(&["clone", &invite]);
+    // The host serves a space while it is restoring it.
+    testkit::eventually_eq!(dave.sync(), head);
     dave.assert_tree(&tree);
     source.assert_matches(&dave);
     for (version, tree) in &samples {
