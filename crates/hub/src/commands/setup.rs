@@ -155,6 +155,11 @@ pub(super) async fn clone(
     let synced = Box::pin(repository.sync(&SyncOptions::default())).await;
     let (_, synced) = synced.context("the clone is incomplete (finish it with `hub sync`)")?;
     warn_if_waiting(&synced.summary, &session.console);
+    if synced.summary.head.is_empty() && synced.summary.waiting.is_empty() {
+        session.console.warn(
+            "the folder has no history yet: nothing was synced, or the host is still restoring it",
+        );
+    }
     let version = synced.summary.target.version.id().to_string();
     Created::new(&login, recovery_code, Some(version))
 }

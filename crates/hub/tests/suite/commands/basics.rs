@@ -152,6 +152,14 @@ fn an_old_version_is_pinned_until_checkout_returns_to_head() {
 }
 
 #[test]
+fn a_clone_without_history_warns() {
+    let first = Directory::with_files(&[]);
+    let space = text(&first.status()["space"]);
+    let output = first.shell(&format!("hub clone {space} ../second 2>&1"));
+    assert_contains(&output, "warning: the folder has no history yet");
+}
+
+#[test]
 fn single_edits_change_the_files_and_lose_nothing() {
     let directory = Directory::with_files(&["script"]);
     let script = directory.root.join("script");
