@@ -190,7 +190,5 @@ impl RunningHost {
 }
 
 fn signal(process: &Child, signal: &str) {
-    let id = process.id().to_string();
-    let sent = Command::new("kill").args([signal, &id]).status();
-    assert!(sent.unwrap().success());
+    crate::signal::send(process.id(), signal);
 }

@@ -30,6 +30,7 @@ pub mod raw_client;
 pub mod s3_server;
 pub mod services;
 pub mod shapes;
+pub mod signal;
 pub mod signer;
 pub mod small_disk;
 pub mod smtp_server;

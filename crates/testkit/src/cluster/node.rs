@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::Child;
 
 use minca_record::derive::identity_key;
 use minca_record::url::NodeUrl;
@@ -144,10 +144,7 @@ impl Node {
     }
 
     pub(super) fn signal(&self, signal: &str) {
-        let status = Command::new("kill")
-            .args([signal, &self.pid().to_string()])
-            .status();
-        assert!(status.unwrap().success());
+        crate::signal::send(self.pid(), signal);
     }
 
     pub(super) fn assert_alive(&mut self) {

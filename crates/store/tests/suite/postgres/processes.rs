@@ -2,7 +2,7 @@
 //! `COMMIT`. The child is this test binary, configured through environment variables.
 
 use std::io::Write;
-use std::process::{Command as Program, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use store::postgres::{PostgresOptions, migrate};
@@ -18,6 +18,7 @@ use crate::crash::{
     child_store_location, commit_until_killed, kill_repeatedly, slow_tests_enabled,
 };
 use testkit::postgres_server::Server;
+use testkit::signal;
 
 /// The variable that holds the child's database URL.
 const CHILD: &str = "HOLDFAST_TEST_CHILD_POSTGRES";
@@ -53,12 +54,6 @@ async fn commit_twice(url: &str) {
     }
 }
 
-fn signal(name: &str, process: u32) {
-    let process = process.to_string();
-    let sent = Program::new("kill").args([name, &process]).status();
-    assert!(sent.unwrap().success());
-}
-
 #[tokio::test]
 async fn a_process_stopped_mid_commit_is_taken_over_and_fenced() {
     if let Ok(url) = std::env::var(CHILD) {
@@ -83,7 +78,7 @@ async fn a_process_stopped_mid_commit_is_taken_over_and_fenced() {
         .spawn()
         .unwrap();
     session.wait_for_blocked_commit().await;
-    signal("-STOP", child.id().unwrap());
+    signal::send(child.id().unwrap(), "-STOP");
     session.unblock_commits().await;
 
     // The child's transaction is now idle, past the fence, until Postgres terminates it.
@@ -100,7 +95,7 @@ async fn a_process_stopped_mid_commit_is_taken_over_and_fenced() {
     model.apply(&batch);
     commit(&*store, &new, space_id, batch).await;
 
-    signal("-CONT", child.id().unwrap());
+    signal::send(child.id().unwrap(), "-CONT");
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut reports = Vec::new();
     while let Some(line) = lines.next_line().await.unwrap() {
