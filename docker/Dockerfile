@@ -10,7 +10,7 @@ WORKDIR /src
 COPY Cargo.toml Cargo.lock /skeleton/
 COPY crates crates
 # sed drops the [[bench]] and [[test]] tables, whose files Cargo would otherwise require.
-RUN set -e; for crate in crates/*; do \
+RUN set -e; for crate in crates/*/*; do \
         mkdir -p "/skeleton/$crate/src"; \
         touch "/skeleton/$crate/src/lib.rs"; \
         sed '/^\[\[/,/^$/d' "$crate/Cargo.toml" >"/skeleton/$crate/Cargo.toml"; \

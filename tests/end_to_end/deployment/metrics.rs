@@ -5,7 +5,7 @@ use testkit::{eventually, eventually_eq};
 
 use crate::support::{BINARY, Tenant, scrape_metrics, try_sync};
 
-const REFERENCE: &str = "../../docs/reference/metrics.md";
+const REFERENCE: &str = "../../../docs/reference/metrics.md";
 
 async fn metric(cluster: &Cluster, node: NodeId, name: &str) -> f64 {
     cluster[node].metric(&format!("minca_host_{name}")).await

@@ -45,7 +45,7 @@ async fn an_operator_migrates_and_adds_spaces_on_postgres() {
     let server = Server::start();
     let folder = tempfile::tempdir().unwrap();
     let run = async |command: &[&str]| holdfast(folder.path(), &server, command).await;
-    let migrations = concat!(env!("CARGO_MANIFEST_DIR"), "/../../migrations/postgres");
+    let migrations = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../migrations/postgres");
     let last = std::fs::read_dir(migrations).unwrap().count();
     let early = run(&["serve", "--listen", "127.0.0.1:0"]).await;
     assert!(!early.status.success());

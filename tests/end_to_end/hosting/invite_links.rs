@@ -9,7 +9,7 @@ use crate::support::{
     FREE_HOSTING, Kit, create_link, member, recover, register_secrets, try_member,
 };
 
-#[path = "../../../crates/member/examples/share_notes.rs"]
+#[path = "../../../crates/client/member/examples/share_notes.rs"]
 #[expect(dead_code, reason = "the example's `main`")]
 mod example;
 

@@ -19,7 +19,7 @@ use crate::cluster::team::Team;
 use crate::cluster::{POLL_INTERVAL, TIMEOUT, log, until};
 use crate::support::BINARY;
 
-const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../helm/holdfast");
+const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../helm/holdfast");
 
 const JOB: &str = "holdfast/test";
 

@@ -1,0 +1,286 @@
+//! Three accounts replay this repository's history through a host, and then survive a copied device,
+//! a removed member and the loss of the host's database.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::fixture::{
+    Device, Host, Tree, copy_directory, failure, hub_binary, noise, output, text,
+};
+
+/// The number of recent commits to replay without `HOLDFAST_SLOW_TESTS`.
+const RECENT_COMMITS: usize = 12;
+/// The number of old versions to check out at the end, at least.
+const SAMPLES: usize = 4;
+/// The directory for the tests' own files, beside those of the history.
+const NOTES: &str = "replay-notes";
+
+/// A sequence of real trees, which appear one after another in `directory`.
+struct Source {
+    repository: PathBuf,
+    has_git: bool,
+    /// Commits or, without git, the crates to add.
+    steps: Vec<String>,
+    directory: PathBuf,
+    tree: Tree,
+}
+
+impl Source {
+    #[allow(clippy::print_stdout, reason = "shown when a test fails")]
+    fn new(directory: PathBuf) -> Source {
+        let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
+        let mut git = Command::new("git");
+        git.arg("--git-dir").arg(repository.join(".git"));
+        let log = git.args(["rev-list", "--first-parent", "HEAD"]).output();
+        let log = log.map_or(Vec::new(), |log| log.stdout);
+        let log = String::from_utf8(log).unwrap();
+        let mut steps: Vec<_> = log.lines().map(str::to_owned).collect();
+        // A shallow clone may have too few commits to give each device a turn.
+        let has_git = steps.len() >= RECENT_COMMITS;
+        if !has_git {
+            let crates = fs::read_dir(repository.join("crates")).unwrap();
+            steps = crates
+                .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+                .collect();
+            steps.sort();
+        }
+        if !testkit::slow_tests_enabled() {
+            steps.truncate(RECENT_COMMITS);
+        }
+        steps.reverse();
+        match has_git {
+            true => println!("replaying {} commits from {}", steps.len(), steps[0]),
+            false => println!("too little git history; adding the crates {steps:?} instead"),
+        }
+        fs::create_dir(&directory).unwrap();
+        Source {
+            repository,
+            has_git,
+            steps,
+            directory,
+            tree: Tree::default(),
+        }
+    }
+
+    /// Advances to `step`, and makes the same changes in the working directory of `device`.
+    fn apply(&mut self, step: &str, device: &Device) {
+        if self.has_git {
+            let mut git = Command::new("git");
+            git.env("GIT_INDEX_FILE", self.directory.with_extension("index"));
+            git.arg("--git-dir").arg(self.repository.join(".git"));
+            git.arg("--work-tree").arg(&self.directory);
+            output(git.args(["read-tree", "--reset", "-u", step]));
+        } else {
+            copy_directory(&self.repository.join("crates").join(step), &self.directory);
+        }
+        let old = std::mem::replace(&mut self.tree, Tree::read(&self.directory));
+        let paths = old.differences(&self.tree);
+        for path in paths.iter().rev() {
+            match (old.0.get(*path), self.tree.0.get(*path)) {
+                (None, _) | (Some(Some(_)), Some(Some(_))) => {}
+                (Some(Some(_)), _) => fs::remove_file(device.root.join(path)).unwrap(),
+                (Some(None), _) => fs::remove_dir(device.root.join(path)).unwrap(),
+            }
+        }
+        for path in paths {
+            match self.tree.0.get(path) {
+                Some(Some(_)) => device.write(path, fs::read(self.directory.join(path)).unwrap()),
+                Some(None) => fs::create_dir(device.root.join(path)).unwrap(),
+                None => {}
+            }
+        }
+    }
+
+    /// Asserts that `device` has exactly the current tree, apart from the notes.
+    #[track_caller]
+    fn assert_matches(&self, device: &Device) -> Tree {
+        let tree = device.tree();
+        let mut paths = tree.differences(&self.tree);
+        paths.retain(|path| !path.starts_with(NOTES));
+        assert!(paths.is_empty(), "{:?} differs at {paths:?}", device.root);
+        tree
+    }
+}
+
+fn note(name: &str) -> String {
+    format!("{NOTES}/{name}")
+}
+
+/// Follows the advice of `status` for its only conflict: reads both sides, and keeps one.
+fn resolve_conflict(device: &Device, sides: [&str; 2]) {
+    let status = device.run(&["status"]);
+    let [conflict] = &status["conflicts"].as_array().unwrap()[..] else {
+        panic!("expected one conflict: {status:#}");
+    };
+    let run = |advice: &serde_json::Value| {
+        let script = format!("hub() {{ \"$0\" \"$@\"; }}; {}", text(&advice["command"]));
+        let mut shell = device.isolate(Command::new("sh"));
+        shell.args(["-c", &script]).arg(hub_binary());
+        String::from_utf8(output(shell.current_dir(&device.root))).unwrap()
+    };
+    let mut readable: Vec<_> = conflict["show"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(run)
+        .collect();
+    readable.extend(device.read(&text(&conflict["path"])));
+    for side in sides {
+        assert!(readable.iter().any(|text| text == side), "{readable:?}");
+    }
+    run(&conflict["resolve"][0]);
+}
+
+/// Lets the devices take turns, so that each is two commits behind when its turn begins. Returns
+/// some of the versions, with their files.
+fn replay(source: &mut Source, devices: [&Device; 3]) -> Vec<(String, Tree)> {
+    let (steps, shared) = (source.steps.clone(), note("shared"));
+    let mut samples = Vec::new();
+    for (turn, step) in steps.iter().enumerate() {
+        let device = devices[turn % 3];
+        let has_conflict = turn % 5 == 4;
+        let [theirs, ours] = [turn.saturating_sub(1), turn].map(|turn| format!("turn {turn}"));
+        if turn > 0 {
+            device.write(&note(&format!("offline-{turn}")), &ours);
+            if has_conflict {
+                device.write(&shared, &ours);
+            }
+            device.run(&["record"]);
+            device.sync();
+        }
+        if has_conflict {
+            resolve_conflict(device, [&theirs, &ours]);
+        }
+        source.assert_matches(device);
+        source.apply(step, device);
+        // The next device edits this file too, without having seen this edit.
+        if turn % 5 == 3 {
+            device.write(&shared, &ours);
+        }
+        let version = device.sync();
+        if turn % (steps.len() / SAMPLES) == 0 {
+            samples.push((version, source.assert_matches(device)));
+        }
+    }
+    let tree = converge(&devices);
+    source.assert_matches(devices[0]);
+    for turn in 1..steps.len() {
+        assert!(tree.0.contains_key(&note(&format!("offline-{turn}"))));
+    }
+    samples
+}
+
+/// Syncs all devices, and returns their common files.
+#[track_caller]
+fn converge(devices: &[&Device]) -> Tree {
+    for device in devices {
+        device.sync();
+    }
+    let (version, tree) = (devices[0].sync(), devices[0].tree());
+    for device in devices {
+        assert_eq!(device.sync(), version);
+        device.assert_tree(&tree);
+        device.assert_settled();
+    }
+    tree
+}
+
+/// Copies a home directory, and writes in both copies. They take turns at the same path, as they
+/// would on two machines.
+fn write_on_a_copied_device(device: &Device, observer: &Device) {
+    let [other, parked] = ["other", "parked"].map(|name| device.home.with_extension(name));
+    let switch_machine = || {
+        fs::rename(&device.home, &parked).unwrap();
+        fs::rename(&other, &device.home).unwrap();
+        fs::rename(&parked, &other).unwrap();
+    };
+    copy_directory(&device.home, &other);
+    let (names, mut rescued) = (["original", "copy"], 0);
+    let mut sync = || rescued += device.run(&["sync"])["rescued"].as_u64().unwrap();
+    for name in names {
+        device.write(&note(name), noise(name, 100_000));
+        // A sync alone would receive the other copy's records first, and so avoid the fork.
+        device.run(&["record"]);
+        sync();
+        switch_machine();
+    }
+    for _ in names {
+        sync();
+        switch_machine();
+    }
+    assert!(rescued > 0, "the copies did not fork their key");
+    for _ in names {
+        converge(&[observer, device]);
+        switch_machine();
+    }
+    for name in names {
+        let content = fs::read(observer.root.join(note(name))).unwrap();
+        assert!(content == noise(name, 100_000));
+    }
+}
+
+/// Removes `member`, and checks that nothing passes between it and `owner` afterwards.
+fn remove_member(owner: &Device, member: &Device) {
+    let before = converge(&[owner, member]);
+    owner.remove(member);
+    owner.write(&note("after-removal"), "secret");
+    owner.sync();
+
+    let error = failure(&mut member.command(&["sync"]));
+    assert!(error.contains("member"), "{error}");
+    member.assert_tree(&before);
+    member.write(&note("unwelcome"), "unwelcome");
+    failure(&mut member.command(&["sync"]));
+    owner.sync();
+    let after = owner.tree();
+    let changed = Vec::from_iter(after.differences(&before));
+    assert_eq!(changed, [&note("after-removal")]);
+}
+
+fn restore_from_bucket(host: &mut Host) {
+    host.stop();
+    let mut files = testkit::files_below(&host.data());
+    files.retain(|file| file.to_str().unwrap().contains("holdfast.sqlite"));
+    assert!(!files.is_empty());
+    for file in files {
+        fs::remove_file(file).unwrap();
+    }
+    output(&mut host.command(&["restore"]));
+    host.start_again();
+}
+
+#[tokio::test]
+async fn three_devices_converge_on_the_history_of_this_repository() {
+    let mut host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write(&note("shared"), "initial");
+    let bob = host.join("bob", &alice);
+    let carol = host.join("carol", &alice);
+
+    let mut source = Source::new(host.path("source"));
+    let samples = replay(&mut source, [&alice, &bob, &carol]);
+    write_on_a_copied_device(&bob, &alice);
+    remove_member(&alice, &carol);
+    let tree = converge(&[&alice, &bob]);
+
+    // The invite is older than the restore, so only the bucket can supply the clone. A short link
+    // would not work until the background restore had reached it.
+    let invite = text(&alice.run(&["invite", "--long"])["invite"]);
+    let head = alice.sync();
+    restore_from_bucket(&mut host);
+    let dave = Device::new(host.path("dave"));
+    dave.run(&["clone", &invite]);
+    // The host serves a space while it is restoring it.
+    testkit::eventually_eq!(dave.sync(), head);
+    dave.assert_tree(&tree);
+    source.assert_matches(&dave);
+    for (version, tree) in &samples {
+        dave.run(&["checkout", version]);
+        dave.assert_tree(tree);
+    }
+    dave.run(&["checkout"]);
+    dave.write(&note("after-restore"), "dave");
+    converge(&[&alice, &bob, &dave]);
+    assert_eq!(bob.read(&note("after-restore")).unwrap(), "dave");
+}

@@ -1,0 +1,428 @@
+//! Builders for access changes (03 §3.1).
+//!
+//! Each function returns an ordinary [`Write`] with the change's collection, record key and body.
+//! The space's access history decides later whether the author may make the change.
+
+use minca_access::{BOXES, MEMBER_KEYS, join_body, member_key_body, record_keys};
+use minca_record::agreement::AgreementPublicKey;
+use minca_record::base64url;
+use minca_record::content_id::ContentId;
+use minca_record::definition::DEFINITION_KEY_PREFIX;
+use minca_record::derive::SpaceKey;
+use minca_record::did::Did;
+use minca_record::json::{Object, Value};
+
+use super::{Write, WriteError};
+use crate::identity::randomness::{Randomness, random_bytes};
+use crate::space::{Space, SpaceError};
+
+/// Assigns a role to an account.
+pub fn assign(account: &str, role: &str) -> Write {
+    access_write(
+        "sys.assign",
+        record_keys::assign(&account.into(), &role.into()),
+        assignment_body(account, role, true),
+    )
+}
+
+/// Removes a role from an account. An account leaves a role by unassigning itself. Versions covered
+/// by `cutoff` keep standing.
+pub fn unassign(account: &str, role: &str, cutoff: Object) -> Write {
+    let body = assignment_body(account, role, false);
+    access_write(
+        "sys.assign",
+        record_keys::assign(&account.into(), &role.into()),
+        with_cutoff(body, cutoff),
+    )
+}
+
+fn assignment_body(account: &str, role: &str, assigned: bool) -> Object {
+    Object::from([
+        ("did", Value::from(account)),
+        ("role", Value::from(role)),
+        ("assigned", Value::from(assigned)),
+    ])
+}
+
+/// Joins a space with an invite's secret, by assigning the invite's role to `account` (03 §7.3).
+pub fn join(space: ContentId, account: &Did, role: &str, secret: &[u8; 32]) -> Write {
+    let key = record_keys::assign(&account.to_string().into(), &role.into());
+    access_write("sys.assign", key, join_body(space, account, role, secret))
+}
+
+/// Removes an account from the space. An account leaves by removing itself.
+pub fn remove(account: &str, cutoff: Object) -> Write {
+    let body = with_cutoff(Object::from([("did", account)]), cutoff);
+    access_write("sys.remove", record_keys::remove(&account.into()), body)
+}
+
+/// Steps down as a founder.
+pub fn step_down(account: &str, cutoff: Object) -> Write {
+    let body = with_cutoff(Object::from([("did", account)]), cutoff);
+    access_write(
+        "sys.stepdown",
+        record_keys::step_down(&account.into()),
+        body,
+    )
+}
+
+/// Opens an invite to a role, or closes it.
+pub fn invite(invite: &str, role: &str, open: bool) -> Write {
+    let body = Object::from([
+        ("key", Value::from(invite)),
+        ("role", Value::from(role)),
+        ("open", Value::from(open)),
+    ]);
+    access_write("sys.invite", record_keys::invite(&invite.into()), body)
+}
+
+/// Revokes one of an account's keys.
+pub fn revoke(key: &Did, account: &Did, cutoff: Object) -> Write {
+    let key = key.to_string();
+    let record = record_keys::revoke(&key.as_str().into(), account);
+    access_write(
+        "sys.revoke",
+        record,
+        with_cutoff(Object::from([("key", key)]), cutoff),
+    )
+}
+
+/// A command that a role grants, with a policy on its arguments.
+pub type Grant<'a> = (&'a str, Value);
+
+/// The input to [`define_role`].
+#[derive(Clone, Debug)]
+pub struct RoleDraft<'a> {
+    /// The role's name.
+    pub name: &'a str,
+    /// The display name.
+    pub title: Option<&'a str>,
+    /// The commands that the role permits.
+    pub grants: &'a [Grant<'a>],
+    /// Other roles whose permissions this role includes.
+    pub nests: &'a [&'a str],
+}
+
+/// Defines or redefines a role. `issuer` is the account that writes the definition.
+///
+/// # Errors
+/// [`SpaceError::Randomness`].
+pub fn define_role(
+    space: ContentId,
+    issuer: &Did,
+    role: &RoleDraft<'_>,
+    randomness: &mut dyn Randomness,
+) -> Result<Write, SpaceError> {
+    let key = record_keys::role(role.name);
+    let mut delegations = Vec::with_capacity(role.grants.len());
+    for (command, policy) in role.grants {
+        let nonce = random_bytes::<12>(randomness)?;
+        delegations.push(Value::from(Object::from([
+            ("iss", Value::from(issuer.to_string())),
+            ("aud", Value::from(key.as_str())),
+            ("sub", Value::from(format!("space:{space}"))),
+            ("cmd", Value::from(*command)),
+            ("pol", policy.clone()),
+            ("nonce", Value::from(base64url::encode(&nonce))),
+        ])));
+    }
+    let nests: Vec<Value> = role.nests.iter().map(|role| Value::from(*role)).collect();
+    let mut body = Object::from([
+        ("name", Value::from(role.name)),
+        ("grants", Value::from(delegations)),
+        ("nests", Value::from(nests)),
+    ]);
+    if let Some(title) = role.title {
+        body.insert("title", title);
+    }
+    Ok(access_write("sys.role", key, body))
+}
+
+/// Defines the collection named by the `name` field of `definition` (02 §6.1).
+pub fn define_collection(definition: Object) -> Write {
+    let name = definition
+        .get("name")
+        .and_then(Value::as_str)
+        .unwrap_or_default();
+    let key = format!("{DEFINITION_KEY_PREFIX}{name}");
+    access_write("sys.collection", key, definition)
+}
+
+/// Sets the space's keepers, given as `(DID, name)` pairs, and the desired number of copies.
+pub fn keepers(keepers: &[(&str, &str)], copies: Option<u64>) -> Write {
+    let keepers: Vec<Value> = keepers
+        .iter()
+        .map(|(did, name)| Object::from([("did", *did), ("name", *name)]).into())
+        .collect();
+    let body = Object::from([
+        ("keepers", Value::from(keepers)),
+        ("copies", copies.map_or(Value::Null, Value::from)),
+    ]);
+    access_write("sys.keepers", record_keys::KEEPERS.to_owned(), body)
+}
+
+/// Sets the space's relays.
+pub fn relays(urls: &[&str]) -> Write {
+    let urls: Vec<Value> = urls.iter().map(|url| Value::from(*url)).collect();
+    access_write(
+        "sys.relays",
+        record_keys::RELAYS.to_owned(),
+        Object::from([("relays", urls)]),
+    )
+}
+
+/// Declares a successor of this space.
+pub fn succeed(successor: ContentId) -> Write {
+    let body = Object::from([("space", successor.to_string())]);
+    access_write("sys.succeed", record_keys::succeed(successor), body)
+}
+
+/// Proves that `writer` forked its line. `a` and `b` are the two conflicting versions without their
+/// bodies, lower id first (03 §6.5).
+pub fn fork(writer: &Did, a: Object, b: Object) -> Write {
+    let body = Object::from([("a", a), ("b", b)]);
+    access_write("sys.fork", record_keys::fork(writer), body)
+}
+
+/// Changes a private space's key to `new` (03 §9.3, steps 2 and 3). Use [`key_box`] to share it
+/// with the readers.
+///
+/// # Errors
+/// [`SpaceError::Key`] in a public space, [`WriteError::ChangeKey`] if the device lacks the first
+/// key, or [`SpaceError::Randomness`].
+pub fn change_key(
+    space: &Space,
+    new: &SpaceKey,
+    randomness: &mut dyn Randomness,
+) -> Result<Write, WriteError> {
+    let first_key_id = space.constitution().encryption_key_id();
+    let first_key_id = first_key_id.ok_or(SpaceError::Key)?;
+    let nonce = random_bytes(randomness)?;
+    let body = minca_access::change_key(space.id(), new, space.space_keys(), first_key_id, nonce)?;
+    Ok(access_write(
+        "sys.key",
+        record_keys::SPACE_KEY.to_owned(),
+        body,
+    ))
+}
+
+/// Shares a space key with a reader. `sealed` is the output of
+/// [`seal_box`](minca_access::seal_box).
+pub fn key_box(to: &Did, key_id: &str, by: &Did, sealed: Object) -> Write {
+    access_write(BOXES, record_keys::key_box(to, key_id, by), sealed)
+}
+
+/// Publishes an account's member key.
+pub fn member_key(account: &Did, key: &AgreementPublicKey) -> Write {
+    access_write(
+        MEMBER_KEYS,
+        record_keys::member_key(account),
+        member_key_body(key),
+    )
+}
+
+fn with_cutoff(mut body: Object, cutoff: Object) -> Object {
+    if !cutoff.is_empty() {
+        body.insert("cutoff", cutoff);
+    }
+    body
+}
+
+fn access_write(collection: &str, key: String, body: Object) -> Write {
+    Write::new(collection, Some(key), Some(body.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use minca_record::json::{MAX_MESSAGE_DEPTH, from_slice};
+
+    /// Produces consecutive bytes, like the nonces in the test vectors.
+    struct CountingBytes(u8);
+
+    impl Randomness for CountingBytes {
+        fn fill(
+            &mut self,
+            bytes: &mut [u8],
+        ) -> Result<(), crate::identity::randomness::RandomnessError> {
+            for (index, byte) in bytes.iter_mut().enumerate() {
+                *byte = self.0 + index as u8;
+            }
+            Ok(())
+        }
+    }
+
+    fn vectors() -> Object {
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../../tests/vectors/access.json"
+        );
+        from_slice(&std::fs::read(path).unwrap(), MAX_MESSAGE_DEPTH)
+            .unwrap()
+            .into_object()
+            .unwrap()
+    }
+
+    fn value_at<'a>(value: &'a Object, path: &[&str]) -> &'a Value {
+        let (name, rest) = path.split_first().unwrap();
+        let value = value.get(name).unwrap();
+        if rest.is_empty() {
+            value
+        } else {
+            value_at(value.as_object().unwrap(), rest)
+        }
+    }
+
+    fn str_at<'a>(value: &'a Object, path: &[&str]) -> &'a str {
+        value_at(value, path).as_str().unwrap()
+    }
+
+    /// Returns the first version of `kind` that yields an event.
+    fn valid_version<'a>(vectors: &'a Object, kind: &str) -> &'a Object {
+        let cases = value_at(vectors, &["events", kind]).as_array().unwrap();
+        let cases = cases.iter().map(|case| case.as_object().unwrap());
+        let valid = cases
+            .into_iter()
+            .find(|case| !case.get("yields").unwrap().is_null());
+        value_at(valid.unwrap(), &["version"]).as_object().unwrap()
+    }
+
+    fn assert_matches_vector(vectors: &Object, kind: &str, write: &Write) {
+        let version = valid_version(vectors, kind);
+        assert_eq!(write.collection, str_at(version, &["collection"]), "{kind}");
+        assert_eq!(
+            write.key.as_deref(),
+            Some(str_at(version, &["key"])),
+            "{kind}"
+        );
+        assert_eq!(write.body.as_ref(), version.get("body"), "{kind}");
+    }
+
+    #[test]
+    fn access_changes_match_the_vectors() {
+        let vectors = vectors();
+        let body = |kind: &str, name: &str| {
+            str_at(valid_version(&vectors, kind), &["body", name]).to_owned()
+        };
+        let did = |text: &str| Did::parse(text).unwrap();
+        let cutoff = |kind: &str| {
+            let body = value_at(valid_version(&vectors, kind), &["body"])
+                .as_object()
+                .unwrap();
+            let cutoff = body.get("cutoff").and_then(Value::as_object);
+            cutoff.cloned().unwrap_or_default()
+        };
+        assert_matches_vector(
+            &vectors,
+            "assign",
+            &assign(&body("assign", "did"), "editor"),
+        );
+        assert_matches_vector(
+            &vectors,
+            "remove",
+            &remove(&body("remove", "did"), cutoff("remove")),
+        );
+        assert_matches_vector(
+            &vectors,
+            "stepdown",
+            &step_down(&body("stepdown", "did"), cutoff("stepdown")),
+        );
+        assert_matches_vector(
+            &vectors,
+            "invite",
+            &invite(&body("invite", "key"), "editor", true),
+        );
+        let account = str_at(
+            valid_version(&vectors, "revoke"),
+            &["proof", "payload", "iss"],
+        );
+        assert_matches_vector(
+            &vectors,
+            "revoke",
+            &revoke(
+                &did(&body("revoke", "key")),
+                &did(account),
+                cutoff("revoke"),
+            ),
+        );
+        let successor = ContentId::parse(&body("succeed", "space")).unwrap();
+        assert_matches_vector(&vectors, "succeed", &succeed(successor));
+        let nodes = [
+            ("did:key:zKeeper0", "Keeper 0"),
+            ("did:key:zKeeper1", "Keeper 1"),
+        ];
+        assert_matches_vector(&vectors, "keepers", &keepers(&nodes, Some(2)));
+        let urls = value_at(valid_version(&vectors, "relays"), &["body", "relays"])
+            .as_array()
+            .unwrap();
+        let urls: Vec<&str> = urls.iter().filter_map(Value::as_str).collect();
+        assert_matches_vector(&vectors, "relays", &relays(&urls));
+        let definition = value_at(valid_version(&vectors, "definition"), &["body"])
+            .as_object()
+            .unwrap();
+        assert_matches_vector(
+            &vectors,
+            "definition",
+            &define_collection(definition.clone()),
+        );
+    }
+
+    #[test]
+    fn role_definition_matches_the_vectors() {
+        let vectors = vectors();
+        let version = valid_version(&vectors, "role");
+        let space = ContentId::parse(str_at(version, &["space"])).unwrap();
+        let issuer = Did::parse(str_at(version, &["proof", "payload", "iss"])).unwrap();
+        let delegations = value_at(version, &["body", "grants"]).as_array().unwrap();
+        let delegations = delegations.iter().map(|grant| grant.as_object().unwrap());
+        let grants: Vec<Grant<'_>> = delegations
+            .map(|grant| (str_at(grant, &["cmd"]), value_at(grant, &["pol"]).clone()))
+            .collect();
+        let mut randomness = CountingBytes(0);
+        let role = RoleDraft {
+            name: "editor",
+            title: Some("Editor"),
+            grants: &grants,
+            nests: &[],
+        };
+        let write = define_role(space, &issuer, &role, &mut randomness).unwrap();
+        let (mut actual, mut expected) =
+            (write.body.unwrap(), value_at(version, &["body"]).clone());
+        for body in [&mut actual, &mut expected] {
+            remove_nonces(body);
+        }
+        assert_eq!(actual, expected);
+    }
+
+    /// The vectors use a different nonce length, so nonces are not compared.
+    fn remove_nonces(body: &mut Value) {
+        let body = body.as_object_mut().unwrap();
+        let Some(Value::Array(mut grants)) = body.remove("grants") else {
+            panic!("no grants");
+        };
+        for grant in &mut grants {
+            grant.as_object_mut().unwrap().remove("nonce").unwrap();
+        }
+        body.insert("grants", grants);
+    }
+
+    #[test]
+    fn key_change_matches_the_vectors() {
+        let vectors = vectors();
+        let key = |name: &str| {
+            let bytes = base64url::decode_exact(str_at(&vectors, &["spaceKeys", name, "key"]));
+            SpaceKey::new(bytes.unwrap())
+        };
+        let space = Space::import(private_space(&vectors), Some(key("K0"))).unwrap();
+        let new = key("K1");
+        let write = change_key(&space, &new, &mut CountingBytes(0xa0)).unwrap();
+        assert_matches_vector(&vectors, "key", &write);
+    }
+
+    fn private_space(vectors: &Object) -> Value {
+        let path = ["spaces", "private", "constitution"];
+        let mut space = value_at(vectors, &path).as_object().unwrap().clone();
+        space.insert("id", str_at(vectors, &["spaces", "private", "id"]));
+        space.into()
+    }
+}

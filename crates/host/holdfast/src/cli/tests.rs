@@ -1,0 +1,193 @@
+//! Checks the size of the help, and generates the settings and command references from it.
+
+use std::fmt::Write;
+use std::path::Path;
+
+use clap::{Arg, Command};
+
+const GENERATED: &str =
+    "<!-- Generated. To update: UPDATE_REFERENCE=1 cargo test --bin holdfast reference -->";
+
+const SETTINGS_INTRODUCTION: &str = "\
+A setting can be given in three places. A flag overrides a variable, which overrides the file.
+
+| Place | Example for `bucket.flush-interval` |
+| --- | --- |
+| Flag | `--bucket-flush-interval 1m` |
+| Environment variable | `HOLDFAST_BUCKET_FLUSH_INTERVAL=1m` |
+| TOML file named by `--config` or `HOLDFAST_CONFIG` | `flush-interval = \"1m\"` in the table `[bucket]` |
+
+`holdfast config check` prints the effective settings and their sources as a TOML file.
+
+- **Durations** need a unit: `15s`, `5m`, `1h30m`, `30d`. They are whole seconds, except for CPU time.
+- **Sizes** are binary (`512MiB`, `512Mi`), decimal (`20GB`, `20G`) or a number of bytes.
+- **Booleans** are `true` or `false`, also in flags: `--hosting-free true`.
+- **Lists** are separated by commas, or are arrays in the file.
+- **Relative paths** start at the working directory, also in the file.
+- Empty values, unknown keys and variables that look like a misspelled setting are errors.
+- Defaults for memory, connections and threads are lowered to fit the process's memory, CPU and file
+  descriptor limits.
+";
+
+fn build_command(width: usize) -> Command {
+    let mut command = super::command().term_width(width);
+    command.build();
+    command
+}
+
+/// The command and its descendants. Those of `member`, which is a client, are left out.
+fn with_descendants(command: &Command) -> Vec<Command> {
+    let children = command
+        .get_subcommands()
+        .filter(|child| child.get_name() != "help" && command.get_name() != "member");
+    let mut all = vec![command.clone()];
+    all.extend(children.flat_map(with_descendants));
+    all
+}
+
+fn settings_row(setting: &Arg) -> String {
+    let help = setting.get_long_help().or(setting.get_help());
+    let help = help.unwrap().to_string().replace("\n\n", " ");
+    let (description, default) =
+        match (help.split_once(" [default: "), setting.get_default_values()) {
+            (Some((text, default)), _) => (text, default.trim_end_matches(']').to_owned()),
+            (None, [default]) => (help.as_str(), format!("`{}`", default.to_str().unwrap())),
+            (None, _) => panic!("the help of `{}` states no default", setting.get_id()),
+        };
+    let choices = setting.get_possible_values();
+    let choices: Vec<_> = choices
+        .iter()
+        .map(|choice| format!("`{}`", choice.get_name()))
+        .collect();
+    let value = match choices.is_empty() {
+        true => setting.get_value_names().unwrap()[0].to_lowercase(),
+        false => choices.join(", "),
+    };
+    format!(
+        "| `{}` | {value} | {default} | {description}. |\n",
+        setting.get_id()
+    )
+}
+
+/// Compares a page with `expected`, or rewrites it if `UPDATE_REFERENCE` is set.
+fn check_reference(name: &str, expected: &str) {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference");
+    if std::env::var_os("UPDATE_REFERENCE").is_some() {
+        std::fs::write(folder.join(name), expected).unwrap();
+    }
+    assert!(
+        std::fs::read_to_string(folder.join(name)).unwrap() == expected,
+        "docs/reference/{name} is stale: run this test with UPDATE_REFERENCE=1"
+    );
+}
+
+#[test]
+fn the_settings_reference_is_current() {
+    let mut page = format!("# Settings\n\n{GENERATED}\n\n{SETTINGS_INTRODUCTION}");
+    let command = build_command(100);
+    let mut current = "";
+    for setting in command.find_subcommand("serve").unwrap().get_arguments() {
+        let Some(heading) = setting
+            .get_help_heading()
+            .filter(|_| setting.get_id() != "config")
+        else {
+            continue;
+        };
+        if heading != current {
+            current = heading;
+            write!(page, "\n## {heading}\n\n").unwrap();
+            page += "| Setting | Value | Default | Description |\n| --- | --- | --- | --- |\n";
+        }
+        page += &settings_row(setting);
+    }
+    check_reference("settings.md", &page);
+}
+
+#[test]
+#[cfg(feature = "client")]
+fn the_command_reference_is_current() {
+    let mut page = format!(
+        "# Commands\n\n{GENERATED}\n\nAll commands except `load`, `member` and `replay` also accept \
+         `--config` and every [setting](settings.md).\n"
+    );
+    for mut command in with_descendants(&build_command(100)) {
+        let help = command.render_help().to_string();
+        let usage = &help[help.find("Usage:").unwrap()..];
+        let name = command.get_bin_name().unwrap_or("holdfast");
+        let about = command.get_long_about().or(command.get_about()).unwrap();
+        let about = about.to_string().replace("\n\n", ". ");
+        write!(
+            page,
+            "\n## {name}\n\n{}.\n\n```text\n",
+            about.trim_end_matches('.')
+        )
+        .unwrap();
+        for line in usage.split("\nSettings:").next().unwrap().lines() {
+            writeln!(page, "{}", line.trim_end()).unwrap();
+        }
+        page += "```\n";
+    }
+    check_reference("cli.md", &page);
+}
+
+#[test]
+fn the_short_help_of_serve_fits_on_a_screen() {
+    let mut command = build_command(80);
+    let serve = command.find_subcommand_mut("serve").unwrap();
+    let help = serve.render_help().to_string();
+    assert!(help.lines().count() <= 26, "{help}");
+    assert!(help.lines().all(|line| line.len() <= 80), "{help}");
+    assert!(
+        help.contains("--store-url <URL>") && !help.contains("--limits-"),
+        "{help}"
+    );
+}
+
+#[test]
+fn the_long_help_of_serve_lists_every_setting_with_tuning_last() {
+    let mut command = build_command(100);
+    let serve = command.find_subcommand_mut("serve").unwrap();
+    let help = serve.render_long_help().to_string();
+    for setting in serve
+        .get_arguments()
+        .filter(|setting| setting.get_help_heading().is_some())
+    {
+        let flag = format!("  --{} <", setting.get_long().unwrap());
+        assert!(help.contains(&flag), "{flag}");
+    }
+    let (common, tuning) = help.split_once("\nTuning: ").unwrap();
+    assert!(common.contains("--log-filter") && !common.contains("--limits-"));
+    assert!(tuning.contains("--limits-sockets"));
+}
+
+#[test]
+fn other_commands_accept_the_settings_without_listing_them() {
+    for mut command in with_descendants(&build_command(100)) {
+        let help = command.render_long_help().to_string();
+        assert_eq!(
+            help.contains("--lease-ttl"),
+            command.get_name() == "serve",
+            "{help}"
+        );
+    }
+    let flags = ["holdfast", "carry", "list", "--lease-ttl=20s"];
+    super::command().try_get_matches_from(flags).unwrap();
+}
+
+#[test]
+fn a_misspelled_flag_gets_a_suggestion() {
+    for command in ["serve", "doctor"] {
+        for (wrong, right) in [
+            ("--lease-seconds=5", "'--lease-ttl'"),
+            (
+                "--bucket-flush-after-seconds=5",
+                "'--bucket-flush-interval'",
+            ),
+            ("--limits-ping-seconds=5", "'--limits-ping-interval'"),
+            ("--store-uri=x", "'--store-url'"),
+        ] {
+            let error = super::parse(["holdfast", command, wrong]).unwrap_err();
+            assert!(error.to_string().contains(right), "{error}");
+        }
+    }
+}

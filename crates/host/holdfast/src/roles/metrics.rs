@@ -1,0 +1,169 @@
+//! Registers all metrics of a role. The test generates `docs/reference/metrics.md` from them.
+
+use api::hosting::BillingMetrics;
+use bucket::BucketMetrics;
+use front::FrontMetrics;
+use instrumentation::Registry;
+use jobs::JobMetrics;
+use prometheus::IntGauge;
+use store::{PoolMetrics, StoreMetrics};
+use worker::WorkerMetrics;
+
+use super::process::ProcessState;
+use super::totals::TotalsMetrics;
+use crate::config::Role;
+
+pub(super) struct Metrics {
+    pub(super) store: StoreMetrics,
+    /// `None` on SQLite.
+    pub(super) pool: Option<PoolMetrics>,
+    pub(super) bucket: BucketMetrics,
+    pub(super) billing: BillingMetrics,
+    pub(super) jobs: JobMetrics,
+    pub(super) front: Option<FrontMetrics>,
+    /// `None` without a front-end.
+    pub(super) mailbox_bytes: Option<IntGauge>,
+    pub(super) worker: Option<(WorkerMetrics, TotalsMetrics)>,
+}
+
+impl Metrics {
+    pub(super) fn register(
+        registry: &Registry,
+        process: &ProcessState,
+        role: Role,
+        uses_postgres: bool,
+    ) -> prometheus::Result<Metrics> {
+        registry.add_process_metrics()?;
+        let role_name = match role {
+            Role::All => "all",
+            Role::Front => "front",
+            Role::Worker => "worker",
+        };
+        let build_info = registry.gauges(
+            "minca_host_build_info",
+            "Always 1. The labels give the release and the role: front, worker or all.",
+            &[("version", &[]), ("role", &[])],
+        )?;
+        let labels = [env!("CARGO_PKG_VERSION"), role_name];
+        build_info.with_label_values(&labels).set(1);
+        process.register(registry)?;
+        let pool = uses_postgres.then(|| PoolMetrics::register(registry));
+        let front = role.has_front().then(|| FrontMetrics::register(registry));
+        let mailbox_bytes = role.has_front().then(|| {
+            registry.gauge(
+                "minca_host_mailbox_stored_bytes",
+                "Size of the mail in the database, which `mailbox.storage` limits. Updated once a \
+                 minute. Aggregate with max.",
+            )
+        });
+        let worker = match role.has_worker() {
+            true => Some((
+                WorkerMetrics::register(registry)?,
+                TotalsMetrics::register(registry)?,
+            )),
+            false => None,
+        };
+        Ok(Metrics {
+            store: StoreMetrics::register(registry)?,
+            pool: pool.transpose()?,
+            bucket: BucketMetrics::register(registry)?,
+            billing: BillingMetrics::register(registry)?,
+            jobs: match &worker {
+                Some((worker, _)) => worker.jobs.clone(),
+                None => JobMetrics::register(registry)?,
+            },
+            front: front.transpose()?,
+            mailbox_bytes: mailbox_bytes.transpose()?,
+            worker,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+    use std::fmt::Write;
+
+    use super::*;
+    use crate::roles::LinkKind;
+
+    const INTRODUCTION: &str = "\
+# Metrics
+
+<!-- Generated. To update: UPDATE_REFERENCE=1 cargo test -p holdfast --lib metrics_reference -->
+
+Every process serves Prometheus metrics at `/metrics` on `metrics-listen`. No label identifies a
+tenant. See [Monitoring](../operations/monitoring.md) for dashboards and alerts.
+
+- A process with the role `all` exports the metrics of both roles.
+- Listed label values are exported from the start. Other series appear on first use.
+- Sum across processes, unless a description says otherwise. Compare usage and limits per process.
+- The leader refreshes its totals about once a minute, and removes them when its term ends.
+  Aggregate them with `max`, because two scrapes may straddle a change of leader.
+- Latency histograms have buckets from 1 ms to 30 s; those of jobs from 10 ms to 10 minutes.
+- On Linux, the standard `process_*` metrics report CPU time, memory, threads and file descriptors.
+";
+
+    /// The reference's table row of each metric that `role` exports.
+    fn rows(role: Role) -> BTreeMap<String, String> {
+        let (registry, process) = (Registry::new(), ProcessState::new(LinkKind::Channel));
+        Metrics::register(&registry, &process.unwrap(), role, true).unwrap();
+        let families = registry.gather();
+        let mut rows = BTreeMap::new();
+        for metric in registry.descriptions() {
+            let name = &metric.name;
+            // The samples of these metrics do not cover every possible label value.
+            let is_open_ended = name.ends_with("_info") || name.ends_with("http_requests_total");
+            let label = |label: &String| {
+                let values: BTreeSet<_> = families
+                    .iter()
+                    .filter(|family| family.name() == name.as_str() && !is_open_ended)
+                    .flat_map(|family| family.get_metric())
+                    .flat_map(|series| series.get_label())
+                    .filter(|pair| pair.name() == label.as_str())
+                    .map(|pair| pair.value())
+                    .collect();
+                match Vec::from_iter(values).join(", ") {
+                    values if values.is_empty() => format!("`{label}`"),
+                    values => format!("`{label}`: {values}"),
+                }
+            };
+            let labels = Vec::from_iter(metric.labels.iter().map(label)).join("; ");
+            let kind = format!("{:?}", metric.kind).to_lowercase();
+            let row = format!("| `{name}` | {kind} | {labels} | {} |", metric.help);
+            rows.insert(name.clone(), row);
+        }
+        rows
+    }
+
+    #[test]
+    fn metrics_reference_is_current() {
+        let (front, worker) = (rows(Role::Front), rows(Role::Worker));
+        let all = rows(Role::All);
+        let mut text = INTRODUCTION.to_owned();
+        for (title, roles) in [
+            ("Every process", (true, true)),
+            ("Front-end", (true, false)),
+            ("Worker", (false, true)),
+        ] {
+            let header = "| Metric | Type | Labels | Description |\n| --- | --- | --- | --- |";
+            writeln!(text, "\n## {title}\n\n{header}").unwrap();
+            for (name, row) in &all {
+                if (front.contains_key(name), worker.contains_key(name)) == roles {
+                    writeln!(text, "{row}").unwrap();
+                }
+            }
+        }
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../../docs/reference/metrics.md"
+        );
+        if std::env::var_os("UPDATE_REFERENCE").is_some() {
+            std::fs::write(path, &text).unwrap();
+        }
+        assert!(
+            std::fs::read_to_string(path).unwrap() == text,
+            "docs/reference/metrics.md is stale; rerun this test with UPDATE_REFERENCE=1"
+        );
+    }
+}

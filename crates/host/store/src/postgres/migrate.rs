@@ -1,0 +1,171 @@
+//! Schema migration and the compatibility check.
+
+use sqlx::migrate::{MigrateError, Migrator};
+use sqlx::{Connection, PgConnection};
+
+use super::connect::Session;
+use super::error::store_error;
+use super::{OpenError, PostgresOptions};
+use crate::error::{StoreError, StoreResult, corrupt};
+use crate::sql::schema;
+
+static MIGRATIONS: Migrator = sqlx::migrate!("../../../migrations/postgres");
+
+/// The default number of shards. It exceeds the expected number of workers, so that shards can be
+/// spread evenly.
+pub const DEFAULT_SHARDS: u32 = 64;
+
+/// Makes backends, including autovacuum, write back dirty pages early. Otherwise the next fsync
+/// flushes them all at once and stalls commits during large uploads. Skipped if the operator chose
+/// a value, the role lacks the privilege, the platform lacks the setting, or another run races.
+const EARLY_WRITEBACK: &str = "DO $$ BEGIN
+    IF (SELECT source FROM pg_settings WHERE name = 'backend_flush_after') = 'default' THEN
+        EXECUTE format('ALTER DATABASE %I SET backend_flush_after = %L', current_database(), '256kB');
+    END IF;
+EXCEPTION WHEN insufficient_privilege OR invalid_parameter_value OR unique_violation OR internal_error
+    THEN NULL;
+END $$";
+
+/// The result of [`migrate`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Migrated {
+    /// The schema version before the run; 0 for an empty database.
+    pub from: i64,
+    /// The schema version after the run.
+    pub to: i64,
+    /// The number of shards.
+    pub shards: u32,
+}
+
+/// Applies the missing migrations under an advisory lock, so concurrent runs are safe. A newer
+/// schema is left unchanged. A new database gets `shards` shards, or [`DEFAULT_SHARDS`].
+///
+/// # Errors
+/// [`OpenError::Shards`] if the database has a different number of shards;
+/// [`OpenError::InUse`] if a migration would break running workers;
+/// [`StoreError::UnknownSchema`] if its schema is newer and incompatible; connection errors.
+pub async fn migrate(
+    options: &PostgresOptions,
+    shards: Option<u32>,
+) -> Result<Migrated, OpenError> {
+    // Without the timeouts, because a migration may be slow.
+    let session = Session {
+        settings: Vec::new(),
+        ..options.session()
+    };
+    let mut connection = options.connector.connect(session).await?;
+    let from = database_version(&mut connection).await?;
+    if from > 0 && has_breaking_migration(from) && has_live_leases(&mut connection).await? {
+        return Err(OpenError::InUse);
+    }
+    schema::tolerant(&MIGRATIONS)
+        .run(&mut connection)
+        .await
+        .map_err(migration_error)?;
+    let to = check_schema(&mut connection).await?;
+    sqlx::raw_sql(EARLY_WRITEBACK)
+        .execute(&mut connection)
+        .await
+        .map_err(store_error)?;
+    sqlx::query("INSERT INTO deployment (shards) VALUES ($1) ON CONFLICT DO NOTHING")
+        .bind(i32::try_from(shards.unwrap_or(DEFAULT_SHARDS)).unwrap_or(i32::MAX))
+        .execute(&mut connection)
+        .await
+        .map_err(store_error)?;
+    let found = read_shards(&mut connection).await?;
+    connection.close().await.map_err(store_error)?;
+    match shards {
+        Some(requested) if requested != found => Err(OpenError::Shards { requested, found }),
+        _ => Ok(Migrated {
+            from,
+            to,
+            shards: found,
+        }),
+    }
+}
+
+/// Whether a migration after `from` declares no compatibility with older programs.
+fn has_breaking_migration(from: i64) -> bool {
+    let mut pending = MIGRATIONS
+        .iter()
+        .filter(|migration| migration.version > from);
+    pending.any(|migration| {
+        !migration
+            .sql
+            .as_str()
+            .contains("INSERT INTO schema_compatibility")
+    })
+}
+
+async fn has_live_leases(connection: &mut PgConnection) -> StoreResult<bool> {
+    sqlx::query_scalar(
+        "SELECT EXISTS (SELECT FROM leases WHERE holder IS NOT NULL AND expires_at > now())",
+    )
+    .fetch_one(connection)
+    .await
+    .map_err(store_error)
+}
+
+/// Returns the schema's version. Refuses an older schema, and a newer one unless it is declared
+/// compatible with this program.
+pub(super) async fn check_schema(connection: &mut PgConnection) -> StoreResult<i64> {
+    let (found, known) = (database_version(&mut *connection).await?, program_version());
+    let is_compatible = sqlx::query_scalar::<_, bool>(schema::IS_COMPATIBLE).bind(known);
+    if found < known
+        || (found > known
+            && !is_compatible
+                .fetch_one(&mut *connection)
+                .await
+                .map_err(store_error)?)
+    {
+        return Err(StoreError::UnknownSchema { found, known });
+    }
+    let applied: Vec<(i64, bool, Vec<u8>)> =
+        sqlx::query_as("SELECT version, success, checksum FROM _sqlx_migrations ORDER BY version")
+            .fetch_all(connection)
+            .await
+            .map_err(store_error)?;
+    for (version, success, checksum) in applied {
+        if !success {
+            return Err(migration_error(MigrateError::Dirty(version)));
+        }
+        let embedded = MIGRATIONS
+            .iter()
+            .find(|embedded| embedded.version == version);
+        if version <= known && embedded.is_none_or(|local| *local.checksum != *checksum) {
+            return Err(migration_error(MigrateError::VersionMismatch(version)));
+        }
+    }
+    Ok(found)
+}
+
+pub(super) async fn read_shards(connection: &mut PgConnection) -> StoreResult<u32> {
+    let shards: i32 = sqlx::query_scalar("SELECT shards FROM deployment")
+        .fetch_one(connection)
+        .await
+        .map_err(store_error)?;
+    u32::try_from(shards).map_err(|_| corrupt("the shard count is negative"))
+}
+
+fn program_version() -> i64 {
+    schema::latest(&MIGRATIONS)
+}
+
+/// The last migration applied to the database.
+async fn database_version(connection: &mut PgConnection) -> StoreResult<i64> {
+    let migrated: bool = sqlx::query_scalar("SELECT to_regclass('_sqlx_migrations') IS NOT NULL")
+        .fetch_one(&mut *connection)
+        .await
+        .map_err(store_error)?;
+    if !migrated {
+        return Ok(0);
+    }
+    sqlx::query_scalar("SELECT coalesce(max(version), 0) FROM _sqlx_migrations")
+        .fetch_one(connection)
+        .await
+        .map_err(store_error)
+}
+
+fn migration_error(error: MigrateError) -> StoreError {
+    schema::error(error, store_error)
+}

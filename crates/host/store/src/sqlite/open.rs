@@ -1,0 +1,349 @@
+//! Opens a data folder: takes its lock, checks the durability settings and migrates the schema.
+
+use std::fs::{File, TryLockError};
+use std::io::ErrorKind;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::time::Duration;
+
+use minca_sync::run::MAX_RUN_ITEMS;
+use sqlx::migrate::Migrator;
+use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
+use sqlx::{ConnectOptions, Connection, SqliteConnection, SqlitePool};
+
+use super::SqliteBackend;
+use super::error::store_error;
+use crate::error::{StoreError, StoreResult};
+use crate::folder::create_folder;
+use crate::sql::{SqlStore, schema};
+
+static MIGRATIONS: Migrator = sqlx::migrate!("../../../migrations/sqlite");
+
+/// Name of the lock file in the data folder.
+pub const LOCK_FILE: &str = "holdfast.lock";
+/// Name of the SQLite database in the data folder.
+pub const DATABASE_FILE: &str = "holdfast.sqlite";
+
+/// The number of read connections.
+const READERS: u32 = 8;
+/// How long a statement waits for a lock. The store's own connections never block each other for
+/// long, but a backup tool may.
+pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Statements each connection keeps prepared. The store has about 150.
+const PREPARED_STATEMENTS: usize = 256;
+/// The rows buffered ahead of a reader. One row can be a version of 15 MiB.
+pub(super) const ROWS_READ_AHEAD: usize = 16;
+/// The rows buffered ahead of the writer. Its rows are short, and splitting a run reads many, so a
+/// small buffer would wake the two threads for every row.
+const WRITER_ROWS_READ_AHEAD: usize = 2 * MAX_RUN_ITEMS;
+/// The writer's page cache. A negative value is in KiB.
+const WRITER_CACHE: &str = "-16384";
+/// The WAL size that triggers a checkpoint, in pages: 32 MiB. Ids are spread over the whole index,
+/// so a longer interval merges more writes to the same page.
+const WAL_CHECKPOINT_PAGES: &str = "8192";
+/// The size to which the WAL is truncated after a checkpoint: 64 MiB.
+const WAL_SIZE_LIMIT: &str = "67108864";
+
+/// `synchronous = FULL`: a commit is on disk before it returns.
+const SYNCHRONOUS_FULL: i64 = 2;
+
+/// The failure to open a data folder.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The folder cannot be created, or its files cannot be opened.
+    #[error("cannot use the data folder: {0}; check its path and permissions")]
+    Folder(ErrorKind),
+    /// The folder is already open, in this process or another.
+    #[error("the data folder is already in use; stop the other process or choose another folder")]
+    InUse,
+    /// SQLite did not apply a setting that durability depends on.
+    #[error("the SQLite setting {setting} must be {expected}, but is {found}")]
+    Setting {
+        /// The pragma.
+        setting: &'static str,
+        /// The acceptable values.
+        expected: &'static str,
+        /// The actual value.
+        found: String,
+    },
+    /// A query failed, or the schema is incompatible.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl SqlStore {
+    /// Opens the store in `folder`, creating it if necessary, and migrates the schema. The folder
+    /// stays locked until the store is closed or dropped.
+    ///
+    /// # Errors
+    /// [`OpenError`].
+    pub async fn open_sqlite(folder: &Path) -> Result<SqlStore, OpenError> {
+        SqliteBackend::open(folder).await.map(SqlStore::new)
+    }
+}
+
+impl SqliteBackend {
+    pub(super) async fn open(folder: &Path) -> Result<SqliteBackend, OpenError> {
+        let lock = lock_folder(folder)?;
+        // SQLite would create the file world-readable, and the root of a volume is often
+        // world-readable too. If this fails for a reason that matters, connecting reports it.
+        let _ = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o640)
+            .open(folder.join(DATABASE_FILE));
+        let options = SqliteConnectOptions::new()
+            .filename(folder.join(DATABASE_FILE))
+            .create_if_missing(true)
+            .journal_mode(SqliteJournalMode::Wal)
+            .synchronous(SqliteSynchronous::Full)
+            .foreign_keys(true)
+            .busy_timeout(BUSY_TIMEOUT)
+            .statement_cache_capacity(PREPARED_STATEMENTS)
+            .row_buffer_size(ROWS_READ_AHEAD)
+            .pragma("wal_autocheckpoint", WAL_CHECKPOINT_PAGES)
+            .pragma("journal_size_limit", WAL_SIZE_LIMIT)
+            // A container may have no writable temporary directory.
+            .pragma("temp_store", "MEMORY")
+            // Where flushing a file does not flush the drive (macOS), ask for both.
+            .pragma("fullfsync", "1");
+        // Connect once directly, because the pools would retry a failure until they time out.
+        let mut first = options.connect().await.map_err(store_error)?;
+        check_settings(&mut first, true).await?;
+        first.close().await.map_err(store_error)?;
+        let writer_options = options.clone().pragma("cache_size", WRITER_CACHE);
+        let writer_options = writer_options.row_buffer_size(WRITER_ROWS_READ_AHEAD);
+        let writer = pool(1, true).connect_with(writer_options);
+        let writer = writer.await.map_err(store_error)?;
+        check_schema(&writer).await?;
+        let migrated = schema::tolerant(&MIGRATIONS).run(&writer).await;
+        migrated.map_err(|error| schema::error(error, store_error))?;
+        end_leases(&writer).await.map_err(store_error)?;
+        let unchecked_writer =
+            pool(1, false).connect_lazy_with(options.clone().foreign_keys(false));
+        let reader_options = options.pragma("query_only", "1");
+        let readers = pool(READERS, true).connect_with(reader_options);
+        Ok(SqliteBackend {
+            writer,
+            unchecked_writer,
+            readers: readers.await.map_err(store_error)?,
+            lock: Some(lock),
+            detector: Default::default(),
+            notifier: Default::default(),
+        })
+    }
+}
+
+/// Removes the previous process's registration and leases: the folder lock proves that it has
+/// exited. The terms stay, so that the next ones are higher.
+async fn end_leases(writer: &SqlitePool) -> Result<(), sqlx::Error> {
+    sqlx::query("UPDATE leases SET holder = NULL, expires_at = 0; DELETE FROM workers")
+        .execute(writer)
+        .await?;
+    Ok(())
+}
+
+/// Locks a data folder for as long as the returned file is open. Creates the folder if necessary.
+/// Opening the store takes this lock itself.
+///
+/// # Errors
+/// [`OpenError::Folder`], [`OpenError::InUse`].
+pub fn lock_folder(folder: &Path) -> Result<File, OpenError> {
+    let folder_error = |error: std::io::Error| OpenError::Folder(error.kind());
+    create_folder(folder).map_err(folder_error)?;
+    let file = File::options()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(folder.join(LOCK_FILE))
+        .map_err(folder_error)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(OpenError::InUse),
+        Err(TryLockError::Error(error)) => Err(folder_error(error)),
+    }
+}
+
+/// Whether a process holds the data folder's lock. Creates nothing.
+///
+/// # Errors
+/// The lock file exists but cannot be opened or tested.
+pub fn is_folder_locked(folder: &Path) -> std::io::Result<bool> {
+    let file = match File::open(folder.join(LOCK_FILE)) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(false),
+        file => file?,
+    };
+    match file.try_lock_shared() {
+        Ok(()) => file.unlock().map(|()| false),
+        Err(TryLockError::WouldBlock) => Ok(true),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
+/// Options for a pool whose connections never expire and are checked when they are opened.
+fn pool(connections: u32, foreign_keys: bool) -> SqlitePoolOptions {
+    SqlitePoolOptions::new()
+        .max_connections(connections)
+        .idle_timeout(None)
+        .max_lifetime(None)
+        // A connection to a file cannot go stale.
+        .test_before_acquire(false)
+        // On a full or failing disk, SQLite rolls a transaction back by itself. sqlx still
+        // considers it open and could never begin another, so discard the connection.
+        .before_acquire(|connection, _| {
+            Box::pin(async move { Ok(!connection.is_in_transaction()) })
+        })
+        .after_connect(move |connection, _| {
+            Box::pin(async move {
+                check_settings(connection, foreign_keys)
+                    .await
+                    .map_err(|error| sqlx::Error::Configuration(Box::new(error)))
+            })
+        })
+}
+
+/// Reads back the settings that durability depends on.
+async fn check_settings(
+    connection: &mut SqliteConnection,
+    foreign_keys: bool,
+) -> Result<(), OpenError> {
+    let synchronous: i64 = read_setting(connection, "PRAGMA synchronous").await?;
+    if synchronous < SYNCHRONOUS_FULL {
+        return Err(OpenError::Setting {
+            setting: "synchronous",
+            expected: "2 (FULL) or more",
+            found: synchronous.to_string(),
+        });
+    }
+    let journal: String = read_setting(connection, "PRAGMA journal_mode").await?;
+    if journal != "wal" {
+        return Err(OpenError::Setting {
+            setting: "journal_mode",
+            expected: "wal",
+            found: journal,
+        });
+    }
+    let found: bool = read_setting(connection, "PRAGMA foreign_keys").await?;
+    if found != foreign_keys {
+        return Err(OpenError::Setting {
+            setting: "foreign_keys",
+            expected: if foreign_keys { "1" } else { "0" },
+            found: i64::from(found).to_string(),
+        });
+    }
+    Ok(())
+}
+
+async fn read_setting<T>(
+    connection: &mut SqliteConnection,
+    pragma: &'static str,
+) -> Result<T, OpenError>
+where
+    T: for<'r> sqlx::Decode<'r, sqlx::Sqlite> + sqlx::Type<sqlx::Sqlite> + Send + Unpin,
+{
+    let value = sqlx::query_scalar(pragma).fetch_one(connection).await;
+    Ok(value.map_err(store_error)?)
+}
+
+/// Refuses a newer schema unless it is declared compatible with this program.
+pub(super) async fn check_schema(pool: &SqlitePool) -> StoreResult<()> {
+    let migrated: i64 = sqlx::query_scalar(
+        "SELECT count(*) FROM sqlite_schema WHERE type = 'table' AND name = '_sqlx_migrations'",
+    )
+    .fetch_one(pool)
+    .await
+    .map_err(store_error)?;
+    if migrated == 0 {
+        return Ok(());
+    }
+    let found: i64 = sqlx::query_scalar("SELECT coalesce(max(version), 0) FROM _sqlx_migrations")
+        .fetch_one(pool)
+        .await
+        .map_err(store_error)?;
+    let known = schema::latest(&MIGRATIONS);
+    let is_compatible = sqlx::query_scalar::<_, bool>(schema::IS_COMPATIBLE).bind(known);
+    if found > known && !is_compatible.fetch_one(pool).await.map_err(store_error)? {
+        return Err(StoreError::UnknownSchema { found, known });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn rejected_setting(options: SqliteConnectOptions) -> &'static str {
+        let mut connection = options.connect().await.unwrap();
+        match check_settings(&mut connection, true).await.unwrap_err() {
+            OpenError::Setting { setting, .. } => setting,
+            other => panic!("expected a setting, got {other}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_with_unsafe_settings_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let good = SqliteConnectOptions::new()
+            .filename(folder.path().join("one.sqlite"))
+            .create_if_missing(true)
+            .journal_mode(SqliteJournalMode::Wal)
+            .synchronous(SqliteSynchronous::Full)
+            .foreign_keys(true);
+        let mut connection = good.connect().await.unwrap();
+        check_settings(&mut connection, true).await.unwrap();
+        drop(connection);
+
+        let normal = good.clone().synchronous(SqliteSynchronous::Normal);
+        assert_eq!(rejected_setting(normal).await, "synchronous");
+        let loose = good.clone().foreign_keys(false);
+        assert_eq!(rejected_setting(loose).await, "foreign_keys");
+        let rollback = good
+            .filename(folder.path().join("another.sqlite"))
+            .journal_mode(SqliteJournalMode::Delete);
+        assert_eq!(rejected_setting(rollback).await, "journal_mode");
+    }
+
+    #[tokio::test]
+    async fn a_newer_schema_is_refused_unless_it_is_declared_compatible() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = SqliteBackend::open(folder.path()).await.unwrap();
+        sqlx::query(
+            "INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time)
+             VALUES (9999, 'newer', 1, x'00', 0);
+             INSERT INTO schema_compatibility VALUES (9999, 1)",
+        )
+        .execute(&store.writer)
+        .await
+        .unwrap();
+        crate::sql::backend::Backend::close(&store).await;
+        let store = SqliteBackend::open(folder.path()).await.unwrap();
+        let undeclare = sqlx::query("DELETE FROM schema_compatibility");
+        undeclare.execute(&store.writer).await.unwrap();
+        store.writer.close().await;
+        drop(store);
+        match SqliteBackend::open(folder.path()).await.err().unwrap() {
+            OpenError::Store(StoreError::UnknownSchema { found: 9999, known }) => {
+                assert_eq!(
+                    known,
+                    MIGRATIONS
+                        .iter()
+                        .map(|migration| migration.version)
+                        .max()
+                        .unwrap()
+                );
+            }
+            other => panic!("expected an unknown schema, got {other}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_file_that_is_not_a_database_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join(DATABASE_FILE), [7; 8192]).unwrap();
+        let error = SqliteBackend::open(folder.path()).await.err().unwrap();
+        assert!(
+            matches!(error, OpenError::Store(StoreError::Corrupt(_))),
+            "{error}"
+        );
+    }
+}

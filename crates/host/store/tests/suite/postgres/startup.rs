@@ -1,0 +1,285 @@
+//! Opening and migrating a database: schema versions and required server settings.
+
+use minca_sync::shallow::Depth;
+use store::postgres::{Migrated, OpenError, PostgresOptions, migrate};
+use store::{PostgresReader, SqlStore, StoreError};
+
+use super::{Fixture, SqlSession, open_store, options, setup};
+use crate::conformance::model::{Model, commit, insert_batch, version};
+use crate::conformance::{AN_HOUR, host_space};
+use testkit::postgres_server::Server;
+
+/// The latest migration.
+const SCHEMA: i64 = 9;
+
+async fn open_error(server: &Server) -> OpenError {
+    SqlStore::open_postgres(&options(server))
+        .await
+        .err()
+        .unwrap()
+}
+
+#[tokio::test]
+async fn a_reopened_store_has_the_same_data() {
+    let Fixture { store, server } = setup().await;
+    let (space_id, lease) = host_space(&*store, 1).await;
+    let batch = insert_batch((0..3_000).map(version).collect());
+    let mut model = Model::default();
+    model.apply(&batch);
+    commit(&*store, &lease, space_id, batch).await;
+    let runs = store
+        .runs(&space_id, &["notes".to_owned()], Depth::Full)
+        .await
+        .unwrap();
+    store.close().await;
+    let error = store.host_property("did").await.unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "the database is unavailable: the store is closed"
+    );
+
+    let store = open_store(&options(&server)).await;
+    assert_eq!(
+        store
+            .runs(&space_id, &["notes".to_owned()], Depth::Full)
+            .await
+            .unwrap(),
+        runs
+    );
+    model.check(&*store, space_id).await;
+    // Leases outlive the store instance that acquired them.
+    store.renew_lease(&lease, AN_HOUR).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_schema_older_or_newer_than_the_programs_is_refused_with_both_versions() {
+    let server = Server::start();
+    let empty = open_error(&server).await;
+    assert_eq!(
+        empty.to_string(),
+        format!("the database schema is at version 0, but this release uses version {SCHEMA}")
+    );
+    migrate(&options(&server), None).await.unwrap();
+    open_store(&options(&server)).await.close().await;
+
+    let mut session = SqlSession::connect(&server).await;
+    session
+        .run(
+            "INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time)
+              VALUES (9999, 'newer', true, '', 0)",
+        )
+        .await;
+    let newer = migrate(&options(&server), None).await.err().unwrap();
+    for error in [open_error(&server).await, newer] {
+        assert!(
+            matches!(
+                error,
+                OpenError::Store(StoreError::UnknownSchema {
+                    found: 9999,
+                    known: SCHEMA
+                })
+            ),
+            "{error}"
+        );
+    }
+    session
+        .run(
+            "DELETE FROM _sqlx_migrations WHERE version = 9999;
+              UPDATE _sqlx_migrations SET checksum = 'another' WHERE version = 2",
+        )
+        .await;
+    let error = open_error(&server).await.to_string();
+    assert!(
+        error.contains("migration 2 was applied by an incompatible build"),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn a_program_runs_and_restarts_after_an_expand_migration_but_not_after_a_contract() {
+    let Fixture { store, server } = setup().await;
+    let apply = |number: i64, oldest_program: i64| {
+        server.run_sql(&format!(
+            "DO $$ DECLARE name text; BEGIN
+                FOR name IN SELECT tablename FROM pg_tables WHERE schemaname = 'public' LOOP
+                    EXECUTE format('ALTER TABLE %I ADD COLUMN added_{number} text', name);
+                END LOOP;
+            END $$;
+            INSERT INTO schema_compatibility VALUES ({number}, {oldest_program});
+            INSERT INTO _sqlx_migrations (version, description, success, checksum, execution_time)
+            VALUES ({number}, 'later', true, '', 0)"
+        ));
+    };
+    let work = async |store: &dyn store::Store, number| {
+        let (space, lease) = host_space(store, 1).await;
+        commit(store, &lease, space, insert_batch(vec![version(number)])).await;
+        store.read_clock().await.unwrap();
+        store.cluster_snapshot().await.unwrap();
+    };
+    work(&*store, 1).await;
+    apply(SCHEMA + 1, SCHEMA);
+    work(&*store, 2).await;
+    let migrated = migrate(&options(&server), None).await.unwrap();
+    assert_eq!((migrated.from, migrated.to), (SCHEMA + 1, SCHEMA + 1));
+    work(&*open_store(&options(&server)).await, 3).await;
+
+    // A later, compatible migration does not hide an incompatible one.
+    apply(SCHEMA + 2, SCHEMA + 1);
+    apply(SCHEMA + 3, SCHEMA);
+    let error = open_error(&server).await.to_string();
+    assert!(error.contains("run a newer release"), "{error}");
+    assert!(migrate(&options(&server), None).await.is_err());
+}
+
+#[tokio::test]
+async fn concurrent_and_repeated_migrations_are_idempotent() {
+    let server = Server::start();
+    let options = options(&server);
+    let (one, other) = tokio::join!(migrate(&options, Some(8)), migrate(&options, Some(8)));
+    for migrated in [one.unwrap(), other.unwrap()] {
+        assert_eq!((migrated.to, migrated.shards), (SCHEMA, 8));
+    }
+    let again = migrate(&options, None).await.unwrap();
+    let unchanged = Migrated {
+        from: SCHEMA,
+        to: SCHEMA,
+        shards: 8,
+    };
+    assert_eq!(again, unchanged);
+    let error = migrate(&options, Some(9)).await.err().unwrap();
+    assert_eq!(
+        error.to_string(),
+        "the database has 8 shards, but 9 were requested; the shard count cannot be changed after the first migration"
+    );
+    assert_eq!(open_store(&options).await.shards(), 8);
+}
+
+#[tokio::test]
+async fn migration_sets_backend_flush_after_unless_it_is_configured() {
+    let server = Server::start();
+    migrate(&options(&server), None).await.unwrap();
+    let current_value = async || {
+        let sql = "SELECT current_setting('backend_flush_after')";
+        let mut session = SqlSession::connect(&server).await;
+        let value: String = sqlx::query_scalar(sql)
+            .fetch_one(&mut session.0)
+            .await
+            .unwrap();
+        value
+    };
+    assert_eq!(current_value().await, "256kB");
+    let mut session = SqlSession::connect(&server).await;
+    // As if a process died before applying the setting, or the tables were moved to another
+    // database.
+    session.run("ALTER DATABASE postgres RESET ALL").await;
+    migrate(&options(&server), None).await.unwrap();
+    assert_eq!(current_value().await, "256kB");
+    session
+        .run("ALTER DATABASE postgres SET backend_flush_after = 0")
+        .await;
+    migrate(&options(&server), None).await.unwrap();
+    assert_eq!(current_value().await, "0");
+}
+
+#[tokio::test]
+async fn a_role_that_does_not_own_the_database_can_migrate_it() {
+    let server = Server::start();
+    let mut session = SqlSession::connect(&server).await;
+    session
+        .run("CREATE ROLE guest LOGIN; GRANT CREATE ON SCHEMA public TO guest")
+        .await;
+    let url = server.url().replacen("holdfast@", "guest@", 1);
+    let guest = PostgresOptions::new(&url, 1, AN_HOUR).unwrap();
+    assert_eq!(migrate(&guest, None).await.unwrap().to, SCHEMA);
+}
+
+#[tokio::test]
+async fn a_server_with_unsafe_durability_settings_is_refused() {
+    let Fixture { store, server } = setup().await;
+    drop(store);
+    let mut session = SqlSession::connect(&server).await;
+    for (sql, setting) in [
+        (
+            "ALTER ROLE holdfast SET synchronous_commit = off",
+            "synchronous_commit",
+        ),
+        (
+            "ALTER ROLE holdfast SET synchronous_commit = local",
+            "synchronous_commit",
+        ),
+    ] {
+        session.run(sql).await;
+        let error = open_error(&server).await;
+        assert!(
+            matches!(error, OpenError::Setting { setting: found, .. } if found == setting),
+            "{error}"
+        );
+        session.run("ALTER ROLE holdfast RESET ALL").await;
+    }
+    open_store(&options(&server)).await.close().await;
+
+    let unsafe_server = Server::with_settings(&["fsync=off"]);
+    assert_eq!(
+        open_error(&unsafe_server).await.to_string(),
+        "the Postgres setting fsync must be on, but is off; change it for the server, database or role"
+    );
+}
+
+#[tokio::test]
+async fn a_setting_that_changes_while_the_store_is_open_makes_it_unavailable() {
+    let Fixture { store, server } = setup().await;
+    let mut session = SqlSession::connect(&server).await;
+    session
+        .run(
+            "ALTER ROLE holdfast SET synchronous_commit = off;
+              SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+              WHERE application_name = 'holdfast'",
+        )
+        .await;
+    // Each old connection fails once, and new ones are rejected.
+    for _ in 0..=super::CONNECTIONS {
+        let result = store.host_property("any").await;
+        assert!(
+            matches!(result, Err(StoreError::Unavailable(_))),
+            "{result:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_unreachable_server_is_a_transient_error_that_hides_the_url() {
+    let url = "postgres://somebody:secret@localhost/there?host=/nonexistent";
+    let options = PostgresOptions::new(url, 1, AN_HOUR).unwrap();
+    let error = SqlStore::open_postgres(&options).await.err().unwrap();
+    assert!(error.is_transient(), "{error}");
+    let output = format!("{error} {error:?}");
+    for secret in ["somebody", "secret", "nonexistent"] {
+        assert!(!output.contains(secret), "{output}");
+    }
+}
+
+#[tokio::test]
+async fn a_reader_streams_a_consistent_snapshot() {
+    let Fixture { store, server } = setup().await;
+    crate::conformance::snapshot_reader::a_reader_streams_a_consistent_snapshot(
+        &*store,
+        async || PostgresReader::open(&options(&server)).await.unwrap(),
+    )
+    .await;
+    store.close().await;
+}
+
+#[tokio::test]
+async fn an_incompatible_migration_is_refused_while_a_worker_holds_a_lease() {
+    let server = Server::start();
+    let mut session = SqlSession::connect(&server).await;
+    let migrations = sqlx::migrate!("../../../migrations/postgres");
+    // The initial migrations declare no compatibility.
+    migrations.run_to(4, &mut session.0).await.unwrap();
+    server.run_sql("INSERT INTO leases (shard, term, expires_at) VALUES (0, 1, 'infinity')");
+    server.run_sql("UPDATE leases SET holder = 'a running worker'");
+    let refused = migrate(&options(&server), Some(1)).await.unwrap_err();
+    assert!(refused.to_string().contains("stop all"), "{refused}");
+    server.run_sql("UPDATE leases SET holder = NULL");
+    assert_eq!(migrate(&options(&server), Some(1)).await.unwrap().from, 4);
+}
