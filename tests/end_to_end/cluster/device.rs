@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use member::client::{ConnectError, Connection, ConnectionError, Options};
-use member::identity::Account;
-use member::identity::randomness::SystemRandomness;
-use member::replica::Replica;
-use member::space::Space;
-use member::storage::files::{SealedFile, content_length};
+use minca_client::client::{ConnectError, Connection, ConnectionError, Options};
+use minca_client::identity::Account;
+use minca_client::identity::randomness::SystemRandomness;
+use minca_client::replica::Replica;
+use minca_client::space::Space;
+use minca_client::storage::files::{SealedFile, content_length};
 use minca_record::content_id::ContentId;
 use minca_record::url::NodeUrl;
 use minca_record::version::Version;

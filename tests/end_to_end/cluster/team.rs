@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use member::hosts::api::HostClient;
-use member::hosts::trial::Trial;
-use member::identity::Account;
-use member::identity::randomness::SystemRandomness;
-use member::replica::{access, cutoff};
-use member::space::Space;
-use member::storage::files::SealedFile;
+use minca_client::hosts::api::HostClient;
+use minca_client::hosts::trial::Trial;
+use minca_client::identity::Account;
+use minca_client::identity::randomness::SystemRandomness;
+use minca_client::replica::{access, cutoff};
+use minca_client::space::Space;
+use minca_client::storage::files::SealedFile;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::url::NodeUrl;

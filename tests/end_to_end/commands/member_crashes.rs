@@ -19,11 +19,11 @@ use std::process::Command;
 
 use holdfast::admin::client::AdminClient;
 use hyper::Method;
-use member::folder::entry::{Purpose, SpaceEntry};
-use member::folder::{DataFolder, FolderError, MemberFolder};
-use member::replica::Replica;
-use member::space::OpenedBody;
-use member::storage::files::content_length;
+use minca_client::folder::entry::{Purpose, SpaceEntry};
+use minca_client::folder::{DataFolder, FolderError, MemberFolder};
+use minca_client::replica::Replica;
+use minca_client::space::OpenedBody;
+use minca_client::storage::files::content_length;
 use minca_record::did::Did;
 use tempfile::TempDir;
 use testkit::strace::{Threads, Trace};

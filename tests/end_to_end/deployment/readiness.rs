@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::process::Stdio;
 
-use api::space_file;
+use control_plane::space_file;
 use minca_record::constitution::Visibility;
 use testkit::eventually;
 use testkit::postgres_server::{Server, free_port};
@@ -83,7 +83,7 @@ async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic() {
     server.run_sql("ALTER TABLE spaces RENAME read_key TO misplaced");
     let (url, mut device) = (kit.url(), kit.device(&account, &space, Initiator::Device));
     tokio::select! {
-        _ = member::client::Connection::open(&url, &mut device, Default::default()) => {}
+        _ = minca_client::client::Connection::open(&url, &mut device, Default::default()) => {}
         () = async { eventually!(captured_logs().contains("a database operation failed")) } => {}
     }
     server.run_sql("ALTER TABLE spaces RENAME misplaced TO read_key");

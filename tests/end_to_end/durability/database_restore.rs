@@ -2,9 +2,9 @@
 
 use holdfast::roles::{Host, HostError, LinkKind};
 use holdfast::storage::{OwnershipError, StorageError, recovery};
-use member::identity::Account;
-use member::replica::Replica;
-use member::space::Space;
+use minca_client::identity::Account;
+use minca_client::replica::Replica;
+use minca_client::space::Space;
 use minca_record::constitution::Visibility;
 use testkit::eventually;
 

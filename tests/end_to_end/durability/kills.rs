@@ -4,11 +4,11 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use member::client::{Connection, Options};
-use member::identity::Account;
-use member::identity::randomness::SystemRandomness;
-use member::replica::Replica;
-use member::space::Space;
+use minca_client::client::{Connection, Options};
+use minca_client::identity::Account;
+use minca_client::identity::randomness::SystemRandomness;
+use minca_client::replica::Replica;
+use minca_client::space::Space;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -51,7 +51,7 @@ async fn write_until_killed(
         if is_due && let Some(host) = host.take() {
             host.kill();
         }
-        let is_disconnected = matches!(driven, Err(error) if !matches!(error, member::client::ConnectionError::TimedOut { .. }));
+        let is_disconnected = matches!(driven, Err(error) if !matches!(error, minca_client::client::ConnectionError::TimedOut { .. }));
         if is_disconnected || pushed.is_err() {
             break;
         }
@@ -116,7 +116,9 @@ async fn kill_repeatedly(should_kill: impl Fn(usize, &Replica, Did) -> bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_versions_survive_kills_at_random_points() {
     let random: Vec<u8> = (0..kill_count())
-        .map(|_| member::identity::randomness::random_bytes::<1>(&mut SystemRandomness).unwrap()[0])
+        .map(|_| {
+            minca_client::identity::randomness::random_bytes::<1>(&mut SystemRandomness).unwrap()[0]
+        })
         .collect();
     kill_repeatedly(|kill, device, _| device.store().len() > 2 + usize::from(random[kill]) / 2)
         .await;

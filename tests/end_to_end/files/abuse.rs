@@ -3,14 +3,14 @@
 use std::io::Cursor;
 use std::time::Duration;
 
-use member::client::push_only::{self, Pusher, ResponseReader};
-use member::client::{Connection, ConnectionError, DialParams};
-use member::identity::Account;
-use member::identity::randomness::{SystemRandomness, random_bytes};
-use member::replica::{Replica, Write};
-use member::replica::{access, cutoff};
-use member::storage::files::SealedFile;
-use member::sync::ServeMode;
+use minca_client::client::push_only::{self, Pusher, ResponseReader};
+use minca_client::client::{Connection, ConnectionError, DialParams};
+use minca_client::identity::Account;
+use minca_client::identity::randomness::{SystemRandomness, random_bytes};
+use minca_client::replica::{Replica, Write};
+use minca_client::replica::{access, cutoff};
+use minca_client::storage::files::SealedFile;
+use minca_client::sync::ServeMode;
 use minca_record::derive::invite_key;
 use minca_record::files::{FileRef, chunk_count};
 use minca_sync::envelope::write_sync;

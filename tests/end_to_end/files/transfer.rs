@@ -4,8 +4,8 @@ use std::io::{Cursor, Read, Write};
 use std::time::Duration;
 
 use holdfast::storage::recovery;
-use member::replica::Replica;
-use member::storage::files::DiskFileStore;
+use minca_client::replica::Replica;
+use minca_client::storage::files::DiskFileStore;
 use minca_record::constitution::Visibility;
 use minca_record::files::MAX_FILE_SIZE;
 use store::{FileStore, SqliteReader, Store};
@@ -144,7 +144,7 @@ async fn a_file_is_not_served_through_another_space() {
     let mut stranger = fixture.kit.device(&account, &space, Initiator::Device);
     let mut connection = fixture.kit.connect(&mut stranger).await;
     // The stranger references the same file, which it cannot upload, and then requests it.
-    let write = member::replica::Write {
+    let write = minca_client::replica::Write {
         collection: "app.file".to_owned(),
         body: Some(body("mine")),
         files: vec![file.to_files_entry()],
@@ -231,7 +231,7 @@ async fn the_largest_file_round_trips() {
         device.sync_mut().set_file_store(Box::new(files));
     };
     store_files_in(&mut fixture.device, "one");
-    let length = member::storage::files::content_length(MAX_FILE_SIZE);
+    let length = minca_client::storage::files::content_length(MAX_FILE_SIZE);
     let mut zeros = std::io::repeat(0).take(length);
     let written = fixture
         .device

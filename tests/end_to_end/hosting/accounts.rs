@@ -1,15 +1,15 @@
 //! Hosting an account's spaces with `holdfast member host use`.
 
-use api::hosting::SweepReport;
+use control_plane::hosting::SweepReport;
 use holdfast::admin::client::AdminClient;
 use holdfast::roles::LinkKind;
 use holdfast::storage::recovery;
-use hosting::constants::PASSES;
 use hyper::Method;
-use member::hosts::account_spaces;
-use member::hosts::api::HostClient;
-use member::hosts::passes::close_carry_space;
-use member::hosts::registry::list_hosts;
+use minca_client::hosts::account_spaces;
+use minca_client::hosts::api::HostClient;
+use minca_client::hosts::passes::close_carry_space;
+use minca_client::hosts::registry::list_hosts;
+use minca_hosting::constants::PASSES;
 use minca_record::json::Object;
 
 use crate::support::{

@@ -3,10 +3,10 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use holdfast::roles::{Host, HostError, LinkKind};
-use hosting::device::ParsedDescription;
-use hosting::request::Request;
-use hosting::status::SignedStatus;
-use hosting::subscription::{State, SubscriptionId};
+use minca_hosting::device::ParsedDescription;
+use minca_hosting::request::Request;
+use minca_hosting::status::SignedStatus;
+use minca_hosting::subscription::{State, SubscriptionId};
 use minca_record::derive::identity_key;
 use testkit::raw_client::{HttpResponse, http};
 

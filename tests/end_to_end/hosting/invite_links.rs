@@ -9,7 +9,7 @@ use crate::support::{
     FREE_HOSTING, Kit, create_link, member, recover, register_secrets, try_member,
 };
 
-#[path = "../../../crates/client/member/examples/share_notes.rs"]
+#[path = "../../../crates/client/minca-client/examples/share_notes.rs"]
 #[expect(dead_code, reason = "the example's `main`")]
 mod example;
 
@@ -114,7 +114,11 @@ async fn link_admits_guests_until_it_is_closed_or_the_key_changes() {
 async fn expired_link_is_rejected_and_its_invite_closed() {
     let fixture = Box::pin(Fixture::start(&[])).await;
     let link = create_link(&fixture.owner, &["open", "editor", "--expires", "1s"]).await;
-    eventually!(member::api::resolve_invite(&link, &[], &[]).await.is_err());
+    eventually!(
+        minca_client::api::resolve_invite(&link, &[], &[])
+            .await
+            .is_err()
+    );
     fixture.assert_rejected(&link, "has expired").await;
     member(&fixture.owner, &["sync"]).await;
     assert_eq!(open_invites(&fixture.owner).await, 0);

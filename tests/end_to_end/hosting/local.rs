@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use hosting::device::ParsedDescription;
+use minca_hosting::device::ParsedDescription;
 use minca_record::derive::identity_key;
 use testkit::raw_client::{HttpResponse, http};
 

@@ -1,8 +1,8 @@
 //! Short links that an account keeps in its carry space (06 §4.2).
 
 use holdfast::storage::recovery;
-use hosting::constants::LINKS;
-use member::replica::Replica;
+use minca_client::replica::Replica;
+use minca_hosting::constants::LINKS;
 use minca_record::derive::invite_topic;
 use minca_record::hash::sha256;
 use minca_record::json::Object;

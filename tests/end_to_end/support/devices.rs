@@ -1,12 +1,12 @@
 //! Accounts, spaces and in-memory devices.
 
 use clock::UnixTime;
-use member::client::{Connection, ConnectionError, Options};
-use member::identity::randomness::SystemRandomness;
-use member::identity::{Account, Device};
-use member::replica::{Replica, Write};
-use member::space::Space;
-use member::storage::local_store::LocalStore;
+use minca_client::client::{Connection, ConnectionError, Options};
+use minca_client::identity::randomness::SystemRandomness;
+use minca_client::identity::{Account, Device};
+use minca_client::replica::{Replica, Write};
+use minca_client::space::Space;
+use minca_client::storage::local_store::LocalStore;
 use minca_record::constitution::Visibility;
 use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
@@ -64,7 +64,7 @@ pub fn texts(replica: &Replica) -> Vec<String> {
         .records(None)
         .into_iter()
         .filter_map(|record| match record.body {
-            member::space::OpenedBody::Body(body) => {
+            minca_client::space::OpenedBody::Body(body) => {
                 Some(body.as_object()?.get("text")?.as_str()?.to_owned())
             }
             _ => None,

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use member::client::Connection;
-use member::identity::Account;
-use member::replica::Replica;
-use member::space::Space;
-use member::storage::files::SealedFile;
+use minca_client::client::Connection;
+use minca_client::identity::Account;
+use minca_client::replica::Replica;
+use minca_client::space::Space;
+use minca_client::storage::files::SealedFile;
 use minca_record::constitution::Visibility;
 use minca_record::version::Version;
 
@@ -89,7 +89,7 @@ impl FileFixture {
         let fetched = connection.fetch_file(&mut other, file.reference, None, WAIT, |_| {});
         fetched.await.unwrap();
         let mut out = Vec::new();
-        let length = member::storage::files::content_length(file.reference.size);
+        let length = minca_client::storage::files::content_length(file.reference.size);
         other.read_file(file, &(0..length), &mut out).unwrap();
         connection.close(&mut other).await;
         out

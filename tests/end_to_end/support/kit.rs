@@ -5,14 +5,14 @@
 
 use std::io::Write;
 
-use api::space_file;
+use control_plane::space_file;
 use holdfast::config::Config;
 use holdfast::roles::{Host, LinkKind};
-use member::client::{Connection, Options};
-use member::identity::Account;
-use member::identity::randomness::SystemRandomness;
-use member::replica::Replica;
-use member::space::Space;
+use minca_client::client::{Connection, Options};
+use minca_client::identity::Account;
+use minca_client::identity::randomness::SystemRandomness;
+use minca_client::replica::Replica;
+use minca_client::space::Space;
 use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
 use store::HostedSpace;

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use member::client::{Connection, Options};
-use member::commands::{MemberArgs, run};
-use member::folder::MemberFolder;
-use member::hosts::account_spaces;
-use member::replica::Replica;
+use minca_client::client::{Connection, Options};
+use minca_client::commands::{MemberArgs, run};
+use minca_client::folder::MemberFolder;
+use minca_client::hosts::account_spaces;
+use minca_client::replica::Replica;
 
 use super::BINARY;
 use super::kit::Kit;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use api::hosting::SweepReport;
+use control_plane::hosting::SweepReport;
 use holdfast::admin::client::AdminClient;
 use holdfast::commands::verify::{self, Report, VerifyArgs};
 use holdfast::config::Config;

@@ -1,10 +1,10 @@
 //! Workloads that tests in several modules run on a [`Kit`].
 
-use member::identity::Account;
-use member::identity::randomness::SystemRandomness;
-use member::replica::access;
-use member::replica::{Replica, Write};
-use member::space::Space;
+use minca_client::identity::Account;
+use minca_client::identity::randomness::SystemRandomness;
+use minca_client::replica::access;
+use minca_client::replica::{Replica, Write};
+use minca_client::space::Space;
 use minca_record::constitution::Visibility;
 use minca_record::json::Object;
 

@@ -2,10 +2,10 @@
 
 use std::process::Command;
 
-use member::client::{Connection, Options};
-use member::identity::Account;
-use member::replica::Replica;
-use member::space::Space;
+use minca_client::client::{Connection, Options};
+use minca_client::identity::Account;
+use minca_client::replica::Replica;
+use minca_client::space::Space;
 use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
 use testkit::eventually;

@@ -2,11 +2,11 @@
 
 use holdfast::roles::LinkKind;
 use holdfast::storage::recovery;
-use member::client::{Connection, Options};
-use member::identity::Account;
-use member::identity::randomness::{SystemRandomness, random_bytes};
-use member::replica::{Replica, Write};
-use member::replica::{access, cutoff};
+use minca_client::client::{Connection, Options};
+use minca_client::identity::Account;
+use minca_client::identity::randomness::{SystemRandomness, random_bytes};
+use minca_client::replica::{Replica, Write};
+use minca_client::replica::{access, cutoff};
 use minca_record::constitution::Visibility;
 use minca_record::derive::invite_key;
 use minca_record::json::{Object, Value};

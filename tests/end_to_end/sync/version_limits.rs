@@ -1,7 +1,7 @@
 //! The largest, deepest and most unusual valid versions are stored, served, flushed and restored.
 
 use holdfast::storage::recovery;
-use member::replica::{Replica, Write};
+use minca_client::replica::{Replica, Write};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};

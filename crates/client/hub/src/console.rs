@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use hub_core::Frontier;
 use indicatif::{ProgressBar, ProgressStyle};
-use member::MemberError;
-use member::commands::{add_hint, escape_control, format_error};
-use member::replica::WriteError;
+use minca_client::MemberError;
+use minca_client::commands::{add_hint, escape_control, format_error};
+use minca_client::replica::WriteError;
 use serde::Serialize;
 
 use crate::space::SpaceError;

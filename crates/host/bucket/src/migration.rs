@@ -6,15 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use billing::{Entry, Money};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use hosting::attach::open_carry;
-use hosting::carry_space::{CarryEntry, CarrySpaceReader};
-use hosting::document::{BucketSecret, SUBSCRIPTIONS_PREFIX};
-use hosting::migration::{OPENING_KEY, ReferenceFund, spent_payment};
-use hosting::policy::Policy;
-use hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::attach::open_carry;
+use minca_hosting::billing::{Entry, Money};
+use minca_hosting::carry_space::{CarryEntry, CarrySpaceReader};
+use minca_hosting::document::{BucketSecret, SUBSCRIPTIONS_PREFIX};
+use minca_hosting::migration::{OPENING_KEY, ReferenceFund, spent_payment};
+use minca_hosting::policy::Policy;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::{hex, version};

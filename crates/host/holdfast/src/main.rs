@@ -77,7 +77,9 @@ fn run(matches: &ArgMatches) -> Result<bool> {
         #[cfg(feature = "client")]
         Command::Try(args) => runtime.block_on(try_out::run(args, &config()?))?,
         #[cfg(feature = "client")]
-        Command::Member(args) => runtime.block_on(member::commands::run(args, &mut stdout()))?,
+        Command::Member(args) => {
+            runtime.block_on(minca_client::commands::run(args, &mut stdout()))?
+        }
         #[cfg(feature = "client")]
         Command::Load(args) => return runtime.block_on(load::run(args)),
     }

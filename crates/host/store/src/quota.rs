@@ -1,7 +1,7 @@
 //! Storage usage and remaining quota of carry spaces (08 §17.1).
 
-use hosting::policy::Policy;
-use hosting::quota::{Limits, QuotaReport};
+use minca_hosting::policy::Policy;
+use minca_hosting::quota::{Limits, QuotaReport};
 use minca_record::content_id::ContentId;
 
 use crate::error::StoreResult;

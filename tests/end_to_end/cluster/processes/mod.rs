@@ -10,8 +10,8 @@ mod prometheus;
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
-use member::client::{Connection, ConnectionError, Options};
-use member::replica::Replica;
+use minca_client::client::{Connection, ConnectionError, Options};
+use minca_client::replica::Replica;
 use minca_record::hex;
 use sqlx::AssertSqlSafe;
 use testkit::cluster::{Cluster, NodeId, Role, SHARDS, intruder};

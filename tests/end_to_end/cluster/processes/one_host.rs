@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use member::client::{Connection, Options};
-use member::hosts::account_spaces;
-use member::hosts::api::HostClient;
-use member::hosts::passes::update_passes;
-use member::identity::Account;
-use member::identity::randomness::SystemRandomness;
-use member::replica::Replica;
-use member::space::Space;
+use minca_client::client::{Connection, Options};
+use minca_client::hosts::account_spaces;
+use minca_client::hosts::api::HostClient;
+use minca_client::hosts::passes::update_passes;
+use minca_client::identity::Account;
+use minca_client::identity::randomness::SystemRandomness;
+use minca_client::replica::Replica;
+use minca_client::space::Space;
 use minca_record::constitution::Visibility;
 use store::postgres::PostgresOptions;
 use store::{ClusterStore, SpaceStore, SqlStore};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use api::space_file;
-use hosting::subscription::{Carry, Subscription, SubscriptionId};
+use control_plane::space_file;
+use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;

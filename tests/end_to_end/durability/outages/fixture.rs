@@ -3,10 +3,10 @@
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use member::client::Connection;
-use member::identity::Account;
-use member::replica::Replica;
-use member::space::Space;
+use minca_client::client::Connection;
+use minca_client::identity::Account;
+use minca_client::replica::Replica;
+use minca_client::space::Space;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use sqlx::postgres::PgConnectOptions;

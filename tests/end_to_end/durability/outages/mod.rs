@@ -8,9 +8,9 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use link::INBOUND_WINDOW;
-use member::client::DialParams;
-use member::client::push_only::{self, live_push};
-use member::identity::randomness::{SystemRandomness, random_bytes};
+use minca_client::client::DialParams;
+use minca_client::client::push_only::{self, live_push};
+use minca_client::identity::randomness::{SystemRandomness, random_bytes};
 use minca_sync::handshake::Nonce;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use testkit::postgres_server::Server;

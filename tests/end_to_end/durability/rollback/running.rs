@@ -1,9 +1,9 @@
 //! Postgres loses commits under a running `holdfast serve`.
 
-use api::admin::CarriedView;
+use control_plane::admin::CarriedView;
 use holdfast::admin::client::AdminClient;
-use member::client::{Connection, Options};
-use member::replica::Replica;
+use minca_client::client::{Connection, Options};
+use minca_client::replica::Replica;
 use minca_record::constitution::Visibility;
 use tempfile::TempDir;
 use testkit::postgres_server::Server;

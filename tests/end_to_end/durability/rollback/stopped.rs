@@ -2,9 +2,9 @@
 
 use holdfast::roles::{Host, HostError, LinkKind};
 use holdfast::storage::{StorageError, recovery};
-use member::identity::Account;
-use member::identity::randomness::SystemRandomness;
-use member::replica::{access, cutoff};
+use minca_client::identity::Account;
+use minca_client::identity::randomness::SystemRandomness;
+use minca_client::replica::{access, cutoff};
 use minca_record::constitution::Visibility;
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions, Connection as _};

@@ -6,15 +6,15 @@
 use std::path::{Path, PathBuf};
 
 use holdfast::storage::host_key::read_bucket_secret;
-use hosting::constants::PASSES;
-use hosting::document::{decode, document_name};
-use hosting::pass::pass_key;
-use hosting::status::Status;
-use hosting::subscription::SubscriptionId;
-use member::folder::entry::Purpose;
-use member::hosts::account_spaces;
-use member::hosts::api::HostClient;
-use member::hosts::registry::list_hosts;
+use minca_client::folder::entry::Purpose;
+use minca_client::hosts::account_spaces;
+use minca_client::hosts::api::HostClient;
+use minca_client::hosts::registry::list_hosts;
+use minca_hosting::constants::PASSES;
+use minca_hosting::document::{decode, document_name};
+use minca_hosting::pass::pass_key;
+use minca_hosting::status::Status;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::file_name::{decode_file_name, encode_file_name};
 use serde_json::{Value, json};

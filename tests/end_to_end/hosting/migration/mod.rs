@@ -5,7 +5,7 @@ mod fixture;
 use holdfast::commands::verify::LedgerReport;
 use holdfast::roles::{Host, LinkKind};
 use holdfast::storage::recovery;
-use hosting::subscription::{Plan, State};
+use minca_hosting::subscription::{Plan, State};
 use testkit::accounts::DAY;
 use testkit::eventually;
 use testkit::s3_server::S3Server;

@@ -1,14 +1,14 @@
 //! A subscriber that builds raw HTTP requests, so that tests can replay them at any process.
 
-use hosting::constants::SUBSCRIPTIONS_PATH;
-use hosting::request::Request;
-use hosting::status::{SignedStatus, Status};
-use hosting::subscription::SubscriptionId;
-use member::hosts::account_spaces;
-use member::hosts::passes::update_passes;
-use member::identity::Account;
-use member::replica::Replica;
-use member::space::Space;
+use minca_client::hosts::account_spaces;
+use minca_client::hosts::passes::update_passes;
+use minca_client::identity::Account;
+use minca_client::replica::Replica;
+use minca_client::space::Space;
+use minca_hosting::constants::SUBSCRIPTIONS_PATH;
+use minca_hosting::request::Request;
+use minca_hosting::status::{SignedStatus, Status};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::json::Object;
 use minca_record::signing::SigningKey;
 use minca_record::version::Version;

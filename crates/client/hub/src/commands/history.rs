@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use hub_core::{BlobId, Frontier, Kind, ReplicaId, Tree};
-use member::commands::escape_control;
+use minca_client::commands::escape_control;
 use serde::Serialize;
 
 use crate::console::{Console, count, short};

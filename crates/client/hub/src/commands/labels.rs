@@ -3,7 +3,7 @@
 use std::fmt;
 
 use anyhow::{Result, ensure};
-use member::commands::escape_control;
+use minca_client::commands::escape_control;
 use serde::Serialize;
 
 use crate::console::short;

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
 use anyhow::{Context, Result, bail, ensure};
-use member::api::resolve_invite;
-use member::commands::escape_control;
-use member::space::Visibility;
+use minca_client::api::resolve_invite;
+use minca_client::commands::escape_control;
+use minca_client::space::Visibility;
 use minca_record::content_id::ContentId;
 use serde::Serialize;
 

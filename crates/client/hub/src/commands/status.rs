@@ -3,7 +3,7 @@
 use std::fmt::{self, Display};
 
 use anyhow::Result;
-use member::commands::escape_control;
+use minca_client::commands::escape_control;
 use serde::Serialize;
 
 use super::Session;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use hub_core::Frontier;
-use member::api::{DEFAULT_LINK_LIFETIME, HostInfo};
-use member::commands::{escape_control, format_lifetime};
-use member::replica::WriteError;
-use member::{Member, MemberError};
+use minca_client::api::{DEFAULT_LINK_LIFETIME, HostInfo};
+use minca_client::commands::{escape_control, format_lifetime};
+use minca_client::replica::WriteError;
+use minca_client::{Member, MemberError};
 use serde::Serialize;
 
 use super::Session;

@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use anyhow::{Context, Result, bail, ensure};
 use clock::UnixTime;
 use hub_core::{BlobId, Draft, Frontier, Kind, NodeId, OpId, Projection, ROOT};
-use member::commands::escape_control;
+use minca_client::commands::escape_control;
 use minca_record::version::Version;
 use serde::Serialize;
 

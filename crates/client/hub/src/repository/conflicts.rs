@@ -6,7 +6,7 @@ use hub_core::{
     BlobId, Conflict, ConflictKind, Draft, DraftError, History, Kind, Node, OpId, Payload,
     Projection, PublishedRef, TRASH, Tree,
 };
-use member::commands::escape_control;
+use minca_client::commands::escape_control;
 use serde::{Deserialize, Serialize};
 
 use super::changes::{directory_at, split};

@@ -4,10 +4,10 @@ use std::path::{Component, Path, PathBuf};
 use std::{env, fs, io};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use member::Member;
-use member::commands::FolderArgs;
-use member::folder::DataFolder;
-use member::identity::Account;
+use minca_client::Member;
+use minca_client::commands::FolderArgs;
+use minca_client::folder::DataFolder;
+use minca_client::identity::Account;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 

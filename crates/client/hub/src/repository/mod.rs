@@ -25,9 +25,9 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use hub_core::{BlobId, Fold, Frontier, OpId, Tree};
-use member::Member;
-use member::commands::take_messages;
-use member::replica::Replica;
+use minca_client::Member;
+use minca_client::commands::take_messages;
+use minca_client::replica::Replica;
 use minca_record::content_id::ContentId;
 
 pub(crate) use changes::{Change, Edit};
@@ -69,7 +69,7 @@ impl Repository {
         add_space: impl FnOnce(&mut Member) -> Result<ContentId>,
     ) -> Result<()> {
         let directory = login.location.state_directory();
-        let created = member::storage::create_private_dir(&directory);
+        let created = minca_client::storage::create_private_dir(&directory);
         created.with_context(|| format!("cannot create {directory:?}"))?;
         let _lock = Lock::acquire(login).await?;
         login.set_space(add_space(&mut login.member()?)?);

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
 use clock::UnixTime;
-use member::api::{HostInfo, Notice, SyncOutcome, nodes_to_dial};
-use member::client::Connection;
-use member::commands::take_messages;
-use member::{Member, MemberError};
+use minca_client::api::{HostInfo, Notice, SyncOutcome, nodes_to_dial};
+use minca_client::client::Connection;
+use minca_client::commands::take_messages;
+use minca_client::{Member, MemberError};
 use minca_record::version::Version;
 
 use super::{Repository, Summary};

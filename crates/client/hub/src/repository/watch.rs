@@ -9,11 +9,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use hub_core::Frontier;
-use member::MemberError;
-use member::client::reconnect::{DisconnectReason, ReconnectBackoff, requires_smaller_messages};
-use member::client::{Connection, ConnectionError, FetchError};
-use member::replica::Replica;
-use member::sync::SyncStatus;
+use minca_client::MemberError;
+use minca_client::client::reconnect::{
+    DisconnectReason, ReconnectBackoff, requires_smaller_messages,
+};
+use minca_client::client::{Connection, ConnectionError, FetchError};
+use minca_client::replica::Replica;
+use minca_client::sync::SyncStatus;
 use minca_record::version::Version;
 use tokio::signal::unix::{SignalKind, signal};
 

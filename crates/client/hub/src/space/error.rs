@@ -3,10 +3,10 @@
 use std::{fmt, io};
 
 use hub_core::{BlobId, LabelError, MissingOp};
-use member::client::FetchError;
-use member::identity::randomness::RandomnessError;
-use member::replica::WriteError;
-use member::storage::files::FileError;
+use minca_client::client::FetchError;
+use minca_client::identity::randomness::RandomnessError;
+use minca_client::replica::WriteError;
+use minca_client::storage::files::FileError;
 use minca_record::files::FileId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use member::client::{Connection, ConnectionError, FetchError};
-use member::replica::Replica;
-use member::sync::TransferError;
+use minca_client::client::{Connection, ConnectionError, FetchError};
+use minca_client::replica::Replica;
+use minca_client::sync::TransferError;
 use minca_record::files::{CHUNK_SIZE, FileRef};
 
 use super::pack::PackFile;

@@ -22,7 +22,7 @@ use std::path::PathBuf;
 
 use clock::UnixTime;
 use hub_core::{BlobId, Frontier, History, Labels, OpId, ReplicaId};
-use member::replica::{Replica, Write};
+use minca_client::replica::{Replica, Write};
 use serde::{Deserialize, Serialize};
 
 pub use error::{Defect, Missing, SpaceError, Waiting, Warning};

@@ -5,8 +5,8 @@ use std::collections::{HashMap, VecDeque};
 use std::io::{self, Read, Write};
 
 use hub_core::BlobId;
-use member::replica::Replica;
-use member::storage::files::{OpenError, SealedFile, content_length};
+use minca_client::replica::Replica;
+use minca_client::storage::files::{OpenError, SealedFile, content_length};
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileKey, FileRef, RECORD_CONTENT_SIZE, file_refs};
 use miniz_oxide::deflate::compress_to_vec;

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 
 use hub_core::{History, Labels, Op, OpId, ReplicaId};
-use member::replica::Replica;
-use member::sync::gatekeeper::author_account;
 use minca_access::history::Verdict;
+use minca_client::replica::Replica;
+use minca_client::sync::gatekeeper::author_account;
 use minca_record::files::file_refs;
 use minca_record::version::Version;
 

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use clock::UnixTime;
 use hub_core::Frontier;
-use member::replica::{Replica, WriteError};
+use minca_client::replica::{Replica, WriteError};
 use minca_record::did::Did;
 use minca_record::version::Version;
 

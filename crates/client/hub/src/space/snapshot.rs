@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use hub_core::{Frontier, History, Labels, Op, OpId};
-use member::replica::Replica;
+use minca_client::replica::Replica;
 
 use super::write::Limits;
 use super::{SpaceError, State, Store};

@@ -5,9 +5,9 @@ use std::io::Read;
 
 use clock::UnixTime;
 use hub_core::{BlobId, Checkpoint, Frontier, MissingOp, Op, OpId, ReplicaId};
-use member::identity::randomness::random_bytes;
-use member::replica::{Replica, Write, WriteError};
-use member::storage::files::files_entry;
+use minca_client::identity::randomness::random_bytes;
+use minca_client::replica::{Replica, Write, WriteError};
+use minca_client::storage::files::files_entry;
 use minca_record::did::Did;
 use minca_record::files::MAX_FILES;
 use minca_record::version::Version;

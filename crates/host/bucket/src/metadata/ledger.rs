@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use billing::Entry;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
-use hosting::document::BucketSecret;
-use hosting::subscription::SubscriptionId;
+use minca_hosting::billing::Entry;
+use minca_hosting::document::BucketSecret;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use super::subscriptions::{encode_id, parse_id};

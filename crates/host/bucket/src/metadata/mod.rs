@@ -11,7 +11,7 @@ mod writers;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use hosting::document::SUBSCRIPTIONS_PREFIX;
+use minca_hosting::document::SUBSCRIPTIONS_PREFIX;
 use minca_record::content_id::ContentId;
 
 use crate::client::{Bucket, MAX_OBJECT_BYTES};

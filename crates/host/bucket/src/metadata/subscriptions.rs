@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
-use hosting::document::{self, BucketSecret, SUBSCRIPTIONS_PREFIX, document_name, merge};
-use hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::document::{self, BucketSecret, SUBSCRIPTIONS_PREFIX, document_name, merge};
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::{StoreError, SubscriptionStore};
 
 use super::stop_after_fatal_error;

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use bucket::Bucket;
 use futures::StreamExt;
-use hosting::document::BucketSecret;
+use minca_hosting::document::BucketSecret;
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 use minca_record::segment::SegmentName;

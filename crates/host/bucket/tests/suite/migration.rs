@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use billing::LedgerState;
 use bucket::{Bucket, BucketError, Migration, MigrationReport};
 use futures::TryStreamExt;
-use hosting::constants::PASSES;
-use hosting::document::{BucketSecret, document_name};
-use hosting::pass::{pass_body, pass_key};
-use hosting::policy::Policy;
-use hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::billing::LedgerState;
+use minca_hosting::constants::PASSES;
+use minca_hosting::document::{BucketSecret, document_name};
+use minca_hosting::pass::{pass_body, pass_key};
+use minca_hosting::policy::Policy;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::json::{Object, Value};
 use minca_record::segment::SEGMENT_FORMAT;
 use object_store::memory::InMemory;
@@ -155,7 +155,7 @@ async fn a_reference_bucket_is_converted() {
         unnamed_spaces: 1,
         detached_subscriptions: 1,
         funds: 2,
-        total_balance: billing::Money::from_micros(500),
+        total_balance: minca_hosting::billing::Money::from_micros(500),
         spent_payments: 1,
         unreadable: Vec::new(),
     };
@@ -221,7 +221,7 @@ async fn a_bucket_with_only_a_ledger_is_neither_empty_nor_a_reference_hosts() {
     assert!(bucket.is_empty().await.unwrap());
     let (id, entry) = (
         account("other"),
-        hosting::migration::spent_payment("card:1", NOW),
+        minca_hosting::migration::spent_payment("card:1", NOW),
     );
     bucket
         .put_ledger_entry(&id, &entry, &secret(), [0; 12])

@@ -9,8 +9,8 @@ use bucket::{
     delete_subscription_backup,
 };
 use futures::TryStreamExt;
-use hosting::document::{BucketSecret, decode};
-use hosting::subscription::Subscription;
+use minca_hosting::document::{BucketSecret, decode};
+use minca_hosting::subscription::Subscription;
 use minca_record::file_name::encode_file_name;
 use minca_record::{base64url, hex};
 use object_store::ObjectStoreExt;

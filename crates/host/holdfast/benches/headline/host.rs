@@ -6,10 +6,10 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use api::admin::{CarriedView, CarryRequest};
+use control_plane::admin::{CarriedView, CarryRequest};
 use holdfast::admin::client::AdminClient;
 use hyper::Method;
-use member::space::Space;
+use minca_client::space::Space;
 use minca_record::url::NodeUrl;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;

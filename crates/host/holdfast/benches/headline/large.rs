@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use engine::rows::{Batch, RecordRow, VersionRow};
 use futures::{StreamExt, stream};
-use member::space::draft::Position;
+use minca_client::space::draft::Position;
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 use minca_record::record_key::owner_part;

@@ -5,11 +5,11 @@ use std::num::NonZero;
 
 use clock::UnixTime;
 use futures::{StreamExt, stream};
-use member::client::push_only::{batch, live_push};
-use member::identity::randomness::SystemRandomness;
-use member::identity::{Account, Device};
-use member::space::Space;
-use member::space::draft::{Draft, Position, new_record_key};
+use minca_client::client::push_only::{batch, live_push};
+use minca_client::identity::randomness::SystemRandomness;
+use minca_client::identity::{Account, Device};
+use minca_client::space::Space;
+use minca_client::space::draft::{Draft, Position, new_record_key};
 use minca_record::constitution::Visibility;
 use minca_record::json::Object;
 use minca_record::version::{LogPosition, Version};

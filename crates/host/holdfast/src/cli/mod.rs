@@ -112,7 +112,7 @@ pub(crate) enum Command {
     Replay(replay::ReplayArgs),
     /// Act as a member's device: create spaces, write records and sync
     #[cfg(feature = "client")]
-    Member(member::commands::MemberArgs),
+    Member(minca_client::commands::MemberArgs),
     /// Load-test a host, measure latency and verify every write
     #[cfg(feature = "client")]
     Load(holdfast::commands::load::LoadArgs),

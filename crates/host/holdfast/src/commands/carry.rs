@@ -5,9 +5,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use api::admin::{CarriedView, CarryRequest};
-use api::space_file;
 use clap::Subcommand;
+use control_plane::admin::{CarriedView, CarryRequest};
+use control_plane::space_file;
 use hyper::Method;
 use minca_record::content_id::ContentId;
 

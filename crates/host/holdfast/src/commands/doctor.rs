@@ -187,7 +187,7 @@ fn check_configuration(loaded: &LoadedConfig) -> Result<Finding> {
     })
 }
 
-async fn check_mail(smtp: api::smtp::SmtpClient) -> Result<Finding> {
+async fn check_mail(smtp: control_plane::smtp::SmtpClient) -> Result<Finding> {
     smtp.connect().await?.close().await;
     Ok(Finding::Ok(
         "the SMTP server accepts the connection and the sender".to_owned(),

@@ -7,9 +7,9 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use api::admin::{CarriedView, CarryRequest};
 use bucket::{ArchiveReader, Bucket, ImportStats};
 use clock::unix_seconds;
+use control_plane::admin::{CarriedView, CarryRequest};
 use hyper::Method;
 use minca_record::content_id::ContentId;
 

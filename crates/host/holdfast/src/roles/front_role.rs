@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use api::web::{Site, public_routes};
 use axum::Router;
+use control_plane::web::{Site, public_routes};
 use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity, MailboxConfig};
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
@@ -37,7 +37,7 @@ impl FrontRole {
 
     pub(super) async fn start(
         config: &Config,
-        api: &api::hosting::Settings,
+        api: &control_plane::hosting::Settings,
         services: &Services,
         listener: TcpListener,
         front: FrontConfig,
@@ -48,9 +48,9 @@ impl FrontRole {
         let lease = config.lease_ttl;
         let (directory, refresher) = ShardDirectory::start(store, connector, lease).await;
         let extra_routes = services.subscriptions.clone().map(|service| {
-            let routes = api::hosting::routes(service, services.key.clone(), api);
+            let routes = control_plane::hosting::routes(service, services.key.clone(), api);
             match config.hosting.is_free_for_all() {
-                true => api::hosting::local_only(routes),
+                true => control_plane::hosting::local_only(routes),
                 false => routes,
             }
         });

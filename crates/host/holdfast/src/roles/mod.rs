@@ -18,8 +18,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::admin::AdminToken;
 use backon::{ExponentialBuilder, Retryable};
+use control_plane::admin::AdminToken;
 use front::FrontConfig;
 use minca_record::did::Did;
 use process::ProcessState;
@@ -99,7 +99,7 @@ impl Host {
     ) -> Result<Host, HostError> {
         let operator = OperatorPorts::bind(config, port)?;
         let tls = config.tls()?;
-        let api = api::hosting::Settings {
+        let api = control_plane::hosting::Settings {
             payments: config.payments()?,
             ..config.hosting.api()
         };

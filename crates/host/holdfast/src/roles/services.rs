@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::admin::{AddressList, Admin, AdminToken};
-use api::hosting::{Mailer, SubscriptionService};
-use api::smtp::SmtpClient;
 use axum::Router;
 use bucket::Bucket;
 use clock::unix_seconds;
-use hosting::document::BucketSecret;
-use hosting::policy::Policy;
+use control_plane::admin::{AddressList, Admin, AdminToken};
+use control_plane::hosting::{Mailer, SubscriptionService};
+use control_plane::smtp::SmtpClient;
 use jobs::Runner;
+use minca_hosting::document::BucketSecret;
+use minca_hosting::policy::Policy;
 use minca_record::signing::SigningKey;
 use store::Control;
 
@@ -145,7 +145,7 @@ impl Services {
             host_name: config.hosting.name.clone(),
             max_backup_lag: config.worker().max_flush_lag(),
         };
-        api::admin::routes(admin, token)
+        control_plane::admin::routes(admin, token)
     }
 
     pub(super) async fn stop(self) {

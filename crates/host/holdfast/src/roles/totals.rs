@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clock::unix_seconds;
-use hosting::policy::Policy;
 use instrumentation::{Registry, gauge_value};
 use jobs::{Error, Job, JobMetrics, Next, Queue, Runner};
+use minca_hosting::policy::Policy;
 use prometheus::IntGaugeVec;
 use store::{HostingStore, LeaderLease};
 use tokio::sync::watch;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use api::hosting::{LeaderJobs, SubscriptionService};
+use control_plane::hosting::{LeaderJobs, SubscriptionService};
 use instrumentation::gauge_value;
 use link::{Credentials, Multiplexer};
 use store::Holder;

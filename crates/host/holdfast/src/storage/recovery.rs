@@ -13,7 +13,7 @@ use bucket::{
 };
 use clock::unix_seconds;
 use futures::StreamExt;
-use hosting::policy::Policy;
+use minca_hosting::policy::Policy;
 use minca_record::content_id::ContentId;
 use store::{AcquireOutcome, BackedUpSpace, Holder, Lease, NewSpace, Shard, Store, StoreError};
 
@@ -308,11 +308,18 @@ impl<'a> Merge<'a> {
         let secret = read_bucket_secret(&self.config.host_key_file())?;
         let (hosting, now) = (&**self.database.hosting(), unix_seconds());
         let policy = policy(self.config)?;
-        let merged = match api::hosting::restore(hosting, self.bucket, &secret, &policy, now).await
+        let merged = match control_plane::hosting::restore(
+            hosting,
+            self.bucket,
+            &secret,
+            &policy,
+            now,
+        )
+        .await
         {
             // Return the inner error, because start-up recognizes an outage by the error type.
-            Err(api::hosting::RestoreError::Store(error)) => return Err(error.into()),
-            Err(api::hosting::RestoreError::Bucket(error)) => return Err(error.into()),
+            Err(control_plane::hosting::RestoreError::Store(error)) => return Err(error.into()),
+            Err(control_plane::hosting::RestoreError::Bucket(error)) => return Err(error.into()),
             Ok(merged) => merged,
         };
         restored.subscriptions = merged.listed;

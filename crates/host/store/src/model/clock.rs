@@ -1,6 +1,6 @@
 //! The persistent state of the [`RetentionClock`](crate::RetentionClock).
 
-use hosting::references::PASS_REMOVED_RETENTION_SECONDS;
+use minca_hosting::references::PASS_REMOVED_RETENTION_SECONDS;
 
 use crate::codec::to_integer;
 

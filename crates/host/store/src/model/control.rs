@@ -1,6 +1,6 @@
 //! The records behind [`Control`](crate::Control): outbox rows, flush requests and the pause.
 
-use hosting::subscription::SubscriptionId;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 

@@ -1,6 +1,6 @@
 //! The counts and state of the free line (08 §17).
 
-use hosting::line::{Activity, Line};
+use minca_hosting::line::{Activity, Line};
 use minca_record::content_id::ContentId;
 
 /// A change to the writers or readers of a space.

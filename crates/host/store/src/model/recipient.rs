@@ -1,6 +1,6 @@
 //! The rows of addresses that receive reminders.
 
-use hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 
 /// One confirmed address of one subscription. The store never sees the address itself.

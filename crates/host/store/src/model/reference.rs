@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use engine::rows::IngestPolicy;
-use hosting::references::Reference;
-use hosting::subscription::SubscriptionId;
+use minca_hosting::references::Reference;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 

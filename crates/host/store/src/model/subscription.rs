@@ -1,7 +1,7 @@
 //! Changes to subscriptions, and the signed requests that cause them (08 §4 to §8).
 
-use hosting::request::ReplayKey;
-use hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::request::ReplayKey;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 
 use super::NewSpace;
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use hosting::subscription::SubscriptionId;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::FileId;

@@ -1,6 +1,6 @@
 //! Result rows of either database, and their conversion to Rust types.
 
-use hosting::subscription::SubscriptionId;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::FileId;

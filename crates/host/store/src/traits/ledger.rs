@@ -1,13 +1,13 @@
 //! The ledgers behind prepaid balances.
 
 use async_trait::async_trait;
-use billing::{Entry, LedgerState, Posting, Terms};
-use hosting::subscription::SubscriptionId;
+use minca_hosting::billing::{Entry, LedgerState, Posting, Terms};
+use minca_hosting::subscription::SubscriptionId;
 
 use crate::error::StoreResult;
 
 /// Append-only ledgers (08 §18). Every write also updates the subscription's
-/// [`ledger`](hosting::subscription::Subscription::ledger) state.
+/// [`ledger`](minca_hosting::subscription::Subscription::ledger) state.
 #[async_trait]
 pub trait LedgerStore: Send + Sync {
     /// Atomically appends `terms`, if they change the charge, and the postings whose keys are new.

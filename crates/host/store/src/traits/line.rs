@@ -1,9 +1,9 @@
-//! The free line for shared spaces (08 §17). Days are numbered by [`hosting::line::day_of`].
+//! The free line for shared spaces (08 §17). Days are numbered by [`minca_hosting::line::day_of`].
 
 use std::ops::RangeInclusive;
 
 use async_trait::async_trait;
-use hosting::line::Line;
+use minca_hosting::line::Line;
 use minca_record::content_id::ContentId;
 
 use crate::error::StoreResult;

@@ -19,7 +19,7 @@ mod subscriptions;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use hosting::policy::Policy;
+use minca_hosting::policy::Policy;
 
 use crate::error::StoreResult;
 use crate::middleware::Middleware;

@@ -10,12 +10,12 @@
 //! space is *unclaimed* until a subscription references it. A *withheld* pass hosts nothing, but
 //! retains its space for a while.
 //!
-//! [`Subscription::referrer_id`]: hosting::subscription::Subscription::referrer_id
+//! [`Subscription::referrer_id`]: minca_hosting::subscription::Subscription::referrer_id
 
 use async_trait::async_trait;
-use hosting::link::HostedLink;
-use hosting::review::PassChange;
-use hosting::status::QuotaNotice;
+use minca_hosting::link::HostedLink;
+use minca_hosting::review::PassChange;
+use minca_hosting::status::QuotaNotice;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 

@@ -1,7 +1,7 @@
 //! The queue of usage reviews, and their results: usage history and idle deadlines (08 §17).
 
 use async_trait::async_trait;
-use hosting::subscription::SubscriptionId;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use crate::error::StoreResult;

@@ -1,8 +1,8 @@
 //! The operator's search for subscriptions.
 
 use async_trait::async_trait;
-use hosting::policy::Policy;
-use hosting::subscription::{State, Subscription, SubscriptionId};
+use minca_hosting::policy::Policy;
+use minca_hosting::subscription::{State, Subscription, SubscriptionId};
 
 use crate::error::StoreResult;
 

@@ -1,9 +1,9 @@
 //! Subscriptions and the signed requests that change them.
 
 use async_trait::async_trait;
-use hosting::request::ReplayKey;
-use hosting::subscription::{Subscription, SubscriptionId};
-use hosting::sweep::OverdueFilter;
+use minca_hosting::request::ReplayKey;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::sweep::OverdueFilter;
 use minca_record::content_id::ContentId;
 
 use crate::error::StoreResult;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use hosting::document::BucketSecret;
-use hosting::policy::Policy;
-use hosting::references::EndReason;
+use minca_hosting::document::BucketSecret;
+use minca_hosting::policy::Policy;
+use minca_hosting::references::EndReason;
 use minca_record::content_id::ContentId;
 use store::{
     HostingStore, OperationKind, RetentionClock, StoreError, are_references_known, remaining_quota,

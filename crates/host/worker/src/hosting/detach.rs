@@ -1,7 +1,7 @@
 //! Detaches a carry space that its account has closed (08 §10.4).
 
-use hosting::references::EndReason;
-use hosting::subscription::Subscription;
+use minca_hosting::references::EndReason;
+use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use store::{StoreError, SubscriptionChange, WriteOutcome};

@@ -14,11 +14,11 @@ use std::sync::Arc;
 
 use backon::Retryable;
 use engine::rows::{Batch, OpenedSpace, VersionRow};
-use hosting::constants::{LINK_KEY_PREFIX, PASSES};
-use hosting::quota::Limits;
-use hosting::references::EndReason;
-use hosting::subscription::{Carry, Subscription};
 use jobs::Queue;
+use minca_hosting::constants::{LINK_KEY_PREFIX, PASSES};
+use minca_hosting::quota::Limits;
+use minca_hosting::references::EndReason;
+use minca_hosting::subscription::{Carry, Subscription};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::requirement::is_access_collection;

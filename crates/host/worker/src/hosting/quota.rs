@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use hosting::pass::{MAX_PASSES, pass_key};
-use hosting::quota::{Limits, PassState, QuotaReport, RequestedSpace};
+use minca_hosting::pass::{MAX_PASSES, pass_key};
+use minca_hosting::quota::{Limits, PassState, QuotaReport, RequestedSpace};
 use minca_record::content_id::ContentId;
 use store::Usage;
 
@@ -62,8 +62,8 @@ impl QuotaTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hosting::policy::Policy;
-    use hosting::subscription::{Subscription, SubscriptionId};
+    use minca_hosting::policy::Policy;
+    use minca_hosting::subscription::{Subscription, SubscriptionId};
 
     fn space(number: u64) -> ContentId {
         ContentId::of(&number.to_be_bytes())

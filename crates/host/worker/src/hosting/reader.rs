@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use engine::Judge;
 use engine::rows::{OpenedSpace, StoredVersion};
-use hosting::attach::open_carry;
-use hosting::carry_space::{CarryEntry, CarrySpaceReader};
-use hosting::constants::{LINK_KEY_PREFIX, PASSES};
-use hosting::link::HostedLink;
-use hosting::pass::Pass;
-use hosting::subscription::Carry;
+use minca_hosting::attach::open_carry;
+use minca_hosting::carry_space::{CarryEntry, CarrySpaceReader};
+use minca_hosting::constants::{LINK_KEY_PREFIX, PASSES};
+use minca_hosting::link::HostedLink;
+use minca_hosting::pass::Pass;
+use minca_hosting::subscription::Carry;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 

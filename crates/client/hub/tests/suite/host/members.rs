@@ -2,8 +2,8 @@
 
 use std::fs::{self, File};
 
-use member::space::OpenedBody;
-use member::sync::gatekeeper::author_account;
+use minca_client::space::OpenedBody;
+use minca_client::sync::gatekeeper::author_account;
 use serde_json::Value;
 use testkit::eventually_eq;
 

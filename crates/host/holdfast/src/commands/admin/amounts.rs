@@ -2,8 +2,8 @@
 
 use std::str::FromStr;
 
-use billing::Money;
 use chrono::{DateTime, NaiveDate, NaiveTime};
+use minca_hosting::billing::Money;
 use minca_record::json::MAX_SAFE_INTEGER;
 use unit_prefix::{NumberPrefix, Prefix};
 

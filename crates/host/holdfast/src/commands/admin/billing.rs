@@ -1,8 +1,8 @@
 //! `holdfast admin credit` and `holdfast admin ledger`.
 
 use anyhow::{Result, anyhow};
-use api::admin::{CreditRequest, LedgerEntryView, StatementView, SubscriptionView};
 use clap::Args;
+use control_plane::admin::{CreditRequest, LedgerEntryView, StatementView, SubscriptionView};
 use hyper::Method;
 
 use super::amounts::{format_dollars, format_time};

@@ -6,12 +6,12 @@ mod cluster;
 mod render;
 
 use anyhow::{Result, ensure};
-use api::admin::{
+use clap::{Args, Subcommand};
+use control_plane::admin::{
     AuditView, ClusterView, PaidUntilRequest, QuotaRequest, SpaceView, SubscriptionDetails,
     SubscriptionView, SuspendedView, WorkerView,
 };
-use api::hosting::SweepReport;
-use clap::{Args, Subcommand};
+use control_plane::hosting::SweepReport;
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;

@@ -2,13 +2,13 @@
 
 use std::fmt::Write;
 
-use api::admin::{
+use control_plane::admin::{
     AuditView, QuotaState, SpaceUsageView, SpaceView, SubscriptionDetails, SubscriptionView,
     SuspendedKind, SuspendedView, UsageView,
 };
-use api::hosting::SweepReport;
-use hosting::subscription::SubscriptionId;
+use control_plane::hosting::SweepReport;
 use indicatif::HumanBytes;
+use minca_hosting::subscription::SubscriptionId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clock::UnixTime;
-use member::client::push_only::{self, Pusher, ResponseReader};
-use member::client::{ConnectError, DialParams};
-use member::identity::Device;
-use member::identity::randomness::{SystemRandomness, random_bytes};
-use member::space::Space;
+use minca_client::client::push_only::{self, Pusher, ResponseReader};
+use minca_client::client::{ConnectError, DialParams};
+use minca_client::identity::Device;
+use minca_client::identity::randomness::{SystemRandomness, random_bytes};
+use minca_client::space::Space;
 use minca_record::did::Did;
 use minca_record::url::NodeUrl;
 use minca_sync::handshake::Nonce;

@@ -4,10 +4,10 @@
 use std::collections::HashSet;
 
 use anyhow::Result;
-use billing::{Entry, LedgerState};
 use bucket::{Bucket, ReferenceBilling};
-use hosting::document::BucketSecret;
-use hosting::subscription::SubscriptionId;
+use minca_hosting::billing::{Entry, LedgerState};
+use minca_hosting::document::BucketSecret;
+use minca_hosting::subscription::SubscriptionId;
 use serde::Serialize;
 use store::HostingStore;
 

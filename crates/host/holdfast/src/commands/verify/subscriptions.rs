@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use bucket::{Bucket, SubscriptionBackup, back_up_subscription};
-use hosting::document::BucketSecret;
+use minca_hosting::document::BucketSecret;
 
 use super::{PAGE_SIZE, Report};
 use crate::config::Config;

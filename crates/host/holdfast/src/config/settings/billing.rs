@@ -1,7 +1,7 @@
 //! The tables `[billing]` and `[free-tier]`: prices, and what is hosted without payment.
 
-use billing::{AmountError, Money};
-use hosting::policy::{FreeTier, Pricing};
+use minca_hosting::billing::{AmountError, Money};
+use minca_hosting::policy::{FreeTier, Pricing};
 use serde::Serialize;
 
 use crate::config::units;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::http::Uri;
-use hosting::description::{NameTooLongError, check_name};
-use hosting::policy::{DEFAULT_QUOTA_BYTES, MissingAllowlistError, Policy};
+use minca_hosting::description::{NameTooLongError, check_name};
+use minca_hosting::policy::{DEFAULT_QUOTA_BYTES, MissingAllowlistError, Policy};
 use minca_record::did::Did;
 use serde::Serialize;
 
@@ -183,8 +183,8 @@ pub struct HostingConfig {
 
 impl HostingConfig {
     /// The settings of the hosting API, apart from [`Config::payments`].
-    pub fn api(&self) -> api::hosting::Settings {
-        api::hosting::Settings {
+    pub fn api(&self) -> control_plane::hosting::Settings {
+        control_plane::hosting::Settings {
             name: self.name.clone(),
             url: self.url.clone().unwrap_or_default(),
             price: self.price.clone(),

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use api::smtp::{SmtpClient, SmtpConfigError};
+use control_plane::smtp::{SmtpClient, SmtpConfigError};
 use serde::Serialize;
 
 use super::Config;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::payments::{PaymentProvider, Stripe, StripeSettings};
+use control_plane::payments::{PaymentProvider, Stripe, StripeSettings};
 use serde::Serialize;
 
 use super::Config;

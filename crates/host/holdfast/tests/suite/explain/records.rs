@@ -1,8 +1,8 @@
 //! Explanations of every verdict on a version outside the access collections, by protocol step.
 
 use holdfast::commands::explain::{BodyFacts, DefinitionFacts, Explanation, RecordFacts};
-use member::replica::Write;
-use member::replica::access;
+use minca_client::replica::Write;
+use minca_client::replica::access;
 use minca_record::content_id::ContentId;
 use minca_record::definition::KeyPart;
 use minca_record::hash::hex40;

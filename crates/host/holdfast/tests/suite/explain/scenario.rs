@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use clock::UnixTime;
 use holdfast::commands::explain::{Explainer, Explanation, claimed_id, is_access, predecessor_ids};
-use member::identity::randomness::SeededRandomness;
-use member::identity::{Account, Device};
-use member::replica::Write;
-use member::replica::access;
-use member::space::Space;
-use member::space::draft::{Draft, Position};
+use minca_client::identity::randomness::SeededRandomness;
+use minca_client::identity::{Account, Device};
+use minca_client::replica::Write;
+use minca_client::replica::access;
+use minca_client::space::Space;
+use minca_client::space::draft::{Draft, Position};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};

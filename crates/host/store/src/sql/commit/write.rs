@@ -1,6 +1,6 @@
 //! The statements that write the rows planned for a wave.
 
-use hosting::constants::{LINK_KEY_PREFIX, PASSES};
+use minca_hosting::constants::{LINK_KEY_PREFIX, PASSES};
 use minca_sync::shallow::Sums;
 
 use super::plan::{CollectionWrite, Writes};

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 

@@ -9,7 +9,7 @@
 use std::collections::HashSet;
 
 use engine::rows::{IngestMode, IngestPolicy};
-use hosting::references::MAX_CARRY_SPACE_BYTES;
+use minca_hosting::references::MAX_CARRY_SPACE_BYTES;
 use minca_record::content_id::ContentId;
 
 use super::outbox;

@@ -1,8 +1,8 @@
 //! [`LedgerStore`]: ledger entries and the balances that are folded from them.
 
 use async_trait::async_trait;
-use billing::{Entry, LedgerState, Posting, Terms};
-use hosting::subscription::SubscriptionId;
+use minca_hosting::billing::{Entry, LedgerState, Posting, Terms};
+use minca_hosting::subscription::SubscriptionId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use async_trait::async_trait;
-use hosting::line::{Activity, CATCH_UP_SECONDS, Line, Reasons, Stage, day_of};
+use minca_hosting::line::{Activity, CATCH_UP_SECONDS, Line, Reasons, Stage, day_of};
 use minca_record::content_id::ContentId;
 
 use super::reviews::REQUEST_FOR_SPACE;

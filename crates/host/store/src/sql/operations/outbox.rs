@@ -1,6 +1,6 @@
 //! Adds rows to the outbox, in the transaction that changes how spaces are hosted.
 
-use hosting::subscription::SubscriptionId;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use crate::error::StoreResult;

@@ -1,8 +1,8 @@
 //! [`PassStore`]: the queue of changed passes and short links, and the rows derived from them.
 
 use async_trait::async_trait;
-use hosting::constants::{LINKS, PASSES};
-use hosting::link::{HostedLink, MAX_LINKS};
+use minca_hosting::constants::{LINKS, PASSES};
+use minca_hosting::link::{HostedLink, MAX_LINKS};
 use minca_record::content_id::ContentId;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use hosting::quota::{PassState, RequestedSpace};
-use hosting::review::PassChange;
-use hosting::status::QuotaNotice;
+use minca_hosting::quota::{PassState, RequestedSpace};
+use minca_hosting::review::PassChange;
+use minca_hosting::status::QuotaNotice;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use async_trait::async_trait;
-use hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 
 use super::subscription_row::select_subscriptions;

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use async_trait::async_trait;
-use hosting::references::Reference;
-use hosting::subscription::SubscriptionId;
+use minca_hosting::references::Reference;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use super::{hosting_state, prune};

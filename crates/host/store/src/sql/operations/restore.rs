@@ -1,7 +1,7 @@
 //! [`RestoreStore`]: spaces that must be restored from the bucket.
 
 use async_trait::async_trait;
-use hosting::pass::pass_key;
+use minca_hosting::pass::pass_key;
 use minca_record::content_id::ContentId;
 
 use super::hosting_state;

@@ -4,7 +4,7 @@
 //! id order.
 
 use async_trait::async_trait;
-use hosting::subscription::SubscriptionId;
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use super::subscriptions::cursor;

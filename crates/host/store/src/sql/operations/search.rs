@@ -5,8 +5,8 @@
 //! whether accounts have a free tier.
 
 use async_trait::async_trait;
-use hosting::policy::Policy;
-use hosting::subscription::{State, SubscriptionId};
+use minca_hosting::policy::Policy;
+use minca_hosting::subscription::{State, SubscriptionId};
 use minca_record::content_id::ContentId;
 
 use super::subscription_row::select_subscriptions;

@@ -1,6 +1,6 @@
 //! The mapping between a [`Subscription`] and its row.
 
-use hosting::subscription::{Carry, Invoice, JsonText, Subscription, UnknownMember};
+use minca_hosting::subscription::{Carry, Invoice, JsonText, Subscription, UnknownMember};
 use serde::{Deserialize, Serialize};
 
 use super::ledger;

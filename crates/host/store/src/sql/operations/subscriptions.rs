@@ -1,9 +1,9 @@
 //! [`SubscriptionStore`]: subscriptions, their backups, and replay protection for signed requests.
 
 use async_trait::async_trait;
-use hosting::request::ReplayKey;
-use hosting::subscription::{Subscription, SubscriptionId};
-use hosting::sweep::OverdueFilter;
+use minca_hosting::request::ReplayKey;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::sweep::OverdueFilter;
 use minca_record::content_id::ContentId;
 
 use super::attachments::{Detachment, attach};

@@ -2,7 +2,7 @@
 //! by small numbers.
 
 use engine::rows::VersionRow;
-use hosting::subscription::{Carry, Subscription};
+use minca_hosting::subscription::{Carry, Subscription};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use store::{ChangedPass, Lease, NewSpace, PassTarget, Store, SubscriptionChange, WriteOutcome};

@@ -1,9 +1,9 @@
 //! Ledgers, their balances and their interaction with the sweep.
 
-use billing::{Entry, Event, LedgerState, Money, Posting, Terms};
 use futures::future::join_all;
-use hosting::policy::{FreeTier, Policy};
-use hosting::sweep::OverdueFilter;
+use minca_hosting::billing::{Entry, Event, LedgerState, Money, Posting, Terms};
+use minca_hosting::policy::{FreeTier, Policy};
+use minca_hosting::sweep::OverdueFilter;
 use store::{Store, StoreResult};
 
 use super::subscriptions::{at_revision, id, write};

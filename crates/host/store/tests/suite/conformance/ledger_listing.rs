@@ -1,7 +1,7 @@
 //! Listing ledgers and reading their stored state.
 
-use billing::{Entry, Event, LedgerState, Money};
-use hosting::subscription::SubscriptionId;
+use minca_hosting::billing::{Entry, Event, LedgerState, Money};
+use minca_hosting::subscription::SubscriptionId;
 use store::HostingStore;
 
 use super::space;

@@ -1,7 +1,7 @@
 //! The counts and lines of the free line.
 
-use hosting::line::{Activity, CATCH_UP_SECONDS, Line, Reasons, Stage};
-use hosting::policy::Policy;
+use minca_hosting::line::{Activity, CATCH_UP_SECONDS, Line, Reasons, Stage};
+use minca_hosting::policy::Policy;
 use store::UserAction::{self, Read, Remove, Write, WriteHistory};
 use store::{LineStatus, Store, UserEvent};
 

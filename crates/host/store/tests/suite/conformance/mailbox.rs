@@ -2,7 +2,7 @@
 
 use engine::rows::VersionRow;
 use futures::future::join_all;
-use hosting::link::HostedLink;
+use minca_hosting::link::HostedLink;
 use minca_record::hash::sha256;
 use minca_sync::relay::{Post, Refusal};
 use store::{ChangedPass, Lease, NewMail, Store, StoreResult, SuspensionTarget};

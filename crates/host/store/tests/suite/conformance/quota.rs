@@ -1,9 +1,9 @@
 //! Storage usage of carry spaces and their passed spaces, and the effects of exceeding the quota.
 
 use engine::rows::IngestMode;
-use hosting::policy::Policy;
-use hosting::quota::{PassState, RequestedSpace};
-use hosting::subscription::Subscription;
+use minca_hosting::policy::Policy;
+use minca_hosting::quota::{PassState, RequestedSpace};
+use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 use store::{PassTarget, Store, SubscriptionChange, Usage, remaining_quota};
 

@@ -1,7 +1,7 @@
 //! The addresses that receive reminders.
 
 use futures::future::join_all;
-use hosting::status::QuotaNotice;
+use minca_hosting::status::QuotaNotice;
 use minca_record::content_id::ContentId;
 use store::{Enrollment, RecipientLimits, RecipientRow, Store};
 

@@ -1,6 +1,6 @@
 //! Rebuilding references after a restore, and orphaning the spaces that have none.
 
-use hosting::subscription::Subscription;
+use minca_hosting::subscription::Subscription;
 use store::{
     BackedUpSpace, NewSpace, PassTarget, Store, SubscriptionChange, SuspensionTarget, WriteOutcome,
 };

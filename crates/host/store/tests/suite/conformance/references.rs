@@ -2,9 +2,9 @@
 //! policy.
 
 use engine::rows::{Batch, IngestMode, IngestPolicy, VersionRow};
-use hosting::pass::pass_key;
-use hosting::references::MAX_CARRY_SPACE_BYTES;
-use hosting::subscription::{Carry, Subscription};
+use minca_hosting::pass::pass_key;
+use minca_hosting::references::MAX_CARRY_SPACE_BYTES;
+use minca_hosting::subscription::{Carry, Subscription};
 use store::{HostingState, Store, StoreError, SubscriptionChange};
 
 use super::hosting_helpers::{

@@ -1,11 +1,11 @@
 //! The review queue, usage history, quota notices and idle deadlines.
 
-use hosting::policy::{FreeTier, Policy};
-use hosting::quota::PassState;
-use hosting::review::PassChange;
-use hosting::status::QuotaNotice;
-use hosting::subscription::{Subscription, SubscriptionId};
-use hosting::sweep::OverdueFilter;
+use minca_hosting::policy::{FreeTier, Policy};
+use minca_hosting::quota::PassState;
+use minca_hosting::review::PassChange;
+use minca_hosting::status::QuotaNotice;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::sweep::OverdueFilter;
 use store::{Store, SubscriptionChange};
 
 use super::hosting_helpers::{

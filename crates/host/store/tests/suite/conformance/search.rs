@@ -1,8 +1,8 @@
 //! The operator's search for subscriptions.
 
-use billing::{Event, MONTH_SECONDS, Money, Posting};
-use hosting::policy::{FreeTier, Policy, Pricing};
-use hosting::subscription::{State, Subscription, SubscriptionId};
+use minca_hosting::billing::{Event, MONTH_SECONDS, Money, Posting};
+use minca_hosting::policy::{FreeTier, Policy, Pricing};
+use minca_hosting::subscription::{State, Subscription, SubscriptionId};
 use store::{Store, SubscriptionChange, SubscriptionSearch};
 
 use super::hosting_helpers::{account_of, add_pass, attach_and_lease, pass_target};

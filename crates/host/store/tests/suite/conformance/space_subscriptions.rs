@@ -1,8 +1,8 @@
 //! Spaces that have their own subscription (08 §19), alongside references from accounts.
 
-use hosting::quota::PassState;
-use hosting::references::Reference;
-use hosting::subscription::{JsonText, Subscription, SubscriptionId};
+use minca_hosting::quota::PassState;
+use minca_hosting::references::Reference;
+use minca_hosting::subscription::{JsonText, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use store::{NewSpace, Store, StoreError, SubscriptionChange, WriteOutcome};
 

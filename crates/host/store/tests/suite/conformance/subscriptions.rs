@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use hosting::policy::Policy;
-use hosting::request::ReplayKey;
-use hosting::subscription::{
+use minca_hosting::policy::Policy;
+use minca_hosting::request::ReplayKey;
+use minca_hosting::subscription::{
     Carry, Invoice, JsonText, State, Subscription, SubscriptionId, UnknownMember,
 };
-use hosting::sweep::{OverdueFilter, SweepAction};
+use minca_hosting::sweep::{OverdueFilter, SweepAction};
 use minca_record::hash::sha256;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -1,6 +1,6 @@
 //! Connection cuts (see `cuts`) during the free line's writes.
 
-use hosting::line::Stage;
+use minca_hosting::line::Stage;
 use store::UserAction;
 
 use super::cuts::CutHarness;

@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use engine::rows::{Batch, RowQuery};
-use hosting::policy::Policy;
-use hosting::quota::PassState;
-use hosting::review::PassChange;
-use hosting::status::QuotaNotice;
-use hosting::subscription::Subscription;
-use hosting::sweep::OverdueFilter;
+use minca_hosting::policy::Policy;
+use minca_hosting::quota::PassState;
+use minca_hosting::review::PassChange;
+use minca_hosting::status::QuotaNotice;
+use minca_hosting::subscription::Subscription;
+use minca_hosting::sweep::OverdueFilter;
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileRef};
 use minca_sync::item::Item;

@@ -1,7 +1,7 @@
 //! Connection cuts (see `cuts`) during changes to space references.
 
-use hosting::review::PassChange;
-use hosting::subscription::Subscription;
+use minca_hosting::review::PassChange;
+use minca_hosting::subscription::Subscription;
 use store::{BackedUpSpace, Lease, Store, StoreError, SubscriptionChange, SuspensionTarget};
 
 use super::cuts::CutHarness;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use hosting::review::PassChange;
-use hosting::subscription::Subscription;
+use minca_hosting::review::PassChange;
+use minca_hosting::subscription::Subscription;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use store::{
@@ -200,7 +200,10 @@ async fn check(store: &dyn Store, lease: &Lease) {
             .map(|references| references.by_subscriptions)
             .unwrap_or_default();
         let carry_references = by_subscriptions.iter().filter(|(reference, _)| {
-            matches!(reference, hosting::references::Reference::CarrySpace(_))
+            matches!(
+                reference,
+                minca_hosting::references::Reference::CarrySpace(_)
+            )
         });
         assert_eq!(
             carry_references.count(),

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::{DeletionKind, ObjectBackend};
-use hosting::document::BucketSecret;
-use hosting::policy::Policy;
-use hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::document::BucketSecret;
+use minca_hosting::policy::Policy;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::constitution::Constitution;
 use store::postgres::{PostgresOptions, migrate};
 use store::{

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::ObjectBackend;
-use hosting::constants::PASSES;
-use hosting::document::BucketSecret;
-use hosting::pass::{pass_body, pass_key};
-use hosting::policy::Policy;
-use hosting::subscription::{Carry, Subscription, SubscriptionId};
 use link::{ConnectionId, ToFront};
+use minca_hosting::constants::PASSES;
+use minca_hosting::document::BucketSecret;
+use minca_hosting::pass::{pass_body, pass_key};
+use minca_hosting::policy::Policy;
+use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;

@@ -1,10 +1,10 @@
 //! Passes that devices write, delete or forge, and the closing of a carry space.
 
-use hosting::constants::{CARRY_CLOSED, PASSES};
-use hosting::pass::{pass_body, pass_key};
-use hosting::subscription::SubscriptionId;
 use link::{ConnectionId, ReadPolicy, ToFront};
 use minca_access::record_keys;
+use minca_hosting::constants::{CARRY_CLOSED, PASSES};
+use minca_hosting::pass::{pass_body, pass_key};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::derive::SpaceKey;
 use minca_record::json::{Object, Value};
 use minca_sync::close::Close;

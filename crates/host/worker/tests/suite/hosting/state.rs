@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hosting::constants::CARRY_CLOSED;
+use minca_hosting::constants::CARRY_CLOSED;
 use minca_record::json::{Object, Value};
 use minca_sync::close::Close;
 use store::SpaceRefStore;

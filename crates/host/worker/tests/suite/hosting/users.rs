@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use clock::unix_seconds;
-use hosting::document::BucketSecret;
-use hosting::line::day_of;
-use hosting::policy::{FreeTier, Policy};
+use minca_hosting::document::BucketSecret;
+use minca_hosting::line::day_of;
+use minca_hosting::policy::{FreeTier, Policy};
 use minca_record::constitution::Constitution;
 use minca_record::json::Object;
 use store::Holder;

@@ -9,8 +9,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, ensure};
-use api::space_file;
 use bucket::MAX_SEGMENT_BYTES;
+use control_plane::space_file;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;

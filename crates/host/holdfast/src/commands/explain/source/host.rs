@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, anyhow};
 use engine::rows::{RowQuery, StoredVersion, WaitingRow};
-use hosting::policy::Policy;
+use minca_hosting::policy::Policy;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::{self, Value};

@@ -1,0 +1,324 @@
+//! Subscribes to hosts, unsubscribes, and recovers an account from one (08 §4).
+//!
+//! Each step checks the saved state first and saves its result before the next one starts, so a call
+//! can resume after an interruption. A subscription's seed is saved before it is first used.
+
+use clock::UnixTime;
+use minca_hosting::description::MAX_HOST_NAME_LENGTH;
+use minca_hosting::device::{ParsedDescription, origin, peer_address};
+use minca_hosting::status::Status;
+use minca_record::content_id::ContentId;
+use minca_record::url::NodeUrl;
+use zeroize::Zeroizing;
+
+use super::sync::Hosting;
+use super::{Member, MemberError, Notice, Result, Subscriber, SyncOutcome, parse_node_url};
+use crate::client::{Connection, Options};
+use crate::folder::entry::pinned_url;
+use crate::hosts::api::{CallError, HostClient};
+use crate::hosts::passes::close_carry_space;
+use crate::hosts::registry::{
+    RegisteredHost, carry_generation, find_host, list_hosts, remove_carrier, remove_host,
+    save_carrier, save_host,
+};
+use crate::hosts::{account_spaces, memberships};
+use crate::identity::Account;
+use crate::identity::randomness::{SystemRandomness, random_bytes};
+use crate::replica::Replica;
+use crate::space::SpaceError;
+
+/// Maximum number of closed carry spaces that one call skips before it fails.
+const MAX_CLOSED_GENERATIONS: u64 = 8;
+
+/// A host's address and public description.
+#[derive(Clone, Debug)]
+pub struct HostInfo {
+    /// The normalized URL.
+    pub origin: String,
+    /// The host's key, name, prices and terms.
+    pub description: ParsedDescription,
+    peer: NodeUrl,
+}
+
+impl HostInfo {
+    /// Fetches the description of the host at `url`, such as `https://host.example`.
+    ///
+    /// # Errors
+    /// [`MemberError::InvalidHostUrl`], [`MemberError::Call`] or [`MemberError::NoSyncEndpoint`].
+    pub async fn fetch(url: &str) -> Result<HostInfo> {
+        let origin = parse_origin(url)?;
+        let description = HostClient::new(&origin).describe().await?;
+        let peer = description.peer.as_deref();
+        let peer = peer.and_then(|peer| peer_address(&origin, peer));
+        Ok(HostInfo {
+            peer: peer.ok_or(MemberError::NoSyncEndpoint)?,
+            origin,
+            description,
+        })
+    }
+
+    /// Returns the pinned URL of the host's sync endpoint.
+    pub fn node(&self) -> String {
+        pinned_url(&self.peer, self.description.did)
+    }
+
+    /// Checks that the host stores an account's registry, without touching the disk.
+    ///
+    /// # Errors
+    /// [`MemberError::AccountNotFound`] or [`MemberError::Connect`].
+    pub async fn check_account(&self, account: &Account) -> Result<()> {
+        let mut registry = Replica::in_memory(&account_spaces::registry(account)?, account)?;
+        let url = parse_node_url(&self.node())?;
+        match Box::pin(Connection::open(&url, &mut registry, Options::default())).await {
+            Ok(connection) => connection.close(&mut registry).await,
+            Err(error) if error.is_admission_denied() => {
+                return Err(MemberError::AccountNotFound(self.origin.clone()));
+            }
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    /// Checks that the host still has its registered key (08 §2.3).
+    ///
+    /// # Errors
+    /// [`MemberError::HostKeyChanged`].
+    pub fn check_key(&self, registered: &RegisteredHost) -> Result<()> {
+        match registered.host == self.description.did {
+            true => Ok(()),
+            false => Err(MemberError::HostKeyChanged(registered.url.clone())),
+        }
+    }
+}
+
+/// Options for [`Member::unsubscribe`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Unsubscribe {
+    /// Proceed even if the host is unreachable or refuses. Syncs retry notifying it for 30 days.
+    pub force: bool,
+    /// Proceed even if paid time remains, which is forfeited.
+    pub give_up_paid_time: bool,
+}
+
+impl Member {
+    /// Subscribes to a host, or resumes the account's subscription, and syncs every space.
+    ///
+    /// # Errors
+    /// [`MemberError::Call`] if the host refuses, for example until it is paid, or a sync error.
+    pub async fn subscribe(&mut self, info: &HostInfo) -> Result<Vec<SyncOutcome>> {
+        match self.host(&info.origin) {
+            Err(MemberError::UnknownHost(_)) => {}
+            known => info.check_key(&known?)?,
+        }
+        // Another device may already have subscribed there.
+        self.fetch_registry(&info.node()).await?;
+        let host = Box::pin(self.attach(info)).await?;
+        self.prefer_address(&info.node())?;
+        Box::pin(self.update_host(&host, Hosting::Starting)).await?;
+        Box::pin(self.close_unused_carry_spaces()).await?;
+        self.sync_spaces(self.user_spaces()?, &[], Hosting::Starting)
+            .await
+    }
+
+    /// Downloads the account's registry from a host that it subscribes to, and then every space that
+    /// the registry lists. Files are fetched when they are read.
+    ///
+    /// # Errors
+    /// [`MemberError::AccountNotFound`] or a sync error.
+    pub async fn recover(&mut self, info: &HostInfo) -> Result<Vec<SyncOutcome>> {
+        let node = info.node();
+        if !self.fetch_registry(&node).await? {
+            return Err(MemberError::AccountNotFound(info.origin.clone()));
+        }
+        // Do not rely on the sync for these: it skips a host whose last known status is outdated.
+        self.follow_registry().await?;
+        self.prefer_address(&node)?;
+        self.add_node_to_spaces(&node)?;
+        self.sync_all().await
+    }
+
+    /// Registers the host and attaches a carry space to the subscription.
+    async fn attach(&mut self, info: &HostInfo) -> Result<RegisteredHost> {
+        let mut registry = self.open_registry()?;
+        let mut host = register_host(&mut registry, info)?;
+        let client = HostClient::new(&info.origin);
+        let subscription = client.subscription(host.host, host.subscription_key());
+        for _ in 0..=MAX_CLOSED_GENERATIONS {
+            let now = UnixTime::now();
+            let mut carry = self.open(&self.carry_entry(&host, &info.node())?)?;
+            let (id, key) = (carry.space().id(), carry.space().current_key().cloned());
+            let key = key.ok_or(SpaceError::CurrentKeyMissing)?;
+            let invite = account_spaces::create_invite(&mut carry, &key, now)?;
+            save_carrier(&mut registry, &id, &host, now)?;
+            let attached = subscription
+                .attach(&self.folder.account().did(), &invite)
+                .await;
+            let attached = attached.map_err(|error| self.call_error(&host, error))?;
+            if attached.status.is_carrying {
+                host.update_receipt(&attached.receipt, &attached.status);
+                save_host(&mut registry, &host, UnixTime::now())?;
+                return Ok(host);
+            }
+            // Another device closed this generation, but its registry update has not arrived.
+            remove_carrier(&mut registry, &id, UnixTime::now())?;
+            host.generation += 1;
+        }
+        Err(MemberError::NotCarried)
+    }
+
+    /// Ends the subscription at `url`. The host releases the spaces that it carried only for this
+    /// account.
+    ///
+    /// # Errors
+    /// [`MemberError::UnknownHost`], [`MemberError::PaidTimeRemains`] or
+    /// [`MemberError::DetachFailed`]. Nothing is changed in these cases.
+    pub async fn unsubscribe(&mut self, url: &str, options: Unsubscribe) -> Result<()> {
+        let host = self.host(url)?;
+        let client = HostClient::new(&host.url);
+        let subscription = client.subscription(host.host, host.subscription_key());
+        if !options.give_up_paid_time
+            && let Ok(response) = subscription.status().await
+            && response.status.paid_until > UnixTime::now().seconds()
+        {
+            return Err(MemberError::PaidTimeRemains(response.status.paid_until));
+        }
+        let failure = subscription.detach().await.err();
+        let is_detached = failure.is_none();
+        if let Some(error) = failure {
+            let error = MemberError::DetachFailed(Box::new(self.call_error(&host, error)));
+            if !options.force {
+                return Err(error);
+            }
+            self.notices.push(Notice::Failed(error));
+        }
+        // Remove the registry entry last, because a retry depends on it. The next sync cleans up a
+        // leftover carry space.
+        let now = UnixTime::now();
+        let account = self.folder.account();
+        let carry = account_spaces::carry_space(account, &host.host, host.generation)?.id();
+        if let Ok(node) = self.endpoint(&host) {
+            close_carry_space(&mut self.open(&self.carry_entry(&host, &node)?)?, now)?;
+            self.remove_node_from_spaces(&node)?;
+        }
+        let mut registry = self.open_registry()?;
+        remove_carrier(&mut registry, &carry, now)?;
+        remove_host(&mut registry, &host.url, now)?;
+        drop(registry);
+        if is_detached {
+            // If two devices subscribed concurrently, the carry space may also be attached to a
+            // second subscription.
+            Box::pin(self.close_unused_carry_spaces()).await?;
+        }
+        Ok(())
+    }
+
+    /// Has a host store one space under the space's own subscription, independent of any account (08
+    /// §19). The next sync uploads the space.
+    ///
+    /// # Errors
+    /// [`MemberError::Call`] if the host refuses, for example until it is paid.
+    pub async fn subscribe_space(&mut self, space: ContentId, info: &HostInfo) -> Result<Status> {
+        let mut entry = self.user_space(space)?;
+        let keys = self.open(&entry)?.space().clone();
+        let client = HostClient::new(&info.origin);
+        let subscription = client.space_subscription(info.description.did, space);
+        let mut status = subscription.status().await?.status;
+        if !status.is_carrying {
+            let submitted = subscription.put_pass(keys.constitution(), keys.current_key());
+            status = submitted.await?.status;
+        }
+        self.update_entry(&mut entry, |entry| {
+            entry.add_node(&info.node());
+        })?;
+        // List the host even if the account also subscribes there, since that may end.
+        let nodes = (&[info.node()][..], &entry.invited_nodes[..]);
+        memberships::save(
+            &mut self.open_registry()?,
+            &keys,
+            None,
+            nodes,
+            UnixTime::now(),
+        )?;
+        Ok(status)
+    }
+
+    /// Returns the hosts in the account registry.
+    ///
+    /// # Errors
+    /// [`MemberError::Folder`].
+    pub fn hosts(&mut self) -> Result<Vec<RegisteredHost>> {
+        Ok(self
+            .registry()?
+            .as_ref()
+            .map(list_hosts)
+            .unwrap_or_default())
+    }
+
+    /// Returns the registered host at `url`.
+    ///
+    /// # Errors
+    /// [`MemberError::InvalidHostUrl`] or [`MemberError::UnknownHost`].
+    pub fn host(&mut self, url: &str) -> Result<RegisteredHost> {
+        let origin = parse_origin(url)?;
+        let host = self
+            .registry()?
+            .and_then(|registry| find_host(&registry, &origin));
+        host.ok_or(MemberError::UnknownHost(origin))
+    }
+
+    /// Fetches a subscription's status and records it in the registry.
+    ///
+    /// # Errors
+    /// [`MemberError::Call`].
+    pub async fn host_status(&mut self, host: &RegisteredHost) -> Result<Status> {
+        let client = HostClient::new(&host.url);
+        let response = client
+            .subscription(host.host, host.subscription_key())
+            .status()
+            .await;
+        let response = response.map_err(|error| self.call_error(host, error))?;
+        let mut host = host.clone();
+        host.update_receipt(&response.receipt, &response.status);
+        save_host(&mut self.open_registry()?, &host, UnixTime::now())?;
+        Ok(response.status)
+    }
+
+    fn call_error(&self, host: &RegisteredHost, source: CallError) -> MemberError {
+        let subscriber = Some(Box::new(Subscriber {
+            account: self.folder.account().did(),
+            subscription: host.subscription_key().did(),
+        }));
+        MemberError::Call { subscriber, source }
+    }
+}
+
+fn parse_origin(url: &str) -> Result<String> {
+    origin(url).map_err(|source| MemberError::InvalidHostUrl {
+        url: url.to_owned(),
+        source,
+    })
+}
+
+/// Saves the host in the registry, generating a subscription seed if the host is new.
+fn register_host(registry: &mut Replica, info: &HostInfo) -> Result<RegisteredHost> {
+    let (now, did) = (UnixTime::now(), info.description.did);
+    let mut host = match find_host(registry, &info.origin) {
+        Some(host) => host,
+        None => RegisteredHost {
+            url: info.origin.clone(),
+            host: did,
+            generation: carry_generation(registry, &did),
+            seed: Zeroizing::new(random_bytes(&mut SystemRandomness)?),
+            since: now.to_string(),
+            name: String::new(),
+            peer: None,
+            receipt: None,
+        },
+    };
+    info.check_key(&host)?;
+    let name = info.description.name.chars();
+    host.name = name.take(MAX_HOST_NAME_LENGTH).collect();
+    host.peer = Some(info.peer.clone());
+    save_host(registry, &host, now)?;
+    Ok(host)
+}

@@ -1,0 +1,97 @@
+//! A temporary subscription that needs no local state, for `holdfast try` and `holdfast load`.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use clock::UnixTime;
+use minca_hosting::device::ParsedDescription;
+use minca_record::derive::{hkdf, identity_key};
+use minca_record::did::Did;
+use minca_record::signing::SigningKey;
+use minca_record::url::NodeUrl;
+
+use super::account_spaces;
+use super::api::HostClient;
+use super::passes::update_passes;
+use crate::client::{Connection, Options};
+use crate::identity::Account;
+use crate::identity::randomness::{SystemRandomness, random_bytes};
+use crate::replica::Replica;
+use crate::space::Space;
+
+/// Interval between status requests while the host applies passes.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A subscription for a fixed set of spaces.
+#[derive(Debug)]
+pub struct Trial {
+    client: HostClient,
+    host: Did,
+    key: SigningKey,
+}
+
+impl Trial {
+    /// Subscribes, syncs a carry space with passes for `spaces` through `url`, and waits until all
+    /// of them are hosted. `timeout` applies to each step.
+    ///
+    /// # Errors
+    /// The step that failed, and its cause.
+    pub async fn start(
+        client: HostClient,
+        description: &ParsedDescription,
+        url: &NodeUrl,
+        account: &Account,
+        spaces: &[Space],
+        timeout: Duration,
+    ) -> anyhow::Result<Trial> {
+        let key = Trial::subscription_key(account);
+        let trial = Trial {
+            client,
+            host: description.did,
+            key,
+        };
+        // A new carry space, so that passes from the account's earlier trials do not count.
+        let generation = u64::from_be_bytes(random_bytes(&mut SystemRandomness)?);
+        let carry_space = account_spaces::carry_space(account, &trial.host, generation)?;
+        let mut carry = Replica::in_memory(&carry_space, account)?;
+        let carry_key = carry_space.current_key();
+        let carry_key = carry_key.context("the new carry space has no key")?;
+        let invite = account_spaces::create_invite(&mut carry, carry_key, UnixTime::now())?;
+        let subscription = trial.client.subscription(trial.host, trial.key.clone());
+        let attached = subscription.attach(&account.did(), &invite).await;
+        attached.context("attaching the carry space")?;
+
+        update_passes(&mut carry, spaces, UnixTime::now())?;
+        let mut connection = Connection::open(url, &mut carry, Options::default()).await?;
+        connection.sync_until_level(&mut carry, timeout).await?;
+        connection.close(&mut carry).await;
+        let hosted = async {
+            while subscription.status().await?.status.spaces < spaces.len() as u64 {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            anyhow::Ok(())
+        };
+        let hosted = tokio::time::timeout(timeout, hosted).await;
+        hosted.context("waiting for the host to apply the passes")??;
+        Ok(trial)
+    }
+
+    /// Derives the subscription's key from the account, so that an operator can mark the
+    /// subscription as paid in advance.
+    pub fn subscription_key(account: &Account) -> SigningKey {
+        identity_key(&hkdf::<32>(
+            account.seed(),
+            "holdfast/trial-subscription/v1",
+        ))
+    }
+
+    /// Detaches the carry space.
+    ///
+    /// # Errors
+    /// [`CallError`](super::api::CallError).
+    pub async fn end(self) -> anyhow::Result<()> {
+        let subscription = self.client.subscription(self.host, self.key);
+        subscription.detach().await?;
+        Ok(())
+    }
+}

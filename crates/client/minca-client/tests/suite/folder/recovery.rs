@@ -1,0 +1,243 @@
+//! Tests of restored, copied and partly lost directories, and of files that arrive late.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clock::UnixTime;
+use minca_client::folder::MemberFolder;
+use minca_client::identity::Account;
+use minca_client::identity::randomness::SystemRandomness;
+use minca_client::replica::Replica;
+use minca_client::storage::local_store::LocalStore;
+use minca_record::derive::SpaceKey;
+
+use crate::support::folders::{
+    SharedFolder, film, notes, plant, plant_segment, read_file, snapshot, write_film, write_note,
+};
+
+fn restore(directory: &Path, backup: &BTreeMap<PathBuf, Vec<u8>>) {
+    fs::remove_dir_all(directory).unwrap();
+    backup.iter().for_each(|(path, bytes)| plant(path, bytes));
+}
+
+fn copy(from: &Path, to: &Path) {
+    for (path, bytes) in snapshot(from) {
+        plant(&to.join(path.strip_prefix(from).unwrap()), bytes);
+    }
+}
+
+/// Returns the directory with a client's local data for the space.
+fn space_state(shared: &SharedFolder, client: &str) -> PathBuf {
+    let id = shared.entry.space.id();
+    shared
+        .open(client)
+        .state_path()
+        .join(format!("spaces/{id}"))
+}
+
+#[test]
+fn restored_state_keeps_a_late_segment_and_its_file() {
+    let shared = SharedFolder::new();
+    shared.replica("a");
+    let backup = snapshot(&shared.path("a"));
+    let (_, file) = write_film(&mut shared.replica("a"));
+    restore(&shared.path("a"), &backup);
+    let segment = shared.segments().remove(0);
+    let bytes = fs::read(&segment).unwrap();
+    fs::write(&segment, &bytes[..20]).unwrap();
+
+    shared.replica("a");
+    assert!(segment.exists());
+    fs::write(&segment, bytes).unwrap();
+    let mut new = shared.replica("new");
+    assert_eq!(read_file(&mut new, &file).unwrap(), film());
+}
+
+#[test]
+fn own_segment_with_an_unstored_entry_is_not_compacted() {
+    let shared = SharedFolder::new();
+    let note = write_note(&mut shared.replica("a"), "draft");
+    let writer = shared.segments()[0].parent().unwrap().to_owned();
+    let entries = [note.canonical(), br#"{"id":"a future format"}"#.to_vec()];
+    let mixed = plant_segment(&writer, 2, &entries);
+    let mut replica = shared.replica("a");
+    replica.delete(note.key(), UnixTime::now()).unwrap();
+    drop(replica);
+    assert!(mixed.exists());
+}
+
+#[test]
+fn cloned_state_takes_a_new_store_writer_id() {
+    let shared = SharedFolder::new();
+    shared.replica("a");
+    copy(&shared.path("a"), &shared.path("clone"));
+    write_note(&mut shared.replica("a"), "original");
+    assert!(shared.replica("clone").needs_key_rotation());
+    let rotated = shared
+        .open("clone")
+        .rotate_device_key(&mut SystemRandomness);
+    rotated.unwrap();
+    write_note(&mut shared.replica("clone"), "clone");
+    let segments = shared.segments();
+    assert_ne!(segments[0].parent(), segments[1].parent());
+}
+
+#[test]
+fn lost_journal_retires_the_device_key() {
+    for is_directory_lost in [false, true] {
+        let shared = SharedFolder::new();
+        write_note(&mut shared.replica("a"), "may be on a host");
+        fs::remove_dir_all(shared.stored("spaces")).unwrap();
+        let state = space_state(&shared, "a");
+        match is_directory_lost {
+            true => fs::remove_dir_all(state).unwrap(),
+            false => fs::remove_file(state.join("versions.jsonl")).unwrap(),
+        }
+        for _ in 0..2 {
+            assert!(shared.replica("a").needs_key_rotation());
+        }
+    }
+}
+
+#[test]
+fn pending_version_by_the_device_key_retires_it() {
+    let shared = SharedFolder::new();
+    let (space, device) = (shared.entry.space.clone(), shared.open("a").device());
+    let (store, randomness) = (LocalStore::in_memory(), Box::new(SystemRandomness));
+    let mut clone = Replica::new(space, device, store, randomness);
+    let first = write_note(&mut clone, "late");
+    let edit = clone.edit(first.key(), "pending".into(), UnixTime::now());
+    let writer = shared.stored("spaces/{id}/other");
+    let segment = plant_segment(&writer, 1, &[edit.unwrap().canonical()]);
+    assert!(shared.replica("a").needs_key_rotation());
+    fs::remove_file(segment).unwrap();
+    assert!(shared.replica("a").needs_key_rotation());
+}
+
+#[test]
+fn journal_that_is_older_than_the_index_gets_its_versions_back() {
+    let shared = SharedFolder::new();
+    write_note(&mut shared.replica("b"), "one");
+    shared.replica("a");
+    fs::write(space_state(&shared, "a").join("versions.jsonl"), "").unwrap();
+    assert_eq!(notes(&shared.replica("a")), ["one"]);
+}
+
+#[test]
+fn lost_space_keys_are_written_back() {
+    let shared = SharedFolder::new();
+    let (id, ring) = (
+        shared.entry.space.id(),
+        shared.stored("registry/kv/spacekey%3A{id}"),
+    );
+    write_note(&mut shared.replica("a"), "kept");
+    fs::write(&ring, "damaged").unwrap();
+    let error = shared.open("a").space(id).unwrap_err().to_string();
+    assert!(error.contains("move it out of the folder"), "{error}");
+    fs::remove_file(&ring).unwrap();
+    shared.replica("a");
+    assert_eq!(notes(&shared.replica("new")), ["kept"]);
+
+    // A rollback also loses a key that is in no key box.
+    let (old_ring, mut entry) = (fs::read(&ring).unwrap(), shared.entry.clone());
+    entry.space.add_key(SpaceKey::new([1; 32]));
+    shared.open("a").save_space(&entry).unwrap();
+    fs::write(&ring, old_ring).unwrap();
+    shared.replica("a");
+    let space = shared.open("new").space(id).unwrap().space;
+    assert_eq!(space.space_keys().count(), 2);
+}
+
+#[test]
+fn copy_of_a_folder_needs_its_own_state_but_a_moved_folder_does_not() {
+    let shared = SharedFolder::new();
+    let (folder, state) = (shared.path("folder"), shared.path("creator"));
+    copy(&folder, &shared.path("copy"));
+    let error = MemberFolder::open(&shared.path("copy"), &state, None).unwrap_err();
+    assert!(error.to_string().contains("another state directory"));
+    fs::rename(&folder, shared.path("moved")).unwrap();
+    MemberFolder::open(&shared.path("moved"), &state, None).unwrap();
+    MemberFolder::open(&shared.path("copy"), &state, None).unwrap_err();
+}
+
+#[test]
+fn interrupted_removal_is_completed_only_by_its_device() {
+    let shared = SharedFolder::new();
+    write_film(&mut shared.replica("a"));
+    shared.replica("b");
+    let states = ["a", "b"].map(|client| space_state(&shared, client));
+    let before = [shared.stored("spaces"), states[0].clone()].map(|path| snapshot(&path));
+    let modified = |state: &Path| fs::metadata(state.join("versions.jsonl"))?.modified();
+    let journal_time = modified(&states[0]).unwrap();
+    let id = shared.entry.space.id();
+    shared.open("a").remove_space(id).unwrap();
+    // This is the state after a crash that follows the removal of the registry entries.
+    for (path, bytes) in before.iter().flatten() {
+        plant(path, bytes);
+    }
+    let journal = fs::File::open(states[0].join("versions.jsonl")).unwrap();
+    journal.set_modified(journal_time).unwrap();
+
+    shared.open("b");
+    assert!(!states[1].exists() && snapshot(&shared.stored("spaces")) == before[0]);
+    let folder = shared.open("a");
+    assert!(!states[0].exists() && snapshot(&shared.stored("spaces")).is_empty());
+    let done = snapshot(&shared.path(""));
+    folder.remove_space(id).unwrap();
+    assert!(snapshot(&shared.path("")) == done);
+}
+
+#[test]
+fn late_listing_or_replayed_removal_deletes_nothing() {
+    let shared = SharedFolder::new();
+    let id = shared.entry.space.id();
+    shared.open("b").remove_space(id).unwrap();
+    let removed = snapshot(&shared.stored("registry"));
+    shared.open("b").add_space(&shared.entry).unwrap();
+    write_note(&mut shared.replica("a"), "kept");
+    let journal = space_state(&shared, "a").join("versions.jsonl");
+    // File times are coarser than the clock.
+    let later = std::time::SystemTime::now() + std::time::Duration::from_secs(1);
+    let file = fs::File::open(&journal).unwrap();
+    file.set_modified(later).unwrap();
+
+    fs::remove_file(shared.stored("registry/kv/space%3A{id}")).unwrap();
+    shared.open("a");
+    restore(&shared.stored("registry"), &removed);
+    shared.open("a");
+    assert!(journal.exists() && shared.segments().len() == 1);
+}
+
+#[test]
+fn second_directory_of_an_account_is_reported_and_can_be_selected() {
+    let (shared, other) = (SharedFolder::new(), SharedFolder::new());
+    let data = other.data("b");
+    data.create("Ada", shared.account.clone(), None).unwrap();
+    let did = shared.account.did().to_string();
+    let first = shared.data("a").select(None).unwrap();
+    let second = data.select(Some(&did)).unwrap();
+    let directory = format!("folder/accounts/{}", second.id());
+    copy(&other.path(&directory), &shared.path(&directory));
+    copy(&other.path("b"), &shared.path("b"));
+
+    // Each device stays with the directory that it has used.
+    assert_eq!(shared.data("creator").select(None).unwrap(), first);
+    assert!(shared.take_warnings()[0].contains(second.id()));
+    assert_eq!(shared.data("b").select(None).unwrap(), second);
+    let selected = shared.data("creator").select(Some(second.id()));
+    assert_eq!(selected.unwrap(), second);
+}
+
+#[test]
+fn lost_account_list_is_rebuilt_with_every_account() {
+    let shared = SharedFolder::new();
+    let (data, work) = (shared.data("a"), Account::from_seed([1; 16]));
+    data.create("Work", work.clone(), None).unwrap();
+    let list = shared.path("folder/accounts.json");
+    fs::remove_file(&list).unwrap();
+    let summary = data.select(Some("Work")).unwrap();
+    data.open(&summary, work).unwrap();
+    let list = fs::read_to_string(list).unwrap();
+    assert!(list.contains("\"Ada\"") && list.contains("\"Work\""));
+}

@@ -1,0 +1,164 @@
+//! A data folder that any number of clients open, and helpers that inspect it.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clock::UnixTime;
+use minca_client::folder::entry::SpaceEntry;
+use minca_client::folder::{DataFolder, MemberFolder};
+use minca_client::identity::Account;
+use minca_client::identity::randomness::SystemRandomness;
+use minca_client::replica::Replica;
+use minca_client::space::{OpenedBody, Space, Visibility};
+use minca_client::storage::files::{OpenError, SealedFile, content_length};
+use minca_record::hash::sha256;
+use minca_record::hex;
+use minca_record::version::Version;
+use parking_lot::Mutex;
+use tempfile::TempDir;
+
+use super::cli::stores_dir;
+
+/// A data folder with one account and one private space.
+pub(crate) struct SharedFolder {
+    temp_dir: TempDir,
+    pub(crate) account: Account,
+    pub(crate) entry: SpaceEntry,
+    warnings: Arc<Mutex<Vec<String>>>,
+}
+
+impl SharedFolder {
+    pub(crate) fn new() -> SharedFolder {
+        let account = Account::new(&mut SystemRandomness).unwrap();
+        let shared = SharedFolder {
+            temp_dir: tempfile::tempdir().unwrap(),
+            entry: new_space(&account),
+            account,
+            warnings: Arc::default(),
+        };
+        let created = shared
+            .data("creator")
+            .create("Ada", shared.account.clone(), None);
+        created.unwrap().add_space(&shared.entry).unwrap();
+        shared
+    }
+
+    /// Returns a path next to the data folder, which is `folder`.
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.temp_dir.path().canonicalize().unwrap().join(name)
+    }
+
+    /// Returns a path below the account's data path, with `{id}` replaced by the space's id.
+    pub(crate) fn stored(&self, path: &str) -> PathBuf {
+        let path = path.replace("{id}", &self.entry.space.id().to_string());
+        stores_dir(&self.path("folder")).join(path)
+    }
+
+    pub(crate) fn data(&self, client: &str) -> DataFolder {
+        let warnings = Arc::clone(&self.warnings);
+        let data = DataFolder::new(&self.path("folder"), &self.path(client)).unwrap();
+        data.on_warning(move |message| warnings.lock().push(message.to_owned()))
+    }
+
+    /// Opens the folder with the state directory `client`.
+    pub(crate) fn open(&self, client: &str) -> MemberFolder {
+        let data = self.data(client);
+        data.open(&data.select(None).unwrap(), self.account.clone())
+            .unwrap()
+    }
+
+    pub(crate) fn replica(&self, client: &str) -> Replica {
+        let folder = self.open(client);
+        folder
+            .replica(&folder.space(self.entry.space.id()).unwrap())
+            .unwrap()
+    }
+
+    /// Returns the paths of the space's segments.
+    pub(crate) fn segments(&self) -> Vec<PathBuf> {
+        snapshot(&self.stored("spaces/{id}")).into_keys().collect()
+    }
+
+    pub(crate) fn take_warnings(&self) -> Vec<String> {
+        std::mem::take(&mut self.warnings.lock())
+    }
+}
+
+pub(crate) fn new_space(account: &Account) -> SpaceEntry {
+    let (founder, now) = (account.did().to_string(), UnixTime::now());
+    let space = Space::found(
+        "Notes",
+        Visibility::Private,
+        &founder,
+        now,
+        &mut SystemRandomness,
+    );
+    SpaceEntry::new(space.unwrap(), Vec::new())
+}
+
+pub(crate) fn write_note(replica: &mut Replica, text: &str) -> Version {
+    replica
+        .create("app.note", text.into(), UnixTime::now())
+        .unwrap()
+}
+
+/// Returns the sorted texts of the notes, which must all be readable.
+pub(crate) fn notes(replica: &Replica) -> Vec<String> {
+    let records = replica.records(Some("app.note")).into_iter();
+    let texts = records.map(|record| match record.body {
+        OpenedBody::Body(body) => body.as_str().unwrap().to_owned(),
+        other => panic!("{other:?}"),
+    });
+    let mut texts: Vec<String> = texts.collect();
+    texts.sort();
+    texts
+}
+
+/// Returns the content of a file of two different chunks.
+pub(crate) fn film() -> Vec<u8> {
+    (0..75_000).flat_map(u32::to_le_bytes).collect()
+}
+
+pub(crate) fn write_film(replica: &mut Replica) -> (Version, SealedFile) {
+    let written = replica.write_file("app.file", "film", &mut &film()[..], UnixTime::now());
+    written.unwrap()
+}
+
+pub(crate) fn read_file(replica: &mut Replica, file: &SealedFile) -> Result<Vec<u8>, OpenError> {
+    let (range, mut bytes) = (0..content_length(file.reference.size), Vec::new());
+    replica.read_file(file, &range, &mut bytes).map(|()| bytes)
+}
+
+/// Returns the contents of all regular files below a directory.
+pub(crate) fn snapshot(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut files = BTreeMap::new();
+    for entry in fs::read_dir(directory).into_iter().flatten() {
+        let entry = entry.unwrap();
+        let (path, kind) = (entry.path(), entry.file_type().unwrap());
+        if kind.is_dir() {
+            files.extend(snapshot(&path));
+        } else if kind.is_file() {
+            files.insert(path.clone(), fs::read(path).unwrap());
+        }
+    }
+    files
+}
+
+/// Writes a file and creates its directory.
+pub(crate) fn plant(path: &Path, bytes: impl AsRef<[u8]>) {
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, bytes).unwrap();
+}
+
+/// Writes a segment by the rules of 05 §16.3, without the client's code. Returns its path.
+pub(crate) fn plant_segment(writer: &Path, counter: u64, versions: &[Vec<u8>]) -> PathBuf {
+    let bytes = [br#"{"v":8,"versions":["#, &versions.join(&b',')[..], b"]}"].concat();
+    let path = writer.join(format!(
+        "{counter:06}-{}.seg",
+        hex::encode(&sha256(&bytes)[..8])
+    ));
+    plant(&path, bytes);
+    path
+}

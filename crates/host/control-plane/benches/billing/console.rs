@@ -1,0 +1,71 @@
+//! Times the console's pages over HTTP.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use control_plane::admin::{AddressList, Admin, AdminToken};
+use control_plane::hosting::SubscriptionService;
+use minca_record::content_id::ContentId;
+use store::{Control, SqlStore};
+use tokio::net::TcpListener;
+
+use super::{now, seed, time};
+
+const PAGE_TARGET: Duration = Duration::from_millis(200);
+const TOKEN: &str = "token";
+
+/// Requests each page once. The totals are still being counted while the later pages load.
+pub(crate) async fn time_pages(store: Arc<SqlStore>, service: SubscriptionService) {
+    let admin = Admin {
+        control: Control::new(store.clone()),
+        hosting: store.clone(),
+        audit: store.clone(),
+        addresses: Arc::new(AddressList::load(store.clone()).await.unwrap()),
+        service: Some(Arc::new(service)),
+        clock: now,
+        store,
+        host_name: "Benchmark".to_owned(),
+        max_backup_lag: Duration::MAX,
+    };
+    let routes = control_plane::admin::routes(admin, AdminToken::new(TOKEN.to_owned()));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let origin = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, routes).into_future());
+
+    let client = outbound::client_builder(&[]).unwrap().no_proxy();
+    let client = client.build().unwrap();
+    let login = client.post(format!("{origin}/console/login"));
+    let login = login.header("origin", &origin).form(&[("token", TOKEN)]);
+    let login = login.send().await.unwrap();
+    let cookie = login.headers()["set-cookie"].to_str().unwrap();
+    let cookie = cookie.split(';').next().unwrap();
+
+    // This account pays.
+    let id = seed::subscription_id(10).to_string();
+    let space = ContentId::of(b"space10");
+    let list = |query: &str| format!("/subscriptions?{query}");
+    for (label, path, expected) in [
+        ("overview", String::new(), "Workers"),
+        ("first page", list(""), "Next page"),
+        ("later page", list(&format!("after={id}")), "did:key:"),
+        ("active", list("state=active"), "Next page"),
+        ("in grace", list("state=grace"), "space:"),
+        ("lapsed", list("state=lapsed"), "space:"),
+        ("by prefix", list(&format!("q={}", &id[..20])), id.as_str()),
+        ("by account", list(&format!("q={id}")), "paid plan"),
+        ("by space", list(&format!("q={space}")), id.as_str()),
+        ("subscription", format!("/subscriptions/{id}"), "Ledger"),
+        ("audit log", "/audit".to_owned(), "No changes"),
+    ] {
+        let request = client.get(format!("{origin}/console{path}"));
+        let load = async {
+            let response = request.header("cookie", cookie).send().await.unwrap();
+            let text = response.text().await.unwrap();
+            assert!(
+                text.contains(expected) && !text.contains("No subscriptions"),
+                "{label}"
+            );
+        };
+        time(&format!("console, {label}"), PAGE_TARGET, load).await;
+    }
+}

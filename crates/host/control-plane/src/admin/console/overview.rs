@@ -1,0 +1,94 @@
+//! The overview page: totals, and the health of the cluster and the backup.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use askama::Template;
+use axum::Extension;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::Response;
+use minca_hosting::policy::Policy;
+use parking_lot::Mutex;
+use store::{BackupLag, Shard, Totals};
+use tokio::time::timeout;
+
+use super::{Admin, AdminError, Console, Layout};
+use crate::admin::ClusterView;
+use crate::web::{FormatNumber, page};
+
+const TOTALS_TTL_SECONDS: u64 = 60;
+
+/// How long a request waits for new totals before it shows the previous ones.
+const TOTALS_WAIT: Duration = Duration::from_millis(100);
+
+/// Missing files are counted up to this number.
+const MAX_FILES: u64 = 1_000;
+
+#[derive(Template)]
+#[template(path = "console/overview.html")]
+struct OverviewPage {
+    layout: Layout,
+    has_subscriptions: bool,
+    /// The totals, and when they were counted.
+    totals: Option<(Totals, u64)>,
+    cluster: ClusterView,
+    lag: BackupLag,
+    is_backup_late: bool,
+    are_subscriptions_pending: bool,
+    is_restoring: bool,
+    is_paused: bool,
+}
+
+pub(super) async fn show(
+    State(console): State<Console>,
+    Extension(layout): Extension<Layout>,
+) -> Result<Response, AdminError> {
+    let (admin, store) = (&console.admin, &console.admin.store);
+    let cluster = ClusterView::from(&store.cluster_snapshot().await?);
+    let shards: Vec<Shard> = (0..).map(Shard).take(cluster.shards).collect();
+    let lag = store.backup_lag(&shards, MAX_FILES as usize).await?;
+    let overview = OverviewPage {
+        layout,
+        has_subscriptions: admin.service.is_some(),
+        cluster,
+        lag,
+        is_backup_late: lag.flush > admin.max_backup_lag,
+        are_subscriptions_pending: !store.subscriptions_to_back_up(None, 1).await?.is_empty()
+            || !store.ledgers_to_back_up(None, 1).await?.is_empty(),
+        is_restoring: !store.is_restore_complete().await?,
+        is_paused: store.pause_state().await?.is_paused,
+        totals: console.totals.get(admin).await,
+    };
+    Ok(page(StatusCode::OK, &overview))
+}
+
+/// The host's totals. Counting scans two tables, so it runs in the background, on demand, and at
+/// most once a minute.
+#[derive(Clone, Default)]
+pub(super) struct TotalsCache {
+    latest: Arc<Mutex<Option<(Totals, u64)>>>,
+    refresh_lock: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl TotalsCache {
+    /// The latest totals and their time; `None` until the first count has finished.
+    async fn get(&self, admin: &Arc<Admin>) -> Option<(Totals, u64)> {
+        let (now, cached) = ((admin.clock)(), *self.latest.lock());
+        let is_stale = cached.is_none_or(|(_, at)| now.abs_diff(at) >= TOTALS_TTL_SECONDS);
+        if is_stale && let Ok(guard) = Arc::clone(&self.refresh_lock).try_lock_owned() {
+            let (admin, latest) = (Arc::clone(admin), Arc::clone(&self.latest));
+            let refresh = tokio::spawn(async move {
+                let service = admin.service.as_ref();
+                let policy = service.map_or_else(Policy::paid, |service| service.policy().clone());
+                match admin.hosting.totals(&policy, now).await {
+                    Ok(totals) => *latest.lock() = Some((totals, now)),
+                    Err(error) => tracing::warn!(%error, "could not count the console's totals"),
+                }
+                drop(guard);
+            });
+            let _ = timeout(TOTALS_WAIT, refresh).await;
+        }
+        *self.latest.lock()
+    }
+}

@@ -1,0 +1,142 @@
+//! The page of one subscription, and its forms.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::{Extension, Form};
+use minca_hosting::subscription::SubscriptionId;
+use serde::Deserialize;
+
+use super::plot::Plot;
+use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate, random_id};
+use crate::admin::subscriptions::parse_id;
+use crate::admin::{CreditRequest, QuotaState, StatementView, SubscriptionView, UsageView};
+use crate::web::{FormatMoney, FormatNumber, page};
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Action {
+    Credit,
+    Suspend,
+    Resume,
+}
+
+#[derive(Default, Deserialize)]
+pub(super) struct PageQuery {
+    /// The last ledger entry number of the previous page.
+    before: Option<usize>,
+    /// The action to confirm, after its redirect.
+    done: Option<Action>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct ActionForm {
+    action: Action,
+    #[serde(default)]
+    amount: String,
+    #[serde(default)]
+    key: String,
+    #[serde(default)]
+    note: String,
+}
+
+#[derive(Template)]
+#[template(path = "console/subscription.html")]
+struct SubscriptionPage {
+    layout: Layout,
+    query: PageQuery,
+    subscription: SubscriptionView,
+    usage: Option<UsageView>,
+    is_suspended: bool,
+    plot: Option<Plot>,
+    /// The cursor of the ledger's next page.
+    next: Option<usize>,
+    statement: StatementView,
+    /// The values of the credit form.
+    credit: CreditRequest,
+    error: Option<String>,
+}
+
+pub(super) async fn show(
+    State(admin): State<Arc<Admin>>,
+    Extension(layout): Extension<Layout>,
+    Path(id): Path<String>,
+    Query(query): Query<PageQuery>,
+) -> Result<Response, AdminError> {
+    let details = SubscriptionPage::load(&admin, layout, &parse_id(&id)?, query).await?;
+    Ok(page(StatusCode::OK, &details))
+}
+
+/// Runs an action and redirects to the page, or shows the page with the error.
+pub(super) async fn submit(
+    State(admin): State<Arc<Admin>>,
+    Extension(layout): Extension<Layout>,
+    Path(id): Path<String>,
+    Form(form): Form<ActionForm>,
+) -> Result<Response, AdminError> {
+    let id = parse_id(&id)?;
+    let credit = CreditRequest {
+        amount: form.amount.trim().to_owned(),
+        key: form.key,
+        note: form.note,
+    };
+    let target = match id {
+        SubscriptionId::Account(did) => did.to_string(),
+        SubscriptionId::Space(space) => space.to_string(),
+    };
+    let set_suspended = |is_suspended| Arc::clone(&admin).set_suspended(&target, is_suspended);
+    let (done, error) = match form.action {
+        Action::Credit => ("credit", admin.credit(id, &credit).await.err()),
+        Action::Suspend => ("suspend", set_suspended(true).await.err()),
+        Action::Resume => ("resume", set_suspended(false).await.err()),
+    };
+    let Some(error) = error else {
+        let target = format!("/console/subscriptions/{id}?done={done}");
+        return Ok(Redirect::to(&target).into_response());
+    };
+    let Ok(mut details) = SubscriptionPage::load(&admin, layout, &id, PageQuery::default()).await
+    else {
+        return Err(error);
+    };
+    // After a server error the credit may have been applied, so a retry must use the same key.
+    if error.status.is_server_error() && !credit.key.is_empty() {
+        details.credit.key = credit.key;
+    }
+    (details.credit.amount, details.credit.note) = (credit.amount, credit.note);
+    details.error = Some(error.message);
+    Ok(page(error.status, &details))
+}
+
+impl SubscriptionPage {
+    async fn load(
+        admin: &Admin,
+        layout: Layout,
+        id: &SubscriptionId,
+        query: PageQuery,
+    ) -> Result<SubscriptionPage, AdminError> {
+        let details = admin.details(id).await?;
+        let mut statement = admin.statement(id, query.before, PAGE_ROWS + 1).await?;
+        let history = admin.hosting.usage_history(id).await?;
+        Ok(SubscriptionPage {
+            layout,
+            query,
+            is_suspended: details
+                .usage
+                .as_ref()
+                .is_some_and(|usage| usage.is_suspended),
+            subscription: details.subscription,
+            usage: details.usage,
+            plot: Plot::new(&history, (admin.clock)()),
+            next: paginate(&mut statement.entries).map(|last| last.number),
+            statement,
+            credit: CreditRequest {
+                key: random_id()?,
+                ..CreditRequest::default()
+            },
+            error: None,
+        })
+    }
+}

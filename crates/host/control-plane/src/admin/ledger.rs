@@ -1,0 +1,275 @@
+//! The routes that explain and adjust a prepaid balance (08 §18).
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use minca_hosting::billing::{Event, LedgerState, Money, Posting, StatementLine, statement};
+use minca_hosting::subscription::SubscriptionId;
+use serde::{Deserialize, Serialize};
+use store::SubscriptionSearch;
+use utoipa::{IntoParams, ToSchema};
+
+use super::audit_writer::AuditEvent;
+use super::error::AdminError;
+use super::subscription_views::SubscriptionView;
+use super::subscriptions::parse_id;
+use super::{Admin, PAGE_SIZE};
+
+const MAX_KEY_LENGTH: usize = 64;
+const MAX_NOTE_LENGTH: usize = 200;
+
+/// A manual adjustment of a balance.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreditRequest {
+    /// Dollars with at most two decimals, such as `5` or `-12.50`.
+    pub amount: String,
+    /// The idempotency key: 1 to 64 letters, digits, `-` or `_`. Requests with the same key credit
+    /// a subscription once.
+    pub key: String,
+    /// The reason, for the audit log: at most 200 characters.
+    #[serde(default)]
+    pub note: String,
+}
+
+/// A page of a ledger. Amounts are in millionths of a dollar.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StatementView {
+    /// The current balance: the balance after the newest entry, minus `accrued`.
+    pub balance: i64,
+    /// The storage charge since the newest entry.
+    pub accrued: i64,
+    /// The entries, newest first.
+    pub entries: Vec<LedgerEntryView>,
+}
+
+/// A ledger entry and its effect. Amounts are in millionths of a dollar.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LedgerEntryView {
+    /// The position in the ledger, starting at 1.
+    pub number: usize,
+    /// When it took effect, in seconds since 1970.
+    pub at: u64,
+    /// `payment`, `credit`, `reversal`, `reinstatement`, `usage`, `outage` or `opening`.
+    pub kind: String,
+    /// Unique in the ledger. It contains the provider's id of a payment, or the key of a credit.
+    pub key: String,
+    /// The storage charge since the previous entry.
+    pub charge: i64,
+    /// The amount that the entry adds; negative if it takes money out.
+    pub amount: i64,
+    /// The previous entry's balance, minus `charge`, plus `amount`.
+    pub balance: i64,
+    /// For `usage`: the bytes that are charged for from then on.
+    pub bytes: Option<u64>,
+    /// For `outage`: the end of the period that is not charged, in seconds since 1970.
+    pub until: Option<u64>,
+}
+
+impl LedgerEntryView {
+    fn new(number: usize, line: StatementLine) -> LedgerEntryView {
+        let event = line.entry.event;
+        let (bytes, until) = match event {
+            Event::Usage(terms) => (Some(terms.bytes), None),
+            Event::Outage { until } => (None, Some(until)),
+            _ => (None, None),
+        };
+        LedgerEntryView {
+            number,
+            at: line.entry.at,
+            kind: event.kind().to_owned(),
+            key: line.entry.key,
+            charge: line.charge.micros(),
+            amount: event.amount().micros(),
+            balance: line.balance.micros(),
+            bytes,
+            until,
+        }
+    }
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct LedgerQuery {
+    /// The last entry number of the previous page.
+    #[serde(default)]
+    before: Option<usize>,
+}
+
+/// Returns a balance and up to 500 ledger entries. A ledger outlives its subscription.
+#[utoipa::path(
+    get,
+    path = "/admin/subscriptions/{id}/ledger",
+    params(LedgerQuery),
+    responses((status = OK, body = StatementView), AdminError)
+)]
+pub(super) async fn get_ledger(
+    State(admin): State<Arc<Admin>>,
+    Path(id): Path<String>,
+    Query(query): Query<LedgerQuery>,
+) -> Result<Json<StatementView>, AdminError> {
+    let id = parse_id(&id)?;
+    admin
+        .statement(&id, query.before, PAGE_SIZE)
+        .await
+        .map(Json)
+}
+
+/// Adds to or deducts from a balance, creating the subscription if necessary.
+#[utoipa::path(
+    post,
+    path = "/admin/subscriptions/{id}/credits",
+    responses((status = OK, body = SubscriptionView), AdminError)
+)]
+pub(super) async fn add_credit(
+    State(admin): State<Arc<Admin>>,
+    Path(id): Path<String>,
+    Json(request): Json<CreditRequest>,
+) -> Result<Json<SubscriptionView>, AdminError> {
+    admin.credit(parse_id(&id)?, &request).await.map(Json)
+}
+
+impl Admin {
+    /// Up to `limit` entries with numbers below `before`.
+    pub(super) async fn statement(
+        &self,
+        id: &SubscriptionId,
+        before: Option<usize>,
+        limit: usize,
+    ) -> Result<StatementView, AdminError> {
+        let entries = self.hosting.ledger_entries(id).await?;
+        if entries.is_empty() {
+            self.require_subscription(id).await?;
+        }
+        // Folded from the same entries as the lines, so that a concurrent payment is in both or
+        // neither.
+        let state = LedgerState::fold(entries.clone());
+        let balance = state.balance().amount((self.clock)());
+        let lines = statement(entries);
+        let settled = lines.last().map_or(Money::ZERO, |line| line.balance);
+        let newest_first = lines.into_iter().enumerate().rev();
+        let page = newest_first
+            .map(|(index, line)| LedgerEntryView::new(index + 1, line))
+            .filter(|entry| before.is_none_or(|before| entry.number < before));
+        Ok(StatementView {
+            balance: balance.micros(),
+            accrued: (settled - balance).micros(),
+            entries: page.take(limit).collect(),
+        })
+    }
+
+    /// Posts a credit unless its key is in the ledger, and backs it up.
+    pub(super) async fn credit(
+        self: &Arc<Self>,
+        id: SubscriptionId,
+        request: &CreditRequest,
+    ) -> Result<SubscriptionView, AdminError> {
+        let service = Arc::clone(self.service()?);
+        if service.policy().pricing.is_none() {
+            let message = "this host has no prices, so subscriptions have no balance: set \
+                `billing.price-per-gb`, or grant time with `holdfast admin paid-until`";
+            return Err(AdminError::new(StatusCode::CONFLICT, message));
+        }
+        let posting = request.posting()?;
+        self.reject_account(&id).await?;
+        let detail = format!(
+            "{} (key {}) {}",
+            posting.event.amount(),
+            request.key,
+            request.note
+        );
+        let event = AuditEvent::new("credit")
+            .target(id)
+            .detail(detail.trim_end());
+        let admin = Arc::clone(self);
+        let credited = self.audited(event, async move {
+            let added = service.post(&id, std::slice::from_ref(&posting)).await?;
+            if added.iter().all(|entry| entry.key != posting.key) {
+                admin.check_repetition(&id, &posting).await?;
+            }
+            service.back_up(&id).await.map_err(|error| {
+                AdminError::unavailable(format!(
+                    "the credit is applied but not backed up yet ({error}): check the bucket, and \
+                     repeat the request with the same key"
+                ))
+            })?;
+            let subscription = admin.require_subscription(&id).await?;
+            let now = (admin.clock)();
+            Ok(SubscriptionView::new(&subscription, service.policy(), now))
+        });
+        credited.await
+    }
+
+    /// Fails if `id` is an account's DID. A credit would go to a new subscription that nobody uses.
+    async fn reject_account(&self, id: &SubscriptionId) -> Result<(), AdminError> {
+        let SubscriptionId::Account(did) = id else {
+            return Ok(());
+        };
+        let search = SubscriptionSearch {
+            text: &did.to_string(),
+            ..SubscriptionSearch::default()
+        };
+        let found = self.search(&search, PAGE_SIZE).await?;
+        match found.first() {
+            Some(other) if found.iter().all(|row| row.view.id != search.text) => {
+                let message = format!(
+                    "this is an account's DID: use its subscription, {}",
+                    other.view.id
+                );
+                Err(AdminError::invalid(message))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if the ledger has the posting's key with another amount.
+    async fn check_repetition(
+        &self,
+        id: &SubscriptionId,
+        posting: &Posting,
+    ) -> Result<(), AdminError> {
+        let entries = self.hosting.ledger_entries(id).await?;
+        match entries.iter().find(|entry| entry.key == posting.key) {
+            Some(entry) if entry.event != posting.event => {
+                let amount = entry.event.amount();
+                let message = format!(
+                    "this key was already used for a credit of {amount} dollars, so nothing \
+                     changed: use a new key for a further credit"
+                );
+                Err(AdminError::new(StatusCode::CONFLICT, message))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl CreditRequest {
+    fn posting(&self) -> Result<Posting, AdminError> {
+        let amount = match self.amount.strip_prefix('-') {
+            Some(digits) => Money::parse_payment(digits).map(|amount| Money::ZERO - amount),
+            None => Money::parse_payment(&self.amount),
+        };
+        let amount =
+            amount.map_err(|error| AdminError::invalid(format!("invalid amount: {error}")))?;
+        if amount == Money::ZERO {
+            return Err(AdminError::invalid("the amount must not be zero"));
+        }
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+        if !(1..=MAX_KEY_LENGTH).contains(&self.key.len()) || !self.key.bytes().all(is_allowed) {
+            let message =
+                format!("expected a key of 1 to {MAX_KEY_LENGTH} letters, digits, - or _");
+            return Err(AdminError::invalid(message));
+        }
+        if self.note.chars().count() > MAX_NOTE_LENGTH || self.note.contains(char::is_control) {
+            let message =
+                format!("expected a note of one line and at most {MAX_NOTE_LENGTH} characters");
+            return Err(AdminError::invalid(message));
+        }
+        Ok(Posting {
+            key: format!("credit:{}", self.key),
+            event: Event::Credit(amount),
+        })
+    }
+}

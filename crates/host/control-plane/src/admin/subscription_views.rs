@@ -1,0 +1,172 @@
+//! The admin API's representations of a subscription.
+
+use minca_hosting::policy::Policy;
+use minca_hosting::quota::{BlockingLimit, PassState, QuotaReport};
+use minca_hosting::subscription::Subscription;
+use serde::{Deserialize, Serialize};
+use store::Usage;
+use utoipa::ToSchema;
+
+/// A subscription's summary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SubscriptionView {
+    /// A DID, or `space:<id>` for a space's own subscription.
+    pub id: String,
+    /// `active`, `grace` or `lapsed`.
+    pub state: String,
+    /// `free` or `paid`; null unless the free tier applies.
+    pub plan: Option<String>,
+    /// The later of the date that the operator set and the date when the balance runs out, in
+    /// seconds since 1970; 0 before any payment.
+    pub paid_until: u64,
+    /// The balance in millionths of a dollar, negative if overdrawn; null on a host without prices.
+    pub balance: Option<i64>,
+    /// The cost of one day in millionths of a dollar; null on a host without prices.
+    pub daily_rate: Option<i64>,
+    /// The creation time, in seconds since 1970.
+    pub created_at: u64,
+    /// The storage quota in bytes; null if unlimited.
+    pub quota: Option<u64>,
+    /// Whether the quota overrides the host's default.
+    pub has_custom_quota: bool,
+    /// The account that attached a carry space, if any.
+    pub account: Option<String>,
+    /// That account's carry space.
+    pub carry_space: Option<String>,
+}
+
+impl SubscriptionView {
+    pub(super) fn new(subscription: &Subscription, policy: &Policy, now: u64) -> SubscriptionView {
+        let carry = subscription.carry.as_ref();
+        let balance = policy.pricing.map(|_| subscription.ledger.balance());
+        SubscriptionView {
+            id: subscription.id.to_string(),
+            state: subscription.state(policy, now).as_str().to_owned(),
+            plan: subscription
+                .plan(policy, now)
+                .map(|plan| plan.as_str().to_owned()),
+            paid_until: subscription.effective_paid_until(now),
+            balance: balance.map(|balance| balance.amount(now).micros()),
+            daily_rate: balance.map(|balance| balance.daily_rate().micros()),
+            created_at: subscription.created_at,
+            quota: subscription.quota(policy, now),
+            has_custom_quota: subscription.quota.is_some(),
+            account: carry.map(|carry| carry.account.to_string()),
+            carry_space: carry.map(|carry| carry.space.to_string()),
+        }
+    }
+}
+
+/// A row of the console's list and of the usage export.
+pub(super) struct SubscriptionRow {
+    pub(super) view: SubscriptionView,
+    /// The size at the last review.
+    pub(super) bytes: u64,
+}
+
+/// A subscription and its storage usage.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SubscriptionDetails {
+    /// The subscription.
+    pub subscription: SubscriptionView,
+    /// The usage; null if neither a carry space nor a space's own pass is attached.
+    pub usage: Option<UsageView>,
+}
+
+/// A subscription's storage usage and quota.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UsageView {
+    /// Whether the subscribing account or space is suspended.
+    pub is_suspended: bool,
+    /// Bytes that count against the quota.
+    pub bytes: u64,
+    /// The quota in bytes; null if unlimited. If several subscriptions share the carry space, the
+    /// largest quota applies.
+    pub quota: Option<u64>,
+    /// Whether a further space would have to wait for quota.
+    pub is_full: bool,
+    /// Whether the quota blocks new files.
+    pub files_paused: bool,
+    /// The account's notice for exceeding the free quota, if any.
+    pub notice: Option<QuotaNoticeView>,
+    /// Bytes of the carry space itself, if there is one.
+    pub carry_space_bytes: u64,
+    /// The spaces named by passes, in the order they were first seen.
+    pub spaces: Vec<SpaceUsageView>,
+}
+
+/// A notice that an account has exceeded the free quota. Times are in seconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct QuotaNoticeView {
+    /// When the quota was first exceeded.
+    pub since: u64,
+    /// From this time, the largest spaces are withheld until the rest fit.
+    pub until: u64,
+}
+
+/// The usage of one space that a subscription references.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SpaceUsageView {
+    /// The space's id.
+    pub space: String,
+    /// Bytes stored.
+    pub bytes: u64,
+    /// The quota's effect.
+    pub state: QuotaState,
+    /// When a withheld space stops being retained, in seconds since 1970; null if it is not.
+    pub keep_until: Option<u64>,
+}
+
+/// The effect of a subscription's quota on one space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum QuotaState {
+    /// The space is hosted normally.
+    Hosted,
+    /// No longer hosted, because the account is over its quota and its notice has ended.
+    Withheld,
+    /// Not hosted for this account, because the free line has stopped the space.
+    OverFreeLine,
+    /// Not hosted yet, because the byte quota is used up.
+    QuotaReached,
+    /// Not hosted yet, because the limit on the number of spaces is reached.
+    SpaceLimitReached,
+}
+
+impl UsageView {
+    pub(super) fn new(report: &QuotaReport, usage: &Usage, is_suspended: bool) -> UsageView {
+        let state = |space| {
+            let is_match = |(blocked, _): &&(_, BlockingLimit)| *blocked == space;
+            let withheld = report.withheld.iter().find(is_match);
+            match withheld.or(report.waiting.iter().find(is_match)) {
+                Some((_, BlockingLimit::FreeLine)) => QuotaState::OverFreeLine,
+                Some(_) if withheld.is_some() => QuotaState::Withheld,
+                Some((_, BlockingLimit::Bytes)) => QuotaState::QuotaReached,
+                Some((_, BlockingLimit::Spaces)) => QuotaState::SpaceLimitReached,
+                None => QuotaState::Hosted,
+            }
+        };
+        let spaces = usage.passed.iter().map(|requested| SpaceUsageView {
+            space: requested.space.to_string(),
+            bytes: requested.bytes,
+            state: state(requested.space),
+            keep_until: match requested.state {
+                PassState::Withheld { keep_until } => keep_until,
+                PassState::Hosted | PassState::Waiting => None,
+            },
+        });
+        UsageView {
+            is_suspended,
+            bytes: report.bytes,
+            quota: report.quota,
+            is_full: report.is_full,
+            files_paused: report.are_files_paused,
+            notice: usage.notice.map(|notice| QuotaNoticeView {
+                since: notice.since,
+                until: notice.until,
+            }),
+            carry_space_bytes: usage.carry_space_bytes,
+            spaces: spaces.collect(),
+        }
+    }
+}

@@ -1,0 +1,285 @@
+//! The routes that list, inspect, update and sweep subscriptions.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use minca_hosting::policy::Policy;
+use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
+use minca_record::json::MAX_SAFE_INTEGER;
+use serde::{Deserialize, Serialize};
+use store::{
+    SubscriptionChange, SubscriptionMatch, SubscriptionSearch, SuspensionTarget, WriteOutcome,
+    quota_usage,
+};
+use utoipa::{IntoParams, ToSchema};
+
+use super::audit_writer::AuditEvent;
+use super::error::AdminError;
+use super::subscription_views::{
+    SubscriptionDetails, SubscriptionRow, SubscriptionView, UsageView,
+};
+use super::{Admin, PAGE_SIZE};
+use crate::hosting::SweepReport;
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ListSubscriptionsQuery {
+    /// The last subscription id of the previous page.
+    #[serde(default)]
+    after: Option<String>,
+}
+
+/// A subscription's new storage quota.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct QuotaRequest {
+    /// The quota in bytes.
+    pub bytes: u64,
+}
+
+/// The new end of a subscription's paid period.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PaidUntilRequest {
+    /// The end of the paid period, in seconds since 1970.
+    pub paid_until: u64,
+}
+
+/// Lists up to 500 subscriptions, ordered by id.
+#[utoipa::path(
+    get,
+    path = "/admin/subscriptions",
+    params(ListSubscriptionsQuery),
+    responses((status = OK, body = Vec<SubscriptionView>), AdminError)
+)]
+pub(super) async fn list_subscriptions(
+    State(admin): State<Arc<Admin>>,
+    Query(query): Query<ListSubscriptionsQuery>,
+) -> Result<Json<Vec<SubscriptionView>>, AdminError> {
+    let search = SubscriptionSearch {
+        after: query.after.as_deref().map(parse_id).transpose()?,
+        ..SubscriptionSearch::default()
+    };
+    let rows = admin.search(&search, PAGE_SIZE).await?;
+    Ok(Json(rows.into_iter().map(|row| row.view).collect()))
+}
+
+/// Returns a subscription and its storage usage.
+#[utoipa::path(
+    get,
+    path = "/admin/subscriptions/{id}",
+    responses((status = OK, body = SubscriptionDetails), AdminError)
+)]
+pub(super) async fn get_subscription(
+    State(admin): State<Arc<Admin>>,
+    Path(id): Path<String>,
+) -> Result<Json<SubscriptionDetails>, AdminError> {
+    admin.details(&parse_id(&id)?).await.map(Json)
+}
+
+/// Sets a subscription's storage quota.
+#[utoipa::path(
+    put,
+    path = "/admin/subscriptions/{id}/quota",
+    responses((status = OK, body = SubscriptionView), AdminError)
+)]
+pub(super) async fn set_quota(
+    State(admin): State<Arc<Admin>>,
+    Path(id): Path<String>,
+    Json(request): Json<QuotaRequest>,
+) -> Result<Json<SubscriptionView>, AdminError> {
+    let bytes = safe_integer(request.bytes)?;
+    admin.update_quota(&id, Some(bytes)).await
+}
+
+/// Resets a subscription's quota to the host's default.
+#[utoipa::path(
+    delete,
+    path = "/admin/subscriptions/{id}/quota",
+    responses((status = OK, body = SubscriptionView), AdminError)
+)]
+pub(super) async fn reset_quota(
+    State(admin): State<Arc<Admin>>,
+    Path(id): Path<String>,
+) -> Result<Json<SubscriptionView>, AdminError> {
+    admin.update_quota(&id, None).await
+}
+
+/// Extends or shortens the paid period, creating the subscription if necessary.
+#[utoipa::path(
+    put,
+    path = "/admin/subscriptions/{id}/paid-until",
+    responses((status = OK, body = SubscriptionView), AdminError)
+)]
+pub(super) async fn set_paid_until(
+    State(admin): State<Arc<Admin>>,
+    Path(id): Path<String>,
+    Json(request): Json<PaidUntilRequest>,
+) -> Result<Json<SubscriptionView>, AdminError> {
+    let paid_until = safe_integer(request.paid_until)?;
+    let event = AuditEvent::new("paid-until").detail(paid_until);
+    let change = move |subscription: &mut Subscription| subscription.paid_until = paid_until;
+    admin
+        .update_subscription(&id, event, IfMissing::Create, change)
+        .await
+}
+
+/// Removes lapsed subscriptions now, without waiting for the leader's next sweep.
+#[utoipa::path(
+    post,
+    path = "/admin/sweep",
+    responses((status = OK, body = SweepReport), AdminError)
+)]
+pub(super) async fn sweep(
+    State(admin): State<Arc<Admin>>,
+) -> Result<Json<SweepReport>, AdminError> {
+    let service = Arc::clone(admin.service()?);
+    let swept = admin.audited(AuditEvent::new("sweep"), async move {
+        Ok(service.sweep().await?)
+    });
+    Ok(Json(swept.await?))
+}
+
+/// How an update treats a subscription that does not exist.
+#[derive(Clone, Copy)]
+enum IfMissing {
+    Create,
+    Reject,
+}
+
+impl Admin {
+    pub(super) async fn search(
+        &self,
+        search: &SubscriptionSearch<'_>,
+        limit: usize,
+    ) -> Result<Vec<SubscriptionRow>, AdminError> {
+        let (policy, now) = (self.service()?.policy(), (self.clock)());
+        let found = self
+            .hosting
+            .search_subscriptions(search, policy, now, limit);
+        let row = |found: &SubscriptionMatch| SubscriptionRow {
+            view: SubscriptionView::new(&found.subscription, policy, now),
+            bytes: found.bytes,
+        };
+        Ok(found.await?.iter().map(row).collect())
+    }
+
+    pub(super) async fn details(
+        &self,
+        id: &SubscriptionId,
+    ) -> Result<SubscriptionDetails, AdminError> {
+        let policy = self.service()?.policy();
+        let found = self.require_subscription(id).await?;
+        Ok(SubscriptionDetails {
+            usage: self.usage(&found, policy).await?,
+            subscription: SubscriptionView::new(&found, policy, (self.clock)()),
+        })
+    }
+
+    pub(super) async fn require_subscription(
+        &self,
+        id: &SubscriptionId,
+    ) -> Result<Subscription, AdminError> {
+        let found = self.hosting.subscription(id).await?;
+        found.ok_or_else(|| AdminError::not_found("subscription not found"))
+    }
+
+    async fn usage(
+        &self,
+        subscription: &Subscription,
+        policy: &Policy,
+    ) -> Result<Option<UsageView>, AdminError> {
+        let Some(referrer_id) = subscription.referrer_id() else {
+            return Ok(None);
+        };
+        let (usage, report) =
+            quota_usage(&*self.hosting, policy, &referrer_id, (self.clock)()).await?;
+        let is_suspended = match (&subscription.carry, subscription.id) {
+            (Some(Carry { account, .. }), _) => {
+                let account = SuspensionTarget::Account(*account);
+                self.hosting.is_suspended(&account).await?
+            }
+            (None, SubscriptionId::Space(space)) => {
+                self.hosting
+                    .is_suspended(&SuspensionTarget::Space(space))
+                    .await?
+            }
+            (None, SubscriptionId::Account(_)) => false,
+        };
+        Ok(Some(UsageView::new(&report, &usage, is_suspended)))
+    }
+
+    async fn update_quota(
+        self: Arc<Self>,
+        id: &str,
+        quota: Option<u64>,
+    ) -> Result<Json<SubscriptionView>, AdminError> {
+        let service = Arc::clone(self.service()?);
+        let detail = quota.map_or("default".to_owned(), |bytes| bytes.to_string());
+        let event = AuditEvent::new("quota").detail(detail);
+        let change = move |subscription: &mut Subscription| subscription.quota = quota;
+        let changed = Arc::clone(&self)
+            .update_subscription(id, event, IfMissing::Reject, change)
+            .await?;
+        let id = parse_id(id)?;
+        service.review_now(&id).await?;
+        service.wait_applied(&id).await?;
+        Ok(changed)
+    }
+
+    /// Updates a subscription, retrying on concurrent modification.
+    async fn update_subscription(
+        self: Arc<Self>,
+        id: &str,
+        event: AuditEvent,
+        if_missing: IfMissing,
+        change: impl Fn(&mut Subscription) + Send + 'static,
+    ) -> Result<Json<SubscriptionView>, AdminError> {
+        let service = Arc::clone(self.service()?);
+        let id = parse_id(id)?;
+        let admin = Arc::clone(&self);
+        let changed = self.audited(event.target(id), async move {
+            loop {
+                let now = (admin.clock)();
+                let before = match if_missing {
+                    IfMissing::Reject => Some(admin.require_subscription(&id).await?),
+                    IfMissing::Create => admin.hosting.subscription(&id).await?,
+                };
+                let expected_revision = before.as_ref().map(|before| before.revision);
+                let mut subscription = before.unwrap_or_else(|| Subscription::new(id, now));
+                let paid_until = subscription.paid_until;
+                change(&mut subscription);
+                if subscription.paid_until < paid_until {
+                    // Finish any pending backup before shortening the paid period. A backup that is
+                    // written but not yet recorded looks like a database rollback, and merging it
+                    // would undo this change.
+                    let _ = service.back_up(&id).await;
+                }
+                subscription.revision += 1;
+                let next = SubscriptionChange::new(&subscription, expected_revision);
+                if admin.hosting.write_subscription(&next).await? != WriteOutcome::Conflict {
+                    // The change is committed; the leader retries a backup that is late.
+                    let _ = service.back_up(&id).await;
+                    return Ok(SubscriptionView::new(&subscription, service.policy(), now));
+                }
+            }
+        });
+        Ok(Json(changed.await?))
+    }
+}
+
+/// Parses a subscription id. The `space:` prefix is optional.
+pub(super) fn parse_id(text: &str) -> Result<SubscriptionId, AdminError> {
+    let space = super::spaces::parse_space(text).map(SubscriptionId::Space);
+    space.or_else(|_| SubscriptionId::parse(text).map_err(AdminError::invalid))
+}
+
+/// Rejects numbers that clients cannot represent exactly (02 §1).
+fn safe_integer(number: u64) -> Result<u64, AdminError> {
+    if number > MAX_SAFE_INTEGER {
+        let message = format!("expected a number up to {MAX_SAFE_INTEGER}");
+        return Err(AdminError::invalid(message));
+    }
+    Ok(number)
+}

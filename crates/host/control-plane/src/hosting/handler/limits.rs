@@ -1,0 +1,193 @@
+//! Rate limits of the hosting API (08 §17.2).
+//!
+//! Per-minute limits protect one process and live in its memory. Hourly and daily limits are shared
+//! through the database. Anyone can generate subscription keys, so a shared limit is charged only
+//! for a subscription that exists or is about to be created.
+
+use std::hash::Hash;
+use std::sync::Arc;
+use std::time::Duration;
+
+use front::AddressKey;
+use limits::{KeyedRateLimiter, Millis, Quota};
+use minca_hosting::subscription::SubscriptionId;
+use parking_lot::Mutex;
+use store::RateLimit;
+use tokio::time::Instant;
+
+use crate::hosting::response::ApiError;
+use crate::hosting::{Settings, SubscriptionService};
+
+/// Bounds memory, because clients can create keys and IPv6 addresses freely.
+const MAX_KEYS: usize = 100_000;
+
+/// Detach requests for unknown subscriptions, over all addresses. Each writes a replay record.
+const UNKNOWN_DETACHES_PER_MINUTE: u32 = 120;
+
+/// Checkout pages per address, and over all addresses. The payment provider limits the host's calls.
+const CHECKOUTS_PER_MINUTE: u32 = 20;
+const TOTAL_CHECKOUTS_PER_MINUTE: u32 = 600;
+
+/// All limits. A method fails with 429 if its limit is exceeded.
+pub(super) struct RateLimits {
+    service: Arc<SubscriptionService>,
+    requests: Mutex<LocalRateLimit<AddressKey>>,
+    failures: Mutex<LocalRateLimit<AddressKey>>,
+    bad_signatures: Mutex<LocalRateLimit<AddressKey>>,
+    unknown_detaches: Mutex<LocalRateLimit<()>>,
+    checkouts: Mutex<LocalRateLimit<AddressKey>>,
+    total_checkouts: Mutex<LocalRateLimit<()>>,
+    webhook_warnings: Mutex<LocalRateLimit<()>>,
+    changes: RateLimit,
+    creations: RateLimit,
+}
+
+impl RateLimits {
+    pub(super) fn new(service: Arc<SubscriptionService>, settings: &Settings) -> RateLimits {
+        RateLimits {
+            service,
+            requests: per_minute(settings.requests_per_minute),
+            failures: per_minute(settings.failures_per_minute),
+            bad_signatures: per_minute(settings.bad_signatures_per_minute),
+            unknown_detaches: per_minute(UNKNOWN_DETACHES_PER_MINUTE),
+            checkouts: per_minute(CHECKOUTS_PER_MINUTE),
+            total_checkouts: per_minute(TOTAL_CHECKOUTS_PER_MINUTE),
+            webhook_warnings: per_minute(1),
+            changes: RateLimit::per_hour(settings.carry_calls_per_hour),
+            creations: RateLimit::per_day(settings.new_subscriptions_per_day),
+        }
+    }
+
+    pub(super) fn charge_request(&self, client: AddressKey) -> Result<(), ApiError> {
+        let result = self.requests.lock().try_acquire(client, Instant::now());
+        result.map_err(ApiError::too_many_requests)
+    }
+
+    pub(super) fn charge_unknown_detach(&self) -> Result<(), ApiError> {
+        let result = self.unknown_detaches.lock().try_acquire((), Instant::now());
+        result.map_err(ApiError::too_many_requests)
+    }
+
+    pub(super) fn charge_checkout(&self, client: AddressKey) -> Result<(), ApiError> {
+        let now = Instant::now();
+        let result = self.checkouts.lock().try_acquire(client, now);
+        result
+            .and_then(|()| self.total_checkouts.lock().try_acquire((), now))
+            .map_err(ApiError::too_many_requests)
+    }
+
+    /// Whether to log an unverified webhook. Anyone can send one, so most are not logged.
+    pub(super) fn may_log_webhook(&self) -> bool {
+        let mut limit = self.webhook_warnings.lock();
+        limit.try_acquire((), Instant::now()).is_ok()
+    }
+
+    pub(super) fn record_failure(&self, client: AddressKey) {
+        self.failures.lock().record(client, Instant::now());
+    }
+
+    pub(super) fn record_bad_signature(&self, client: AddressKey) {
+        self.bad_signatures.lock().record(client, Instant::now());
+    }
+
+    pub(super) fn check_failures(&self, client: &AddressKey) -> Result<(), ApiError> {
+        let limits = [&self.failures, &self.bad_signatures];
+        reject_if_throttled(
+            limits
+                .iter()
+                .find_map(|limit| limit.lock().retry_after(client, Instant::now())),
+        )
+    }
+
+    /// Counts an attach or detach against the subscription's hourly limit.
+    pub(super) async fn charge_change(&self, id: &SubscriptionId) -> Result<(), ApiError> {
+        self.charge_shared(self.changes, &format!("change {id}"))
+            .await
+    }
+
+    /// Counts a new subscription against the address's daily limit.
+    pub(super) async fn charge_creation(&self, client: AddressKey) -> Result<(), ApiError> {
+        self.charge_shared(self.creations, &format!("creation {}", client.address()))
+            .await
+    }
+
+    async fn charge_shared(&self, limit: RateLimit, name: &str) -> Result<(), ApiError> {
+        let (store, key) = (&self.service.store, self.service.secret.keyed_hash(name));
+        let now = store.database_clock().await?;
+        reject_if_throttled(store.charge_rate_limit(&key, limit, now).await?)
+    }
+}
+
+fn reject_if_throttled(wait: Option<Duration>) -> Result<(), ApiError> {
+    wait.map(ApiError::too_many_requests).map_or(Ok(()), Err)
+}
+
+fn per_minute<K: Eq + Hash>(count: u32) -> Mutex<LocalRateLimit<K>> {
+    Mutex::new(LocalRateLimit::new(
+        count,
+        Duration::from_secs(60),
+        Instant::now(),
+    ))
+}
+
+/// An in-memory request limit per key, on the monotonic clock.
+struct LocalRateLimit<K> {
+    limiter: KeyedRateLimiter<K>,
+    epoch: Instant,
+}
+
+impl<K: Eq + Hash> LocalRateLimit<K> {
+    /// Allows each key `count` requests per `period`.
+    fn new(count: u32, period: Duration, now: Instant) -> LocalRateLimit<K> {
+        LocalRateLimit {
+            limiter: KeyedRateLimiter::new(Quota::new(count.into(), millis(period)), MAX_KEYS),
+            epoch: now,
+        }
+    }
+
+    /// Counts a request if it is allowed, and otherwise returns the time to wait.
+    fn try_acquire(&mut self, key: K, now: Instant) -> Result<(), Duration> {
+        if let Some(wait) = self.retry_after(&key, now) {
+            return Err(wait);
+        }
+        self.record(key, now);
+        Ok(())
+    }
+
+    /// The time until the key's next request is allowed, if it is throttled.
+    fn retry_after(&self, key: &K, now: Instant) -> Option<Duration> {
+        let wait = self
+            .limiter
+            .free_at(key)
+            .saturating_sub(millis(now - self.epoch));
+        (wait > 0).then(|| Duration::from_millis(wait))
+    }
+
+    /// Counts a request unless the key is throttled, so that retries do not extend `Retry-After`.
+    fn record(&mut self, key: K, now: Instant) {
+        if self.retry_after(&key, now).is_none() {
+            self.limiter.charge(key, 1, millis(now - self.epoch));
+        }
+    }
+}
+
+fn millis(duration: Duration) -> Millis {
+    duration.as_millis().try_into().unwrap_or(Millis::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_beyond_the_table_size_are_limited_and_retries_add_no_delay() {
+        let (now, minute) = (Instant::now(), Duration::from_secs(60));
+        let mut limit = LocalRateLimit::new(1, minute, now);
+        for key in 0..=MAX_KEYS {
+            assert_eq!(limit.try_acquire(key, now), Ok(()));
+        }
+        limit.record(MAX_KEYS, now);
+        assert_eq!(limit.try_acquire(MAX_KEYS, now), Err(minute));
+        assert_eq!(limit.try_acquire(MAX_KEYS, now + minute), Ok(()));
+    }
+}

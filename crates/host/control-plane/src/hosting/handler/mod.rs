@@ -1,0 +1,289 @@
+//! Request handling: rate limiting, authentication, dispatch and the signed status.
+
+mod attach;
+mod limits;
+mod payments;
+mod self_funded;
+
+use std::sync::Arc;
+
+use axum::body::{self, Body, Bytes};
+use axum::extract::Request;
+use axum::http::{Method, StatusCode, Uri, header};
+use axum::response::Response;
+use front::AddressKey;
+use minca_hosting::call::{Call, RouteError};
+use minca_hosting::description::{Description, FundOffer};
+use minca_hosting::request::{self, RequestAuthError};
+use minca_hosting::status::{QuotaNotice, Status};
+use minca_hosting::subscription::{State, SubscriptionId};
+use minca_record::signing::SigningKey;
+use store::quota_usage;
+use tokio::sync::Semaphore;
+
+use super::Settings;
+use super::SubscriptionService;
+use super::reminders;
+use super::response::{ApiError, public_json};
+use limits::RateLimits;
+use self_funded::is_space_request;
+
+/// The request body limit (08 §17.2).
+const MAX_BODY_BYTES: usize = 64 << 10;
+
+/// Bounds the blocking threads used for signing and verification.
+const MAX_CONCURRENT_SIGNATURES: usize = 2;
+
+/// The state behind the hosting routes.
+pub(super) struct Handler {
+    service: Arc<SubscriptionService>,
+    limits: RateLimits,
+    settings: Settings,
+    key: SigningKey,
+    /// The host description, as JSON.
+    description: String,
+    signatures: Semaphore,
+}
+
+impl Handler {
+    pub(super) fn new(
+        service: Arc<SubscriptionService>,
+        key: SigningKey,
+        settings: &Settings,
+    ) -> Handler {
+        let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+        let provider = settings.payments.as_ref();
+        let description = Description {
+            did: key.did(),
+            name: settings.name.clone(),
+            is_free: service.policy.is_free,
+            price: non_empty(&settings.price),
+            terms: non_empty(&settings.terms),
+            sends_reminders: service.mailer.is_some(),
+            fund: service.policy.pricing.map(|pricing| FundOffer {
+                pricing,
+                has_checkout: provider.is_some(),
+                is_recurring: provider.is_some(),
+                manage_url: provider.and_then(|provider| provider.manage_url().map(str::to_owned)),
+            }),
+            limits: service.policy.free_tier,
+        };
+        Handler {
+            description: description.to_json(),
+            limits: RateLimits::new(Arc::clone(&service), settings),
+            service,
+            settings: settings.clone(),
+            key,
+            signatures: Semaphore::new(MAX_CONCURRENT_SIGNATURES),
+        }
+    }
+
+    /// Serves the host description.
+    pub(super) fn describe(&self, method: &Method) -> Response {
+        if !matches!(*method, Method::GET | Method::HEAD) {
+            return ApiError::from(RouteError::MethodNotAllowed).into_response();
+        }
+        public_json(self.description.clone())
+    }
+
+    /// Serves the page behind a link in a mail.
+    pub(super) async fn reminder_page(
+        &self,
+        client: AddressKey,
+        method: &Method,
+        uri: &Uri,
+    ) -> Response {
+        match self.limits.charge_request(client) {
+            Ok(()) => reminders::serve_page(&self.service, &self.settings.name, method, uri).await,
+            Err(error) => error.into_response(),
+        }
+    }
+
+    /// Handles a request and returns the JSON of its response.
+    ///
+    /// An address that fails too often gets 429, except for valid status reads: every device polls,
+    /// and many share an address.
+    pub(super) async fn handle(
+        self: &Arc<Self>,
+        client: AddressKey,
+        request: Request,
+    ) -> Result<String, ApiError> {
+        self.limits.charge_request(client)?;
+        let is_read = request.method() == Method::GET;
+        let allowed = self.limits.check_failures(&client);
+        let blocked = match allowed {
+            Err(error) if !is_read => return Err(error),
+            allowed => allowed.err(),
+        };
+        let is_unsigned = is_space_request(&request);
+        let result = match is_unsigned {
+            true => self.handle_space(client, request).await,
+            false => self.handle_account(client, request).await,
+        };
+        // Signature failures have their own limit.
+        let is_failure = |error: &ApiError| {
+            error.status.is_client_error() && error.status != StatusCode::UNAUTHORIZED
+        };
+        if (is_unsigned && !is_read) || result.as_ref().is_err_and(is_failure) {
+            self.limits.record_failure(client);
+        }
+        result.map_err(|error| blocked.unwrap_or(error))
+    }
+
+    async fn handle_account(
+        self: &Arc<Self>,
+        client: AddressKey,
+        request: Request,
+    ) -> Result<String, ApiError> {
+        let (parts, body) = request.into_parts();
+        let (subscription, call) = Call::parse(parts.method.as_str(), parts.uri.path())?;
+        let body = read_body(body, MAX_BODY_BYTES).await?;
+        let authorization = parts.headers.get(header::AUTHORIZATION);
+        let authorization = authorization.and_then(|value| value.to_str().ok());
+        let authorization = authorization.map(str::to_owned);
+        let target = parts.uri.path_and_query().map(ToString::to_string);
+        let now = (self.service.clock)();
+        let signed_body = body.clone();
+        let verified = self.run_blocking(move |_| {
+            let request = request::Request {
+                method: parts.method.as_str(),
+                target: target.as_deref().unwrap_or_default(),
+                body: &signed_body,
+            };
+            request.verify(authorization.as_deref(), &subscription, now)
+        });
+        let signed = verified
+            .await?
+            .map_err(|error| self.unauthorized(client, error))?;
+        let id = SubscriptionId::Account(subscription);
+        self.service.record_activity(&id).await?;
+        match call {
+            Call::Attach => self.attach(&signed, &body, client).await?,
+            Call::Detach => self.detach(&signed).await?,
+            Call::Pay => return self.pay(id, &body, client).await,
+            Call::Remind => return self.remind(id, client, &body).await,
+            Call::Status => return self.status(id).await,
+        }
+        self.propagate(&id).await?;
+        self.status(id).await
+    }
+
+    async fn remind(
+        &self,
+        id: SubscriptionId,
+        client: AddressKey,
+        body: &[u8],
+    ) -> Result<String, ApiError> {
+        Box::pin(reminders::request(&self.service, id, client, body)).await?;
+        Ok("{}".to_owned())
+    }
+
+    async fn back_up(&self, id: &SubscriptionId) -> Result<(), ApiError> {
+        self.service.back_up(id).await.map_err(|error| {
+            // Logged here, because the leader's jobs would not notice if only this process cannot
+            // reach the bucket.
+            tracing::warn!(%error, "could not back up a subscription; check the bucket");
+            ApiError::unavailable()
+        })
+    }
+
+    /// Waits until the subscription's state is in effect and backed up (08 §14.2). Replays wait
+    /// too, because the original request may have timed out here.
+    async fn propagate(&self, id: &SubscriptionId) -> Result<(), ApiError> {
+        let Some(subscription) = self.service.store.subscription(id).await? else {
+            return Ok(());
+        };
+        let (applied, backed_up) = tokio::join!(self.service.wait_applied(id), self.back_up(id));
+        backed_up?;
+        applied?;
+        if let Some(carry) = &subscription.carry {
+            // A carry space that was attached before may already hold acknowledged passes.
+            self.service.wait_for_passes(&carry.space).await?;
+        }
+        Ok(())
+    }
+
+    /// The subscription's signed status.
+    async fn status(self: &Arc<Self>, id: SubscriptionId) -> Result<String, ApiError> {
+        let found = self.service.store.subscription(&id).await?;
+        let service = &*self.service;
+        let (store, policy, now) = (&service.store, &service.policy, (service.clock)());
+        let (usage, report) = match found.as_ref().and_then(|found| found.referrer_id()) {
+            Some(referrer) => Some(quota_usage(&**store, policy, &referrer, now).await?),
+            None => None,
+        }
+        .unzip();
+        let mut status = Status::new(
+            id,
+            found.as_ref(),
+            report.as_ref(),
+            policy,
+            self.key.did(),
+            now,
+        );
+        if status.plan.is_some() {
+            // A paying account keeps its notice for later, but has no quota to report it against.
+            status.full = status.quota.and(usage).and_then(|usage| usage.notice);
+        } else if let Some(carry) = found.as_ref().and_then(|found| found.carry.as_ref()) {
+            let is_full = report.is_some_and(|report| report.are_files_paused);
+            let since = store
+                .track_quota_reached(&carry.space, is_full, now)
+                .await?;
+            status.full = since.map(|since| QuotaNotice {
+                since,
+                until: since.saturating_add(policy.grace_seconds),
+            });
+        }
+        service.report_line(&mut status, found.as_ref()).await?;
+        // If a paid host reports no subscription, or a lapsed one, and no carry space, the client
+        // closes its carry space permanently (06 §4). Such a status must first be confirmed against
+        // the backup.
+        let reports_no_service = !policy.is_free
+            && !status.is_carrying
+            && matches!(status.state, State::None | State::Lapsed);
+        let revision = found.map(|subscription| subscription.revision);
+        match id {
+            SubscriptionId::Account(_)
+                if reports_no_service && !service.is_current(&id, revision).await? =>
+            {
+                let message =
+                    "the host cannot confirm this subscription against its backup: try again later";
+                return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message));
+            }
+            SubscriptionId::Space(space) if status.is_carrying => {
+                let hosted = store.hosting_states(&[space]).await?.pop().flatten();
+                status.read_key = hosted.and_then(|hosted| hosted.read_key);
+            }
+            _ => {}
+        }
+        self.run_blocking(move |handler| status.sign(&handler.key).to_json())
+            .await
+    }
+
+    fn unauthorized(&self, client: AddressKey, error: RequestAuthError) -> ApiError {
+        // A wrong clock is an honest mistake, and is detected before any verification.
+        if error != RequestAuthError::Stale {
+            self.limits.record_bad_signature(client);
+        }
+        ApiError::new(StatusCode::UNAUTHORIZED, error)
+    }
+
+    /// Runs CPU-bound work on a blocking thread, with bounded concurrency.
+    async fn run_blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Handler) -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let _permit = self.signatures.acquire().await;
+        let handler = Arc::clone(self);
+        let result = tokio::task::spawn_blocking(move || work(&handler)).await;
+        result.map_err(|_| ApiError::unavailable())
+    }
+}
+
+/// Buffers a body of at most `max_bytes`.
+async fn read_body(stream: Body, max_bytes: usize) -> Result<Bytes, ApiError> {
+    body::to_bytes(stream, max_bytes).await.map_err(|_| {
+        let message = format!("expected a body of at most {max_bytes} bytes");
+        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message)
+    })
+}

@@ -1,0 +1,153 @@
+//! Starts payments, and applies the provider's webhooks (08 §18).
+
+use axum::extract::Request;
+use axum::http::{Method, StatusCode};
+use front::AddressKey;
+use minca_hosting::billing::{Entry, Event};
+use minca_hosting::call::RouteError;
+use minca_hosting::payment::{PayError, PayRequest};
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use serde_json::json;
+use store::{SubscriptionChange, SuspensionTarget};
+
+use super::{Handler, read_body};
+use crate::hosting::response::ApiError;
+use crate::payments::{Checkout, ProviderError, Transfer, Webhook, WebhookError};
+
+/// The body limit for a webhook. Events of the account's other products may be large.
+const MAX_WEBHOOK_BYTES: usize = 1 << 20;
+
+impl Handler {
+    /// Creates the subscription if necessary, and returns the address of a checkout page as JSON.
+    ///
+    /// A replay needs no protection, because it only creates another unpaid page.
+    pub(super) async fn pay(
+        &self,
+        id: SubscriptionId,
+        body: &[u8],
+        client: AddressKey,
+    ) -> Result<String, ApiError> {
+        let (store, settings) = (&self.service.store, &self.settings);
+        let provider = settings.payments.as_ref().ok_or(PayError::NotOffered)?;
+        let request = PayRequest::parse(body, &id, &self.service.policy)?;
+        let current = store.subscription(&id).await?;
+        let carry = current.as_ref().and_then(|current| current.carry.as_ref());
+        let (payee, product) = match id {
+            SubscriptionId::Space(space) => (Some(SuspensionTarget::Space(space)), "Space hosting"),
+            SubscriptionId::Account(_) => {
+                let account = carry.map(|carry| SuspensionTarget::Account(carry.account));
+                (account, "Hosting")
+            }
+        };
+        if let Some(payee) = payee
+            && store.is_suspended(&payee).await?
+        {
+            let message = "this host takes no payments for this subscription";
+            return Err(ApiError::new(StatusCode::FORBIDDEN, message));
+        }
+        self.limits.charge_checkout(client)?;
+        if current.is_none() {
+            self.limits.charge_creation(client).await?;
+            let new = Subscription::new(id, (self.service.clock)());
+            // A conflict means that a concurrent request created it.
+            let change = SubscriptionChange::new(&new, None);
+            store.write_subscription(&change).await?;
+        }
+        let checkout = Checkout {
+            host: self.key.did(),
+            subscription: id,
+            request,
+            product: format!("{product} at {}", settings.name),
+            success_url: format!("{}/host/paid", settings.url),
+            cancel_url: format!("{}/host/paid?cancelled=1", settings.url),
+        };
+        // Concurrently, because the sum of both timeouts exceeds the client's.
+        let (created, backed_up) =
+            tokio::join!(provider.create_checkout(&checkout), self.back_up(&id));
+        if let Some(metrics) = &self.service.metrics {
+            metrics.record_checkout(match &created {
+                Ok(_) => "created",
+                Err(ProviderError::Rejected(_)) => "rejected",
+                Err(ProviderError::Unavailable(_)) => "unavailable",
+            });
+        }
+        let url = created.map_err(provider_failure)?;
+        backed_up?;
+        Ok(json!({ "checkout": url }).to_string())
+    }
+
+    /// Handles a webhook. The provider repeats it until it succeeds.
+    ///
+    /// The failure limits do not apply, because other clients may share the provider's address.
+    pub(in crate::hosting) async fn receive_webhook(
+        &self,
+        client: AddressKey,
+        request: Request,
+    ) -> Result<String, ApiError> {
+        self.limits.charge_request(client)?;
+        let provider = self.settings.payments.as_ref();
+        let provider = provider.ok_or(PayError::NotOffered)?;
+        let (parts, body) = request.into_parts();
+        if parts.method != Method::POST {
+            return Err(RouteError::MethodNotAllowed.into());
+        }
+        let webhook = Webhook {
+            host: self.key.did(),
+            headers: &parts.headers,
+            body: &read_body(body, MAX_WEBHOOK_BYTES).await?,
+            now: (self.service.clock)(),
+        };
+        let (outcome, result) = match provider.read_webhook(&webhook).await {
+            Ok(None) => ("ignored", Ok(())),
+            Ok(Some(transfer)) => match self.apply_transfer(&transfer).await {
+                Ok(true) => ("applied", Ok(())),
+                Ok(false) => ("duplicate", Ok(())),
+                Err(error) => ("failed", Err(error)),
+            },
+            Err(error @ (WebhookError::Signature | WebhookError::Stale)) => {
+                if self.limits.may_log_webhook() {
+                    tracing::warn!(%error, "rejected a webhook that could not be verified");
+                }
+                let error = ApiError::new(StatusCode::BAD_REQUEST, error);
+                ("unverified", Err(error))
+            }
+            Err(error @ WebhookError::Invalid(_)) => {
+                tracing::warn!(%error, "rejected a payment event; see the provider's delivery log");
+                let error = ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, error);
+                ("invalid", Err(error))
+            }
+            Err(WebhookError::Provider(error)) => ("failed", Err(provider_failure(error))),
+        };
+        if let Some(metrics) = &self.service.metrics {
+            metrics.record_webhook(outcome);
+        }
+        result.map(|()| json!({ "received": true }).to_string())
+    }
+
+    /// Commits and backs up a transfer. Returns whether any of it was new.
+    async fn apply_transfer(&self, transfer: &Transfer) -> Result<bool, ApiError> {
+        let id = &transfer.subscription;
+        let posted = self.service.post(id, &transfer.postings).await;
+        let entries = posted
+            .inspect_err(|error| tracing::warn!(%error, "could not record a payment event"))?;
+        // Also for a duplicate, because the first delivery may have failed here.
+        self.back_up(id).await?;
+        let is_posting = |entry: &Entry| !matches!(entry.event, Event::Usage(_));
+        Ok(entries.iter().any(is_posting))
+    }
+}
+
+/// Logs the cause, which is meant for the operator, and returns the response for the client.
+fn provider_failure(error: ProviderError) -> ApiError {
+    tracing::warn!(%error, "a call to the payment provider failed");
+    match error {
+        ProviderError::Unavailable(_) => ApiError::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the payment provider is unavailable: try again later",
+        ),
+        ProviderError::Rejected(_) => ApiError::new(
+            StatusCode::BAD_GATEWAY,
+            "the payment provider rejected the host's request: contact the host's operator",
+        ),
+    }
+}

@@ -1,0 +1,102 @@
+//! Requests about a self-funded space's own subscription (08 §6.2, §19). They are unsigned, because
+//! the pass authorizes them.
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use front::AddressKey;
+use minca_hosting::call::SpaceCall;
+use minca_hosting::constants::SPACES_PATH;
+use minca_hosting::references::EndReason;
+use minca_hosting::self_funded::{AcceptedPass, SubmitPassContext, accept_pass};
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+use store::{NewSpace, SubscriptionChange, SuspensionTarget, WriteOutcome};
+
+use super::{Handler, MAX_BODY_BYTES, read_body};
+use crate::hosting::response::ApiError;
+use crate::hosting::service::MAX_ATTEMPTS;
+
+/// The body limit for a pass, which includes a constitution (08 §17.2).
+const MAX_PASS_BYTES: usize = 1 << 20;
+
+/// Whether the request targets a space's own subscription.
+pub(super) fn is_space_request(request: &Request) -> bool {
+    request.uri().path().starts_with(SPACES_PATH)
+}
+
+impl Handler {
+    /// Handles a request for a space's own subscription.
+    pub(super) async fn handle_space(
+        self: &Arc<Self>,
+        client: AddressKey,
+        request: Request,
+    ) -> Result<String, ApiError> {
+        let (parts, body) = request.into_parts();
+        let (space, call) = SpaceCall::parse(parts.method.as_str(), parts.uri.path())?;
+        let id = SubscriptionId::Space(space);
+        match call {
+            SpaceCall::Status => {}
+            SpaceCall::SubmitPass => {
+                let body = read_body(body, MAX_PASS_BYTES).await?;
+                self.submit_pass(space, &body, client).await?;
+            }
+            SpaceCall::Pay => {
+                let body = read_body(body, MAX_BODY_BYTES).await?;
+                return self.pay(id, &body, client).await;
+            }
+            SpaceCall::Remind => {
+                let body = read_body(body, MAX_BODY_BYTES).await?;
+                return self.remind(id, client, &body).await;
+            }
+        }
+        self.status(id).await
+    }
+
+    /// Hosts the space with the pass in `body`, and waits for the backup.
+    async fn submit_pass(
+        self: &Arc<Self>,
+        space: ContentId,
+        body: &Bytes,
+        client: AddressKey,
+    ) -> Result<(), ApiError> {
+        let store = &self.service.store;
+        let id = SubscriptionId::Space(space);
+        for _ in 0..MAX_ATTEMPTS {
+            let current = store.subscription(&id).await?;
+            let expected_revision = current.as_ref().map(|current| current.revision);
+            let (body, now) = (body.clone(), (self.service.clock)());
+            let validated = self.run_blocking(move |handler| {
+                let context = SubmitPassContext {
+                    space,
+                    subscription: current.as_ref(),
+                    policy: &handler.service.policy,
+                    now,
+                };
+                accept_pass(&body, &context)
+            });
+            let Some(AcceptedPass { subscription, pass }) = validated.await?? else {
+                // No change, but this may be the retry of a request whose backup timed out.
+                return self.back_up(&id).await;
+            };
+            if store.is_suspended(&SuspensionTarget::Space(space)).await? {
+                let message = "this host does not carry the space";
+                return Err(ApiError::new(StatusCode::FORBIDDEN, message));
+            }
+            if expected_revision.is_none() {
+                self.limits.charge_creation(client).await?;
+            }
+            let change = SubscriptionChange {
+                space: Some(&NewSpace::from(pass.space())),
+                delete_at: self.service.delete_at(EndReason::Replaced).await?,
+                ..SubscriptionChange::new(&subscription, expected_revision)
+            };
+            if store.write_subscription(&change).await? != WriteOutcome::Conflict {
+                return self.propagate(&id).await;
+            }
+        }
+        Err(ApiError::unavailable())
+    }
+}

@@ -1,0 +1,76 @@
+//! Detects outages, which are not charged (08 §18).
+//!
+//! The heartbeat is kept in the bucket, so that it also covers the time until a lost database is
+//! restored. An unavailable bucket therefore counts as an outage too. A second copy in the
+//! database keeps a rolled-back bucket from looking like an outage.
+
+use std::time::Duration;
+
+use jobs::Error;
+use minca_hosting::billing::{Entry, Event};
+use store::Topic;
+
+use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
+
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5 * 60);
+
+/// A longer gap between heartbeats is an outage.
+const MAX_GAP_SECONDS: u64 = 60 * 60;
+
+impl SubscriptionService {
+    /// Writes the heartbeat, after recording any outage since the previous one in every ledger that
+    /// was being charged. Safe to repeat, because an outage's key is its start.
+    pub(super) async fn heartbeat(&self) -> Result<(), Error> {
+        let now = self.billing_time().await?;
+        let in_bucket = self.bucket.heartbeat(&self.secret).await?;
+        let in_database = self.store.billing_heartbeat().await?;
+        let previous = in_bucket.max(in_database).unwrap_or(now);
+        let seconds = now.abs_diff(previous);
+        if seconds > MAX_GAP_SECONDS {
+            if previous < now {
+                tracing::info!(seconds, "excluding an outage from all balances");
+            } else {
+                tracing::warn!(seconds, "the clock stepped back; resuming paused balances");
+            }
+            self.record_outage(previous.min(now), now).await?;
+        }
+        let (now, mut nonce) = (self.billing_time().await?, [0; 12]);
+        getrandom::fill(&mut nonce)?;
+        self.bucket.put_heartbeat(now, &self.secret, nonce).await?;
+        Ok(self.store.set_billing_heartbeat(now).await?)
+    }
+
+    /// An outage of no length ends the pause that a clock jump caused.
+    async fn record_outage(&self, from: u64, until: u64) -> Result<(), Error> {
+        let outage = [Entry {
+            at: from,
+            sequence: 0,
+            key: match from == until {
+                true => format!("resume:{from}"),
+                false => format!("outage:{from}"),
+            },
+            event: Event::Outage { until },
+        }];
+        let mut last = None;
+        loop {
+            let page = self.store.subscriptions(last.as_ref(), PAGE_SIZE).await?;
+            for subscription in &page {
+                let ledger = &subscription.ledger;
+                let is_affected = match from == until {
+                    true => ledger.is_paused(until),
+                    false => ledger.balance().lapses_at() > from,
+                };
+                if is_affected {
+                    self.store
+                        .merge_into_ledger(&subscription.id, &outage, false)
+                        .await?;
+                }
+            }
+            if page.len() < PAGE_SIZE {
+                self.control.publish(Topic::Subscriptions).await;
+                return Ok(());
+            }
+            last = page.last().map(|subscription| subscription.id);
+        }
+    }
+}

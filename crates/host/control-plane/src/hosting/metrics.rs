@@ -1,0 +1,90 @@
+//! Metrics for money and mail.
+
+use instrumentation::Registry;
+use minca_hosting::billing::Entry;
+use prometheus::IntCounterVec;
+
+use super::reminders::{MAIL_KINDS, MAIL_OUTCOMES};
+
+const MONETARY_KINDS: &[&str] = &["payment", "credit", "debit", "reversal", "reinstatement"];
+const CHECKOUT_OUTCOMES: &[&str] = &["created", "rejected", "unavailable"];
+const WEBHOOK_OUTCOMES: &[&str] = &[
+    "applied",
+    "duplicate",
+    "ignored",
+    "unverified",
+    "invalid",
+    "failed",
+];
+
+/// The billing metrics of one process. Clones share their values.
+#[derive(Clone, Debug)]
+pub struct BillingMetrics {
+    mails: IntCounterVec,
+    checkouts: IntCounterVec,
+    webhooks: IntCounterVec,
+    entries: IntCounterVec,
+    cents: IntCounterVec,
+}
+
+impl BillingMetrics {
+    /// Creates the metrics in `registry`.
+    ///
+    /// # Errors
+    /// If they are already registered there.
+    pub fn register(registry: &Registry) -> prometheus::Result<BillingMetrics> {
+        Ok(BillingMetrics {
+            mails: registry.counters(
+                "minca_host_mails_total",
+                "Attempts to send a mail. Rejected means that the mailbox does not exist. A failed reminder is retried.",
+                &[("kind", MAIL_KINDS), ("outcome", MAIL_OUTCOMES)],
+            )?,
+            checkouts: registry.counters(
+                "minca_host_checkouts_total",
+                "Requests to the payment provider for a checkout page.",
+                &[("outcome", CHECKOUT_OUTCOMES)],
+            )?,
+            webhooks: registry.counters(
+                "minca_host_webhooks_total",
+                "Payment webhooks. Unverified ones have a bad or stale signature, invalid ones an \
+                 unusable amount, currency or id, and failed ones await the provider's retry.",
+                &[("outcome", WEBHOOK_OUTCOMES)],
+            )?,
+            entries: registry.counters(
+                "minca_host_ledger_entries_total",
+                "Ledger entries that moved money. A debit is a negative credit by the operator.",
+                &[("kind", MONETARY_KINDS)],
+            )?,
+            cents: registry.counters(
+                "minca_host_ledger_cents_total",
+                "The amounts of those entries, in US cents.",
+                &[("kind", MONETARY_KINDS)],
+            )?,
+        })
+    }
+
+    pub(super) fn record_mail(&self, kind: &str, outcome: &str) {
+        self.mails.with_label_values(&[kind, outcome]).inc();
+    }
+
+    pub(super) fn record_checkout(&self, outcome: &str) {
+        self.checkouts.with_label_values(&[outcome]).inc();
+    }
+
+    pub(super) fn record_webhook(&self, outcome: &str) {
+        self.webhooks.with_label_values(&[outcome]).inc();
+    }
+
+    pub(super) fn record_entry(&self, entry: &Entry) {
+        let cents = entry.event.amount().cents();
+        let kind = match entry.event.kind() {
+            "credit" if cents < 0 => "debit",
+            kind => kind,
+        };
+        if MONETARY_KINDS.contains(&kind) {
+            self.entries.with_label_values(&[kind]).inc();
+            let total = self.cents.with_label_values(&[kind]);
+            total.inc_by(cents.unsigned_abs());
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The hosting API on the public port (08 §3, §5 to §9), and the jobs that maintain subscriptions.
+//!
+//! Both the request `handler` and the leader's `jobs` build on the [`SubscriptionService`].
+
+mod handler;
+mod jobs;
+mod local_only;
+mod metrics;
+mod reminders;
+mod response;
+mod service;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Extension, Request, State};
+use axum::http::{Method, StatusCode};
+use axum::response::Response;
+use axum::routing::{any, get};
+use front::AddressKey;
+use minca_hosting::constants::DESCRIPTION_PATH;
+use minca_record::signing::SigningKey;
+
+use crate::payments::PaymentProvider;
+use handler::Handler;
+use response::{ApiError, json, with_route};
+
+pub use self::jobs::{LeaderJobs, SweepReport};
+pub use local_only::local_only;
+pub use metrics::BillingMetrics;
+pub use reminders::Mailer;
+pub use service::{RestoreError, RestoreReport, SubscriptionService, restore};
+
+/// The host's public description and rate limits.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The display name.
+    pub name: String,
+    /// The host's public origin without a trailing slash, for links; empty if it is not configured.
+    pub url: String,
+    /// The advertised price; empty to omit it.
+    pub price: String,
+    /// The URL of the terms of service; empty to omit it.
+    pub terms: String,
+    /// The provider that takes payments. Requires `url` and the policy's prices.
+    pub payments: Option<Arc<dyn PaymentProvider>>,
+    /// All requests, per address and process.
+    pub requests_per_minute: u32,
+    /// Failed requests and unsigned writes, per address and process.
+    pub failures_per_minute: u32,
+    /// Requests with a missing or invalid signature, per address and process.
+    pub bad_signatures_per_minute: u32,
+    /// Attach and detach requests per subscription, across all processes.
+    pub carry_calls_per_hour: u32,
+    /// Subscriptions created per address, across all processes.
+    pub new_subscriptions_per_day: u32,
+}
+
+/// The routes for the public port. `host_key` signs the statuses.
+pub fn routes(
+    service: Arc<SubscriptionService>,
+    host_key: SigningKey,
+    settings: &Settings,
+) -> Router {
+    Router::new()
+        .route(DESCRIPTION_PATH, any(describe))
+        .route(
+            reminders::CONFIRM_PATH,
+            get(reminder_page).post(reminder_page),
+        )
+        .route(reminders::STOP_PATH, get(reminder_page).post(reminder_page))
+        .route("/host/billing/webhook", any(receive_webhook))
+        .route("/host", any(handle))
+        .route("/host/{*call}", any(handle))
+        .with_state(Arc::new(Handler::new(service, host_key, settings)))
+}
+
+async fn describe(State(handler): State<Arc<Handler>>, method: Method) -> Response {
+    with_route(handler.describe(&method), "description")
+}
+
+async fn reminder_page(
+    State(handler): State<Arc<Handler>>,
+    Extension(client): Extension<AddressKey>,
+    method: Method,
+    uri: axum::http::Uri,
+) -> Response {
+    with_route(handler.reminder_page(client, &method, &uri).await, "host")
+}
+
+async fn handle(
+    State(handler): State<Arc<Handler>>,
+    Extension(client): Extension<AddressKey>,
+    request: Request,
+) -> Response {
+    respond(handler.handle(client, request).await)
+}
+
+async fn receive_webhook(
+    State(handler): State<Arc<Handler>>,
+    Extension(client): Extension<AddressKey>,
+    request: Request,
+) -> Response {
+    respond(handler.receive_webhook(client, request).await)
+}
+
+fn respond(result: Result<String, ApiError>) -> Response {
+    let response = match result {
+        Ok(body) => json(StatusCode::OK, body),
+        Err(error) => error.into_response(),
+    };
+    with_route(response, "host")
+}

@@ -1,0 +1,326 @@
+//! Double opt-in and unsubscribing.
+//!
+//! A request is not stored: the confirmation link contains it, encrypted. Unconfirmed requests
+//! therefore take no place in a subscription's list, and a response cannot depend on that list. The
+//! pages change state only on `POST`, because mail scanners fetch every link.
+
+use std::time::Duration;
+
+use axum::http::{Method, StatusCode};
+use axum::response::Response;
+use front::AddressKey;
+use jobs::Error;
+use minca_hosting::document::BucketSecret;
+use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, EmailAddress};
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::base64url;
+use minca_record::content_id::ContentId;
+use serde::Deserialize;
+use store::{Enrollment, RateLimit, RecipientLimits, StoreError};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::recipient::{Recipient, encrypt};
+use crate::hosting::SubscriptionService;
+use crate::hosting::response::ApiError;
+use crate::smtp::SmtpError;
+use crate::web::{Notice, page};
+
+/// The reference host has the same paths, so its unsubscribe links survive a migration.
+pub(in crate::hosting) const CONFIRM_PATH: &str = "/host/remind/confirm";
+pub(in crate::hosting) const STOP_PATH: &str = "/host/remind/stop";
+
+/// Confirmation mails per day, across the cluster.
+const MAILS_PER_CLIENT: u32 = 20;
+const MAILS_PER_MAILBOX_AND_CLIENT: u32 = 5;
+const MAILS_PER_MAILBOX: u32 = 15;
+const MAILS_FOR_KNOWN_SUBSCRIPTIONS: u32 = 2_000;
+/// A separate budget, because anyone can make up a subscription id.
+const MAILS_FOR_UNKNOWN_SUBSCRIPTIONS: u32 = 100;
+
+/// Anyone can join a space's list, so one client may fill only a small part of it. Listed addresses
+/// are never evicted.
+const LIMITS: RecipientLimits = RecipientLimits {
+    total: 100,
+    per_source: 5,
+};
+
+/// Clients give up after 15 s.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+const TOKEN_LABEL: &str = "reminder confirmation";
+
+#[derive(Deserialize)]
+struct RequestBody {
+    email: String,
+}
+
+/// Handles `POST …/remind`: mails a confirmation link to the address in `body`.
+pub(in crate::hosting) async fn request(
+    service: &SubscriptionService,
+    subscription: SubscriptionId,
+    client: AddressKey,
+    body: &[u8],
+) -> Result<(), ApiError> {
+    let is_offered =
+        matches!(subscription, SubscriptionId::Account(_)) || service.policy.allows_self_funded();
+    let Some(mailer) = service.mailer.as_ref().filter(|_| is_offered) else {
+        return Err(ApiError::new(
+            StatusCode::NOT_FOUND,
+            "this host sends no reminders",
+        ));
+    };
+    let body: RequestBody = serde_json::from_slice(body).map_err(|_| {
+        ApiError::new(
+            StatusCode::BAD_REQUEST,
+            "expected a JSON object with the string `email`",
+        )
+    })?;
+    let address = EmailAddress::try_from(body.email)
+        .map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error))?;
+    let (client, mailbox, secret) = (client.address(), address.mailbox(), &*service.secret);
+    if let Some(wait) = charge(service, &format!("remind from {client}"), MAILS_PER_CLIENT).await? {
+        return Err(ApiError::too_many_requests(wait));
+    }
+    let (total, per_day) = match service.store.subscription(&subscription).await? {
+        Some(_) => ("remind total known", MAILS_FOR_KNOWN_SUBSCRIPTIONS),
+        None if service.policy.allowlist.is_some() => {
+            let message = "this host sends reminders only to its subscribers: start using it first";
+            return Err(ApiError::new(StatusCode::FORBIDDEN, message));
+        }
+        None => ("remind total unknown", MAILS_FOR_UNKNOWN_SUBSCRIPTIONS),
+    };
+    let Ok(_permit) = mailer.confirmation_sessions.try_acquire() else {
+        let message = "the host is busy sending mail: try again later";
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message));
+    };
+    if let Some(wait) = charge(service, total, per_day).await? {
+        return Err(ApiError::too_many_requests(wait));
+    }
+    let source = secret.keyed_hash(&format!("source {subscription} {client}"));
+    let recipient = Recipient::new(subscription, address, base64url::encode(&source[..6]));
+    let expires_at = (service.clock)().saturating_add(CONFIRMATION_TTL_SECONDS);
+    let email = seal_request(&recipient, expires_at, secret)
+        .and_then(|token| Ok(mailer.confirmation(&recipient, &token, secret)?))
+        .map_err(|_| ApiError::unavailable())?;
+
+    let deadline = Instant::now() + TIMEOUT;
+    let session = timeout_at(deadline, mailer.smtp.connect()).await;
+    let result = match session.unwrap_or(Err(SmtpError::Timeout)) {
+        Err(error) => Err(error),
+        Ok(mut session) => {
+            // Charged only now, so that retries during an outage do not use up the mailbox's limits.
+            let pair = format!("remind {mailbox} from {client}");
+            if let Some(wait) = charge(service, &pair, MAILS_PER_MAILBOX_AND_CLIENT).await? {
+                session.close().await;
+                return Err(ApiError::too_many_requests(wait));
+            }
+            let wait = charge(service, &format!("remind {mailbox}"), MAILS_PER_MAILBOX).await?;
+            if wait.is_some() {
+                // A 429 would reveal that other clients used this address recently.
+                session.close().await;
+                return Ok(());
+            }
+            let sent = timeout_at(deadline, session.send(email)).await;
+            session.close().await;
+            sent.unwrap_or(Err(SmtpError::Timeout))
+        }
+    };
+    service.count_mail("confirmation", &result);
+    match result {
+        // An error would reveal which mailboxes exist.
+        Ok(()) | Err(SmtpError::RecipientRejected) => Ok(()),
+        Err(error) => {
+            tracing::warn!(%error, "could not send a confirmation mail");
+            let message = "the host cannot send mail at the moment: try again later";
+            Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message))
+        }
+    }
+}
+
+/// Counts a request against a daily limit. Returns the time to wait if it is exceeded.
+async fn charge(
+    service: &SubscriptionService,
+    name: &str,
+    per_day: u32,
+) -> Result<Option<Duration>, StoreError> {
+    let (store, key) = (&service.store, service.secret.keyed_hash(name));
+    let now = store.database_clock().await?;
+    store
+        .charge_rate_limit(&key, RateLimit::per_day(per_day), now)
+        .await
+}
+
+/// The confirmation token. Not JSON, to keep the link short.
+fn seal_request(
+    recipient: &Recipient,
+    expires_at: u64,
+    secret: &BucketSecret,
+) -> Result<String, Error> {
+    let Recipient {
+        subscription,
+        address,
+        source,
+        ..
+    } = recipient;
+    let text = format!("{expires_at} {source} {subscription} {}", address.as_str());
+    Ok(base64url::encode(&encrypt(
+        secret,
+        TOKEN_LABEL,
+        text.as_bytes(),
+    )?))
+}
+
+/// The recipient in a confirmation token, and its id. `None` if the token is forged or expired.
+fn open_request(token: &str, secret: &BucketSecret, now: u64) -> Option<(ContentId, Recipient)> {
+    let sealed = base64url::decode(token).ok()?;
+    let text = String::from_utf8(secret.decrypt(TOKEN_LABEL, &sealed)?).ok()?;
+    let [expires_at, source, subscription, address] = Vec::from_iter(text.split(' '))[..] else {
+        return None;
+    };
+    let recipient = Recipient::new(
+        SubscriptionId::parse(subscription).ok()?,
+        address.to_owned().try_into().ok()?,
+        source.to_owned(),
+    );
+    (now < expires_at.parse().ok()?).then(|| (ContentId::of(&sealed), recipient))
+}
+
+/// The pages behind the links in mails.
+enum Page {
+    Confirm(EmailAddress),
+    Confirmed,
+    Full,
+    Invalid,
+    Stop,
+    Stopped,
+    Unavailable,
+}
+
+/// Serves [`CONFIRM_PATH`] or [`STOP_PATH`].
+pub(in crate::hosting) async fn serve_page(
+    service: &SubscriptionService,
+    host_name: &str,
+    method: &Method,
+    uri: &axum::http::Uri,
+) -> Response {
+    let mut parameters = uri.query().unwrap_or_default().split('&');
+    let token = parameters.find_map(|parameter| parameter.strip_prefix("t="));
+    let is_post = method == Method::POST;
+    let shown = match (uri.path(), token) {
+        (CONFIRM_PATH, Some(token)) => {
+            match open_request(token, &service.secret, (service.clock)()) {
+                Some((id, recipient)) if is_post => {
+                    let confirmed =
+                        timeout(TIMEOUT, Box::pin(confirm(service, id, &recipient))).await;
+                    confirmed.unwrap_or_else(|elapsed| Err(elapsed.into()))
+                }
+                Some((_, recipient)) => Ok(Page::Confirm(recipient.address)),
+                None => Ok(Page::Invalid),
+            }
+        }
+        // Our tokens and the reference host's. A truncated link must not appear to have worked.
+        (_, Some(token)) if matches!(token.len(), 24 | 32) => match is_post {
+            true => Box::pin(unsubscribe(service, token)).await,
+            false => Ok(Page::Stop),
+        },
+        _ => Ok(Page::Invalid),
+    };
+    let shown = shown.unwrap_or_else(|error| {
+        tracing::warn!(%error, "could not change a reminder address");
+        Page::Unavailable
+    });
+    shown.render(host_name)
+}
+
+async fn confirm(
+    service: &SubscriptionService,
+    id: ContentId,
+    recipient: &Recipient,
+) -> Result<Page, Error> {
+    if service.bucket.is_recipient_removed(&id).await? {
+        return Ok(Page::Invalid);
+    }
+    let row = recipient.to_row(id, recipient.seal(&id, &service.secret)?, &service.secret);
+    Ok(match service.store.add_recipient(&row, LIMITS).await? {
+        Enrollment::Listed(id) => {
+            service.back_up_recipient(&id).await?;
+            Page::Confirmed
+        }
+        Enrollment::Full => Page::Full,
+        Enrollment::Removed => Page::Invalid,
+    })
+}
+
+async fn unsubscribe(service: &SubscriptionService, token: &str) -> Result<Page, Error> {
+    let key = ContentId::of(token.as_bytes());
+    for id in service.store.remove_recipients(&key).await? {
+        // Mail has already stopped, and the leader retries the backup and reports its failures.
+        let _ = timeout(TIMEOUT, service.back_up_recipient(&id)).await;
+    }
+    Ok(Page::Stopped)
+}
+
+impl Page {
+    fn render(&self, host_name: &str) -> Response {
+        let question;
+        let (status, title, text, button) = match self {
+            Page::Confirm(address) => {
+                question = format!(
+                    "We will email {} before the paid time runs out.",
+                    address.as_str()
+                );
+                (
+                    StatusCode::OK,
+                    "Turn on reminders?",
+                    &*question,
+                    Some("Turn on reminders"),
+                )
+            }
+            Page::Confirmed => (
+                StatusCode::OK,
+                "Reminders are on",
+                "We will email you before the paid time runs out. Every reminder has a link that stops them.",
+                None,
+            ),
+            Page::Full => (
+                StatusCode::CONFLICT,
+                "Too many addresses",
+                "Too many addresses already get these reminders, in total or from your network. Unsubscribe one of them, then open this link again.",
+                None,
+            ),
+            Page::Invalid => (
+                StatusCode::NOT_FOUND,
+                "This link does not work",
+                "It has expired or is incomplete. Open the whole link from the email, or ask for reminders again in your app.",
+                None,
+            ),
+            Page::Stop => (
+                StatusCode::OK,
+                "Stop reminders?",
+                "We will no longer email you before the paid time runs out. Hosting itself is not affected.",
+                Some("Stop reminders"),
+            ),
+            Page::Stopped => (
+                StatusCode::OK,
+                "Reminders are off",
+                "You will get no more of these emails. You can turn them on again in your app.",
+                None,
+            ),
+            Page::Unavailable => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "Please try again",
+                "The host is temporarily unavailable.",
+                Some("Try again"),
+            ),
+        };
+        page(
+            status,
+            &Notice {
+                host_name,
+                title,
+                text,
+                button,
+            },
+        )
+    }
+}

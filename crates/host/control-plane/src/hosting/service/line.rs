@@ -1,0 +1,61 @@
+//! Reports the free line in statuses (08 §17).
+
+use minca_hosting::line::first_day;
+use minca_hosting::status::{SpaceUsage, Status};
+use minca_hosting::subscription::{State, Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+use store::{LineStatus, StoreError};
+
+use super::SubscriptionService;
+
+impl SubscriptionService {
+    /// A space's usage and line; `None` if the host has no free tier.
+    pub(crate) async fn line_status(
+        &self,
+        space: ContentId,
+    ) -> Result<Option<LineStatus>, StoreError> {
+        let Some(tier) = &self.policy.free_tier else {
+            return Ok(None);
+        };
+        let first_day = first_day(tier, (self.clock)());
+        Ok(self.store.line_statuses(&[space], first_day).await?.pop())
+    }
+
+    /// Sets `over` and `usage` in the status of `subscription`, which may not exist.
+    pub(crate) async fn report_line(
+        &self,
+        status: &mut Status,
+        subscription: Option<&Subscription>,
+    ) -> Result<(), StoreError> {
+        let Some(tier) = &self.policy.free_tier else {
+            return Ok(());
+        };
+        if let SubscriptionId::Space(space) = status.subscription
+            && let Some(LineStatus { activity, line, .. }) = self.line_status(space).await?
+        {
+            status.over.extend(line.and_then(|line| line.report(space)));
+            status.usage = Some(SpaceUsage {
+                writers: activity.writers,
+                readers: activity.readers,
+                bytes: activity.bytes,
+                window_days: tier.window_days,
+            });
+        }
+        let Some(carry) = subscription.and_then(|subscription| subscription.carry.as_ref()) else {
+            return Ok(());
+        };
+        // A fund without a pass hosts nothing, so it must not hide the notice.
+        let is_funded = |own: Subscription| {
+            own.pass.is_some() && own.state(&self.policy, status.at) == State::Active
+        };
+        for (space, line) in self.store.lines_for(&carry.space).await? {
+            if let Some(entry) = line.report(space) {
+                let own = self.store.subscription(&SubscriptionId::Space(space)).await;
+                if !own?.is_some_and(is_funded) {
+                    status.over.push(entry);
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,175 @@
+//! The subscription operations that requests and jobs share (08 §14.2).
+//!
+//! All state is in the database and the bucket, so every process gives the same answers.
+
+mod backup;
+mod ledger;
+mod line;
+mod restore;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bucket::{Bucket, SubscriptionBackup};
+use minca_hosting::document::BucketSecret;
+use minca_hosting::policy::Policy;
+use minca_hosting::references::EndReason;
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+use store::{
+    Control, ControlError, HostingStore, LeaderLease, RetentionClock, Scope, Store, StoreError,
+    Topic, check_clock,
+};
+use tokio::time::timeout;
+
+use super::{BillingMetrics, Mailer};
+
+pub use restore::{RestoreError, RestoreReport, restore};
+
+/// Bounds the retries of a write that conflicts with concurrent changes.
+pub(super) const MAX_ATTEMPTS: u32 = 8;
+
+/// Rows per database query.
+pub(super) const PAGE_SIZE: usize = 500;
+
+/// Polling interval, in case a notification is lost.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a request waits for the bucket or for another process.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Access to the host's subscriptions. It needs no local worker and runs no tasks.
+#[derive(Clone)]
+pub struct SubscriptionService {
+    pub(super) cluster: Arc<dyn Store>,
+    pub(super) store: Arc<dyn HostingStore>,
+    pub(super) control: Control,
+    pub(super) bucket: Bucket,
+    pub(super) mailer: Option<Arc<Mailer>>,
+    pub(super) secret: Arc<BucketSecret>,
+    pub(super) policy: Policy,
+    pub(super) clock: fn() -> u64,
+    pub(super) review_interval: Duration,
+    pub(super) retention: Arc<RetentionClock>,
+    pub(super) metrics: Option<BillingMetrics>,
+}
+
+impl SubscriptionService {
+    /// `cluster` and `store` are the same database. `clock` returns seconds since 1970.
+    pub fn new(
+        cluster: Arc<dyn Store>,
+        store: Arc<dyn HostingStore>,
+        bucket: Bucket,
+        secret: BucketSecret,
+        policy: Policy,
+        clock: fn() -> u64,
+    ) -> SubscriptionService {
+        SubscriptionService {
+            retention: Arc::new(RetentionClock::new(Arc::clone(&cluster) as _, clock)),
+            control: Control::new(Arc::clone(&cluster)),
+            secret: Arc::new(secret),
+            review_interval: Duration::from_secs(60),
+            cluster,
+            store,
+            bucket,
+            policy,
+            mailer: None,
+            clock,
+            metrics: None,
+        }
+    }
+
+    /// Records payments and mail in `metrics`.
+    #[must_use]
+    pub fn with_metrics(self, metrics: BillingMetrics) -> SubscriptionService {
+        SubscriptionService {
+            metrics: Some(metrics),
+            ..self
+        }
+    }
+
+    /// Sets the pause between billing rounds, which is a minute by default.
+    #[must_use]
+    pub fn with_review_interval(self, review_interval: Duration) -> SubscriptionService {
+        SubscriptionService {
+            review_interval,
+            ..self
+        }
+    }
+
+    /// A copy whose database writes fail once `leader`'s term is over.
+    pub(super) fn fenced(&self, leader: LeaderLease) -> SubscriptionService {
+        SubscriptionService {
+            store: self.store.fenced(leader),
+            ..self.clone()
+        }
+    }
+
+    /// Offers email reminders, unless `mailer` is `None`.
+    #[must_use]
+    pub fn with_mailer(self, mailer: Option<Mailer>) -> SubscriptionService {
+        SubscriptionService {
+            mailer: mailer.map(Arc::new),
+            ..self
+        }
+    }
+
+    pub(crate) fn policy(&self) -> &Policy {
+        &self.policy
+    }
+
+    /// Waits until shard owners have applied all changes to the subscription's spaces.
+    pub(crate) async fn wait_applied(&self, id: &SubscriptionId) -> Result<(), ControlError> {
+        self.control.wait_applied(Scope::Subscription(*id)).await
+    }
+
+    /// Waits until the owner of a carry space has applied its pending passes.
+    pub(super) async fn wait_for_passes(
+        &self,
+        carry_space: &ContentId,
+    ) -> Result<(), ControlError> {
+        // The owner publishes this topic after applying passes.
+        let mut listener = self.cluster.listen(Topic::Control, POLL_INTERVAL);
+        let pending = || self.store.changed_passes_in(carry_space, 1);
+        let wait = async {
+            while !pending().await?.is_empty() {
+                listener.changed().await;
+            }
+            Ok(())
+        };
+        timeout(WAIT_TIMEOUT, wait)
+            .await
+            .unwrap_or(Err(ControlError::Pending))
+    }
+
+    /// Whether the database's copy of a subscription (at `revision`, or absent) is known to be at
+    /// least as recent as the bucket's. False after a rollback, during a restore, or if the bucket
+    /// is unavailable.
+    pub(super) async fn is_current(
+        &self,
+        id: &SubscriptionId,
+        revision: Option<u64>,
+    ) -> Result<bool, StoreError> {
+        // A swept subscription's backup outlives its row for a moment.
+        let revision = revision.or(self.store.deleted_revision(id).await?);
+        let backup = self.bucket.subscription_backup(id, &self.secret);
+        Ok(match timeout(WAIT_TIMEOUT, backup).await {
+            Ok(Ok(SubscriptionBackup::Present(backup))) => Some(backup.revision) <= revision,
+            Ok(Ok(SubscriptionBackup::Missing | SubscriptionBackup::Deleted(_))) => true,
+            _ => false,
+        })
+    }
+
+    /// The deletion time of a space whose last reference ends now, in seconds since 1970.
+    pub(super) async fn delete_at(&self, reason: EndReason) -> Result<u64, StoreError> {
+        let now = self.latest_time().await?;
+        Ok(now.saturating_add(reason.retention_seconds()))
+    }
+
+    /// The current time, in seconds since 1970. The database's clock is a lower bound, so that a
+    /// slow clock in this process cannot shorten a retention period.
+    pub(super) async fn latest_time(&self) -> Result<u64, StoreError> {
+        let now = (self.clock)();
+        Ok(now.max(check_clock(&*self.cluster, now).await?.latest()))
+    }
+}

@@ -1,0 +1,96 @@
+//! The interface to a payment provider (08 §18), and its implementation for Stripe.
+//!
+//! A provider keeps no state in the host. It translates each webhook into ledger postings whose keys
+//! identify the provider's objects, so duplicate and reordered webhooks give the same ledger.
+
+mod stripe;
+
+use std::fmt::Debug;
+
+use async_trait::async_trait;
+use axum::http::HeaderMap;
+use minca_hosting::billing::Posting;
+use minca_hosting::payment::PayRequest;
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::did::Did;
+
+pub use stripe::{Stripe, StripeSettings};
+
+/// A service that takes payments on its own pages and reports them by webhook.
+#[async_trait]
+pub trait PaymentProvider: Debug + Send + Sync {
+    /// The page on which payers cancel a monthly payment.
+    fn manage_url(&self) -> Option<&str>;
+
+    /// Creates a checkout page and returns its URL. This moves no money.
+    async fn create_checkout(&self, checkout: &Checkout) -> Result<String, ProviderError>;
+
+    /// Verifies and interprets a webhook. Returns `None` if it concerns no balance at this host.
+    async fn read_webhook(&self, webhook: &Webhook<'_>) -> Result<Option<Transfer>, WebhookError>;
+}
+
+/// The content of a checkout page.
+#[derive(Clone, Debug)]
+pub struct Checkout {
+    /// The host's key, which distinguishes hosts that share an account at the provider.
+    pub host: Did,
+    /// The subscription to credit.
+    pub subscription: SubscriptionId,
+    /// The amount and its recurrence.
+    pub request: PayRequest,
+    /// The product name that the payer sees.
+    pub product: String,
+    /// The payer's destination after paying.
+    pub success_url: String,
+    /// The payer's destination after cancelling.
+    pub cancel_url: String,
+}
+
+/// An unverified webhook request.
+pub struct Webhook<'a> {
+    /// The receiving host's key.
+    pub host: Did,
+    /// The request's headers.
+    pub headers: &'a HeaderMap,
+    /// The exact request body.
+    pub body: &'a [u8],
+    /// The time of arrival, in seconds since 1970.
+    pub now: u64,
+}
+
+/// Money that moved into or out of one balance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transfer {
+    /// The balance's subscription.
+    pub subscription: SubscriptionId,
+    /// The reported event, preceded by the events that it implies. A refund implies its payment.
+    pub postings: Vec<Posting>,
+}
+
+/// A call to the provider failed. The cause is for the log, and identifies no payer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProviderError {
+    /// The provider is unreachable or overloaded.
+    #[error("the payment provider is unavailable: {0}")]
+    Unavailable(String),
+    /// The provider refused the request, or its response is unusable.
+    #[error("the payment provider rejected a request: {0}")]
+    Rejected(String),
+}
+
+/// Why a webhook was not accepted.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WebhookError {
+    /// No signature is valid.
+    #[error("the signature is missing or invalid: check the host's webhook secret")]
+    Signature,
+    /// The signature is valid, but its time is not.
+    #[error("the signature's time is out of tolerance: check the host's clock")]
+    Stale,
+    /// The webhook is authentic but cannot be applied, for this reason.
+    #[error("the event cannot be applied: {0}")]
+    Invalid(&'static str),
+    /// The payment that the event refers to could not be looked up.
+    #[error(transparent)]
+    Provider(#[from] ProviderError),
+}

@@ -1,0 +1,188 @@
+//! Stripe Checkout. Metadata and ledger keys match the reference host's, so that its monthly payers
+//! and past payments carry over.
+
+mod events;
+mod signature;
+
+use std::time::Duration;
+use std::{fmt, io};
+
+use async_trait::async_trait;
+use minca_hosting::billing::Money;
+use reqwest::{RequestBuilder, StatusCode};
+use serde_json::Value;
+
+use super::{Checkout, PaymentProvider, ProviderError, Transfer, Webhook, WebhookError};
+use events::Change;
+
+/// The version of requests. Webhooks have the version of their endpoint, which may be older.
+const API_VERSION: &str = "2026-12-16.endive";
+
+/// The metadata key for the subscription id.
+const FUND_KEY: &str = "minca_fund";
+
+/// The metadata key for the host's DID. The reference host does not set it.
+const HOST_KEY: &str = "minca_host";
+
+/// Clients abandon a `pay` request after 15 s.
+const TIMEOUT: Duration = Duration::from_secs(8);
+
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
+
+/// A Stripe account's credentials and addresses.
+pub struct StripeSettings {
+    /// The API's origin, without a trailing slash.
+    pub api_url: String,
+    /// A secret or restricted API key.
+    pub secret_key: String,
+    /// The webhook endpoint's signing secret.
+    pub webhook_secret: String,
+    /// The login page of the customer portal.
+    pub manage_url: Option<String>,
+}
+
+/// A client of one Stripe account.
+pub struct Stripe {
+    settings: StripeSettings,
+    client: reqwest::Client,
+}
+
+impl Stripe {
+    /// The smallest charge that Stripe accepts in US dollars.
+    pub const MIN_PAYMENT: Money = Money::from_cents(50);
+
+    /// Creates a client without contacting Stripe.
+    ///
+    /// # Errors
+    /// If TLS cannot be configured.
+    pub fn new(settings: StripeSettings) -> io::Result<Stripe> {
+        let client = outbound::client_builder(&[])?.timeout(TIMEOUT).build();
+        let client = client.map_err(io::Error::other)?;
+        Ok(Stripe { settings, client })
+    }
+
+    /// The Checkout session or invoice that a payment intent paid, or null.
+    async fn find_payment(&self, intent: &str) -> Result<Value, ProviderError> {
+        let query = [("payment_intent", intent)];
+        let session = self.first("checkout/sessions", &query).await?;
+        if session["mode"] == "payment" {
+            return Ok(session);
+        }
+        let query = [
+            ("payment[type]", "payment_intent"),
+            ("payment[payment_intent]", intent),
+            ("expand[0]", "data.invoice"),
+        ];
+        Ok(self.first("invoice_payments", &query).await?["invoice"].clone())
+    }
+
+    /// The first item of a list, or null if it is empty.
+    async fn first(&self, path: &str, query: &[(&str, &str)]) -> Result<Value, ProviderError> {
+        let list = self.send(self.client.get(self.url(path)).query(query));
+        let list = list.await?;
+        let items = list["data"].as_array().ok_or_else(unexpected_response)?;
+        Ok(items.first().cloned().unwrap_or_default())
+    }
+
+    fn url(&self, path: &str) -> String {
+        format!("{}/v1/{path}", self.settings.api_url)
+    }
+
+    async fn send(&self, request: RequestBuilder) -> Result<Value, ProviderError> {
+        let unavailable = |error: reqwest::Error| {
+            ProviderError::Unavailable(outbound::describe(&error.without_url()))
+        };
+        let request = request
+            .bearer_auth(&self.settings.secret_key)
+            .header("stripe-version", API_VERSION);
+        let mut response = request.send().await.map_err(unavailable)?;
+        let body = outbound::read_body(&mut response, MAX_RESPONSE_BYTES).await;
+        let body = body.map_err(unavailable)?.unwrap_or_default();
+        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let status = response.status();
+        if status.is_success() {
+            return Ok(body);
+        }
+        if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+            return Err(ProviderError::Unavailable(format!("HTTP {status}")));
+        }
+        // Stripe's own message may quote a parameter or part of the key.
+        let code = body["error"]["code"].as_str().unwrap_or("no error code");
+        let remedy = match status {
+            StatusCode::UNAUTHORIZED => "check the secret key",
+            StatusCode::FORBIDDEN => "let the key write Checkout Sessions and read Invoices",
+            _ => "see the request log in Stripe's dashboard",
+        };
+        let cause = format!("HTTP {status} ({code}); {remedy}");
+        Err(ProviderError::Rejected(cause))
+    }
+}
+
+#[async_trait]
+impl PaymentProvider for Stripe {
+    fn manage_url(&self) -> Option<&str> {
+        self.settings.manage_url.as_deref()
+    }
+
+    async fn create_checkout(&self, checkout: &Checkout) -> Result<String, ProviderError> {
+        let (id, host) = (checkout.subscription.to_string(), checkout.host.to_string());
+        let cents = checkout.request.amount.cents().to_string();
+        // Invoices inherit the metadata of Stripe's subscription, not that of the session.
+        let (mode, metadata) = match checkout.request.is_monthly {
+            true => ("subscription", "subscription_data[metadata]"),
+            false => ("payment", "metadata"),
+        };
+        let [fund_key, host_key] = [FUND_KEY, HOST_KEY].map(|key| format!("{metadata}[{key}]"));
+        let mut form: Vec<(&str, &str)> = vec![
+            ("mode", mode),
+            ("client_reference_id", &id),
+            ("success_url", &checkout.success_url),
+            ("cancel_url", &checkout.cancel_url),
+            ("line_items[0][quantity]", "1"),
+            ("line_items[0][price_data][currency]", "usd"),
+            ("line_items[0][price_data][unit_amount]", &cents),
+            (
+                "line_items[0][price_data][product_data][name]",
+                &checkout.product,
+            ),
+            (&fund_key, &id),
+            (&host_key, &host),
+        ];
+        if checkout.request.is_monthly {
+            form.push(("line_items[0][price_data][recurring][interval]", "month"));
+        }
+        let request = self.client.post(self.url("checkout/sessions")).form(&form);
+        let session = self.send(request).await?;
+        let url = session["url"].as_str().ok_or_else(unexpected_response)?;
+        Ok(url.to_owned())
+    }
+
+    async fn read_webhook(&self, webhook: &Webhook<'_>) -> Result<Option<Transfer>, WebhookError> {
+        signature::verify(webhook, &self.settings.webhook_secret)?;
+        let event: Value = serde_json::from_slice(webhook.body)
+            .map_err(|_| WebhookError::Invalid("it is not JSON"))?;
+        let object = &event["data"]["object"];
+        match (Change::of(&event), object["payment_intent"].as_str()) {
+            (Some(Change::Payment), _) => events::payment(object, webhook.host),
+            (Some(Change::Reversal(reversal)), Some(intent)) => {
+                let paid = self.find_payment(intent).await?;
+                let payment = events::payment(&paid, webhook.host)?;
+                payment
+                    .map(|payment| reversal.append_to(payment, object))
+                    .transpose()
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+/// Redacted, because the settings contain secrets.
+impl fmt::Debug for Stripe {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Stripe(..)")
+    }
+}
+
+fn unexpected_response() -> ProviderError {
+    ProviderError::Rejected("the response is not Stripe's; check the API URL".to_owned())
+}

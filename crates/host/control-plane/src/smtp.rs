@@ -1,0 +1,303 @@
+//! The SMTP client.
+//!
+//! It drives `lettre`'s connection command by command, because its transport does not report which
+//! command failed, and only a rejected recipient is a reason to drop an address.
+
+use std::time::Duration;
+
+use lettre::message::Mailbox;
+use lettre::message::header::{ContentType, HeaderName, HeaderValue};
+use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
+use lettre::transport::smtp::client::{AsyncSmtpConnection, Certificate, TlsParameters};
+use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
+use lettre::transport::smtp::extension::ClientId;
+use lettre::transport::smtp::{self, SMTP_PORT, SUBMISSION_PORT, SUBMISSIONS_PORT};
+use lettre::{Address, Message};
+use minca_hosting::reminder::EmailAddress;
+use percent_encoding::percent_decode_str;
+use reqwest::Url;
+use tokio::time::timeout;
+
+/// The reply to `QUIT` changes nothing, so it is not awaited for long.
+const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The mail settings are invalid. Messages never quote the URL, which may contain a password.
+#[derive(Debug, thiserror::Error)]
+pub enum SmtpConfigError {
+    /// The URL is malformed.
+    #[error(
+        "expected smtps://user:password@host for TLS, smtp://user:password@host for STARTTLS, or \
+         smtp://host?tls=none; percent-encode special characters in the user and the password"
+    )]
+    Url,
+    /// The sender is malformed.
+    #[error("expected an ASCII address such as host@example.com or \"Name <host@example.com>\"")]
+    Sender,
+    /// The CA certificate is malformed.
+    #[error("expected a certificate in PEM format")]
+    Certificate,
+}
+
+/// Why a mail was not sent. Messages never contain the recipient.
+#[derive(Debug, thiserror::Error)]
+pub enum SmtpError {
+    /// Connecting, TLS or the login failed, or the sender was refused.
+    #[error("cannot use the SMTP server (check `mail.url` and `mail.from`): {0}")]
+    Session(smtp::Error),
+    /// The recipient's mailbox does not exist.
+    #[error("the SMTP server rejected the recipient")]
+    RecipientRejected,
+    /// Any other failure, with the reply's codes. The mail can be retried.
+    #[error("the SMTP server did not accept a mail: {0}")]
+    Failed(String),
+    /// The server did not answer in time.
+    #[error("the SMTP server timed out")]
+    Timeout,
+}
+
+impl From<smtp::Error> for SmtpError {
+    fn from(error: smtp::Error) -> SmtpError {
+        SmtpError::Session(error)
+    }
+}
+
+#[derive(Clone)]
+enum Security {
+    Tls(TlsParameters),
+    StartTls(TlsParameters),
+    None,
+}
+
+/// An SMTP server and the sender to use with it.
+#[derive(Clone)]
+pub struct SmtpClient {
+    host: String,
+    port: u16,
+    security: Security,
+    credentials: Option<Credentials>,
+    sender: Mailbox,
+}
+
+/// A plain-text mail.
+pub(crate) struct Email {
+    pub(crate) to: EmailAddress,
+    /// The part of the `Message-ID` before the `@`.
+    pub(crate) id: String,
+    pub(crate) subject: String,
+    pub(crate) body: String,
+    pub(crate) unsubscribe_url: String,
+}
+
+/// A connection that is ready for one mail. It has no timeout of its own.
+pub struct Session {
+    connection: AsyncSmtpConnection,
+    sender: Mailbox,
+}
+
+impl SmtpClient {
+    /// Parses the settings without connecting. `ca` is a PEM certificate to trust in addition to
+    /// the system's.
+    ///
+    /// # Errors
+    /// An argument is malformed.
+    pub fn new(url: &str, sender: &str, ca: Option<&[u8]>) -> Result<SmtpClient, SmtpConfigError> {
+        let url = Url::parse(url).map_err(|_| SmtpConfigError::Url)?;
+        let is_origin = matches!(url.path(), "" | "/") && url.fragment().is_none();
+        let host = url.host_str().filter(|_| is_origin);
+        let host = host.ok_or(SmtpConfigError::Url)?.trim_matches(['[', ']']);
+        let tls = || {
+            let mut builder = TlsParameters::builder(host.to_owned());
+            if let Some(pem) = ca {
+                // `from_pem` accepts a file without certificates.
+                let has_any = String::from_utf8_lossy(pem).contains("BEGIN CERTIFICATE");
+                let certificate = Certificate::from_pem(pem).ok().filter(|_| has_any)?;
+                builder = builder.add_root_certificate(certificate);
+            }
+            builder.build().ok()
+        };
+        let tls = || tls().ok_or(SmtpConfigError::Certificate);
+        let (security, default_port) = match (url.scheme(), url.query()) {
+            ("smtps", None) => (Security::Tls(tls()?), SUBMISSIONS_PORT),
+            ("smtp", None) => (Security::StartTls(tls()?), SUBMISSION_PORT),
+            ("smtp", Some("tls=none")) => (Security::None, SMTP_PORT),
+            _ => return Err(SmtpConfigError::Url),
+        };
+        let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let credentials = match (url.username(), url.password()) {
+            ("", None) => None,
+            (user, Some(password)) => Some(Credentials::new(decode(user), decode(password))),
+            (_, None) => return Err(SmtpConfigError::Url),
+        };
+        let sender = sender.parse::<Mailbox>().ok();
+        let sender = sender.filter(|sender| sender.email.to_string().is_ascii());
+        Ok(SmtpClient {
+            host: host.to_owned(),
+            port: url.port().unwrap_or(default_port),
+            security,
+            credentials,
+            sender: sender.ok_or(SmtpConfigError::Sender)?,
+        })
+    }
+
+    /// Connects, logs in and names the sender. The caller must apply a timeout.
+    ///
+    /// # Errors
+    /// [`SmtpError::Session`].
+    pub async fn connect(&self) -> Result<Session, SmtpError> {
+        let name = ClientId::Domain(self.sender.email.domain().to_owned());
+        let tls = match &self.security {
+            Security::Tls(tls) => Some(tls.clone()),
+            _ => None,
+        };
+        let server = (self.host.as_str(), self.port);
+        let connect = AsyncSmtpConnection::connect_tokio1(server, None, &name, tls, None);
+        let mut connection = Box::pin(connect).await?;
+        if let Security::StartTls(tls) = &self.security {
+            Box::pin(connection.starttls(tls.clone(), &name)).await?;
+        }
+        if let Some(credentials) = &self.credentials {
+            connection.auth(DEFAULT_MECHANISMS, credentials).await?;
+        }
+        let sender = self.sender.clone();
+        let command = Mail::new(Some(sender.email.clone()), Vec::new());
+        connection.command(command).await?;
+        Ok(Session { connection, sender })
+    }
+}
+
+impl Session {
+    /// Returns once the server has accepted the mail.
+    pub(crate) async fn send(&mut self, email: Email) -> Result<(), SmtpError> {
+        let to = email.to.as_str().parse::<Address>();
+        let to = to.map_err(|_| SmtpError::RecipientRejected)?;
+        let header = |name, value| HeaderValue::new(HeaderName::new_from_ascii_str(name), value);
+        let message = Message::builder()
+            .from(self.sender.clone())
+            .to(to.clone().into())
+            .subject(email.subject)
+            .message_id(Some(format!(
+                "<{}@{}>",
+                email.id,
+                self.sender.email.domain()
+            )))
+            .raw_header(header(
+                "List-Unsubscribe",
+                format!("<{}>", email.unsubscribe_url),
+            ))
+            .raw_header(header(
+                "List-Unsubscribe-Post",
+                "List-Unsubscribe=One-Click".into(),
+            ))
+            .raw_header(header("Auto-Submitted", "auto-generated".into()))
+            .raw_header(header("MIME-Version", "1.0".into()))
+            .header(ContentType::TEXT_PLAIN)
+            .body(email.body)
+            .map_err(|error| SmtpError::Failed(error.to_string()))?;
+        let connection = &mut self.connection;
+        if let Err(error) = connection.command(Rcpt::new(to, Vec::new())).await {
+            return Err(match reply(&error) {
+                Some((code, text)) if is_unknown_mailbox(code, &text) => {
+                    SmtpError::RecipientRejected
+                }
+                _ => redact(error),
+            });
+        }
+        connection.command(Data).await.map_err(redact)?;
+        let accepted = connection.message(&message.formatted()).await;
+        accepted.map(drop).map_err(redact)
+    }
+
+    /// Ends the session.
+    pub async fn close(mut self) {
+        let _ = timeout(QUIT_TIMEOUT, self.connection.abort()).await;
+    }
+}
+
+/// The code and the lowercase text of a negative reply.
+fn reply(error: &smtp::Error) -> Option<(u16, String)> {
+    let text = std::error::Error::source(error).map(ToString::to_string);
+    Some((
+        error.status()?.into(),
+        text.unwrap_or_default().to_lowercase(),
+    ))
+}
+
+/// The enhanced status code (RFC 3463) at the start of a reply's text.
+fn enhanced_code(text: &str) -> Option<&str> {
+    let word = text.split(' ').next()?;
+    let numbers = word.split('.').map(str::parse::<u16>);
+    (numbers.collect::<Result<Vec<_>, _>>().ok()?.len() == 3).then_some(word)
+}
+
+/// Whether a reply to `RCPT` states that the mailbox does not exist. Servers also report a missing
+/// login, a refused sender or a policy at this point, which must not drop any address.
+fn is_unknown_mailbox(code: u16, text: &str) -> bool {
+    const PHRASES: &[&str] = &[
+        "no such user",
+        "no such mailbox",
+        "no such recipient",
+        "unknown user",
+        "unknown recipient",
+        "user unknown",
+        "recipient unknown",
+        "user not found",
+        "mailbox not found",
+        "mailbox does not exist",
+    ];
+    let words = text.split_whitespace().filter(|word| !word.contains('@'));
+    let prose = Vec::from_iter(words).join(" ");
+    matches!(code, 550 | 551 | 553)
+        && !prose.contains("sender")
+        && match enhanced_code(text) {
+            Some("5.1.1" | "5.1.2" | "5.1.3" | "5.1.6" | "5.1.10" | "5.2.1") => true,
+            // Postfix uses this code for senders too.
+            Some("5.1.0") => prose.contains("mailbox") || prose.contains("recipient"),
+            Some(_) => false,
+            None => PHRASES.iter().any(|phrase| prose.contains(phrase)),
+        }
+}
+
+/// Keeps only the codes of a reply, because its text may quote the recipient.
+fn redact(error: smtp::Error) -> SmtpError {
+    SmtpError::Failed(match reply(&error) {
+        Some((code, text)) => format!("reply {code} {}", enhanced_code(&text).unwrap_or_default()),
+        None if error.is_response() => "the reply is incomplete or malformed".to_owned(),
+        None => error.to_string(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_reply_about_the_mailbox_rejects_the_recipient() {
+        for (code, text, expected) in [
+            (
+                550,
+                "5.1.1 <a@b.example>: user unknown in relay recipient table",
+                true,
+            ),
+            (550, "no such user <author@b.example>", true),
+            (450, "4.2.0 greylisted", false),
+            (552, "5.2.2 mailbox full", false),
+            (530, "5.7.0 authentication required", false),
+            (550, "5.7.1 unable to deliver", false),
+            (550, "administrative prohibition", false),
+            (
+                550,
+                "requested action not taken: mailbox unavailable",
+                false,
+            ),
+            (550, "unknown user; sender verify failed", false),
+            (550, "relay not permitted", false),
+            (
+                550,
+                "5.1.0 <host@a.example>: sender address rejected",
+                false,
+            ),
+        ] {
+            assert_eq!(is_unknown_mailbox(code, text), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Server-rendered pages. Templates are in `crates/host/control-plane/templates/` and are compiled into the binary.
+
+mod format;
+mod public;
+
+use askama::Template;
+use axum::Router;
+use axum::http::{StatusCode, header};
+use axum::response::{Html, IntoResponse, Response};
+use axum::routing::get;
+
+pub(crate) use format::{FormatMoney, FormatNumber};
+pub use public::{Site, public_routes};
+
+/// Allows only the host's own stylesheet and forms.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; img-src 'self'; \
+    form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+
+/// A page with a heading, one paragraph and optionally a button that posts to the same URL.
+#[derive(Template)]
+#[template(path = "notice.html")]
+pub struct Notice<'a> {
+    /// The host's display name.
+    pub host_name: &'a str,
+    /// The heading.
+    pub title: &'a str,
+    /// The paragraph.
+    pub text: &'a str,
+    /// The button's label.
+    pub button: Option<&'a str>,
+}
+
+/// Renders a page, with the security headers.
+pub fn page(status: StatusCode, template: &impl Template) -> Response {
+    let headers = [
+        (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "same-origin"),
+        (header::CACHE_CONTROL, "no-store"),
+    ];
+    match template.render() {
+        Ok(html) => (status, headers, Html(html)).into_response(),
+        Err(error) => {
+            tracing::error!(%error, "could not render a page");
+            StatusCode::INTERNAL_SERVER_ERROR.into_response()
+        }
+    }
+}
+
+/// The stylesheet and the icon that every page links to.
+pub(crate) fn assets<S: Clone + Send + Sync + 'static>() -> Router<S> {
+    let asset = |content_type: &'static str, body: &'static str| {
+        let headers = [
+            (header::CONTENT_TYPE, content_type),
+            (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+            (header::CACHE_CONTROL, "public, max-age=300"),
+        ];
+        get(move || std::future::ready((headers.clone(), body)))
+    };
+    let stylesheet = include_str!("../../assets/style.css");
+    let icon = include_str!("../../assets/icon.svg");
+    Router::new()
+        .route(
+            "/assets/style.css",
+            asset("text/css; charset=utf-8", stylesheet),
+        )
+        .route("/assets/icon.svg", asset("image/svg+xml", icon))
+}

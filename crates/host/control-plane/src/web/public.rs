@@ -1,0 +1,118 @@
+//! The pages on the public port: the host's offer, and the return from a payment.
+//!
+//! They depend on the settings alone, so they need no rate limit, and the front-end's permissive
+//! CORS headers expose nothing.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use askama::Template;
+use axum::Router;
+use axum::extract::{RawQuery, State};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::middleware::map_response;
+use axum::response::Response;
+use axum::routing::{any, get};
+use front::RouteLabel;
+use minca_hosting::policy::Policy;
+
+use super::{FormatNumber, Notice, assets, page};
+use crate::hosting::Settings;
+
+/// The facts that the public pages present.
+pub struct Site {
+    /// The host's name, address, advertised price and terms.
+    pub settings: Settings,
+    /// The allowlist, prices and free tier.
+    pub policy: Policy,
+    /// Whether users can pay in their app.
+    pub has_checkout: bool,
+    /// Whether this process terminates TLS.
+    pub has_tls: bool,
+}
+
+#[derive(Template)]
+#[template(path = "home.html")]
+struct Home<'a> {
+    host_name: &'a str,
+    site: &'a Site,
+    address: Option<String>,
+}
+
+/// The routes `/` and `/host/paid`, and the assets of all pages on the public port.
+pub fn public_routes(site: Site) -> Router {
+    let label = async |mut response: Response| {
+        response.extensions_mut().insert(RouteLabel("page"));
+        response
+    };
+    Router::new()
+        .route("/", any(home))
+        .route("/host/paid", get(paid))
+        .merge(assets())
+        .route_layer(map_response(label))
+        .with_state(Arc::new(site))
+}
+
+async fn home(State(site): State<Arc<Site>>, method: Method, headers: HeaderMap) -> Response {
+    let accept = headers.get(header::ACCEPT).map(HeaderValue::to_str);
+    let wants_html = matches!(accept, Some(Ok(accept)) if accept.contains("text/html"));
+    let mut response = if wants_html && matches!(method, Method::GET | Method::HEAD) {
+        let home = Home {
+            host_name: &site.settings.name,
+            site: &site,
+            address: site.address(&headers),
+        };
+        page(StatusCode::OK, &home)
+    } else {
+        front::upgrade_required().await
+    };
+    let vary = HeaderValue::from_static("accept");
+    response.headers_mut().insert(header::VARY, vary);
+    response
+}
+
+/// Anyone can open this page, and the provider's notification may arrive later, so the page cannot
+/// confirm a payment.
+async fn paid(State(site): State<Arc<Site>>, RawQuery(query): RawQuery) -> Response {
+    let query = query.unwrap_or_default();
+    let (title, text) = match query.split('&').any(|pair| pair == "cancelled=1") {
+        true => (
+            "Checkout cancelled",
+            "You left the checkout before completing it. You can close this tab, and start again \
+             from your app at any time.",
+        ),
+        false => (
+            "Return to your app",
+            "If you completed the checkout, your app will show the new balance once the payment \
+             provider confirms the payment. You can close this tab.",
+        ),
+    };
+    let notice = Notice {
+        host_name: &site.settings.name,
+        title,
+        text,
+        button: None,
+    };
+    page(StatusCode::OK, &notice)
+}
+
+impl Site {
+    /// The address to enter in an app. Apps accept plain HTTP only on loopback, so any other host
+    /// is behind a proxy that terminates TLS.
+    fn address(&self, headers: &HeaderMap) -> Option<String> {
+        if !self.settings.url.is_empty() {
+            return Some(self.settings.url.clone());
+        }
+        let authority = Authority::try_from(headers.get(header::HOST)?.as_bytes()).ok()?;
+        let name = authority.host().trim_matches(['[', ']']);
+        let is_loopback =
+            name == "localhost" || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        let scheme = if is_loopback && !self.has_tls {
+            "http"
+        } else {
+            "https"
+        };
+        Some(format!("{scheme}://{authority}"))
+    }
+}

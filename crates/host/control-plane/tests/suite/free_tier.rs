@@ -1,0 +1,524 @@
+//! Billing rounds over an account's life: metering, quota notices, withheld spaces and expiry.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use minca_hosting::billing::{Event, Money, Posting};
+use minca_hosting::policy::{DEFAULT_QUOTA_BYTES, FreeTier, Policy, Pricing};
+use minca_hosting::quota::PassState;
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+use serde_json::{Value, json};
+use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
+use store::{
+    ChangedPass, DATABASE_FILE, Holder, NewSpace, PassTarget, Shard, SpaceReferences, SqlStore,
+};
+
+use super::attach::{DAY, SignedCall, attach_body, secret, status};
+use super::{Host, assert_error, key, settings, space, text, vectors};
+
+const GB: u64 = 1_000_000_000;
+
+const TIER: FreeTier = FreeTier {
+    account_bytes: GB,
+    space_writers: 10,
+    space_bytes: GB,
+    window_days: 40,
+    grace_days: 30,
+    keep_days: 20,
+    idle_days: Some(180),
+};
+
+/// One clock per test, because a service takes a function pointer.
+static CLOCKS: [AtomicU64; 11] = [const { AtomicU64::new(0) }; 11];
+
+/// A dollar per GB and month.
+fn policy(free_tier: Option<FreeTier>) -> Policy {
+    Policy {
+        quota: None,
+        pricing: Some(Pricing {
+            per_gb: Money::from_cents(100),
+            min_payment: Money::from_cents(100),
+        }),
+        free_tier,
+        ..Policy::paid()
+    }
+}
+
+fn id(name: &str) -> SubscriptionId {
+    SubscriptionId::Account(key(name).did())
+}
+
+fn numbered(number: u8) -> ContentId {
+    ContentId::of(&[number])
+}
+
+fn carry_space() -> ContentId {
+    ContentId::parse(text(&vectors()["spaces"]["carry"]["id"])).unwrap()
+}
+
+fn real_time() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap().as_secs()
+}
+
+/// A host without a leader or worker, whose tasks the test performs.
+struct Fixture {
+    host: Host,
+    sql: SqliteConnection,
+    clock: (&'static AtomicU64, fn() -> u64),
+}
+
+impl Fixture {
+    /// Starts `days` before the database's time, at which the sweep can run.
+    async fn start<const CLOCK: usize>(policy: Policy, days: u64) -> Fixture {
+        let clock: fn() -> u64 = || CLOCKS[CLOCK].load(Ordering::Relaxed);
+        CLOCKS[CLOCK].store(real_time() - days * DAY, Ordering::Relaxed);
+        let folder = Arc::new(tempfile::tempdir().unwrap());
+        let data = folder.path().join("data");
+        let store = Arc::new(SqlStore::open_sqlite(&data).await.unwrap());
+        let url = format!("sqlite://{}", data.join(DATABASE_FILE).display());
+        let host = Host::start_follower(store, folder, &settings(), policy, clock).await;
+        assert!(host.service.billing_round().await.unwrap());
+        Fixture {
+            host,
+            sql: SqliteConnection::connect(&url).await.unwrap(),
+            clock: (&CLOCKS[CLOCK], clock),
+        }
+    }
+
+    async fn restart(&mut self, policy: Policy) {
+        let (store, folder) = (Arc::clone(&self.host.store), Arc::clone(&self.host.folder));
+        self.host = Host::start_follower(store, folder, &settings(), policy, self.clock.1).await;
+        self.round().await;
+    }
+
+    fn now(&self) -> u64 {
+        self.clock.1()
+    }
+
+    async fn execute(&mut self, sql: String) {
+        let done = sqlx::raw_sql(AssertSqlSafe(sql))
+            .execute(&mut self.sql)
+            .await;
+        assert!(done.unwrap().rows_affected() > 0);
+    }
+
+    async fn round(&self) {
+        assert!(self.host.service.billing_round().await.unwrap());
+    }
+
+    /// Moves to `time` as if the host had been running, and runs a round.
+    async fn run_until(&mut self, time: u64) {
+        self.clock.0.store(time, Ordering::Relaxed);
+        let columns = "(trusted, candidate, high_water, observed)";
+        let sql =
+            format!("UPDATE retention_clock SET {columns} = ({time}, {time}, {time}, {time})");
+        self.execute(sql).await;
+        self.round().await;
+    }
+
+    async fn run_for(&mut self, days: u64) {
+        self.run_until(self.now() + days * DAY).await;
+    }
+
+    /// Moves to the database's time, and returns the number of subscriptions that a sweep ends.
+    async fn sweep(&mut self) -> u64 {
+        self.run_until(real_time()).await;
+        let report = self.host.service.sweep().await.unwrap();
+        assert!(report.ran);
+        report.deleted_subscriptions + report.detached_subscriptions
+    }
+
+    /// Attaches or detaches the account's carry space under the subscription key `name`.
+    async fn carry(&self, method: &'static str, name: &str) -> Value {
+        let body = attach_body(&key("account"), None);
+        let call = SignedCall::new(method, &key(name), body, self.now());
+        let status = status(&call.send(&self.host).await);
+        self.round().await;
+        status
+    }
+
+    async fn status(&self, name: &str) -> Value {
+        status(&self.host.status(&key(name), &key(name), self.now()).await)
+    }
+
+    async fn write_pass(&self, space: ContentId, is_waiting: bool) {
+        let store = &self.host.store;
+        let leases = store.acquire_leases(Holder([2; 16]), &[Shard(0)], Duration::from_secs(600));
+        let leases = leases.await.unwrap();
+        let changed = ChangedPass {
+            carry_space: carry_space(),
+            key: space.to_string(),
+            version: space,
+        };
+        let space = NewSpace {
+            space,
+            constitution: b"{}".to_vec(),
+            read_key: None,
+        };
+        let target = PassTarget { space, is_waiting };
+        store
+            .apply_pass(&leases[0], &changed, Some(&target), 0)
+            .await
+            .unwrap();
+        store.release_leases(&leases).await.unwrap();
+    }
+
+    async fn resize(&mut self, space: ContentId, bytes: u64) {
+        let id = minca_record::hex::encode(space.digest());
+        self.execute(format!(
+            "UPDATE spaces SET file_bytes = {bytes} WHERE id = x'{id}'"
+        ))
+        .await;
+        self.round().await;
+    }
+
+    /// Attaches the carry space, with spaces of these sizes that are numbered from 0.
+    async fn subscribe(&mut self, name: &str, sizes: &[u64]) {
+        self.carry("PUT", name).await;
+        for (number, bytes) in (0..).zip(sizes) {
+            self.write_pass(numbered(number), false).await;
+            self.resize(numbered(number), *bytes).await;
+        }
+    }
+
+    /// Posts a payment without measuring, which is left to the review.
+    async fn pay(&self, id: SubscriptionId, dollars: i64) {
+        let payment = [Posting {
+            key: format!("card:{}", self.now()),
+            event: Event::Payment(Money::from_cents(100 * dollars)),
+        }];
+        let (store, terms) = (&self.host.store, policy(Some(TIER)).terms(&id, 0));
+        store
+            .append_to_ledger(&id, terms, &payment, self.now())
+            .await
+            .unwrap();
+    }
+
+    async fn references(&self, space: ContentId) -> SpaceReferences {
+        self.host
+            .store
+            .references(&space)
+            .await
+            .unwrap()
+            .unwrap_or_default()
+    }
+
+    /// The numbers of the hosted spaces.
+    async fn hosted(&self) -> Vec<u8> {
+        let spaces = [0, 1, 2, 3].map(numbered);
+        let states = self.host.store.hosting_states(&spaces).await.unwrap();
+        let states = (0..).zip(states);
+        states
+            .filter_map(|(number, state)| state.map(|_| number))
+            .collect()
+    }
+}
+
+#[tokio::test]
+async fn an_account_gets_notice_loses_its_largest_space_pays_and_runs_out() {
+    let mut fixture = Fixture::start::<0>(policy(Some(TIER)), 400).await;
+    fixture.subscribe("subscription", &[GB / 2, GB / 2]).await;
+    let start = fixture.now();
+    let expected = json!({
+        "subscription": id("subscription").to_string(), "host": key("host").did().to_string(),
+        "state": "active", "paidUntil": 0, "renews": false, "carrying": true, "spaces": 2,
+        "bytes": GB, "quota": GB, "plan": "free", "at": start, "balance": 0, "daily": 0,
+    });
+    assert_eq!(fixture.status("subscription").await, expected);
+
+    fixture.resize(numbered(1), 3 * GB / 2).await;
+    let until = start + 30 * DAY;
+    let notice = json!({ "since": start, "until": until });
+    fixture.write_pass(numbered(2), true).await;
+    // Shorter periods do not move the stated date.
+    let shorter = FreeTier {
+        grace_days: 1,
+        ..TIER
+    };
+    fixture.restart(policy(Some(shorter))).await;
+    fixture.run_until(until - 1).await;
+    assert_eq!(fixture.status("subscription").await["full"], notice);
+    assert_eq!(fixture.hosted().await, [0, 1]);
+    assert!(!fixture.references(numbered(1)).await.are_files_paused);
+    let (store, space) = (Arc::clone(&fixture.host.store), numbered(1));
+    let remaining = store::remaining_quota(&*store, &policy(Some(TIER)), &space, until).await;
+    assert_eq!(remaining.unwrap(), Some(DEFAULT_QUOTA_BYTES - 2 * GB));
+
+    fixture.run_until(until).await;
+    assert_eq!(fixture.hosted().await, [0]);
+    // Rewriting the pass changes nothing.
+    fixture.write_pass(numbered(1), false).await;
+    assert_eq!(fixture.hosted().await, [0]);
+    fixture.run_until(until + 20 * DAY - 1).await;
+    assert_eq!(fixture.references(numbered(1)).await.delete_at, None);
+    fixture.run_until(until + 20 * DAY).await;
+    assert!(fixture.references(numbered(1)).await.delete_at > Some(fixture.now()));
+
+    fixture.pay(id("subscription"), 1).await;
+    fixture.round().await;
+    assert_eq!(fixture.hosted().await, [0, 1, 2]);
+    assert_eq!(fixture.references(numbered(1)).await.delete_at, None);
+    let (paid, runs_out) = (
+        fixture.status("subscription").await,
+        fixture.now() + 30 * DAY,
+    );
+    assert_eq!(
+        (&paid["plan"], &paid["paidUntil"]),
+        (&json!("paid"), &json!(runs_out))
+    );
+    assert!(paid["quota"].is_null() && paid["full"].is_null(), "{paid}");
+
+    // The payment covered less than a window, so there is no second notice.
+    fixture.run_until(runs_out - 1).await;
+    assert_eq!(fixture.hosted().await, [0, 1, 2]);
+    fixture.run_until(runs_out).await;
+    assert_eq!(fixture.hosted().await, [0, 2]);
+    assert_eq!(fixture.status("subscription").await["full"], notice);
+    let history = store.usage_history(&id("subscription")).await.unwrap();
+    assert_eq!(history, [(start / DAY * DAY, 2 * GB)]);
+}
+
+#[tokio::test]
+async fn a_notice_outlasts_a_new_key_and_a_dip_and_clears_after_a_window() {
+    let mut fixture = Fixture::start::<1>(policy(Some(TIER)), 400).await;
+    fixture.subscribe("subscription", &[GB / 2, GB]).await;
+    let notice = fixture.status("subscription").await["full"].clone();
+    fixture.carry("DELETE", "subscription").await;
+    fixture.run_for(29).await;
+    assert_eq!(fixture.carry("PUT", "other").await["full"], notice);
+    for number in [0, 1] {
+        fixture.write_pass(numbered(number), false).await;
+    }
+    fixture.run_for(1).await;
+    assert_eq!(fixture.hosted().await, [0]);
+    fixture.resize(numbered(0), 0).await;
+    assert_eq!(fixture.hosted().await, [0, 1]);
+    fixture.run_for(40).await;
+    assert_eq!(fixture.status("other").await["full"], notice);
+    fixture.run_for(1).await;
+    fixture.resize(numbered(0), 1).await;
+    assert_eq!(
+        fixture.status("other").await["full"]["since"],
+        fixture.now()
+    );
+    assert_eq!(fixture.hosted().await, [0, 1]);
+}
+
+#[tokio::test]
+async fn neither_a_clock_jump_nor_a_restore_ends_a_notice_or_an_idle_period_early() {
+    let mut fixture = Fixture::start::<2>(policy(Some(TIER)), 200).await;
+    fixture.subscribe("subscription", &[2 * GB]).await;
+    fixture.clock.0.fetch_add(31 * DAY, Ordering::Relaxed);
+    fixture.round().await;
+    assert_eq!(fixture.hosted().await, [0]);
+    fixture.run_for(1).await;
+    assert_eq!(fixture.hosted().await, [0; 0]);
+
+    // The database may have been rolled back, and have lost later requests and notices.
+    fixture.run_until(real_time()).await;
+    let (bucket, store) = (fixture.host.bucket().await, Arc::clone(&fixture.host.store));
+    let (policy, now) = (policy(Some(TIER)), fixture.now());
+    control_plane::hosting::restore(&*store, &bucket, &secret(), &policy, now)
+        .await
+        .unwrap();
+    let before_any_round = fixture.host.service.sweep().await.unwrap();
+    assert!(before_any_round.ran && before_any_round.deleted_subscriptions == 0);
+    assert_eq!(fixture.sweep().await, 0);
+    assert_eq!(fixture.hosted().await, [0]);
+    assert!(fixture.status("subscription").await["full"]["since"].as_u64() >= Some(now));
+}
+
+#[tokio::test]
+async fn only_an_idle_account_without_a_balance_expires() {
+    let mut fixture = Fixture::start::<3>(policy(Some(TIER)), 182).await;
+    for name in ["subscription", "other", "account"] {
+        fixture.carry("PUT", name).await;
+    }
+    fixture.pay(id("other"), 1).await;
+    fixture.run_for(3).await;
+    fixture.status("account").await;
+    assert_eq!(fixture.sweep().await, 1);
+    let store = &fixture.host.store;
+    assert_eq!(store.subscription(&id("subscription")).await.unwrap(), None);
+    let idle = store.idle_subscriptions(fixture.now(), None, 9).await;
+    assert_eq!(idle.unwrap(), [], "the next sweep reads no account");
+}
+
+#[tokio::test]
+async fn a_stopped_space_is_hosted_only_while_it_pays_for_itself() {
+    let mut fixture = Fixture::start::<4>(policy(Some(TIER)), 100).await;
+    let club = space::space("public");
+    fixture.subscribe("subscription", &[]).await;
+    fixture.write_pass(club.id(), false).await;
+    fixture.resize(club.id(), GB).await;
+    for space in [club.id(), numbered(0)] {
+        let id = minca_record::hex::encode(space.digest());
+        let columns = "(space, stage, since, until, over_writers, over_bytes)";
+        fixture
+            .execute(format!(
+                "INSERT INTO space_lines {columns} VALUES (x'{id}', 1, 0, 0, 1, 0)"
+            ))
+            .await;
+        fixture
+            .host
+            .store
+            .request_reviews_for_space(&space)
+            .await
+            .unwrap();
+    }
+    fixture.write_pass(numbered(0), false).await;
+    assert_eq!(fixture.hosted().await, [0; 0]);
+    fixture.run_for(19).await;
+    let stopped = fixture.references(club.id()).await;
+    assert_eq!((stopped.is_hosted, stopped.delete_at), (false, None));
+    assert_eq!(fixture.status("subscription").await["bytes"], 0);
+
+    // A dollar pays for 30 days, and allows 30 days of overdraft.
+    let own = SubscriptionId::Space(club.id());
+    fixture.pay(own, 1).await;
+    let pass = space::pass(&club, None);
+    status(&fixture.host.submit_pass(&club, &pass).await);
+    fixture.round().await;
+    assert_eq!(fixture.host.space_status(&club).await["bytes"], GB);
+    let account = fixture.status("subscription").await;
+    assert_eq!(
+        (&account["spaces"], &account["bytes"]),
+        (&json!(1), &json!(0))
+    );
+    fixture.run_for(31).await;
+    assert_eq!(fixture.status("subscription").await["spaces"], 0);
+    assert!(fixture.references(club.id()).await.is_hosted);
+    // The retention follows the grace.
+    let store = Arc::clone(&fixture.host.store);
+    let lapses_at = store
+        .subscription(&own)
+        .await
+        .unwrap()
+        .unwrap()
+        .lapses_at(&policy(Some(TIER)));
+    assert!(lapses_at > fixture.now());
+    let keep_until = Some(lapses_at + 20 * DAY);
+    let usage = store.usage(&carry_space()).await.unwrap();
+    assert_eq!(usage.passed[0].state, PassState::Withheld { keep_until });
+    assert_eq!(fixture.sweep().await, 1);
+    assert!(!fixture.references(club.id()).await.is_hosted);
+
+    fixture.pay(own, 2).await;
+    status(&fixture.host.submit_pass(&club, &pass).await);
+    assert!(fixture.references(club.id()).await.is_hosted);
+}
+
+#[tokio::test]
+async fn without_a_free_tier_an_account_is_metered_lapses_and_returns() {
+    let mut fixture = Fixture::start::<5>(policy(None), 100).await;
+    let daily = async |fixture: &Fixture| fixture.status("subscription").await["daily"].clone();
+    fixture.pay(id("subscription"), 1).await;
+    fixture.subscribe("subscription", &[3 * GB]).await;
+    assert_eq!(daily(&fixture).await, 100_000);
+    // A small change is charged from the next day, and a new price at once.
+    fixture.resize(numbered(0), 3 * GB + 3 * GB / 100).await;
+    assert_eq!(daily(&fixture).await, 100_000);
+    fixture.run_for(1).await;
+    assert_eq!(daily(&fixture).await, 101_000);
+    let mut doubled = policy(None);
+    doubled.pricing.as_mut().unwrap().per_gb = Money::from_cents(200);
+    fixture.restart(doubled).await;
+    assert_eq!(daily(&fixture).await, 202_000);
+
+    assert_eq!(fixture.sweep().await, 1);
+    assert_eq!(fixture.hosted().await, [0; 0]);
+    fixture.pay(id("subscription"), 2).await;
+    fixture.carry("PUT", "subscription").await;
+    fixture.write_pass(numbered(0), false).await;
+    fixture.round().await;
+    assert_eq!(
+        (fixture.hosted().await, daily(&fixture).await),
+        (vec![0], json!(202_000))
+    );
+    fixture.carry("DELETE", "subscription").await;
+    assert_eq!(daily(&fixture).await, 0);
+}
+
+#[tokio::test]
+async fn an_ordinary_space_is_refused_as_a_carry_space() {
+    let mut fixture = Fixture::start::<6>(policy(Some(TIER)), 100).await;
+    fixture.carry("PUT", "subscription").await;
+    fixture
+        .execute("UPDATE spaces SET by_operator = true".to_owned())
+        .await;
+    // It stays valid while it is attached.
+    fixture.carry("PUT", "other").await;
+    for name in ["subscription", "other"] {
+        fixture.carry("DELETE", name).await;
+    }
+    let body = attach_body(&key("account"), None);
+    let call = SignedCall::new("PUT", &key("account"), body, fixture.now());
+    assert_error(&call.send(&fixture.host).await, 400);
+}
+
+#[tokio::test]
+async fn the_leader_applies_a_payment_between_rounds() {
+    let mut fixture = Fixture::start::<7>(policy(Some(TIER)), 100).await;
+    fixture.subscribe("other", &[2 * GB]).await;
+    fixture.run_for(30).await;
+    assert_eq!(fixture.hosted().await, [0; 0]);
+    fixture.host.become_leader().await;
+    testkit::eventually!(fixture.host.metrics.runs("quota", "ok") > 0);
+    fixture.pay(id("other"), 1).await;
+    testkit::eventually!(fixture.hosted().await == [0]);
+}
+
+#[tokio::test]
+async fn a_free_account_far_over_its_quota_stores_no_new_files_until_it_pays() {
+    let mut fixture = Fixture::start::<8>(policy(Some(TIER)), 100).await;
+    fixture
+        .subscribe("subscription", &[DEFAULT_QUOTA_BYTES])
+        .await;
+    let references = fixture.references(numbered(0)).await;
+    assert!(references.is_hosted && references.are_files_paused);
+    fixture.pay(id("subscription"), 1).await;
+    fixture.round().await;
+    assert!(!fixture.references(numbered(0)).await.are_files_paused);
+}
+
+#[tokio::test]
+async fn accounts_get_a_grace_period_if_the_free_tier_is_off_after_a_restore() {
+    let mut fixture = Fixture::start::<9>(policy(Some(TIER)), 20).await;
+    fixture.subscribe("subscription", &[GB]).await;
+    fixture.run_for(1).await;
+    let (bucket, store) = (fixture.host.bucket().await, Arc::clone(&fixture.host.store));
+    let now = fixture.now();
+    control_plane::hosting::restore(&*store, &bucket, &secret(), &policy(Some(TIER)), now)
+        .await
+        .unwrap();
+    let free_tier_ended_at = store.record_free_tier(false, now).await.unwrap();
+    fixture
+        .restart(Policy {
+            free_tier_ended_at,
+            ..policy(None)
+        })
+        .await;
+    assert_eq!(fixture.sweep().await, 0);
+    assert_eq!(fixture.status("subscription").await["state"], "grace");
+    assert_eq!(fixture.hosted().await, [0]);
+}
+
+#[tokio::test]
+async fn a_notice_clears_although_the_queue_never_drains() {
+    let mut fixture = Fixture::start::<10>(policy(Some(TIER)), 100).await;
+    fixture.subscribe("subscription", &[2 * GB]).await;
+    fixture.resize(numbered(0), 0).await;
+    // One review is requested again whenever it finishes.
+    let busy = id("other");
+    let insert = format!("INSERT INTO reviews (id, due_at) VALUES ('{busy}', 0)");
+    let trigger = format!(
+        "CREATE TRIGGER busy AFTER DELETE ON reviews WHEN old.id = '{busy}' BEGIN {insert}; END"
+    );
+    fixture.execute(format!("{insert}; {trigger}")).await;
+    fixture.clock.0.fetch_add(42 * DAY, Ordering::Relaxed);
+    assert!(!fixture.host.service.billing_round().await.unwrap());
+    let usage = fixture.host.store.usage(&carry_space()).await.unwrap();
+    assert_eq!(usage.notice, None);
+}

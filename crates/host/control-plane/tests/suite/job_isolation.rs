@@ -1,0 +1,86 @@
+//! A subscription's backup waits neither for maintenance nor for another subscription.
+
+use std::sync::Arc;
+
+use bucket::{Bucket, FolderStore};
+use control_plane::hosting::{LeaderJobs, SubscriptionService};
+use jobs::JobMetrics;
+use minca_hosting::document::BucketSecret;
+use minca_hosting::policy::Policy;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+use store::{ClusterStore, SqlStore, SubscriptionChange, SubscriptionStore, Topic};
+use testkit::eventually;
+use testkit::flaky_bucket::{FlakyBucket, PutFault};
+use tokio::sync::watch;
+
+fn now() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()
+}
+
+#[tokio::test]
+async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = Arc::new(
+        SqlStore::open_sqlite(&folder.path().join("data"))
+            .await
+            .unwrap(),
+    );
+    let objects = FolderStore::open(folder.path().join("bucket"), "host").await;
+    let objects = FlakyBucket::without_faults(Arc::new(objects.unwrap()));
+    let retention = Arc::new(store::RetentionClock::new(Arc::clone(&store) as _, now));
+    retention.read().await.unwrap();
+    let subscribe = async |space, paid_until| {
+        let id = SubscriptionId::Space(space);
+        let subscription = Subscription {
+            paid_until,
+            ..Subscription::new(id, 1)
+        };
+        let change = SubscriptionChange::new(&subscription, None);
+        store.write_subscription(&change).await.unwrap();
+        (id, subscription.revision)
+    };
+    let [lapsed, stuck, healthy] = [1, 2, 3].map(|number| ContentId::of(&[number]));
+    let (lapsed, revision) = subscribe(lapsed, 2).await;
+    store
+        .mark_subscription_backed_up(&lapsed, revision)
+        .await
+        .unwrap();
+    // The sweep reads this backup to confirm the lapse.
+    let name = minca_hosting::document::document_name(&lapsed);
+    objects.block_reads(name.rsplit('/').next().unwrap(), 0);
+    let (stuck, stuck_revision) = subscribe(stuck, now() + 86_400).await;
+    let name = minca_hosting::document::document_name(&stuck);
+    objects.break_puts(&name, PutFault::Hang);
+    let service = Arc::new(SubscriptionService::new(
+        Arc::clone(&store) as _,
+        Arc::clone(&store) as _,
+        Bucket::new(Arc::new(objects.clone()), "").unwrap(),
+        BucketSecret::from_host_seed(&[1; 32]),
+        Policy::paid(),
+        now,
+    ));
+    let (_leadership, lease) = watch::channel(Some(super::acquire_leadership(&*store).await));
+    let metrics = JobMetrics::register(&instrumentation::Registry::new()).unwrap();
+    let jobs = LeaderJobs::start(Arc::clone(&service), lease, metrics);
+    eventually!(objects.broken_puts() > 0);
+
+    let (healthy, revision) = subscribe(healthy, now() + 86_400).await;
+    store.notify(Topic::Subscriptions).await.unwrap();
+    eventually!(
+        store
+            .is_subscription_backed_up(&healthy, revision)
+            .await
+            .unwrap()
+    );
+    assert!(store.subscription(&lapsed).await.unwrap().is_some());
+    objects.release();
+    eventually!(
+        store
+            .is_subscription_backed_up(&stuck, stuck_revision)
+            .await
+            .unwrap()
+    );
+    eventually!(store.subscription(&lapsed).await.unwrap().is_none());
+    jobs.stop().await;
+}

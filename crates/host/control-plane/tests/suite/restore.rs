@@ -1,0 +1,50 @@
+//! A restore infers from the backups whether the host used to be free.
+
+use bucket::Bucket;
+use control_plane::hosting::restore;
+use minca_hosting::migration::spent_payment;
+use minca_hosting::policy::{FreeTier, Policy};
+use minca_hosting::subscription::SubscriptionId;
+use store::{SqlStore, SubscriptionStore};
+
+use super::attach::{SignedCall, attach_body, secret, status};
+use super::{Host, NOW, key, settings};
+
+/// Whether a new database that is restored from `bucket` gives every subscription a grace period.
+async fn starts_grace(bucket: &Bucket, policy: &Policy) -> bool {
+    let folder = tempfile::tempdir().unwrap();
+    let store = SqlStore::open_sqlite(folder.path()).await.unwrap();
+    let restored = restore(&store, bucket, &secret(), policy, NOW).await;
+    assert_eq!(restored.unwrap().restored, 1);
+    store.record_billing_mode(false, NOW).await.unwrap() > 0
+}
+
+#[tokio::test]
+async fn neither_a_free_tier_account_nor_a_balance_starts_a_grace_period() {
+    let host = Host::start_with(&settings(), Policy::free(None), || NOW).await;
+    let body = attach_body(&key("account"), None);
+    let attach = SignedCall::new("PUT", &key("subscription"), body, NOW);
+    status(&attach.send(&host).await);
+    let bucket = host.bucket().await;
+    assert!(starts_grace(&bucket, &Policy::paid()).await);
+
+    let with_free_tier = Policy {
+        free_tier: Some(FreeTier {
+            account_bytes: 1,
+            space_writers: 1,
+            space_bytes: 1,
+            window_days: 1,
+            grace_days: 1,
+            keep_days: 1,
+            idle_days: None,
+        }),
+        ..Policy::paid()
+    };
+    assert!(!starts_grace(&bucket, &with_free_tier).await);
+
+    let id = SubscriptionId::Account(key("subscription").did());
+    let (entry, secret) = (spent_payment("card:1", NOW), secret());
+    let put = bucket.put_ledger_entry(&id, &entry, &secret, [0; 12]);
+    put.await.unwrap();
+    assert!(!starts_grace(&bucket, &Policy::paid()).await);
+}

@@ -1,0 +1,164 @@
+//! Runs `tests/browser/pages.js` against a host with sample data.
+
+use std::time::Duration;
+
+use control_plane::hosting::Settings;
+use control_plane::web::{Site, public_routes};
+use minca_hosting::billing::{Event, Money, Posting};
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+use sqlx::Connection;
+use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
+use store::{ChangedPass, Holder, PassTarget, WorkerInfo, WorkerLoad};
+use tokio::process::Command;
+
+use super::{AdminPort, TOKEN, did, new_space, serve, serve_admin, with_free_tier};
+use crate::attach::DAY;
+use crate::{NOW, settings};
+
+const NAME: &str = "Harbor Hosting";
+const HOUR: Duration = Duration::from_secs(3_600);
+
+fn payment(key: &str, dollars: i64) -> Posting {
+    Posting {
+        key: format!("card:{key}"),
+        event: Event::Payment(Money::from_cents(dollars * 100)),
+    }
+}
+
+/// Records a subscription's size and payments, `days_ago`.
+async fn record(
+    port: &AdminPort,
+    id: &SubscriptionId,
+    days_ago: u64,
+    bytes: u64,
+    postings: &[Posting],
+) {
+    let (store, at) = (&port.host.store, NOW - days_ago * DAY);
+    let terms = with_free_tier().terms(id, bytes);
+    store
+        .append_to_ledger(id, terms, postings, at)
+        .await
+        .unwrap();
+    store.record_usage(id, bytes, None, at).await.unwrap();
+}
+
+/// Adds spaces of the given sizes to subscription number 1.
+async fn add_spaces(port: &AdminPort, sizes: &[i64]) {
+    let (store, carry_space) = (&port.host.store, new_space("carry space 1").space);
+    let shards = [store.shard_of(&carry_space)];
+    let leases = store
+        .acquire_leases(Holder([7; 16]), &shards, HOUR)
+        .await
+        .unwrap();
+    let file = port
+        .host
+        .folder
+        .path()
+        .join("data")
+        .join(store::DATABASE_FILE);
+    let options = SqliteConnectOptions::new().filename(file);
+    let mut database = SqliteConnection::connect_with(&options).await.unwrap();
+    for size in sizes {
+        let target = PassTarget {
+            space: new_space(&size.to_string()),
+            is_waiting: false,
+        };
+        let pass = ChangedPass {
+            carry_space,
+            key: size.to_string(),
+            version: ContentId::of(b"a version"),
+        };
+        store
+            .apply_pass(&leases[0], &pass, Some(&target), 0)
+            .await
+            .unwrap();
+        // Storing real gigabytes would take too long.
+        let resize = sqlx::query("UPDATE spaces SET file_bytes = ? WHERE id = ?");
+        let resize = resize.bind(size).bind(target.space.space.digest().to_vec());
+        resize.execute(&mut database).await.unwrap();
+    }
+    store.release_leases(&leases).await.unwrap();
+}
+
+/// More than a page of subscriptions in all states. Number 1 has three months of history.
+async fn seed(port: &AdminPort) {
+    let id = port.subscribe(1, NOW - 88 * DAY).await;
+    add_spaces(port, &[31_400_000_000, 9_800_000_000, 1_400_000_000]).await;
+    let days = [88, 80, 71, 63, 55, 41, 33, 24, 12, 5];
+    let gigabytes = [2.1, 6.4, 8.0, 15.2, 17.9, 29.5, 26.3, 33.0, 38.8, 42.6];
+    for (days_ago, gigabytes) in days.into_iter().zip(gigabytes) {
+        let postings = match days_ago {
+            88 => vec![payment("cs_a1Kx9QeT4mZr", 10)],
+            24 => vec![payment("cs_b7Hn2WcY8pLd", 20)],
+            _ => Vec::new(),
+        };
+        record(port, &id, days_ago, (gigabytes * 1e9) as u64, &postings).await;
+    }
+    for number in 2..50 {
+        let id = port.subscribe(number, NOW - u64::from(number) * DAY).await;
+        match number % 4 {
+            0 => {
+                record(
+                    port,
+                    &id,
+                    2,
+                    u64::from(number) * 370_000_000,
+                    &[payment("one", 10)],
+                )
+                .await
+            }
+            _ => record(port, &id, 2, u64::from(number) * 4_300_000, &[]).await,
+        }
+    }
+    // At $5 a month: active, in grace and lapsed.
+    for days_ago in [10, 40, 70] {
+        let id = SubscriptionId::Space(new_space(&format!("club {days_ago}")).space);
+        record(port, &id, days_ago, 50_000_000_000, &[payment("one", 5)]).await;
+    }
+    let worker = WorkerInfo {
+        id: Holder([8; 16]),
+        name: "holdfast-worker-6d9f7c5b8-x2k4q".to_owned(),
+        address: None,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+    };
+    let heartbeat = port
+        .host
+        .store
+        .heartbeat(&worker, WorkerLoad::default(), &[], HOUR);
+    heartbeat.await.unwrap();
+}
+
+#[tokio::test]
+async fn the_pages_work_in_chromium() {
+    testkit::services::assert_declared("chromium");
+    let port = AdminPort::start(with_free_tier(), || NOW).await;
+    seed(&port).await;
+    let site = Site {
+        settings: Settings {
+            name: NAME.to_owned(),
+            ..settings()
+        },
+        policy: with_free_tier(),
+        has_checkout: true,
+        has_tls: false,
+    };
+    let script = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../../tests/browser/pages.js"
+    );
+    let status = Command::new("node")
+        .arg(script)
+        .arg(serve(public_routes(site)).await)
+        .arg(serve_admin(&port.host, NAME, TOKEN, || NOW).await)
+        .args([TOKEN, &did(254).to_string()])
+        .status();
+    assert!(status.await.unwrap().success());
+    let audit = port.api("audit").await.json();
+    let operations = audit
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|entry| &entry["operation"]);
+    assert_eq!(Vec::from_iter(operations), ["resume", "suspend", "credit"]);
+}

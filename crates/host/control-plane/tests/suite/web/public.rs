@@ -1,0 +1,119 @@
+//! The pages on the public port.
+
+use control_plane::hosting::Settings;
+use control_plane::web::{Site, public_routes};
+use minca_hosting::policy::Policy;
+use reqwest::RequestBuilder;
+
+use super::{AdminPort, HOSTILE, Reply, client, did, priced, serve, with_free_tier};
+use crate::{NOW, key, settings};
+
+fn site(policy: Policy) -> Site {
+    Site {
+        settings: settings(),
+        policy,
+        has_checkout: true,
+        has_tls: false,
+    }
+}
+
+async fn browse(site: Site) -> RequestBuilder {
+    let url = serve(public_routes(site)).await;
+    client().get(url).header("accept", "text/html,*/*;q=0.8")
+}
+
+#[tokio::test]
+async fn the_home_page_describes_each_kind_of_host() {
+    let without_checkout = Site {
+        has_checkout: false,
+        ..site(priced())
+    };
+    let private = Policy::free(Some([did(1)].into()));
+    for (site, expected, absent) in [
+        (site(Policy::free(None)), ["Free", "Only for apps on"], "$"),
+        (
+            site(private),
+            ["Free", "This host is private"],
+            "Only for apps on",
+        ),
+        (
+            site(Policy::paid()),
+            ["$4 a month", "Contact the operator"],
+            "per GB",
+        ),
+        (
+            site(priced()),
+            ["$0.10", "in your app, from $5"],
+            "Free tier",
+        ),
+        (
+            without_checkout,
+            ["$0.10", "Contact the operator"],
+            "from $5",
+        ),
+        (
+            site(with_free_tier()),
+            ["250 MB", "after 180 days"],
+            "Contact",
+        ),
+    ] {
+        let home = Reply::to(browse(site).await).await;
+        home.assert_page(200, &expected);
+        home.assert_page(
+            200,
+            &[
+                "<code>https://host.example</code>",
+                "https://host.example/terms",
+            ],
+        );
+        assert!(!home.text.contains(absent), "{}", home.text);
+        assert_eq!(home.header("vary"), "accept");
+    }
+}
+
+#[tokio::test]
+async fn the_address_falls_back_to_the_requests_host_and_text_is_escaped() {
+    for (host, address) in [
+        ("sync.example", "<code>https://sync.example</code>"),
+        ("[::1]:4440", "<code>http://[::1]:4440</code>"),
+        (HOSTILE, "the address of this page"),
+    ] {
+        let settings = Settings {
+            name: HOSTILE.to_owned(),
+            price: HOSTILE.to_owned(),
+            terms: format!("\">{HOSTILE}"),
+            url: String::new(),
+            ..settings()
+        };
+        let site = Site {
+            settings,
+            ..site(Policy::paid())
+        };
+        let home = Reply::to(browse(site).await.header("host", host)).await;
+        home.assert_page(200, &[address, "<h1>&#60;script&#62;"]);
+    }
+}
+
+#[tokio::test]
+async fn other_clients_are_told_to_open_a_websocket() {
+    let origin = serve(public_routes(site(priced()))).await;
+    let post = client().post(&origin).header("accept", "text/html");
+    for request in [client().get(&origin), post] {
+        let reply = Reply::to(request).await;
+        assert_eq!((reply.status, reply.header("upgrade")), (426, "websocket"));
+    }
+}
+
+#[tokio::test]
+async fn the_return_page_takes_precedence_over_the_hosting_api() {
+    let service = AdminPort::start(priced(), || NOW).await.host.service;
+    let api = control_plane::hosting::routes(service, key("host"), &settings());
+    let origin = serve(api.merge(public_routes(site(priced())))).await;
+    for (path, text) in [
+        ("/host/paid", "If you completed the checkout"),
+        ("/host/paid?cancelled=1", "Checkout cancelled"),
+    ] {
+        let page = Reply::to(client().get(format!("{origin}{path}"))).await;
+        page.assert_page(200, &[text]);
+    }
+}

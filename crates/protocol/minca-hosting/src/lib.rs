@@ -1,0 +1,43 @@
+//! The hosting rules of protocol part 08: subscriptions, and which spaces a host serves for them.
+//!
+//! This crate is sans-I/O. It reads no clock and generates no randomness; the caller provides
+//! storage, HTTP and sync.
+//!
+//! - [`call`] routes an HTTP request, [`request`] verifies its signature, and [`replay`] detects
+//!   duplicates.
+//! - [`attach`] attaches a carry space to a [`subscription`]. The resulting [`carry_space`] reader
+//!   decodes each [`pass`] in it.
+//! - [`self_funded`] accepts the pass of a space that has its own subscription.
+//! - [`quota`] decides which of the requested spaces are hosted. [`references`] defines why a space
+//!   is hosted and how long it is retained afterwards.
+//! - [`review`] issues quota notices and withholds spaces once they end.
+//! - [`line`](mod@line) decides when a shared space on the free tier must pay for itself.
+//! - [`description`] serializes the host's public description, and [`device`] parses it.
+//! - [`payment`] validates a request to pay into a balance.
+//! - [`sweep`] expires unpaid and idle subscriptions.
+//! - [`reminder`] decides which email is due.
+//! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
+//! - [`migration`] converts the reference host's balances.
+//! - [`billing`] has the prices, prepaid balances and their ledgers (08 §18).
+
+mod auth;
+pub mod billing;
+pub mod call;
+mod carry;
+pub mod constants;
+pub mod description;
+pub mod device;
+mod json_writer;
+pub mod line;
+pub mod link;
+pub mod migration;
+pub mod pass;
+pub mod payment;
+pub mod quota;
+pub mod reminder;
+pub mod review;
+pub mod subscription;
+
+pub use auth::{replay, request};
+pub use carry::{attach, carry_space};
+pub use subscription::{document, policy, references, self_funded, status, sweep};

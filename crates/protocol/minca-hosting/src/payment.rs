@@ -1,0 +1,78 @@
+//! Validates a request to pay into a subscription's balance (08 §18).
+
+use crate::billing::{AmountError, Money};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Value};
+use thiserror::Error;
+
+use crate::policy::Policy;
+use crate::subscription::SubscriptionId;
+
+/// A valid `pay` request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PayRequest {
+    /// A whole number of cents, and at least the host's minimum.
+    pub amount: Money,
+    /// Whether the payment repeats every month.
+    pub is_monthly: bool,
+}
+
+/// Why a `pay` request was rejected. Reports the first check that failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum PayError {
+    /// The host has no prices or no payment provider.
+    #[error("this host takes no payments")]
+    NotOffered,
+    /// The host has an account allowlist, so it does not accept self-funded spaces.
+    #[error("this host only carries spaces for accounts on its allowlist")]
+    AllowlistOnly,
+    /// The body is not a JSON object with a string `amount`.
+    #[error(r#"expected a JSON body such as {{"amount": "10", "method": "checkout"}}"#)]
+    Body,
+    /// The amount is malformed.
+    #[error("invalid amount: {0}")]
+    Amount(#[from] AmountError),
+    /// The amount is below this minimum.
+    #[error("the smallest payment is ${0}")]
+    BelowMinimum(Money),
+    /// The method is missing or not offered.
+    #[error(r#"this host offers only the payment method "checkout""#)]
+    Method,
+}
+
+impl PayError {
+    /// The HTTP status code for this error.
+    pub fn http_status(self) -> u16 {
+        match self {
+            PayError::NotOffered => 404,
+            PayError::AllowlistOnly => 403,
+            PayError::Body | PayError::Amount(_) | PayError::BelowMinimum(_) | PayError::Method => {
+                400
+            }
+        }
+    }
+}
+
+impl PayRequest {
+    /// Parses the body of a request for subscription `id`.
+    ///
+    /// # Errors
+    /// Returns [`PayError`] if the body is invalid or `policy` allows no such payment.
+    pub fn parse(body: &[u8], id: &SubscriptionId, policy: &Policy) -> Result<Self, PayError> {
+        let pricing = policy.pricing.ok_or(PayError::NotOffered)?;
+        if matches!(id, SubscriptionId::Space(_)) && !policy.allows_self_funded() {
+            return Err(PayError::AllowlistOnly);
+        }
+        let body = json::from_slice(body, MAX_MESSAGE_DEPTH).ok();
+        let body = body.and_then(Value::into_object).ok_or(PayError::Body)?;
+        let text = |name| body.get(name).and_then(Value::as_str);
+        let amount = Money::parse_payment(text("amount").ok_or(PayError::Body)?.trim())?;
+        if amount < pricing.min_payment {
+            return Err(PayError::BelowMinimum(pricing.min_payment));
+        }
+        if text("method") != Some("checkout") {
+            return Err(PayError::Method);
+        }
+        let is_monthly = matches!(body.get("monthly"), Some(Value::Bool(true)));
+        Ok(PayRequest { amount, is_monthly })
+    }
+}

@@ -1,0 +1,367 @@
+//! Builds, signs and verifies subscription status reports (08 §7).
+
+use minca_record::base64url;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
+use minca_record::signature::{Signature, parse_signature};
+use minca_record::signing::SigningKey;
+use thiserror::Error;
+
+use super::policy::Policy;
+use super::{Plan, State, Subscription, SubscriptionId};
+use crate::constants::STATUS_LABEL;
+use crate::json_writer::{ObjectWriter, canonical_string};
+use crate::line::Reasons;
+use crate::quota::QuotaReport;
+
+/// A subscription's status, as reported by the host.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Status {
+    /// The subscription id.
+    pub subscription: SubscriptionId,
+    /// The reporting host.
+    pub host: Did,
+    /// The lifecycle state.
+    pub state: State,
+    /// End of the paid period, in Unix seconds, or 0 before any payment.
+    pub paid_until: u64,
+    /// Whether payment renews automatically.
+    pub renews: bool,
+    /// Whether a carry space is attached or, for a self-funded space, whether the space is hosted.
+    pub is_carrying: bool,
+    /// Number of hosted spaces, excluding the carry space.
+    pub spaces: u64,
+    /// When the status was issued, in Unix seconds.
+    pub at: u64,
+    /// Storage used by the subscription's spaces.
+    pub bytes: Option<u64>,
+    /// The storage quota, in bytes.
+    pub quota: Option<u64>,
+    /// The free tier's notice. Elsewhere, set while usage is at or over the quota.
+    pub full: Option<QuotaNotice>,
+    /// The space's current read key according to the host. Set only for a private, self-funded
+    /// space (08 §7).
+    pub read_key: Option<Did>,
+    /// The balance, if the host accepts payments.
+    pub fund: Option<Fund>,
+    /// An account's plan, if the host has a free tier.
+    pub plan: Option<Plan>,
+    /// The subscription's spaces that are over the free line, or stopped by it.
+    pub over: Vec<OverSpace>,
+    /// The usage of the space, in a space's status on a host with a free tier.
+    pub usage: Option<SpaceUsage>,
+}
+
+/// An entry of a status's `over` (08 §17). Times are in Unix seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OverSpace {
+    /// The space's id.
+    pub space: ContentId,
+    /// When it went over the line.
+    pub since: u64,
+    /// When accounts' passes stop, or stopped, hosting it.
+    pub until: u64,
+    /// The limits that it exceeds.
+    pub reasons: Reasons,
+}
+
+impl OverSpace {
+    fn to_json(self) -> Value {
+        let reasons: Vec<Value> = self.reasons.names().map(Value::from).collect();
+        Value::from(Object::from([
+            ("space", Value::from(self.space.to_string())),
+            ("since", self.since.into()),
+            ("until", self.until.into()),
+            ("reasons", reasons.into()),
+        ]))
+    }
+
+    fn parse(entry: &Value) -> Option<OverSpace> {
+        let entry = entry.as_object()?;
+        let names = entry.get("reasons")?.as_array()?;
+        let has = |name| names.iter().any(|other| other.as_str() == Some(name));
+        let is_known = |name: &Value| matches!(name.as_str(), Some("writers" | "bytes"));
+        if names.is_empty() || !names.iter().all(is_known) {
+            return None;
+        }
+        Some(OverSpace {
+            space: ContentId::parse(entry.get("space")?.as_str()?).ok()?,
+            since: entry.get("since")?.as_u64()?,
+            until: entry.get("until")?.as_u64()?,
+            reasons: Reasons {
+                writers: has("writers"),
+                bytes: has("bytes"),
+            },
+        })
+    }
+}
+
+/// The `usage` member of a space's status (08 §17).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpaceUsage {
+    /// Distinct members that wrote within the window.
+    pub writers: u64,
+    /// Distinct sessions that connected within the window.
+    pub readers: u64,
+    /// The size of the space.
+    pub bytes: u64,
+    /// The length of the window.
+    pub window_days: u64,
+}
+
+impl SpaceUsage {
+    fn to_json(self) -> Object {
+        Object::from([
+            ("writers", self.writers),
+            ("readers", self.readers),
+            ("bytes", self.bytes),
+            ("windowDays", self.window_days),
+        ])
+    }
+
+    fn parse(usage: &Value) -> Option<SpaceUsage> {
+        let number = |name| usage.as_object()?.get(name)?.as_u64();
+        Some(SpaceUsage {
+            writers: number("writers")?,
+            readers: number("readers")?,
+            bytes: number("bytes")?,
+            window_days: number("windowDays")?,
+        })
+    }
+}
+
+/// The `full` member of a status (08 §17.1). Times are in Unix seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QuotaNotice {
+    /// When the quota was reached.
+    pub since: u64,
+    /// When the grace period ends.
+    pub until: u64,
+}
+
+/// A subscription's balance, in millionths of a dollar.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fund {
+    /// Negative when overdrawn.
+    pub balance: i64,
+    /// Daily cost. For a lapsed or unpaid balance, the cost after a payment.
+    pub daily: u64,
+}
+
+/// A serialized status and the host's signature over it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SignedStatus {
+    /// The status JSON, exactly as signed.
+    pub payload: String,
+    /// The host key's signature.
+    pub signature: Signature,
+}
+
+/// Why a signed status failed verification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum StatusError {
+    /// The signature does not verify against the host key.
+    #[error("the host's signature on the status is invalid")]
+    Signature,
+    /// The payload is malformed.
+    #[error("the status is malformed")]
+    Malformed,
+    /// The status names a different host.
+    #[error("the status is from a different host")]
+    WrongHost,
+    /// The status names a different subscription.
+    #[error("the status is for a different subscription")]
+    WrongSubscription,
+}
+
+impl Status {
+    /// Builds the status of `id` at `now`, in Unix seconds. `subscription` is `None` if it does not
+    /// exist.
+    ///
+    /// `usage` is the latest measurement. The caller sets `full`, `read_key`, `over` and `usage`.
+    pub fn new(
+        id: SubscriptionId,
+        subscription: Option<&Subscription>,
+        usage: Option<&QuotaReport>,
+        policy: &Policy,
+        host: Did,
+        now: u64,
+    ) -> Status {
+        let mut status = Status {
+            subscription: id,
+            host,
+            state: State::None,
+            paid_until: 0,
+            renews: false,
+            is_carrying: false,
+            spaces: 0,
+            at: now,
+            bytes: None,
+            quota: None,
+            full: None,
+            read_key: None,
+            fund: None,
+            plan: None,
+            over: Vec::new(),
+            usage: None,
+        };
+        let Some(subscription) = subscription else {
+            return status;
+        };
+        status.state = subscription.state(policy, now);
+        status.paid_until = subscription.effective_paid_until(now);
+        status.plan = subscription.plan(policy, now);
+        let balance = subscription.ledger.balance();
+        // A lapsed balance is not metered, so its own rate is stale.
+        let daily = match balance.state(now) {
+            crate::billing::State::Lapsed => {
+                let terms = policy.terms(&id, usage.map_or(0, |usage| usage.bytes));
+                terms.monthly_rate.micros() / 30
+            }
+            _ => balance.daily_rate().micros(),
+        };
+        status.fund = policy.pricing.map(|_| Fund {
+            balance: balance.amount(now).micros(),
+            daily: daily.unsigned_abs(),
+        });
+        match id {
+            SubscriptionId::Account(_) => {
+                status.is_carrying = subscription.carry.is_some();
+                status.quota = status.plan.and(subscription.quota(policy, now));
+                if let Some(usage) = usage.filter(|_| subscription.carry.is_some()) {
+                    status.spaces = usage.hosted.len() as u64;
+                    status.bytes = Some(usage.bytes);
+                    status.quota = usage.quota;
+                }
+            }
+            SubscriptionId::Space(_) => {
+                status.is_carrying = subscription.pass.is_some() && status.state != State::Lapsed;
+                status.spaces = status.is_carrying.into();
+                // Anyone who knows the space id can request this status, so it gives the size only
+                // where that determines the charge.
+                status.bytes = policy.pricing.and(usage).map(|usage| usage.bytes);
+            }
+        }
+        status
+    }
+
+    /// Serializes the status as the JSON payload to sign.
+    pub fn payload(&self) -> String {
+        let mut out = ObjectWriter::new();
+        out.add("subscription", self.subscription.to_string());
+        out.add("host", self.host.to_string());
+        out.add("state", self.state.as_str());
+        out.add("paidUntil", self.paid_until);
+        out.add("renews", self.renews);
+        out.add("carrying", self.is_carrying);
+        out.add("spaces", self.spaces);
+        out.add("at", self.at);
+        out.add_optional("bytes", self.bytes);
+        out.add_optional("quota", self.quota);
+        let to_object =
+            |notice: QuotaNotice| Object::from([("since", notice.since), ("until", notice.until)]);
+        out.add_optional("full", self.full.map(to_object));
+        out.add_optional("readKey", self.read_key.map(|key| key.to_string()));
+        if let Some(fund) = self.fund {
+            out.add_raw("balance", &fund.balance.to_string());
+            out.add("daily", fund.daily);
+        }
+        out.add_optional("plan", self.plan.map(Plan::as_str));
+        let over: Vec<Value> = self.over.iter().map(|entry| entry.to_json()).collect();
+        out.add_optional("over", (!over.is_empty()).then_some(over));
+        out.add_optional("usage", self.usage.map(SpaceUsage::to_json));
+        out.finish()
+    }
+
+    /// Signs the status with the host key.
+    pub fn sign(&self, host: &SigningKey) -> SignedStatus {
+        let payload = self.payload();
+        let signature = host.sign(signed_text(&payload).as_bytes());
+        SignedStatus { payload, signature }
+    }
+
+    fn parse(payload: &str) -> Option<Status> {
+        let payload = json::from_slice(payload.as_bytes(), MAX_MESSAGE_DEPTH).ok()?;
+        let payload: &Object = payload.as_object()?;
+        let string = |name| payload.get(name)?.as_str();
+        let number = |name| payload.get(name)?.as_u64();
+        let boolean = |name| payload.get(name)?.as_bool();
+        let full = |name| payload.get("full")?.as_object()?.get(name)?.as_u64();
+        let notice = |(since, until)| QuotaNotice { since, until };
+        let balance = payload
+            .get("balance")
+            .and_then(|balance| canonical_string(balance).parse().ok());
+        let fund = |(balance, daily)| Fund { balance, daily };
+        let over = payload.get("over").and_then(Value::as_array);
+        Some(Status {
+            subscription: SubscriptionId::parse(string("subscription")?).ok()?,
+            host: Did::parse(string("host")?).ok()?,
+            state: State::parse(string("state")?)?,
+            paid_until: number("paidUntil")?,
+            renews: boolean("renews")?,
+            is_carrying: boolean("carrying")?,
+            spaces: number("spaces")?,
+            at: number("at")?,
+            bytes: number("bytes"),
+            quota: number("quota"),
+            full: full("since").zip(full("until")).map(notice),
+            read_key: string("readKey").and_then(|key| Did::parse(key).ok()),
+            fund: balance.zip(number("daily")).map(fund),
+            plan: string("plan").and_then(Plan::parse),
+            over: over
+                .into_iter()
+                .flatten()
+                .filter_map(OverSpace::parse)
+                .collect(),
+            usage: payload.get("usage").and_then(SpaceUsage::parse),
+        })
+    }
+}
+
+impl SignedStatus {
+    /// Serializes the signed status as an HTTP response body.
+    pub fn to_json(&self) -> String {
+        let mut out = ObjectWriter::new();
+        out.add("payload", &*self.payload);
+        out.add("sig", base64url::encode(&self.signature));
+        out.finish()
+    }
+
+    /// Parses an HTTP response body without verifying it.
+    pub fn parse(text: &[u8]) -> Option<SignedStatus> {
+        SignedStatus::from_json(&json::from_slice(text, MAX_MESSAGE_DEPTH).ok()?)
+    }
+
+    /// Converts a JSON value without verifying it.
+    pub fn from_json(signed: &Value) -> Option<SignedStatus> {
+        let string = |name| signed.as_object()?.get(name)?.as_str();
+        Some(SignedStatus {
+            payload: string("payload")?.to_owned(),
+            signature: parse_signature(string("sig")?).ok()?,
+        })
+    }
+
+    /// Verifies that `host` issued this status for `subscription`, and returns it.
+    ///
+    /// # Errors
+    /// Returns the first check that failed.
+    pub fn verify(&self, host: &Did, subscription: &SubscriptionId) -> Result<Status, StatusError> {
+        let signed = signed_text(&self.payload);
+        if !host.public_key().verify(signed.as_bytes(), &self.signature) {
+            return Err(StatusError::Signature);
+        }
+        let status = Status::parse(&self.payload).ok_or(StatusError::Malformed)?;
+        if status.host != *host {
+            return Err(StatusError::WrongHost);
+        }
+        if status.subscription != *subscription {
+            return Err(StatusError::WrongSubscription);
+        }
+        Ok(status)
+    }
+}
+
+fn signed_text(payload: &str) -> String {
+    format!("{STATUS_LABEL}\n{payload}")
+}

@@ -1,0 +1,19 @@
+//! Integration tests for the `hosting` crate: protocol vectors, examples and property tests.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test")]
+
+mod attachments;
+mod billing;
+mod calls;
+mod carry_spaces;
+mod description;
+mod documents;
+mod line;
+mod migration;
+mod parsers;
+mod quota;
+mod reminders;
+mod retention;
+mod self_funded;
+mod subscriptions;
+mod vectors;

@@ -1,0 +1,272 @@
+//! Admitting and withholding spaces under a quota, and the dates of a notice (08 §17).
+
+use std::collections::BTreeMap;
+
+use minca_hosting::policy::{DEFAULT_QUOTA_BYTES, FreeTier, Policy};
+use minca_hosting::quota::PassState::{Hosted, Waiting, Withheld};
+use minca_hosting::quota::{
+    BlockingLimit, Limits, MAX_SPACES, PassState, QuotaReport, RequestedSpace,
+};
+use minca_hosting::review::{PassChange, Review, ReviewTime, Usage};
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::sweep::{idle_reprieve, renewed_idle_deadline};
+use minca_record::content_id::ContentId;
+use proptest::prelude::*;
+
+use testkit::accounts::{DAY, did, dummy_id};
+
+const TIER: FreeTier = FreeTier {
+    account_bytes: 100,
+    space_writers: 10,
+    space_bytes: 500,
+    window_days: 5,
+    grace_days: 3,
+    keep_days: 4,
+    idle_days: Some(9),
+};
+
+fn requested(n: u8, bytes: u64, state: PassState) -> RequestedSpace {
+    RequestedSpace {
+        bytes,
+        ..RequestedSpace::new(dummy_id(n), state)
+    }
+}
+
+fn limits(quota: Option<u64>) -> Limits {
+    Limits {
+        quota,
+        max_spaces: MAX_SPACES,
+        is_free_tier: false,
+        has_notice_ended: false,
+        now: 10,
+    }
+}
+
+fn after_notice() -> Limits {
+    Limits {
+        is_free_tier: true,
+        has_notice_ended: true,
+        ..limits(Some(100))
+    }
+}
+
+fn account(paid_until: u64, quota: Option<u64>) -> Subscription {
+    Subscription {
+        paid_until,
+        quota,
+        ..Subscription::new(SubscriptionId::Account(did("subscription")), 0)
+    }
+}
+
+#[test]
+fn full_subscription_keeps_hosted_spaces_and_queues_new_ones() {
+    let spaces = [requested(1, 60, Hosted), requested(2, 0, Waiting)];
+    let below = QuotaReport::evaluate(&limits(Some(100)), 39, &spaces);
+    assert_eq!(
+        (below.bytes, below.is_full, below.are_files_paused),
+        (99, false, false)
+    );
+    assert_eq!(below.hosted, [dummy_id(1), dummy_id(2)]);
+    for carry_space_bytes in [40, u64::MAX] {
+        let full = QuotaReport::evaluate(&limits(Some(100)), carry_space_bytes, &spaces);
+        assert!(full.is_full && full.are_files_paused && !full.needs_notice);
+        assert_eq!(full.hosted, [dummy_id(1)]);
+        assert_eq!(full.waiting, [(dummy_id(2), BlockingLimit::Bytes)]);
+    }
+    let without_a_quota = QuotaReport::evaluate(&limits(None), u64::MAX, &spaces);
+    assert_eq!(without_a_quota.hosted.len(), 2);
+}
+
+#[test]
+fn spaces_are_admitted_in_pass_order_until_the_quota_is_reached() {
+    let spaces = [
+        requested(3, 50, Waiting),
+        requested(1, 50, Waiting),
+        requested(2, 0, Waiting),
+    ];
+    let report = QuotaReport::evaluate(&limits(Some(100)), 0, &spaces);
+    assert_eq!(report.hosted, [dummy_id(3), dummy_id(1)]);
+    assert_eq!(report.waiting, [(dummy_id(2), BlockingLimit::Bytes)]);
+}
+
+#[test]
+fn the_plan_determines_the_quota_and_the_number_of_spaces() {
+    let policy = Policy {
+        free_tier: Some(TIER),
+        ..Policy::paid()
+    };
+    let space = |n: usize| RequestedSpace::new(ContentId::of(&n.to_be_bytes()), Waiting);
+    let spaces: Vec<RequestedSpace> = (0..=MAX_SPACES).map(space).collect();
+    for (subscription, quota, hosted) in [
+        (account(9, None), Some(100), 200),
+        (account(9, Some(7)), Some(7), 200),
+        (account(10, Some(7)), None, MAX_SPACES),
+    ] {
+        let limits = Limits::new(&[subscription], &policy, 10);
+        let report = QuotaReport::evaluate(&limits, 0, &spaces);
+        assert_eq!((report.quota, report.hosted.len()), (quota, hosted));
+        assert_eq!(
+            report.waiting[0],
+            (space(hosted).space, BlockingLimit::Spaces)
+        );
+        assert!(report.is_full && !report.are_files_paused);
+    }
+}
+
+#[test]
+fn self_funded_and_stopped_spaces_do_not_count() {
+    let space = |n, is_stopped, self_funded_until| RequestedSpace {
+        is_stopped,
+        self_funded_until,
+        ..requested(n, 90, Hosted)
+    };
+    let spaces = [space(1, true, 11), space(2, true, 10), space(3, false, 10)];
+    let report = QuotaReport::evaluate(&after_notice(), 10, &spaces);
+    assert_eq!((report.bytes, report.needs_notice), (100, false));
+    assert_eq!(report.withheld, [(dummy_id(2), BlockingLimit::FreeLine)]);
+    // The carry space alone is over the quota.
+    let report = QuotaReport::evaluate(&after_notice(), 101, &spaces);
+    assert_eq!(
+        (report.needs_notice, report.hosted),
+        (true, vec![dummy_id(1)])
+    );
+}
+
+#[test]
+fn a_waiting_space_counts_on_the_free_tier_but_displaces_no_hosted_one() {
+    let spaces = [requested(1, 80, Hosted), requested(2, 30, Waiting)];
+    let report = QuotaReport::evaluate(&after_notice(), 0, &spaces);
+    assert_eq!((report.bytes, report.needs_notice), (110, true));
+    assert_eq!(report.hosted, [dummy_id(1)]);
+}
+
+#[test]
+fn the_idle_period_follows_the_last_request_and_the_paid_plan() {
+    let idle_at = renewed_idle_deadline(0, 9 * DAY, 5).unwrap();
+    assert_eq!(renewed_idle_deadline(idle_at, 9 * DAY, 5 + DAY), None);
+    assert!(renewed_idle_deadline(idle_at, 9 * DAY, 6 + DAY) >= Some(6 + 10 * DAY));
+    let reprieve = |paid_until| idle_reprieve(&account(paid_until, None), 9, 100);
+    assert_eq!([90, 91, 500].map(reprieve), [None, Some(101), Some(110)]);
+}
+
+#[test]
+fn a_free_account_stores_files_up_to_the_larger_of_its_quota_and_the_default() {
+    for (quota, cap) in [(100, DEFAULT_QUOTA_BYTES), (1 << 40, 1 << 40)] {
+        let limits = Limits {
+            is_free_tier: true,
+            ..limits(Some(quota))
+        };
+        let is_paused = |bytes| QuotaReport::evaluate(&limits, bytes, &[]).are_files_paused;
+        assert_eq!([cap - 1, cap].map(is_paused), [false, true]);
+    }
+}
+
+#[test]
+fn retention_starts_when_the_own_subscription_stops_serving() {
+    let changes = |state, served_until| {
+        let space = RequestedSpace {
+            is_stopped: true,
+            ..requested(1, 7, state)
+        };
+        let usage = Usage {
+            passed: vec![space],
+            ..Usage::default()
+        };
+        let served_until = BTreeMap::from([(space.space, served_until)]);
+        let time = ReviewTime {
+            trusted: 10,
+            latest: 10,
+        };
+        Review::decide(&usage, &after_notice(), Some(TIER), &served_until, time).changes
+    };
+    let kept_from = |start| {
+        let keep_until = start + 4 * DAY;
+        [(
+            dummy_id(1),
+            PassChange::Withhold {
+                bytes: 7,
+                keep_until,
+            },
+        )]
+    };
+    assert_eq!(changes(Hosted, 5), kept_from(10));
+    assert_eq!(changes(Hosted, 50), kept_from(50));
+    let withheld = Withheld {
+        keep_until: Some(50 + 4 * DAY),
+    };
+    assert_eq!(changes(withheld, 51), kept_from(51));
+    assert_eq!(changes(withheld, 50), []);
+}
+
+proptest! {
+    /// Each step resizes a space, pays or stops paying, changes the settings, and lets time pass.
+    /// The host's trusted time lags by `lag`, and it reviews only when it asked to or after a change.
+    #[test]
+    fn no_space_is_withheld_or_released_before_its_stated_date(
+        steps in proptest::collection::vec(
+            (0..4usize, 0..90u64, proptest::bool::weighted(0.2), 1..6u64, 1..240u64),
+            1..30,
+        ),
+        lag in 0..DAY,
+    ) {
+        let passed = (0..4).map(|n| requested(n, 0, Hosted)).collect();
+        let mut usage = Usage { passed, ..Usage::default() };
+        let (mut now, mut clears_at, mut over_until) = (DAY, 0, 0);
+        for (index, bytes, is_paid, days, hours) in steps {
+            usage.passed[index].bytes = bytes;
+            let tier = FreeTier { grace_days: days, keep_days: days, ..TIER };
+            let total: u64 = usage.passed.iter().map(|space| space.bytes).sum();
+            let is_over = !is_paid && total > 100;
+            let (end, mut due) = (now + hours * 3_600, Some(now));
+            while now < end {
+                let time = ReviewTime { trusted: now - lag, latest: now };
+                if due.is_some_and(|due| due <= now) {
+                    let limits = Limits { quota: (!is_paid).then_some(100), now, ..after_notice() };
+                    let review = Review::decide(&usage, &limits, Some(tier), &BTreeMap::new(), time);
+                    prop_assert_eq!(review.notice.is_some(), is_over);
+                    if let Some((notice, at)) = review.notice {
+                        let new = (now, now + days * DAY);
+                        let expected = usage.notice.map_or(new, |old| (old.since, old.until));
+                        prop_assert_eq!((notice.since, notice.until), expected);
+                        (usage.notice, clears_at) = (Some(notice), at);
+                    }
+                    for (id, change) in review.changes {
+                        let space = usage.passed.iter_mut().find(|space| space.space == id).unwrap();
+                        space.state = match (change, space.state) {
+                            (PassChange::Withhold { keep_until, .. }, Hosted) => {
+                                prop_assert_eq!(keep_until, now + days * DAY);
+                                Withheld { keep_until: Some(keep_until) }
+                            }
+                            (PassChange::Release, Withheld { keep_until: Some(at) }) => {
+                                prop_assert!(at <= time.trusted);
+                                Withheld { keep_until: None }
+                            }
+                            (PassChange::Resume, Withheld { .. }) => Hosted,
+                            other => panic!("{other:?}"),
+                        };
+                    }
+                    due = review.next_at;
+                }
+                if is_over {
+                    over_until = now + 3_600;
+                }
+                if clears_at <= now && usage.notice.take().is_some() {
+                    prop_assert!(now >= over_until + TIER.window_days * DAY);
+                }
+                // The naive model: keep the smallest spaces that fit.
+                let is_enforced = is_over && usage.notice.unwrap().until <= time.trusted;
+                let mut by_size = usage.passed.clone();
+                by_size.sort_by_key(|space| (space.bytes, space.space));
+                let mut sum = 0;
+                for space in by_size {
+                    sum += space.bytes;
+                    prop_assert_eq!(space.state == Hosted, !is_enforced || sum <= 100);
+                    if let Withheld { keep_until: Some(at) } = space.state {
+                        prop_assert!(at > time.trusted);
+                    }
+                }
+                now += 3_600;
+            }
+        }
+    }
+}
