@@ -1,5 +1,7 @@
 //! Schema migration and the compatibility check.
 
+use std::sync::LazyLock;
+
 use sqlx::migrate::{MigrateError, Migrator};
 use sqlx::{Connection, PgConnection};
 
@@ -9,7 +11,7 @@ use super::{OpenError, PostgresOptions};
 use crate::error::{StoreError, StoreResult, corrupt};
 use crate::sql::schema;
 
-static MIGRATIONS: Migrator = sqlx::migrate!("../../../migrations/postgres");
+static MIGRATIONS: LazyLock<Migrator> = LazyLock::new(|| schema::migrator(schema::POSTGRES));
 
 /// The default number of shards. It exceeds the expected number of workers, so that shards can be
 /// spread evenly.

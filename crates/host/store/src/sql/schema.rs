@@ -1,6 +1,8 @@
-//! The range of schema versions that a program accepts (CONTRIBUTING.md, "Migrations").
+//! The embedded migrations, and the range of schema versions that a program accepts
+//! (CONTRIBUTING.md, "Migrations").
 
-use sqlx::migrate::{MigrateError, Migrator};
+use sqlx::SqlStr;
+use sqlx::migrate::{MigrateError, Migration, MigrationType, Migrator};
 
 use crate::error::{StoreError, corrupt, unavailable};
 
@@ -8,6 +10,27 @@ use crate::error::{StoreError, corrupt, unavailable};
 pub(crate) const IS_COMPATIBLE: &str = "SELECT NOT EXISTS (
     SELECT 1 FROM _sqlx_migrations m LEFT JOIN schema_compatibility c ON c.version = m.version
     WHERE m.version > $1 AND coalesce(c.oldest_program, m.version) > $1)";
+
+/// The files of one folder in `migrations/`, as version, description and SQL.
+pub(crate) type MigrationFiles = &'static [(i64, &'static str, &'static str)];
+
+// Defines `POSTGRES` and `SQLITE`, both `MigrationFiles`.
+include!(concat!(env!("OUT_DIR"), "/migrations.rs"));
+
+/// A migrator that applies each of `files` in its own transaction.
+pub(crate) fn migrator(files: MigrationFiles) -> Migrator {
+    let migrations = files.iter().map(|&(version, description, sql)| {
+        let sql = SqlStr::from_static(sql);
+        Migration::new(
+            version,
+            description.into(),
+            MigrationType::Simple,
+            sql,
+            false,
+        )
+    });
+    Migrator::with_migrations(migrations.collect())
+}
 
 /// The last migration of this program.
 pub(crate) fn latest(migrator: &Migrator) -> i64 {

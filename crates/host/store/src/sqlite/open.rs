@@ -4,6 +4,7 @@ use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use minca_sync::run::MAX_RUN_ITEMS;
@@ -17,7 +18,7 @@ use crate::error::{StoreError, StoreResult};
 use crate::folder::create_folder;
 use crate::sql::{SqlStore, schema};
 
-static MIGRATIONS: Migrator = sqlx::migrate!("../../../migrations/sqlite");
+static MIGRATIONS: LazyLock<Migrator> = LazyLock::new(|| schema::migrator(schema::SQLITE));
 
 /// Name of the lock file in the data folder.
 pub const LOCK_FILE: &str = "holdfast.lock";

@@ -273,7 +273,8 @@ async fn a_reader_streams_a_consistent_snapshot() {
 async fn an_incompatible_migration_is_refused_while_a_worker_holds_a_lease() {
     let server = Server::start();
     let mut session = SqlSession::connect(&server).await;
-    let migrations = sqlx::migrate!("../../../migrations/postgres");
+    let folder = std::path::Path::new("../../../migrations/postgres");
+    let migrations = sqlx::migrate::Migrator::new(folder).await.unwrap();
     // The initial migrations declare no compatibility.
     migrations.run_to(4, &mut session.0).await.unwrap();
     server.run_sql("INSERT INTO leases (shard, term, expires_at) VALUES (0, 1, 'infinity')");
