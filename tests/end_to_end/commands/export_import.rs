@@ -10,7 +10,7 @@ use holdfast::storage::recovery;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use store::postgres::{PostgresOptions, migrate};
-use store::{PostgresReader, SpaceReader, SqliteReader, Store, VersionStore};
+use store::{PostgresReader, SpaceReader, SqliteReader};
 use testkit::postgres_server::Server;
 
 use crate::support::{

@@ -167,12 +167,7 @@ async fn an_unreachable_host_is_not_mistaken_for_a_stopped_one() {
         .await
         .unwrap()
         .into_store();
-    assert!(
-        store::ControlStore::pause_state(&store)
-            .await
-            .unwrap()
-            .is_paused
-    );
+    assert!(store::Store::pause_state(&store).await.unwrap().is_paused);
     host.kill();
     assert!(
         run_holdfast(folder, &["bucket", "resume"])

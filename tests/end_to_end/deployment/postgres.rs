@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use minca_record::constitution::Visibility;
 use store::postgres::PostgresOptions;
-use store::{AcquireOutcome, ClusterStore, Holder, Shard, SqlStore};
+use store::{AcquireOutcome, Holder, Shard, Store};
 use testkit::postgres_server::Server;
 
 use crate::support::{
@@ -121,7 +121,7 @@ async fn a_host_is_ready_while_its_predecessor_holds_every_shard() {
     kit.host_space(&space).await;
     kit.stop().await;
     let hour = Duration::from_secs(3_600);
-    let store = SqlStore::open_postgres(&PostgresOptions::new(&url, 2, hour).unwrap())
+    let store = Store::open_postgres(&PostgresOptions::new(&url, 2, hour).unwrap())
         .await
         .unwrap();
     let taken = store.acquire_lease(Shard(0), Holder([1; 16]), hour).await;

@@ -8,7 +8,7 @@ use minca_client::replica::Replica;
 use minca_client::storage::files::DiskFileStore;
 use minca_record::constitution::Visibility;
 use minca_record::files::MAX_FILE_SIZE;
-use store::{FileStore, SqliteReader, Store};
+use store::SqliteReader;
 use testkit::{eventually, eventually_eq};
 
 use crate::support::{

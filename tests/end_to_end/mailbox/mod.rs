@@ -143,7 +143,7 @@ async fn watchers_get_mail_from_another_front_end_on_postgres() {
     let mut watcher = Client::connect(&hosts[1], 2).await;
     watcher.watch(&topic(3)).await;
     let options = store::postgres::PostgresOptions::new(&server.url(), 1, WAIT).unwrap();
-    let database = store::SqlStore::open_postgres(&options).await.unwrap();
+    let database = store::Store::open_postgres(&options).await.unwrap();
     for number in 0..40 {
         let post = minca_sync::relay::Post {
             topic: topic(3),
@@ -155,8 +155,7 @@ async fn watchers_get_mail_from_another_front_end_on_postgres() {
             source: number.into(),
             ttl: 3600,
         };
-        let stored =
-            store::MailboxStore::store_mail(&database, &mail, 1 << 20, clock::unix_seconds());
+        let stored = store::Store::store_mail(&database, &mail, 1 << 20, clock::unix_seconds());
         stored.await.unwrap().unwrap();
     }
     for number in 0..40 {

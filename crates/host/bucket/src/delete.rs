@@ -20,12 +20,12 @@ const DELETE_BATCH_SIZE: usize = 1_000;
 /// Bounds the list-and-delete loops, because a stale listing keeps returning deleted objects.
 const MAX_LISTINGS: usize = 3;
 
-/// Deletes all data of a space for which [`store::SpaceStore::begin_deleting`] was called. Safe to
+/// Deletes all data of a space for which [`store::Store::begin_deleting`] was called. Safe to
 /// retry after an interruption at any point. `now` is in Unix seconds.
 ///
 /// Returns false if the space was already deleted or is hosted again.
 pub async fn delete_space(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,
@@ -90,7 +90,7 @@ pub async fn delete_space(
 }
 
 async fn delete_segments(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,

@@ -12,9 +12,9 @@ use minca_record::content_id::ContentId;
 use tokio::sync::RwLockReadGuard;
 use tokio::time::{sleep, timeout};
 
+use crate::Store;
 use crate::error::{StoreError, StoreResult};
 use crate::model::{FlushStatus, HostedSpace, NewSpace, Scope, Topic};
-use crate::traits::Store;
 
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -47,14 +47,14 @@ pub enum ControlError {
 /// them.
 #[derive(Clone)]
 pub struct Control {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     apply_timeout: Duration,
 }
 
 impl Control {
     /// A handle that waits up to 10 s for a change to a space, and 4 minutes for a flush or a
     /// pause.
-    pub fn new(store: Arc<dyn Store>) -> Control {
+    pub fn new(store: Arc<Store>) -> Control {
         Control {
             store,
             apply_timeout: APPLY_TIMEOUT,

@@ -4,6 +4,10 @@
 /// The result of a store operation.
 pub type StoreResult<T> = Result<T, StoreError>;
 
+/// A store operation in progress. It is boxed so that its code is generated once, in this crate,
+/// and not in every crate that awaits it.
+pub type StoreFuture<'a, T> = futures::future::BoxFuture<'a, StoreResult<T>>;
+
 /// The failure of a store operation.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
@@ -41,7 +45,7 @@ pub enum BatchError {
     /// The space is not hosted.
     #[error("the space is not hosted here")]
     NotHosted,
-    /// [`try_commit`](crate::VersionStore::try_commit) could not lock the space's row, because
+    /// [`try_commit`](crate::Store::try_commit) could not lock the space's row, because
     /// another transaction holds it or there is none.
     #[error("the space is locked by another transaction")]
     Busy,

@@ -4,9 +4,9 @@ use minca_hosting::policy::Policy;
 use minca_hosting::quota::{Limits, QuotaReport};
 use minca_record::content_id::ContentId;
 
+use crate::Store;
 use crate::error::StoreResult;
 use crate::model::Usage;
-use crate::traits::HostingStore;
 
 /// The usage and quota state of a carry space at `now`, in seconds since 1970. A self-funded space
 /// is identified by its synthetic carry space id.
@@ -14,7 +14,7 @@ use crate::traits::HostingStore;
 /// # Errors
 /// If the store fails.
 pub async fn quota_usage(
-    store: &dyn HostingStore,
+    store: &Store,
     policy: &Policy,
     carry_space: &ContentId,
     now: u64,
@@ -32,7 +32,7 @@ pub async fn quota_usage(
 /// # Errors
 /// If the store fails.
 pub async fn remaining_quota(
-    store: &dyn HostingStore,
+    store: &Store,
     policy: &Policy,
     space: &ContentId,
     now: u64,

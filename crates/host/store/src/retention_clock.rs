@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use minca_hosting::sweep::MAX_CLOCK_SKEW_SECONDS;
 use tokio::sync::Mutex;
 
+use crate::Store;
 use crate::codec::to_integer;
 use crate::error::StoreResult;
 use crate::model::ClockState;
-use crate::traits::{ClockStore, HostingStore};
 
 /// How long pending passes can delay deletions, in seconds. Passes are applied in order, so those
 /// pending after that are newer. Without a bound, one busy account could block all deletions.
@@ -101,7 +101,7 @@ impl ClockStatus {
 ///
 /// # Errors
 /// If the store fails.
-pub async fn check_clock(store: &dyn ClockStore, host_now: u64) -> StoreResult<ClockStatus> {
+pub async fn check_clock(store: &Store, host_now: u64) -> StoreResult<ClockStatus> {
     let (state, database_now) = store.read_clock().await?;
     Ok(ClockStatus::new(state, host_now, database_now, 0))
 }
@@ -128,7 +128,7 @@ impl UptimeCount {
 
 /// One process's handle on the retention clock.
 pub struct RetentionClock {
-    store: Arc<dyn ClockStore>,
+    store: Arc<Store>,
     system_clock: fn() -> u64,
     started: Instant,
     previous: Mutex<Option<(ClockStatus, UptimeCount)>>,
@@ -140,7 +140,7 @@ impl RetentionClock {
     pub const TICK: Duration = Duration::from_secs(30);
 
     /// `system_clock` returns seconds since 1970.
-    pub fn new(store: Arc<dyn ClockStore>, system_clock: fn() -> u64) -> RetentionClock {
+    pub fn new(store: Arc<Store>, system_clock: fn() -> u64) -> RetentionClock {
         RetentionClock {
             store,
             system_clock,
@@ -201,7 +201,7 @@ impl RetentionClock {
 ///
 /// # Errors
 /// If the store fails.
-pub async fn are_references_known(store: &dyn HostingStore, now: u64) -> StoreResult<bool> {
+pub async fn are_references_known(store: &Store, now: u64) -> StoreResult<bool> {
     let is_restored = store.is_restore_complete().await?;
     let has_backlog = is_restored && !store.are_references_current().await?;
     let since = store.track_pass_backlog(has_backlog.then_some(now)).await?;

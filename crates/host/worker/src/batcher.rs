@@ -54,7 +54,7 @@ pub(crate) enum Cost {
 /// A handle to the lanes.
 #[derive(Clone)]
 pub(crate) struct Batcher {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     express: mpsc::Sender<Command>,
     bulk: Vec<mpsc::Sender<Command>>,
     queued: QueuedCommits,
@@ -147,7 +147,7 @@ impl Batcher {
     /// Starts `lanes` tasks, at least two. They end once all handles are dropped and their queues
     /// are empty.
     pub(crate) fn start(
-        store: &Arc<dyn Store>,
+        store: &Arc<Store>,
         leases: &LeaseWatch,
         flush_queue: &Arc<FlushQueue>,
         lanes: usize,
@@ -297,7 +297,7 @@ async fn submit<T>(
 /// Replies are ignored if the engine was dropped: it reloads its state when the space reopens.
 struct Lane {
     is_express: bool,
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     leases: LeaseWatch,
     flush_queue: Arc<FlushQueue>,
     group_size: Histogram,

@@ -42,13 +42,13 @@ pub enum StartError {
 /// A worker's database handles.
 pub struct Stores {
     /// Spaces and their versions.
-    pub spaces: Arc<dyn Store>,
+    pub spaces: Arc<Store>,
     /// `None` if the host does not offer subscriptions.
     pub hosting: Option<Hosting>,
 }
 
-impl From<Arc<dyn Store>> for Stores {
-    fn from(spaces: Arc<dyn Store>) -> Stores {
+impl From<Arc<Store>> for Stores {
+    fn from(spaces: Arc<Store>) -> Stores {
         Stores {
             spaces,
             hosting: None,
@@ -120,7 +120,7 @@ impl Worker {
         let middleware = Arc::new(MonitorMiddleware(monitor.clone()));
         let store = stores.spaces.with_middleware(middleware);
         metrics.total_shards.set(store.shards().into());
-        let retention = Arc::new(RetentionClock::new(store.clone() as _, unix_seconds));
+        let retention = Arc::new(RetentionClock::new(store.clone(), unix_seconds));
         // Read the clock before any retention deadline is computed.
         retention.read().await?;
         let pause = Arc::new(Pause::load(store.clone(), metrics.paused.clone()).await?);

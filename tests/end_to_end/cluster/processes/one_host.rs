@@ -11,8 +11,8 @@ use minca_client::identity::randomness::SystemRandomness;
 use minca_client::replica::Replica;
 use minca_client::space::Space;
 use minca_record::constitution::Visibility;
+use store::Store;
 use store::postgres::PostgresOptions;
-use store::{ClusterStore, SpaceStore, SqlStore};
 use testkit::cluster::{Cluster, Node, Role};
 
 use crate::cluster::device::Device;
@@ -61,7 +61,7 @@ async fn scenario() {
     cluster.start_all(&nodes).await;
     cluster.until_balanced().await;
     let options = PostgresOptions::new(&cluster.postgres().url(), 4, Duration::from_secs(60));
-    let store = SqlStore::open_postgres(&options.unwrap()).await.unwrap();
+    let store = Store::open_postgres(&options.unwrap()).await.unwrap();
     let [a, b, workers @ ..] = nodes;
     let admin = async |command: &str| cluster.run(a, command).await;
 

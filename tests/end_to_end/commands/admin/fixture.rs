@@ -8,8 +8,8 @@ use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use store::{
-    AcquireOutcome, ChangedPass, ClusterStore, Holder, NewSpace, PassStore, PassTarget, SpaceStore,
-    SqlStore, Store, SubscriptionChange, SubscriptionStore, WriteOutcome,
+    AcquireOutcome, ChangedPass, Holder, NewSpace, PassTarget, Store, SubscriptionChange,
+    WriteOutcome,
 };
 
 use crate::support::{Kit, new_account_with_space};
@@ -41,7 +41,7 @@ async fn start(flags: &[&str]) -> SubscribedHost {
     let mut kit = Kit::start_with(flags).await;
     kit.stop().await;
     let [carry_space, hosted, waiting] = [(); 3].map(|()| new_space());
-    let store = SqlStore::open_sqlite(&kit.config().data).await.unwrap();
+    let store = Store::open_sqlite(&kit.config().data).await.unwrap();
     attach(&store, &carry_space).await;
     write_passes(&store, &carry_space, [(&hosted, false), (&waiting, true)]).await;
     store.close().await;
@@ -65,7 +65,7 @@ fn new_space() -> NewSpace {
     space_file::parse(&space.constitution_json().canonical(), None).unwrap()
 }
 
-async fn attach(store: &SqlStore, carry_space: &NewSpace) {
+async fn attach(store: &Store, carry_space: &NewSpace) {
     let id = SubscriptionId::parse(SUBSCRIPTION).unwrap();
     let subscription = Subscription {
         paid_until: 4_000_000_000,
@@ -87,7 +87,7 @@ async fn attach(store: &SqlStore, carry_space: &NewSpace) {
 }
 
 /// Writes a pass for each space. The flag marks it as waiting for quota.
-async fn write_passes(store: &SqlStore, carry_space: &NewSpace, spaces: [(&NewSpace, bool); 2]) {
+async fn write_passes(store: &Store, carry_space: &NewSpace, spaces: [(&NewSpace, bool); 2]) {
     let shard = store.shard_of(&carry_space.space);
     let lease = store.acquire_lease(shard, Holder([7; 16]), Duration::from_secs(60));
     let AcquireOutcome::Acquired(lease) = lease.await.unwrap() else {

@@ -21,9 +21,7 @@ use minca_record::did::Did;
 use minca_record::file_name::encode_file_name;
 use minca_record::version::Version;
 use store::postgres::PostgresOptions;
-use store::{
-    ClusterStore, Shard, SpaceStore, SqlStore, SubscriptionChange, SubscriptionStore, WriteOutcome,
-};
+use store::{Shard, Store, SubscriptionChange, WriteOutcome};
 use tempfile::TempDir;
 use testkit::eventually;
 use testkit::postgres_server::Server;
@@ -45,7 +43,7 @@ const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The state shared by the host's processes.
 struct Deployment {
-    store: SqlStore,
+    store: Store,
     server: Server,
     folder: TempDir,
     first_shard: Cell<u32>,
@@ -58,7 +56,7 @@ impl Deployment {
         let lease = Duration::from_secs(LEASE_SECONDS.into());
         let options = PostgresOptions::new(&server.url(), 2, lease).unwrap();
         Deployment {
-            store: SqlStore::open_postgres(&options).await.unwrap(),
+            store: Store::open_postgres(&options).await.unwrap(),
             server,
             first_shard: Cell::new(0),
             folder: tempfile::tempdir().unwrap(),

@@ -3,7 +3,6 @@
 use minca_client::client::{Connection, Options};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::derive::identity_key;
-use store::SubscriptionStore;
 
 use super::{
     Deployment, LEASE_SECONDS, connect, host_did, push_until_stored, send, sync_new_device, until,

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::future::try_join_all;
 use minca_record::hash::sha256;
 use minca_record::hex;
-use store::{RecoveryStore, Watermark};
+use store::{Store, Watermark};
 use tokio::sync::Mutex;
 
 use super::{Bucket, ReadOutcome};
@@ -26,7 +26,7 @@ const MAX_SLOT_BYTES: u64 = 128;
 /// Writes the checkpoints of one process. Concurrent changes share a checkpoint, as in a group
 /// commit.
 pub(super) struct Checkpointer {
-    store: Arc<dyn RecoveryStore>,
+    store: Arc<Store>,
     is_shared: bool,
     requests: AtomicU64,
     /// The number of requests that the last attempt covered, and its result.
@@ -40,7 +40,7 @@ impl fmt::Debug for Checkpointer {
 }
 
 impl Checkpointer {
-    pub(super) fn new(store: Arc<dyn RecoveryStore>, is_shared: bool) -> Checkpointer {
+    pub(super) fn new(store: Arc<Store>, is_shared: bool) -> Checkpointer {
         Checkpointer {
             store,
             is_shared,
@@ -129,7 +129,7 @@ impl CheckpointStatus {
     ///
     /// # Errors
     /// The store failed.
-    pub async fn begin_recovery(&self, store: &dyn RecoveryStore) -> Result<(), BackupError> {
+    pub async fn begin_recovery(&self, store: &Store) -> Result<(), BackupError> {
         if !self.watermark.is_recovering {
             let latest = self.slots.iter().flatten().copied().max().unwrap_or(0);
             store.begin_recovery(self.watermark.epoch, latest).await?;
@@ -154,10 +154,7 @@ impl Bucket {
     ///
     /// # Errors
     /// The store or the bucket failed.
-    pub async fn checkpoint_status(
-        &self,
-        store: &dyn RecoveryStore,
-    ) -> Result<CheckpointStatus, BackupError> {
+    pub async fn checkpoint_status(&self, store: &Store) -> Result<CheckpointStatus, BackupError> {
         // Writers update the database before the bucket, so read in the opposite order.
         let slots = try_join_all((0..SLOTS).map(|slot| self.read_slot(slot))).await?;
         let watermark = store.watermark().await?;

@@ -13,7 +13,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::{Path, PathPart};
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
-use store::RecoveryStore;
+use store::Store;
 
 use crate::backend::remote::{OpenError, RemoteBucket};
 use crate::backend::{BucketMetrics, FolderStore, InstrumentedBackend, ObjectBackend};
@@ -67,7 +67,7 @@ impl Bucket {
     /// The rollback detector of `store` must be armed. Set `is_shared` if other processes write to
     /// the same database.
     #[must_use]
-    pub fn with_checkpoints(mut self, store: Arc<dyn RecoveryStore>, is_shared: bool) -> Self {
+    pub fn with_checkpoints(mut self, store: Arc<Store>, is_shared: bool) -> Self {
         self.checkpointer = Some(Arc::new(Checkpointer::new(store, is_shared)));
         self
     }

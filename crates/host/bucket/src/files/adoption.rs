@@ -28,7 +28,7 @@ const CONCURRENT_LIST_READS: usize = 8;
 /// # Errors
 /// The store or the bucket failed, or the lease has expired. A retry resumes the work.
 pub async fn adopt_files(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,
@@ -53,7 +53,7 @@ pub async fn adopt_files(
 /// fetched again. This covers files recorded as stored that have since been deleted, and files
 /// recorded as being deleted that may have been uploaded again.
 async fn reset_stale_files(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,
@@ -88,7 +88,7 @@ async fn reset_stale_files(
 
 /// The listed files that have a valid chunk list but that the store still plans to fetch.
 pub(crate) async fn unrecorded_files(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     space: &ContentId,
     listed: &[ListedFile],
@@ -122,7 +122,7 @@ pub(crate) async fn unrecorded_files(
 
 /// The store writers that have complete or partly uploaded files of a space.
 pub(crate) async fn writers_with_files(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     space: &ContentId,
 ) -> Result<HashSet<WriterId>, BackupError> {
@@ -144,7 +144,7 @@ pub(crate) async fn writers_with_files(
 
 /// The ids of files that are referenced but not yet stored.
 pub(crate) async fn pending_file_ids(
-    store: &dyn Store,
+    store: &Store,
     space: &ContentId,
 ) -> Result<HashSet<FileId>, StoreError> {
     let mut ids = HashSet::new();
@@ -156,7 +156,7 @@ pub(crate) async fn pending_file_ids(
 }
 
 async fn for_each_pending_file(
-    store: &dyn Store,
+    store: &Store,
     space: &ContentId,
     mut visit: impl FnMut(&PendingFile),
 ) -> Result<(), StoreError> {

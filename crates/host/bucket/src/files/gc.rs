@@ -17,7 +17,7 @@ const DELETE_BATCH_SIZE: usize = 500;
 /// # Errors
 /// The store or the bucket failed, or the lease has expired.
 pub async fn delete_dropped_files(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,

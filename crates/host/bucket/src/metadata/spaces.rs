@@ -131,7 +131,7 @@ impl SpaceMetadata {
 /// marks the backup as done. Keeps a document with a later revision, because the database may have
 /// been rolled back.
 pub async fn back_up_metadata(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     pending: &PendingMetadata,

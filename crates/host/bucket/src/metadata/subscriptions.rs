@@ -11,7 +11,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use minca_hosting::document::{self, BucketSecret, SUBSCRIPTIONS_PREFIX, document_name, merge};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use store::{StoreError, SubscriptionStore};
+use store::{Store, StoreError};
 
 use super::stop_after_fatal_error;
 use crate::client::{Bucket, DeletionKind, ReadOutcome};
@@ -49,7 +49,7 @@ impl SubscriptionBackup {
     pub async fn merge_into(
         &self,
         row: &Subscription,
-        store: &dyn SubscriptionStore,
+        store: &Store,
     ) -> Result<Option<Subscription>, StoreError> {
         Ok(match self {
             Self::Present(backup) => {
@@ -82,7 +82,7 @@ impl SubscriptionBackup {
 /// # Errors
 /// The store or the bucket failed. The backup stays pending.
 pub async fn back_up_subscription(
-    store: &dyn SubscriptionStore,
+    store: &Store,
     bucket: &Bucket,
     secret: &BucketSecret,
     nonce: [u8; 12],
@@ -114,7 +114,7 @@ pub async fn back_up_subscription(
 /// # Errors
 /// The store or the bucket failed. The deletion stays pending.
 pub async fn delete_subscription_backup(
-    store: &dyn SubscriptionStore,
+    store: &Store,
     bucket: &Bucket,
     secret: &BucketSecret,
     id: &SubscriptionId,

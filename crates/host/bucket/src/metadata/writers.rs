@@ -24,7 +24,7 @@ use crate::keys::{self, WriterId};
 /// # Errors
 /// The store or the bucket failed, or the lease has expired.
 pub async fn store_writer(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,
@@ -37,7 +37,7 @@ pub async fn store_writer(
 
 /// Like [`store_writer`], but also returns the writer's segment counter.
 pub(crate) async fn ensure_marked_writer(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,
@@ -56,7 +56,7 @@ pub(crate) async fn ensure_marked_writer(
 /// in the store whose marker is not listed. Values are the marker times in Unix seconds, or `now`
 /// for an unlisted marker.
 pub async fn own_writers(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     space: &ContentId,
     now: u64,

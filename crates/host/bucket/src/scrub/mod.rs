@@ -31,7 +31,7 @@ pub use report::{
 /// The context that all phases of a scrub share.
 #[derive(Clone, Copy)]
 struct Scrubber<'a> {
-    store: &'a dyn Store,
+    store: &'a Store,
     bucket: &'a Bucket,
     space: &'a ContentId,
     throttle: ScrubThrottle,
@@ -47,7 +47,7 @@ struct Scrubber<'a> {
 /// # Errors
 /// The store or the bucket failed, or the database as a whole is corrupt.
 pub async fn scrub_space(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     space: &ContentId,
     throttle: ScrubThrottle,
@@ -80,7 +80,7 @@ pub async fn scrub_space(
 /// # Errors
 /// See [`scrub_space`].
 pub async fn scrub_files_only(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     space: &ContentId,
     throttle: ScrubThrottle,

@@ -48,7 +48,7 @@ pub struct RepairReport {
     reason = "takes the arguments of `flush_space` plus the report"
 )]
 pub async fn repair_space(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,
@@ -135,7 +135,7 @@ pub async fn repair_space(
 
 /// Writes provisional metadata, which the host later replaces with the correct revision.
 async fn rewrite_metadata(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,
@@ -158,7 +158,7 @@ async fn rewrite_metadata(
 /// Queues the versions that the bucket lacks for a flush, and drops the rows of the faulty segments
 /// that this flush replaces. Returns those segments.
 async fn requeue_faulty_segments(
-    store: &dyn Store,
+    store: &Store,
     lease: &Lease,
     space: &ContentId,
     report: &ScrubReport,
@@ -193,7 +193,7 @@ async fn requeue_faulty_segments(
 /// # Errors
 /// The store or the bucket failed, or the lease has expired. A retry resumes the work.
 pub async fn repair_files(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,
@@ -223,7 +223,7 @@ pub async fn repair_files(
 
 /// Rewrites the chunk list of an intact file, and marks any other file as lost.
 async fn repair_stored_file(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,

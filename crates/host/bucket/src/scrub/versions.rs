@@ -108,7 +108,7 @@ impl Scrubber<'_> {
 
 /// Loads a space's recorded totals and segments.
 async fn load_state(
-    store: &dyn Store,
+    store: &Store,
     space: &ContentId,
 ) -> Result<Option<(SpaceCounters, Vec<SegmentRow>)>, StoreError> {
     let Some(mut counters) = store.space_counters(space).await? else {

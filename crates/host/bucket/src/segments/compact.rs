@@ -67,7 +67,7 @@ impl Compaction {
     /// Segments that an earlier lease term wrote but failed to record are included, unless they
     /// contain data that the store lacks, because the database may have been rolled back.
     pub async fn plan(
-        store: &dyn Store,
+        store: &Store,
         bucket: &Bucket,
         lease: &Lease,
         space: &ContentId,
@@ -135,7 +135,7 @@ impl Compaction {
     /// in Unix seconds.
     pub async fn step(
         &mut self,
-        store: &dyn Store,
+        store: &Store,
         bucket: &Bucket,
         new_writer_id: WriterId,
         now: u64,
@@ -230,7 +230,7 @@ fn split_into_steps(segments: Vec<SegmentRow>, max_step_bytes: u64) -> Vec<Vec<S
 
 /// Packs the stored form of the versions in `old` into new segments.
 async fn repack(
-    store: &dyn Store,
+    store: &Store,
     space: &ContentId,
     old: &[SegmentRow],
     segment_bytes: usize,

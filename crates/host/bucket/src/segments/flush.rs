@@ -35,7 +35,7 @@ pub struct FlushStats {
 /// The retry reuses the name if the versions and the term are unchanged. Otherwise it creates a
 /// harmless duplicate, which compaction removes.
 pub async fn flush_space(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,
@@ -79,7 +79,7 @@ fn first_segment(versions: &[StoredVersion], segment_bytes: usize) -> Option<Pac
 /// Until the row is recorded, the segment is queued for deletion in the store. Otherwise the object
 /// could leak if the PUT takes effect but reports a failure and listings lag.
 pub(super) async fn upload_segment(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,

@@ -30,7 +30,7 @@ pub struct UnrecordedSegments {
 /// # Errors
 /// The store or the bucket failed.
 pub async fn unrecorded_segments(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     space: &ContentId,
 ) -> Result<UnrecordedSegments, BackupError> {
@@ -68,7 +68,7 @@ pub(super) enum UnrecordedSegment {
 }
 
 pub(super) async fn classify_unrecorded(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     space: &ContentId,
     segment: &ListedSegment,
@@ -127,7 +127,7 @@ pub(super) async fn classify_unrecorded(
 /// # Errors
 /// The store failed.
 pub async fn schedule_restore(
-    store: &dyn Store,
+    store: &Store,
     lease: &Lease,
     space: &ContentId,
 ) -> Result<(), StoreError> {
@@ -160,7 +160,7 @@ pub async fn schedule_restore(
 /// # Errors
 /// The store or the bucket failed.
 pub async fn forget_missing_segments(
-    store: &dyn Store,
+    store: &Store,
     bucket: &Bucket,
     lease: &Lease,
     space: &ContentId,

@@ -7,20 +7,18 @@ use bucket::{Bucket, BucketError};
 use futures::future::try_join_all;
 use minca_record::content_id::ContentId;
 use object_store::memory::InMemory;
+use store::Store;
 use store::postgres::{PostgresOptions, migrate};
-use store::{RecoveryStore, SqlStore};
 use testkit::eventually;
 use testkit::flaky_bucket::FlakyBucket;
 use testkit::postgres_server::Server;
 
-async fn process(server: &Server, bucket: &Bucket) -> (Arc<SqlStore>, Bucket) {
+async fn process(server: &Server, bucket: &Bucket) -> (Arc<Store>, Bucket) {
     let options = PostgresOptions::new(&server.url(), 2, Duration::from_secs(60)).unwrap();
     migrate(&options, Some(1)).await.unwrap();
-    let store = Arc::new(SqlStore::open_postgres(&options).await.unwrap());
+    let store = Arc::new(Store::open_postgres(&options).await.unwrap());
     store.detector().arm(store.watermark().await.unwrap());
-    let bucket = bucket
-        .clone()
-        .with_checkpoints(Arc::clone(&store) as _, true);
+    let bucket = bucket.clone().with_checkpoints(Arc::clone(&store), true);
     (store, bucket)
 }
 

@@ -18,13 +18,13 @@ use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use serde_json::Value;
-use store::{NewSpace, SqlStore, Store, SubscriptionChange, SubscriptionStore, WriteOutcome};
+use store::{NewSpace, Store, SubscriptionChange, WriteOutcome};
 use tempfile::TempDir;
 
 struct Setup {
     folder: TempDir,
     bucket: Bucket,
-    store: SqlStore,
+    store: Store,
     secret: BucketSecret,
     /// The key of the sealed document in the vectors. Its content and nonce follow.
     name: String,
@@ -48,7 +48,7 @@ impl Setup {
         let (name, document) = (text(&case["bucket_key"]), text(&case["bytes"]));
         let folder = tempfile::tempdir().unwrap();
         let objects = FolderStore::open(folder.path().join("bucket"), "host").await;
-        let store = SqlStore::open_sqlite(&folder.path().join("data"))
+        let store = Store::open_sqlite(&folder.path().join("data"))
             .await
             .unwrap();
         let subscription = decode(&name, document.as_bytes(), &secret).unwrap();
@@ -153,7 +153,7 @@ async fn failed_backup_stays_pending() {
         setup.write(&setup.subscription).await,
         Err(BackupError::Store(_))
     ));
-    let reopened = SqlStore::open_sqlite(&setup.folder.path().join("data")).await;
+    let reopened = Store::open_sqlite(&setup.folder.path().join("data")).await;
     let pending = reopened.unwrap().subscriptions_to_back_up(None, 9).await;
     assert_eq!(pending.unwrap(), std::slice::from_ref(&setup.subscription));
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use control_plane::admin::{AddressList, Admin, AdminToken};
 use control_plane::hosting::SubscriptionService;
 use minca_record::content_id::ContentId;
-use store::{Control, SqlStore};
+use store::{Control, Store};
 use tokio::net::TcpListener;
 
 use super::{now, seed, time};
@@ -15,11 +15,9 @@ const PAGE_TARGET: Duration = Duration::from_millis(200);
 const TOKEN: &str = "token";
 
 /// Requests each page once. The totals are still being counted while the later pages load.
-pub(crate) async fn time_pages(store: Arc<SqlStore>, service: SubscriptionService) {
+pub(crate) async fn time_pages(store: Arc<Store>, service: SubscriptionService) {
     let admin = Admin {
         control: Control::new(store.clone()),
-        hosting: store.clone(),
-        audit: store.clone(),
         addresses: Arc::new(AddressList::load(store.clone()).await.unwrap()),
         service: Some(Arc::new(service)),
         clock: now,

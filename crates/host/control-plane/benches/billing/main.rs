@@ -18,8 +18,8 @@ use minca_hosting::billing::Money;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::{FreeTier, Policy, Pricing};
 use sqlx::{Connection, PgConnection};
+use store::Store;
 use store::postgres::{PostgresOptions, migrate};
-use store::{ReviewStore, SqlStore};
 use testkit::postgres_server::Server;
 
 /// The subscriptions whose space grows before the second round.
@@ -72,11 +72,10 @@ async fn main() {
     let (server, folder) = (Server::with_default_wal(), tempfile::tempdir().unwrap());
     let options = PostgresOptions::new(&server.url(), 16, Duration::from_secs(60)).unwrap();
     migrate(&options, Some(1)).await.unwrap();
-    let store = Arc::new(SqlStore::open_postgres(&options).await.unwrap());
+    let store = Arc::new(Store::open_postgres(&options).await.unwrap());
     let objects = FolderStore::open(folder.path().join("bucket"), "host").await;
     let service = SubscriptionService::new(
-        Arc::clone(&store) as _,
-        Arc::clone(&store) as _,
+        Arc::clone(&store),
         Bucket::new(Arc::new(objects.unwrap()), "").unwrap(),
         BucketSecret::from_host_seed(&[1; 32]),
         policy(),

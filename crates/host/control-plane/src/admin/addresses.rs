@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use front::{AddressKey, SuspendedAddresses};
 use jobs::{Job, Runner};
-use store::{HostingStore, Listener, Store, StoreError, SuspensionTarget, Topic};
+use store::{Listener, Store, StoreError, SuspensionTarget, Topic};
 use tokio::sync::Mutex;
 
 use super::PAGE_SIZE;
@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// This process's cache of the suspended addresses.
 pub struct AddressList {
-    store: Arc<dyn HostingStore>,
+    store: Arc<Store>,
     front: SuspendedAddresses,
     /// Keeps an older result from overwriting a newer one.
     reload_lock: Mutex<()>,
@@ -27,7 +27,7 @@ impl AddressList {
     ///
     /// # Errors
     /// If the query fails.
-    pub async fn load(store: Arc<dyn HostingStore>) -> Result<AddressList, StoreError> {
+    pub async fn load(store: Arc<Store>) -> Result<AddressList, StoreError> {
         let list = AddressList {
             store,
             front: SuspendedAddresses::default(),
@@ -60,7 +60,7 @@ impl AddressList {
 
     /// Starts a job that reloads the list whenever any process changes it. A failed reload keeps
     /// the previous list.
-    pub fn spawn_reload(self: &Arc<Self>, runner: &Runner, store: &dyn Store) {
+    pub fn spawn_reload(self: &Arc<Self>, runner: &Runner, store: &Store) {
         self.reload_on(runner, store.listen(Topic::Addresses, POLL_INTERVAL));
     }
 
@@ -89,15 +89,15 @@ fn as_address(suspended: &SuspensionTarget) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use store::{ClusterStore, SqlStore, SuspensionStore};
+    use store::Store;
 
     use super::*;
 
     #[tokio::test]
     async fn polling_finds_changes_and_an_outage_keeps_the_list() {
         let dir = tempfile::tempdir().unwrap();
-        let store = Arc::new(SqlStore::open_sqlite(dir.path()).await.unwrap());
-        let list = AddressList::load(Arc::clone(&store) as _).await.unwrap();
+        let store = Arc::new(Store::open_sqlite(dir.path()).await.unwrap());
+        let list = AddressList::load(Arc::clone(&store)).await.unwrap();
         let front = list.front();
         let client: IpAddr = [192, 0, 2, 1].into();
         // Fill the first page, so that the client's address is on the second.

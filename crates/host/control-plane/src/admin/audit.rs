@@ -67,6 +67,6 @@ pub(super) async fn list_audit_entries(
     State(admin): State<Arc<Admin>>,
     Query(query): Query<AuditQuery>,
 ) -> Result<Json<Vec<AuditView>>, AdminError> {
-    let entries = admin.audit.audit_entries(query.before, PAGE_SIZE).await?;
+    let entries = admin.store.audit_entries(query.before, PAGE_SIZE).await?;
     Ok(Json(entries.into_iter().map(AuditView::from).collect()))
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use store::{AuditStore, AuditedCall, CallOutcome};
+use store::{AuditedCall, CallOutcome, Store};
 
 use super::Admin;
 use super::error::AdminError;
@@ -46,14 +46,14 @@ impl Admin {
         event: AuditEvent,
         work: impl Future<Output = Result<T, AdminError>> + Send + 'static,
     ) -> Result<T, AdminError> {
-        audited(Arc::clone(&self.audit), self.clock, event, work).await
+        audited(Arc::clone(&self.store), self.clock, event, work).await
     }
 }
 
 /// Records `event`, runs `work` and records its outcome. The work runs to completion even if the
 /// client disconnects.
 async fn audited<T: Send + 'static>(
-    audit_log: Arc<dyn AuditStore>,
+    audit_log: Arc<Store>,
     clock: fn() -> u64,
     event: AuditEvent,
     work: impl Future<Output = Result<T, AdminError>> + Send + 'static,
@@ -85,86 +85,56 @@ async fn audited<T: Send + 'static>(
 #[cfg(test)]
 mod tests {
     use std::future::pending;
-    use std::sync::Mutex;
 
     use async_trait::async_trait;
-    use store::{AuditEntry, StoreError};
+    use store::{Middleware, Next, Operation, StoreError, StoreResult};
+    use testkit::eventually;
     use tokio::sync::oneshot;
 
     use super::*;
 
-    /// An in-memory audit log with injectable failures.
-    #[derive(Default)]
-    struct FakeAuditLog {
-        calls: Mutex<Vec<(AuditedCall, Option<CallOutcome>)>>,
-        fails_to_begin: bool,
-        fails_to_end: bool,
-    }
-
-    fn injected_error() -> StoreError {
-        StoreError::Unavailable("the disk is full".to_owned())
-    }
+    /// Fails the store operation with this name.
+    struct Failing(&'static str);
 
     #[async_trait]
-    impl AuditStore for FakeAuditLog {
-        async fn begin_audit_entry(&self, call: &AuditedCall) -> Result<u64, StoreError> {
-            if self.fails_to_begin {
-                return Err(injected_error());
+    impl Middleware for Failing {
+        async fn call(&self, operation: Operation, next: Next<'_>) -> StoreResult<()> {
+            if operation.name == self.0 {
+                return Err(StoreError::Unavailable("the disk is full".to_owned()));
             }
-            let mut calls = self.calls.lock().unwrap();
-            calls.push((call.clone(), None));
-            Ok(calls.len() as u64 - 1)
-        }
-
-        async fn finish_audit_entry(
-            &self,
-            number: u64,
-            end: &CallOutcome,
-        ) -> Result<(), StoreError> {
-            if self.fails_to_end {
-                return Err(injected_error());
-            }
-            self.calls.lock().unwrap()[number as usize].1 = Some(end.clone());
-            Ok(())
-        }
-
-        async fn audit_entries(
-            &self,
-            _before: Option<u64>,
-            _limit: usize,
-        ) -> Result<Vec<AuditEntry>, StoreError> {
-            Ok(Vec::new())
+            next.await
         }
     }
 
-    /// Audits `work`, and returns its result and the recorded outcomes.
+    /// Audits `work` while the operation `failing` fails. Returns the result and the recorded
+    /// outcomes.
     async fn run_audited(
-        audit_log: FakeAuditLog,
+        failing: &'static str,
         work: impl Future<Output = Result<(), AdminError>> + Send + 'static,
     ) -> (Result<(), StatusCode>, Vec<Option<Option<String>>>) {
-        let audit_log = Arc::new(audit_log);
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open_sqlite(dir.path()).await.unwrap();
+        let audit_log = store.with_middleware(Arc::new(Failing(failing)));
         let event = AuditEvent::new("quota").target("subject").detail(5);
-        let result = audited(Arc::clone(&audit_log) as _, || 7, event, work).await;
-        let calls = audit_log.calls.lock().unwrap();
-        for (call, _) in calls.iter() {
+        let result = audited(audit_log, || 7, event, work).await;
+        let entries = store.audit_entries(None, 9).await.unwrap();
+        for call in entries.iter().map(|entry| &entry.call) {
             let parts = (call.at, call.call.as_str(), call.subject.as_deref());
             assert_eq!(parts, (7, "quota", Some("subject")));
             assert_eq!(call.detail.as_deref(), Some("5"));
         }
-        let outcomes = calls
-            .iter()
-            .map(|(_, end)| end.clone().map(|end| end.error));
+        let outcomes = entries
+            .into_iter()
+            .map(|entry| entry.outcome.map(|end| end.error));
         (result.map_err(|error| error.status), outcomes.collect())
     }
 
     #[tokio::test]
     async fn the_outcome_is_recorded() {
-        let (result, outcomes) = run_audited(FakeAuditLog::default(), async { Ok(()) }).await;
+        let (result, outcomes) = run_audited("nothing", async { Ok(()) }).await;
         assert_eq!((result, outcomes), (Ok(()), vec![Some(None)]));
-        let (result, outcomes) = run_audited(FakeAuditLog::default(), async {
-            Err(AdminError::invalid("no"))
-        })
-        .await;
+        let (result, outcomes) =
+            run_audited("nothing", async { Err(AdminError::invalid("no")) }).await;
         let expected = vec![Some(Some("no".to_owned()))];
         assert_eq!(
             (result, outcomes),
@@ -174,12 +144,8 @@ mod tests {
 
     #[tokio::test]
     async fn work_is_skipped_if_its_start_cannot_be_recorded() {
-        let audit_log = FakeAuditLog {
-            fails_to_begin: true,
-            ..FakeAuditLog::default()
-        };
         let work = async { panic!("the work ran") };
-        let (result, outcomes) = run_audited(audit_log, work).await;
+        let (result, outcomes) = run_audited("begin_audit_entry", work).await;
         assert_eq!(
             (result, outcomes),
             (Err(StatusCode::SERVICE_UNAVAILABLE), vec![])
@@ -188,18 +154,13 @@ mod tests {
 
     #[tokio::test]
     async fn success_is_returned_even_if_it_cannot_be_recorded() {
-        let audit_log = FakeAuditLog {
-            fails_to_end: true,
-            ..FakeAuditLog::default()
-        };
-        let (result, outcomes) = run_audited(audit_log, async { Ok(()) }).await;
+        let (result, outcomes) = run_audited("finish_audit_entry", async { Ok(()) }).await;
         assert_eq!((result, outcomes), (Ok(()), vec![None]));
     }
 
     #[tokio::test]
     async fn a_panic_leaves_an_unfinished_entry() {
-        let (result, outcomes) =
-            run_audited(FakeAuditLog::default(), async { panic!("a defect") }).await;
+        let (result, outcomes) = run_audited("nothing", async { panic!("a defect") }).await;
         assert_eq!(
             (result, outcomes),
             (Err(StatusCode::INTERNAL_SERVER_ERROR), vec![None])
@@ -208,34 +169,27 @@ mod tests {
 
     #[tokio::test]
     async fn work_completes_after_the_client_disconnects() {
-        let audit_log = Arc::new(FakeAuditLog::default());
+        let dir = tempfile::tempdir().unwrap();
+        let audit_log = Arc::new(Store::open_sqlite(dir.path()).await.unwrap());
+        let entries = async || audit_log.audit_entries(None, 9).await.unwrap();
         let (resume_tx, resume_rx) = oneshot::channel::<()>();
+        let (started_tx, started_rx) = oneshot::channel();
         let (done_tx, done_rx) = oneshot::channel();
         let work = async move {
+            started_tx.send(()).unwrap();
             resume_rx.await.unwrap();
             done_tx.send(()).unwrap();
             Ok(())
         };
-        let request = audited(
-            Arc::clone(&audit_log) as _,
-            || 7,
-            AuditEvent::new("flush"),
-            work,
-        );
+        let request = audited(Arc::clone(&audit_log), || 7, AuditEvent::new("flush"), work);
         tokio::select! {
             biased;
             _ = request => panic!("the request finished early"),
-            () = async {
-                while audit_log.calls.lock().unwrap().is_empty() {
-                    tokio::task::yield_now().await;
-                }
-            } => {}
+            begun = started_rx => begun.unwrap(),
         }
         resume_tx.send(()).unwrap();
         done_rx.await.unwrap();
-        while audit_log.calls.lock().unwrap()[0].1.is_none() {
-            tokio::task::yield_now().await;
-        }
+        eventually!(entries().await[0].outcome.is_some());
     }
 
     #[test]
@@ -244,7 +198,7 @@ mod tests {
         let runtime = || tokio::runtime::Runtime::new().unwrap();
         let killed = runtime();
         killed.block_on(async {
-            let store = Arc::new(store::SqlStore::open_sqlite(dir.path()).await.unwrap());
+            let store = Arc::new(store::Store::open_sqlite(dir.path()).await.unwrap());
             let (started_tx, started_rx) = oneshot::channel();
             let work = async move {
                 started_tx.send(()).unwrap();
@@ -258,7 +212,7 @@ mod tests {
         });
         drop(killed);
         runtime().block_on(async {
-            let store = store::SqlStore::open_sqlite(dir.path()).await.unwrap();
+            let store = store::Store::open_sqlite(dir.path()).await.unwrap();
             let entries = store.audit_entries(None, 9).await.unwrap();
             let [entry] = entries.as_slice() else {
                 panic!("expected one entry, got {}", entries.len());

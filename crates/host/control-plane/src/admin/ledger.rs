@@ -139,7 +139,7 @@ impl Admin {
         before: Option<usize>,
         limit: usize,
     ) -> Result<StatementView, AdminError> {
-        let entries = self.hosting.ledger_entries(id).await?;
+        let entries = self.store.ledger_entries(id).await?;
         if entries.is_empty() {
             self.require_subscription(id).await?;
         }
@@ -230,7 +230,7 @@ impl Admin {
         id: &SubscriptionId,
         posting: &Posting,
     ) -> Result<(), AdminError> {
-        let entries = self.hosting.ledger_entries(id).await?;
+        let entries = self.store.ledger_entries(id).await?;
         match entries.iter().find(|entry| entry.key == posting.key) {
             Some(entry) if entry.event != posting.event => {
                 let amount = entry.event.amount();

@@ -1,7 +1,7 @@
 //! The admin API, served on its own port by every process.
 //!
 //! Every request needs the admin token, which keeps out web pages and other local users. Requests
-//! that change state are recorded in the [audit log](store::AuditStore). The operator console, on
+//! that change state are recorded in the audit log. The operator console, on
 //! the same port, offers the common operations to a browser.
 
 mod addresses;
@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use axum::extract::DefaultBodyLimit;
 use axum::{Extension, Router, middleware};
-use store::{AuditStore, HostingStore, Store};
+use store::Store;
 use utoipa::openapi::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -55,18 +55,14 @@ const MAX_BODY_BYTES: usize = 2 << 20;
 pub struct Admin {
     /// Passes changes to the workers.
     pub control: store::Control,
-    /// Subscriptions and their references to spaces.
-    pub hosting: Arc<dyn HostingStore>,
-    /// The audit log.
-    pub audit: Arc<dyn AuditStore>,
     /// The suspended client addresses.
     pub addresses: Arc<AddressList>,
     /// `None` if hosting is disabled.
     pub service: Option<Arc<SubscriptionService>>,
     /// Returns the current time, in seconds since 1970.
     pub clock: fn() -> u64,
-    /// The worker registry and the leases.
-    pub store: Arc<dyn Store>,
+    /// The database.
+    pub store: Arc<Store>,
     /// The host's display name.
     pub host_name: String,
     /// The console reports the backup as late when a change has waited longer than this.

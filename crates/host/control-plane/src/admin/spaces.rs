@@ -197,7 +197,7 @@ pub(super) async fn get_space(
     Path(space): Path<String>,
 ) -> Result<Json<SpaceView>, AdminError> {
     let id = parse_space(&space)?;
-    let state = admin.hosting.references(&id).await?;
+    let state = admin.store.references(&id).await?;
     let state =
         state.ok_or_else(|| AdminError::not_found("this host has no record of the space"))?;
     let line = match &admin.service {

@@ -155,9 +155,7 @@ impl Admin {
         limit: usize,
     ) -> Result<Vec<SubscriptionRow>, AdminError> {
         let (policy, now) = (self.service()?.policy(), (self.clock)());
-        let found = self
-            .hosting
-            .search_subscriptions(search, policy, now, limit);
+        let found = self.store.search_subscriptions(search, policy, now, limit);
         let row = |found: &SubscriptionMatch| SubscriptionRow {
             view: SubscriptionView::new(&found.subscription, policy, now),
             bytes: found.bytes,
@@ -181,7 +179,7 @@ impl Admin {
         &self,
         id: &SubscriptionId,
     ) -> Result<Subscription, AdminError> {
-        let found = self.hosting.subscription(id).await?;
+        let found = self.store.subscription(id).await?;
         found.ok_or_else(|| AdminError::not_found("subscription not found"))
     }
 
@@ -194,14 +192,14 @@ impl Admin {
             return Ok(None);
         };
         let (usage, report) =
-            quota_usage(&*self.hosting, policy, &referrer_id, (self.clock)()).await?;
+            quota_usage(&*self.store, policy, &referrer_id, (self.clock)()).await?;
         let is_suspended = match (&subscription.carry, subscription.id) {
             (Some(Carry { account, .. }), _) => {
                 let account = SuspensionTarget::Account(*account);
-                self.hosting.is_suspended(&account).await?
+                self.store.is_suspended(&account).await?
             }
             (None, SubscriptionId::Space(space)) => {
-                self.hosting
+                self.store
                     .is_suspended(&SuspensionTarget::Space(space))
                     .await?
             }
@@ -244,7 +242,7 @@ impl Admin {
                 let now = (admin.clock)();
                 let before = match if_missing {
                     IfMissing::Reject => Some(admin.require_subscription(&id).await?),
-                    IfMissing::Create => admin.hosting.subscription(&id).await?,
+                    IfMissing::Create => admin.store.subscription(&id).await?,
                 };
                 let expected_revision = before.as_ref().map(|before| before.revision);
                 let mut subscription = before.unwrap_or_else(|| Subscription::new(id, now));
@@ -258,7 +256,7 @@ impl Admin {
                 }
                 subscription.revision += 1;
                 let next = SubscriptionChange::new(&subscription, expected_revision);
-                if admin.hosting.write_subscription(&next).await? != WriteOutcome::Conflict {
+                if admin.store.write_subscription(&next).await? != WriteOutcome::Conflict {
                     // The change is committed; the leader retries a backup that is late.
                     let _ = service.back_up(&id).await;
                     return Ok(SubscriptionView::new(&subscription, service.policy(), now));

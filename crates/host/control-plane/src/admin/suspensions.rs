@@ -71,7 +71,7 @@ pub(super) async fn list_suspensions(
     Query(query): Query<ListSuspensionsQuery>,
 ) -> Result<Json<Vec<SuspendedView>>, AdminError> {
     let after = query.after.as_deref().map(parse_target).transpose()?;
-    let targets = admin.hosting.suspensions(after.as_ref(), PAGE_SIZE).await?;
+    let targets = admin.store.suspensions(after.as_ref(), PAGE_SIZE).await?;
     Ok(Json(targets.into_iter().map(SuspendedView::from).collect()))
 }
 
@@ -119,7 +119,7 @@ impl Admin {
         let admin = Arc::clone(&self);
         let update = self.audited(event, async move {
             // A repeated request changes nothing, but still waits for the workers.
-            admin.hosting.set_suspended(&target, is_suspended).await?;
+            admin.store.set_suspended(&target, is_suspended).await?;
             match target {
                 SuspensionTarget::Address(_) => {
                     admin.control.publish(Topic::Addresses).await;
@@ -141,7 +141,7 @@ impl Admin {
     /// Resolves a subscription's DID to its account. Any other DID is an account.
     async fn resolve_account(&self, did: Did) -> Result<Did, AdminError> {
         let id = SubscriptionId::Account(did);
-        let Some(subscription) = self.hosting.subscription(&id).await? else {
+        let Some(subscription) = self.store.subscription(&id).await? else {
             return Ok(did);
         };
         let carry = subscription.carry.ok_or_else(|| {

@@ -16,7 +16,7 @@ use minca_record::file_name::encode_file_name;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 use minca_record::signing::SigningKey;
 use serde_json::{Value, json};
-use store::{SpaceRefStore, SqlStore, SubscriptionChange, SubscriptionStore, WriteOutcome};
+use store::{Store, SubscriptionChange, WriteOutcome};
 use testkit::raw_client::HttpResponse;
 
 use super::{Host, NOW, assert_error, body, key, settings, text, vectors};
@@ -269,7 +269,7 @@ async fn restore_updates_an_outdated_database() {
 
     // The database copy predates the attach.
     let folder = tempfile::tempdir().unwrap();
-    let copy = SqlStore::open_sqlite(folder.path()).await.unwrap();
+    let copy = Store::open_sqlite(folder.path()).await.unwrap();
     let change = SubscriptionChange::new(&old, None);
     assert_eq!(
         copy.write_subscription(&change).await.unwrap(),
@@ -308,7 +308,7 @@ async fn a_free_subscription_keeps_its_grace_period_after_a_restore() {
     );
     assert_eq!(status(&attach.send(&host).await)["carrying"], true);
     let folder = tempfile::tempdir().unwrap();
-    let empty_store = SqlStore::open_sqlite(folder.path()).await.unwrap();
+    let empty_store = Store::open_sqlite(folder.path()).await.unwrap();
     let restored = restore(
         &empty_store,
         &host.bucket().await,
@@ -395,7 +395,7 @@ async fn a_revision_reused_after_a_rollback_keeps_both_changes() {
     let attached = host.subscription_row().await.unwrap();
 
     let folder = tempfile::tempdir().unwrap();
-    let rolled_back = SqlStore::open_sqlite(folder.path()).await.unwrap();
+    let rolled_back = Store::open_sqlite(folder.path()).await.unwrap();
     let mut renewed = before;
     renewed.extend_paid_until(NOW + 9 * DAY);
     assert_eq!(renewed.revision, attached.revision);

@@ -11,7 +11,7 @@ use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::derive::identity_key;
 use store::postgres::{PostgresOptions, migrate};
-use store::{Control, Holder, SqlStore, SubscriptionChange, WorkerInfo, WorkerLoad};
+use store::{Control, Holder, Store, SubscriptionChange, WorkerInfo, WorkerLoad};
 use tempfile::TempDir;
 use testkit::eventually;
 use testkit::postgres_server::Server;
@@ -39,17 +39,15 @@ impl Cluster {
     }
 
     async fn add_host(&self, settings: &Settings, policy: Policy, clock: fn() -> u64) -> Host {
-        let store = Arc::new(SqlStore::open_postgres(&self.options).await.unwrap());
+        let store = Arc::new(Store::open_postgres(&self.options).await.unwrap());
         Host::start_follower(store, Arc::clone(&self.folder), settings, policy, clock).await
     }
 
     /// Sends one request to an admin API in `host`'s process, and returns the status code.
     async fn admin_request(&self, host: &Host, method_and_path: &str, body: &str) -> u16 {
-        let store = Arc::new(SqlStore::open_postgres(&self.options).await.unwrap());
+        let store = Arc::new(Store::open_postgres(&self.options).await.unwrap());
         let admin = Admin {
             control: Control::new(store.clone()),
-            hosting: store.clone(),
-            audit: store.clone(),
             addresses: Arc::new(AddressList::load(store.clone()).await.unwrap()),
             service: Some(Arc::clone(&host.service)),
             clock: now,

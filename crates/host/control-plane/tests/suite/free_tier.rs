@@ -12,7 +12,7 @@ use minca_record::content_id::ContentId;
 use serde_json::{Value, json};
 use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 use store::{
-    ChangedPass, DATABASE_FILE, Holder, NewSpace, PassTarget, Shard, SpaceReferences, SqlStore,
+    ChangedPass, DATABASE_FILE, Holder, NewSpace, PassTarget, Shard, SpaceReferences, Store,
 };
 
 use super::attach::{DAY, SignedCall, attach_body, secret, status};
@@ -76,7 +76,7 @@ impl Fixture {
         CLOCKS[CLOCK].store(real_time() - days * DAY, Ordering::Relaxed);
         let folder = Arc::new(tempfile::tempdir().unwrap());
         let data = folder.path().join("data");
-        let store = Arc::new(SqlStore::open_sqlite(&data).await.unwrap());
+        let store = Arc::new(Store::open_sqlite(&data).await.unwrap());
         let url = format!("sqlite://{}", data.join(DATABASE_FILE).display());
         let host = Host::start_follower(store, folder, &settings(), policy, clock).await;
         assert!(host.service.billing_round().await.unwrap());

@@ -9,7 +9,7 @@ use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
-use store::{ClusterStore, SqlStore, SubscriptionChange, SubscriptionStore, Topic};
+use store::{Store, SubscriptionChange, Topic};
 use testkit::eventually;
 use testkit::flaky_bucket::{FlakyBucket, PutFault};
 use tokio::sync::watch;
@@ -22,13 +22,13 @@ fn now() -> u64 {
 async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
     let folder = tempfile::tempdir().unwrap();
     let store = Arc::new(
-        SqlStore::open_sqlite(&folder.path().join("data"))
+        Store::open_sqlite(&folder.path().join("data"))
             .await
             .unwrap(),
     );
     let objects = FolderStore::open(folder.path().join("bucket"), "host").await;
     let objects = FlakyBucket::without_faults(Arc::new(objects.unwrap()));
-    let retention = Arc::new(store::RetentionClock::new(Arc::clone(&store) as _, now));
+    let retention = Arc::new(store::RetentionClock::new(Arc::clone(&store), now));
     retention.read().await.unwrap();
     let subscribe = async |space, paid_until| {
         let id = SubscriptionId::Space(space);
@@ -53,8 +53,7 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
     let name = minca_hosting::document::document_name(&stuck);
     objects.break_puts(&name, PutFault::Hang);
     let service = Arc::new(SubscriptionService::new(
-        Arc::clone(&store) as _,
-        Arc::clone(&store) as _,
+        Arc::clone(&store),
         Bucket::new(Arc::new(objects.clone()), "").unwrap(),
         BucketSecret::from_host_seed(&[1; 32]),
         Policy::paid(),

@@ -9,7 +9,7 @@ use minca_hosting::policy::{FreeTier, Policy, Pricing};
 use minca_record::constitution::Constitution;
 use serde_json::{Value, json};
 use store::{
-    ChangedPass, Holder, NewSpace, PassTarget, RetentionClock, SqlStore, UserAction, UserEvent,
+    ChangedPass, Holder, NewSpace, PassTarget, RetentionClock, Store, UserAction, UserEvent,
 };
 
 use super::attach::{DAY, SignedCall, attach_body, status};
@@ -39,7 +39,7 @@ fn policy() -> Policy {
 /// not at the database's real time.
 async fn start(clock: fn() -> u64) -> Host {
     let folder = Arc::new(tempfile::tempdir().unwrap());
-    let store = SqlStore::open_sqlite(&folder.path().join("data")).await;
+    let store = Store::open_sqlite(&folder.path().join("data")).await;
     let store = Arc::new(store.unwrap());
     Host::start_follower(store, folder, &settings(), policy(), clock).await
 }

@@ -21,7 +21,7 @@ use minca_record::content_id::ContentId;
 use serde_json::json;
 use sqlx::{Connection, SqliteConnection};
 use store::postgres::{PostgresOptions, migrate};
-use store::{LeaderLease, RecipientRow, SqlStore, Store, SubscriptionChange, WriteOutcome};
+use store::{LeaderLease, RecipientRow, Store, SubscriptionChange, WriteOutcome};
 use tempfile::TempDir;
 use testkit::raw_client::{HttpResponse, http};
 use testkit::smtp_server::{ReceivedMail, Security, SmtpServer};
@@ -54,7 +54,7 @@ struct World {
 
 /// One process.
 struct Node {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     service: Arc<SubscriptionService>,
     registry: instrumentation::Registry,
     job_metrics: JobMetrics,
@@ -80,20 +80,19 @@ impl World {
 
     /// A process with a new SQLite database.
     async fn node(&self, name: &str) -> Node {
-        let store = SqlStore::open_sqlite(&self.folder.path().join(name)).await;
+        let store = Store::open_sqlite(&self.folder.path().join(name)).await;
         self.node_with(Arc::new(store.unwrap()), &self.smtp.url(), now)
     }
 
-    fn node_with(&self, store: Arc<dyn Store>, url: &str, clock: fn() -> u64) -> Node {
+    fn node_with(&self, store: Arc<Store>, url: &str, clock: fn() -> u64) -> Node {
         let ca = self
             .smtp
             .certificate_file()
             .map(|file| std::fs::read(file).unwrap());
         let smtp = SmtpClient::new(url, SENDER, ca.as_deref()).unwrap();
         let registry = instrumentation::Registry::new();
-        let (cluster, hosting) = (Arc::clone(&store), Arc::clone(&store) as _);
+        let (cluster, hosting) = (Arc::clone(&store), Arc::clone(&store));
         let service = SubscriptionService::new(
-            cluster,
             hosting,
             self.bucket.clone(),
             secret(),
@@ -596,7 +595,7 @@ async fn two_leaders_and_leader_changes_on_postgres_send_each_mail_once() {
     let options = PostgresOptions::new(&server.url(), 8, Duration::from_secs(3_600)).unwrap();
     migrate(&options, Some(1)).await.unwrap();
     let open = async || {
-        let store = Arc::new(SqlStore::open_postgres(&options).await.unwrap());
+        let store = Arc::new(Store::open_postgres(&options).await.unwrap());
         world.node_with(store, &world.smtp.url(), now)
     };
     let nodes = [open().await, open().await];

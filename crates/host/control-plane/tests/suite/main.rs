@@ -29,9 +29,7 @@ use minca_record::base64url;
 use minca_record::derive::identity_key;
 use minca_record::signing::SigningKey;
 use serde_json::{Value, json};
-use store::{
-    Holder, HostingStore, LeaderLease, Shard, SqlStore, Store, SubscriptionChange, WriteOutcome,
-};
+use store::{Holder, LeaderLease, Shard, Store, SubscriptionChange, WriteOutcome};
 use tempfile::TempDir;
 use testkit::raw_client::{HttpResponse, http};
 use tokio::net::TcpListener;
@@ -68,11 +66,7 @@ fn settings() -> Settings {
     }
 }
 
-trait Database: Store + HostingStore {}
-
-impl<T: Store + HostingStore> Database for T {}
-
-async fn acquire_leadership(store: &dyn Store) -> LeaderLease {
+async fn acquire_leadership(store: &Store) -> LeaderLease {
     let mut leases;
     testkit::eventually!({
         let acquire = store.acquire_leases(
@@ -89,7 +83,7 @@ async fn acquire_leadership(store: &dyn Store) -> LeaderLease {
 /// One API instance, without a worker.
 struct Host {
     address: SocketAddr,
-    store: Arc<dyn Database>,
+    store: Arc<Store>,
     jobs: LeaderJobs,
     leadership: watch::Sender<Option<LeaderLease>>,
     metrics: JobMetrics,
@@ -106,9 +100,9 @@ impl Host {
 
     async fn start_with(settings: &Settings, policy: Policy, clock: fn() -> u64) -> Host {
         let folder = tempfile::tempdir().unwrap();
-        let store = SqlStore::open_sqlite(&folder.path().join("data")).await;
+        let store = Store::open_sqlite(&folder.path().join("data")).await;
         let store = Arc::new(store.unwrap());
-        let retention = store::RetentionClock::new(Arc::clone(&store) as _, clock);
+        let retention = store::RetentionClock::new(Arc::clone(&store), clock);
         retention.read().await.unwrap();
         let host = Host::start_follower(store, Arc::new(folder), settings, policy, clock).await;
         host.become_leader().await;
@@ -125,7 +119,7 @@ impl Host {
     }
 
     async fn start_follower(
-        store: Arc<dyn Database>,
+        store: Arc<Store>,
         folder: Arc<TempDir>,
         settings: &Settings,
         policy: Policy,
@@ -134,8 +128,7 @@ impl Host {
         let objects = FolderStore::open(folder.path().join("bucket"), "host").await;
         let bucket = Bucket::new(Arc::new(objects.unwrap()), "").unwrap();
         let service = Arc::new(SubscriptionService::new(
-            Arc::clone(&store) as _,
-            Arc::clone(&store) as _,
+            Arc::clone(&store),
             bucket,
             attach::secret(),
             policy,

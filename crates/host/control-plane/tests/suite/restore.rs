@@ -5,7 +5,7 @@ use control_plane::hosting::restore;
 use minca_hosting::migration::spent_payment;
 use minca_hosting::policy::{FreeTier, Policy};
 use minca_hosting::subscription::SubscriptionId;
-use store::{SqlStore, SubscriptionStore};
+use store::Store;
 
 use super::attach::{SignedCall, attach_body, secret, status};
 use super::{Host, NOW, key, settings};
@@ -13,7 +13,7 @@ use super::{Host, NOW, key, settings};
 /// Whether a new database that is restored from `bucket` gives every subscription a grace period.
 async fn starts_grace(bucket: &Bucket, policy: &Policy) -> bool {
     let folder = tempfile::tempdir().unwrap();
-    let store = SqlStore::open_sqlite(folder.path()).await.unwrap();
+    let store = Store::open_sqlite(folder.path()).await.unwrap();
     let restored = restore(&store, bucket, &secret(), policy, NOW).await;
     assert_eq!(restored.unwrap().restored, 1);
     store.record_billing_mode(false, NOW).await.unwrap() > 0

@@ -15,8 +15,8 @@ use minca_record::file_name::encode_file_name;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 use serde_json::{Value, json};
 use store::{
-    AcquireOutcome, BackedUpSpace, Holder, NewSpace, Shard, SpaceRefStore, SqlStore,
-    SubscriptionChange, SubscriptionStore, SuspensionTarget, WriteOutcome,
+    AcquireOutcome, BackedUpSpace, Holder, NewSpace, Shard, Store, SubscriptionChange,
+    SuspensionTarget, WriteOutcome,
 };
 use testkit::raw_client::HttpResponse;
 
@@ -194,7 +194,7 @@ async fn a_space_subscription_is_restored_from_the_bucket() {
     let key = space_key("key");
     status(&host.submit_pass(&club, &pass(&club, Some(&key))).await);
     let folder = tempfile::tempdir().unwrap();
-    let empty_store = SqlStore::open_sqlite(folder.path()).await.unwrap();
+    let empty_store = Store::open_sqlite(folder.path()).await.unwrap();
     let restored = restore(
         &empty_store,
         &host.bucket().await,

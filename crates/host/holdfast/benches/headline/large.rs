@@ -15,7 +15,7 @@ use minca_record::hex;
 use minca_record::record_key::owner_part;
 use minca_record::version::{Chain, VersionParts};
 use store::postgres::PostgresOptions;
-use store::{Holder, Lease, SegmentRow, Shard, SpaceBatch, SqlStore, Store};
+use store::{Holder, Lease, SegmentRow, Shard, SpaceBatch, Store};
 
 use crate::host::Storage;
 use crate::report::Report;
@@ -61,13 +61,13 @@ pub(crate) async fn large(run: Run, report: &mut Report) {
 async fn preload(storage: &Storage, tenants: &mut [Tenant]) {
     eprintln!("  preloading {} spaces", tenants.len());
     let sql_store = match &storage.postgres {
-        None => SqlStore::open_sqlite(storage.folder()).await.unwrap(),
+        None => Store::open_sqlite(storage.folder()).await.unwrap(),
         Some(server) => {
             let options = PostgresOptions::new(&server.url(), 8, LEASE_TTL).unwrap();
-            SqlStore::open_postgres(&options).await.unwrap()
+            Store::open_postgres(&options).await.unwrap()
         }
     };
-    let store: &dyn Store = &sql_store;
+    let store: &Store = &sql_store;
     let shards: Vec<_> = (0..store.shards()).map(Shard).collect();
     let leases = store.acquire_leases(Holder([1; 16]), &shards, LEASE_TTL);
     let leases = leases.await.unwrap();
@@ -87,7 +87,7 @@ async fn preload(storage: &Storage, tenants: &mut [Tenant]) {
     }
 }
 
-async fn commit_flushed(store: &dyn Store, lease: &Lease, space: ContentId, batch: Batch) {
+async fn commit_flushed(store: &Store, lease: &Lease, space: ContentId, batch: Batch) {
     let writer = store.store_writer(lease, &space, rand::random()).await;
     let segment = SegmentRow {
         writer: writer.unwrap().id,

@@ -311,13 +311,10 @@ impl Storage {
             .await?
             .check(&self.config, OpenMode::Serve)?;
         if let (Some(database), Some(opened)) = (&self.database, &self.bucket) {
-            let status = opened
-                .bucket
-                .checkpoint_status(&**database.recovery())
-                .await?;
+            let status = opened.bucket.checkpoint_status(&**database.store()).await?;
             // `database` may be a snapshot from before a running host's latest checkpoint.
             let current = Database::open_unlocked(&self.config).await?;
-            let watermark = current.recovery().watermark().await;
+            let watermark = current.store().watermark().await;
             current.close().await;
             if status.with_watermark(watermark?).needs_recovery() {
                 bail!(

@@ -59,7 +59,7 @@ struct Freshness {
 }
 
 pub(super) struct ShardDirectory {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     connector: Connector,
     map: RwLock<ShardMap>,
     freshness: Mutex<Freshness>,
@@ -71,7 +71,7 @@ pub(super) struct ShardDirectory {
 impl ShardDirectory {
     /// Loads the map. The returned task keeps it current.
     pub(super) async fn start(
-        store: Arc<dyn Store>,
+        store: Arc<Store>,
         connector: Connector,
         max_age: Duration,
     ) -> (Arc<ShardDirectory>, AbortOnDropHandle<()>) {

@@ -29,7 +29,7 @@ const FEED_PAGE: usize = 32;
 type Lane = Arc<Mutex<()>>;
 
 pub(super) struct DatabaseMailStore {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     /// In bytes.
     capacity: usize,
     reads: Lane,
@@ -46,7 +46,7 @@ struct Feed {
 }
 
 impl DatabaseMailStore {
-    pub(super) async fn open(store: Arc<dyn Store>, capacity: u64) -> StoreResult<Arc<Self>> {
+    pub(super) async fn open(store: Arc<Store>, capacity: u64) -> StoreResult<Arc<Self>> {
         let feed = Feed {
             listener: None,
             cursor: store.mailbox_usage().await?.last_seq,
@@ -66,8 +66,7 @@ impl DatabaseMailStore {
         let context = (Arc::clone(self), stored_bytes);
         let job = Job::new("expire_mail");
         jobs.spawn_periodic(job, EXPIRY_INTERVAL, context, |(this, gauge)| async move {
-            let expire =
-                |store: Arc<dyn Store>| async move { store.expire_mail(unix_seconds()).await };
+            let expire = |store: Arc<Store>| async move { store.expire_mail(unix_seconds()).await };
             while this.run(&this.writes, expire).await? {}
             let usage = this.run(
                 &this.reads,
@@ -83,7 +82,7 @@ impl DatabaseMailStore {
     async fn run<T, F>(
         &self,
         lane: &Lane,
-        operation: impl FnOnce(Arc<dyn Store>) -> F,
+        operation: impl FnOnce(Arc<Store>) -> F,
     ) -> StoreResult<T>
     where
         T: Send + 'static,

@@ -247,7 +247,7 @@ impl Host {
         }
         drop(self.admin_files);
         // After a rollback, the worker's answers may be wrong.
-        let is_stale = self.services.database.recovery().detector().has_tripped();
+        let is_stale = self.services.database.store().detector().has_tripped();
         if let Some(front) = self.front.take_if(|_| is_stale) {
             front.stop().await;
         }

@@ -90,7 +90,7 @@ impl ProcessState {
         if let Start::AfterRollback { was_paused: true } = self.start {
             database.store().set_paused(true).await?;
         }
-        let recovery = database.recovery();
+        let recovery = database.store();
         if recovery.watermark().await?.checkpoint == 0 {
             recovery.advance_checkpoint().await?;
         }

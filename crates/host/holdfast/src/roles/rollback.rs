@@ -39,7 +39,7 @@ impl Host {
                 // The worker reports outages.
                 tracing::debug!(%error, "the rollback check failed");
             }
-            if self.services.database.recovery().detector().has_tripped() {
+            if self.services.database.store().detector().has_tripped() {
                 return Failure::Rollback;
             }
             if let Some(reason) = fatal_error {
@@ -53,7 +53,7 @@ impl Host {
         &self,
         owned_shards: &mut BTreeSet<Shard>,
     ) -> Result<(), BackupError> {
-        let recovery = &**self.services.database.recovery();
+        let recovery = &**self.services.database.store();
         recovery.check_counters().await?;
         let shards = (0..self.services.database.store().shards()).map(Shard);
         let owned: BTreeSet<_> = shards

@@ -81,7 +81,7 @@ impl Services {
         if let Some((worker, _)) = &metrics.worker {
             bucket = bucket.with_deletion_log(worker.deletions.clone());
         }
-        let (store, hosting) = (database.store(), database.hosting());
+        let store = database.store();
 
         if let Some(policy) = &mut policy {
             // A clock that was set back must not shorten the grace period.
@@ -97,7 +97,6 @@ impl Services {
         let subscriptions = policy.clone().map(|policy| {
             let service = SubscriptionService::new(
                 Arc::clone(store),
-                Arc::clone(hosting),
                 bucket.clone(),
                 secret.clone(),
                 policy,
@@ -137,8 +136,6 @@ impl Services {
         let admin = Admin {
             store: Arc::clone(self.database.store()),
             control: self.control.clone(),
-            hosting: Arc::clone(self.database.hosting()),
-            audit: Arc::clone(self.database.audit()),
             addresses: Arc::clone(&self.addresses),
             service: self.subscriptions.clone(),
             clock: unix_seconds,

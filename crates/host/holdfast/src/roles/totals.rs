@@ -8,7 +8,7 @@ use instrumentation::{Registry, gauge_value};
 use jobs::{Error, Job, JobMetrics, Next, Queue, Runner};
 use minca_hosting::policy::Policy;
 use prometheus::IntGaugeVec;
-use store::{HostingStore, LeaderLease};
+use store::{LeaderLease, Store};
 use tokio::sync::watch;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(60);
@@ -97,7 +97,7 @@ impl TotalsMetrics {
 
 #[derive(Clone)]
 pub(super) struct TotalsJob {
-    pub(super) store: Arc<dyn HostingStore>,
+    pub(super) store: Arc<Store>,
     /// `None` if hosting is off.
     pub(super) policy: Option<Policy>,
     pub(super) metrics: TotalsMetrics,

@@ -58,7 +58,7 @@ impl WorkerRole {
         let stores = Stores {
             spaces: Arc::clone(services.database.store()),
             hosting: services.policy.clone().map(|policy| worker::Hosting {
-                store: Arc::clone(services.database.hosting()),
+                store: Arc::clone(services.database.store()),
                 policy,
                 secret: Arc::clone(&services.secret),
             }),
@@ -67,7 +67,7 @@ impl WorkerRole {
         let job_metrics = metrics.jobs.clone();
         let worker = Arc::new(Worker::start(config, did, id, stores, bucket, end, metrics).await?);
         let totals = TotalsJob {
-            store: Arc::clone(services.database.hosting()),
+            store: Arc::clone(services.database.store()),
             policy: services.policy.clone(),
             metrics: totals,
         };

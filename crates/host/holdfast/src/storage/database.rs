@@ -7,10 +7,7 @@ use std::time::{Duration, Instant};
 
 use backon::{ExponentialBuilder, Retryable};
 use store::postgres::{Migrated, migrate};
-use store::{
-    AuditStore, HostingStore, OpenError, PoolMetrics, RecoveryStore, SqlStore, SqliteReader, Store,
-    StoreMetrics, lock_folder,
-};
+use store::{OpenError, PoolMetrics, SqliteReader, Store, StoreMetrics, lock_folder};
 
 use super::data_folder::{self, DataFolderError};
 use crate::config::{Config, StoreConfigError};
@@ -47,11 +44,7 @@ pub enum DatabaseError {
 
 /// An open database, together with the lock on the data folder.
 pub struct Database {
-    store: Arc<dyn Store>,
-    /// This and the next two fields are the same object as `store`.
-    hosting: Arc<dyn HostingStore>,
-    audit: Arc<dyn AuditStore>,
-    recovery: Arc<dyn RecoveryStore>,
+    store: Arc<Store>,
     /// Whether other processes may write to the database.
     is_shared: bool,
     /// Held until the database is closed. `None` for SQLite, whose store owns the lock.
@@ -75,17 +68,13 @@ impl Database {
         data_folder::check(config)?;
         let to_error = |source| folder_error(config, source);
         let Some(options) = config.postgres()? else {
-            let store = SqlStore::open_sqlite(&config.data)
-                .await
-                .map_err(to_error)?;
+            let store = Store::open_sqlite(&config.data).await.map_err(to_error)?;
             return Ok(Database::from_store(Arc::new(store), None, false));
         };
         let folder_lock = (!config.is_stateless()).then(|| lock_folder(&config.data));
         let folder_lock = folder_lock.transpose().map_err(to_error)?;
         let options = options.with_metrics(metrics);
-        let store = SqlStore::open_postgres(&options)
-            .await
-            .map_err(with_remedy)?;
+        let store = Store::open_postgres(&options).await.map_err(with_remedy)?;
         Ok(Database::from_store(Arc::new(store), folder_lock, true))
     }
 
@@ -101,9 +90,7 @@ impl Database {
             let store = Arc::new(reader.into_store());
             return Ok(Database::from_store(store, None, false));
         };
-        let store = SqlStore::open_postgres(&options)
-            .await
-            .map_err(with_remedy)?;
+        let store = Store::open_postgres(&options).await.map_err(with_remedy)?;
         Ok(Database::from_store(Arc::new(store), None, true))
     }
 
@@ -113,40 +100,22 @@ impl Database {
         Database::from_store(store, self.folder_lock, self.is_shared)
     }
 
-    fn from_store(store: Arc<dyn Store>, folder_lock: Option<File>, is_shared: bool) -> Database {
+    fn from_store(store: Arc<Store>, folder_lock: Option<File>, is_shared: bool) -> Database {
         Database {
-            hosting: Arc::clone(&store) as Arc<dyn HostingStore>,
-            audit: Arc::clone(&store) as Arc<dyn AuditStore>,
-            recovery: Arc::clone(&store) as Arc<dyn RecoveryStore>,
             store,
             is_shared,
             folder_lock,
         }
     }
 
-    /// The store for spaces, leases and cluster state.
-    pub fn store(&self) -> &Arc<dyn Store> {
+    /// The handle for all operations.
+    pub fn store(&self) -> &Arc<Store> {
         &self.store
-    }
-
-    /// The store for subscriptions.
-    pub fn hosting(&self) -> &Arc<dyn HostingStore> {
-        &self.hosting
     }
 
     /// Whether other processes may write to the database.
     pub fn is_shared(&self) -> bool {
         self.is_shared
-    }
-
-    /// The audit log of operator actions.
-    pub fn audit(&self) -> &Arc<dyn AuditStore> {
-        &self.audit
-    }
-
-    /// Rollback detection and recovery.
-    pub fn recovery(&self) -> &Arc<dyn RecoveryStore> {
-        &self.recovery
     }
 
     /// Whether any worker has an unexpired registration. A killed worker's registration expires

@@ -89,8 +89,8 @@ impl Ownership {
             found.lists_unknown_space = match database {
                 // A database that a host has already run on was rolled back, and start-up recovers
                 // it.
-                Some(database) if database.recovery().watermark().await?.checkpoint > 0 => false,
-                Some(database) => database.hosting().references(&listed).await?.is_none(),
+                Some(database) if database.store().watermark().await?.checkpoint > 0 => false,
+                Some(database) => database.store().references(&listed).await?.is_none(),
                 None => true,
             };
         }

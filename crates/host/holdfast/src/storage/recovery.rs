@@ -108,8 +108,8 @@ async fn migrate(
     let migration = Migration::read(bucket, &secret).await?;
     let report = migration.report();
     if report.unreadable.is_empty() {
-        let watermark = database.recovery().watermark().await?;
-        let now = unix_seconds().min(database.hosting().database_clock().await?);
+        let watermark = database.store().watermark().await?;
+        let now = unix_seconds().min(database.store().database_clock().await?);
         migration
             .write(bucket, &secret, &policy, watermark, now)
             .await?;
@@ -128,7 +128,7 @@ pub(crate) async fn recover(
     database: &Database,
     bucket: &Bucket,
 ) -> Result<Option<RestoreSummary>> {
-    let (store, recovery) = (database.store(), &**database.recovery());
+    let (store, recovery) = (database.store(), &**database.store());
     let holder = Holder(random()?);
     let mut restored = None;
     loop {
@@ -182,11 +182,7 @@ pub(crate) async fn merge(
 
 /// Renews the first shard's lease, and acquires or renews the others in one batch. Returns the
 /// leases now held, in shard order.
-async fn acquire_all(
-    store: &dyn Store,
-    first: Lease,
-    ttl: Duration,
-) -> Result<Vec<Lease>, StoreError> {
+async fn acquire_all(store: &Store, first: Lease, ttl: Duration) -> Result<Vec<Lease>, StoreError> {
     store.renew_lease(&first, ttl).await?;
     let others = Vec::from_iter((1..store.shards()).map(Shard));
     let mut leases = vec![first];
@@ -209,7 +205,7 @@ enum Scope {
 struct Merge<'a> {
     config: &'a Config,
     database: &'a Database,
-    store: &'a dyn Store,
+    store: &'a Store,
     bucket: &'a Bucket,
     /// Indexed by shard.
     leases: Vec<Lease>,
@@ -306,7 +302,7 @@ impl<'a> Merge<'a> {
         restored.deleting = self.resume_deletions().await?;
         // Merge subscriptions after spaces, so that a subscription does not create an empty space.
         let secret = read_bucket_secret(&self.config.host_key_file())?;
-        let (hosting, now) = (&**self.database.hosting(), unix_seconds());
+        let (hosting, now) = (&**self.database.store(), unix_seconds());
         let policy = policy(self.config)?;
         let merged = match control_plane::hosting::restore(
             hosting,
@@ -337,7 +333,7 @@ impl<'a> Merge<'a> {
         scope: Scope,
     ) -> Result<u64> {
         let store = self.store;
-        let deleting = self.database.recovery().update_stale_spaces(lease, page);
+        let deleting = self.database.store().update_stale_spaces(lease, page);
         for space in deleting.await? {
             // The space was hosted again after its deletion began, so the deletion must affect only
             // the old rows.
@@ -433,7 +429,7 @@ impl<'a> Merge<'a> {
 const PLACEHOLDER: &[u8] = b"{}";
 
 /// Records an interrupted deletion in the database. False if the space is hosted.
-async fn resume_deletion(store: &dyn Store, lease: &Lease, space: ContentId) -> Result<bool> {
+async fn resume_deletion(store: &Store, lease: &Lease, space: ContentId) -> Result<bool> {
     let row = BackedUpSpace {
         space: NewSpace {
             space,

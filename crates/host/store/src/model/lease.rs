@@ -54,7 +54,7 @@ impl LeaderLease {
     }
 }
 
-/// The outcome of [`ClusterStore::acquire_lease`](crate::ClusterStore::acquire_lease).
+/// The outcome of [`Store::acquire_lease`](crate::Store::acquire_lease).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcquireOutcome {
     /// The caller holds the lease.

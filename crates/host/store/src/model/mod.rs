@@ -14,6 +14,7 @@ mod rate_limit;
 mod recipient;
 mod recovery;
 mod reference;
+mod search;
 mod space;
 mod subscription;
 
@@ -38,6 +39,7 @@ pub use reference::{
     ChangedPass, HostingState, PassTarget, SpaceReferences, SuspensionTarget,
     referencing_subscription,
 };
+pub use search::{SubscriptionMatch, SubscriptionSearch};
 pub use space::{
     HostedSpace, NewSpace, ReadPolicy, SpaceBatch, SpaceCounters, SpaceStatus, Totals,
 };

@@ -51,7 +51,7 @@ impl<'a> SubscriptionChange<'a> {
 }
 
 /// The outcome of
-/// [`SubscriptionStore::write_subscription`](crate::SubscriptionStore::write_subscription).
+/// [`Store::write_subscription`](crate::Store::write_subscription).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
     /// The subscription and the request were written.

@@ -10,7 +10,7 @@ use super::notifications::Notifications;
 use super::pool::Pool;
 use super::{PostgresBackend, PostgresOptions};
 use crate::error::StoreError;
-use crate::sql::SqlStore;
+use crate::sql::Store;
 
 /// The failure to open or migrate a Postgres database.
 #[derive(Debug, thiserror::Error)]
@@ -79,13 +79,13 @@ impl OpenError {
     }
 }
 
-impl SqlStore {
+impl Store {
     /// Opens a database that has been migrated for this program.
     ///
     /// # Errors
     /// [`OpenError`]. It wraps [`StoreError::UnknownSchema`] if the schema is older than this
     /// program's, or newer and incompatible.
-    pub async fn open_postgres(options: &PostgresOptions) -> Result<SqlStore, OpenError> {
+    pub async fn open_postgres(options: &PostgresOptions) -> Result<Store, OpenError> {
         let mut connection = options.connector.connect(options.session()).await?;
         let checks = async {
             check_settings(&mut connection).await?;
@@ -96,7 +96,7 @@ impl SqlStore {
         };
         let result = timeout(options.operation_timeout(), checks).await;
         let shards = result.map_err(|_| OpenError::NotReady(NO_ANSWER.to_owned()))??;
-        Ok(SqlStore::new(PostgresBackend {
+        Ok(Store::new(PostgresBackend {
             pool: Pool::new(options),
             notifications: Notifications::new(options),
             operation_timeout: options.operation_timeout(),

@@ -13,10 +13,10 @@ use super::migrate::check_schema;
 use super::{OpenError, PostgresOptions, query};
 use crate::error::{StoreError, StoreResult, unavailable};
 use crate::model::SpaceStatus;
+use crate::reader::SpaceReader;
 use crate::sql::operations::spaces;
 use crate::sql::operations::versions::decode_version;
 use crate::sql::row::{FromRow, Row};
-use crate::traits::SpaceReader;
 
 /// A single statement, so it reads one snapshot. It takes the space's number, so that the primary
 /// key provides the order and nothing is sorted.

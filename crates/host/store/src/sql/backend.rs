@@ -175,7 +175,7 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
 }
 
 /// A database's leases, worker registry and notifications. See
-/// [`ClusterStore`](crate::ClusterStore) for the contract.
+/// the [`Store`](crate::Store) methods of the same names for the contract.
 #[async_trait]
 pub(crate) trait Coordinator {
     async fn heartbeat(

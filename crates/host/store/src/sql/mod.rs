@@ -1,7 +1,7 @@
 //! The store's implementation, shared by SQLite and Postgres.
 //!
-//! [`operations`] implements each store trait once, on [`SqlStore`]. It reaches the database
-//! through a [`Backend`], using statements in the portable subset that [`dialect`] describes.
+//! [`operations`] has the methods of [`Store`]. They reach the database through a [`Backend`], using
+//! statements in the portable subset that [`dialect`] describes.
 
 pub(crate) mod backend;
 pub(crate) mod collection_name;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use minca_record::content_id::ContentId;
 use tokio::sync::RwLock;
 
-use crate::error::{StoreError, StoreResult, unavailable};
+use crate::error::{StoreError, StoreFuture, StoreResult, unavailable};
 use crate::middleware::{Middleware, Next, Operation};
 use crate::model::{LeaderLease, Lease};
 use backend::{Access, Backend, Fence, LockPolicy, TransactionKind};
@@ -30,9 +30,9 @@ use transaction::Transaction;
 
 /// A store on SQLite or Postgres. Clones share their connections.
 ///
-/// Create one with [`SqlStore::open_sqlite`] or [`SqlStore::open_postgres`].
+/// Create one with [`Store::open_sqlite`] or [`Store::open_postgres`].
 #[derive(Clone)]
-pub struct SqlStore {
+pub struct Store {
     backend: Arc<dyn Backend>,
     /// Innermost first.
     middleware: Vec<Arc<dyn Middleware>>,
@@ -41,9 +41,9 @@ pub struct SqlStore {
     leader: Option<LeaderLease>,
 }
 
-impl SqlStore {
-    pub(crate) fn new(backend: impl Backend + 'static) -> SqlStore {
-        SqlStore {
+impl Store {
+    pub(crate) fn new(backend: impl Backend + 'static) -> Store {
+        Store {
             backend: Arc::new(backend),
             middleware: Vec::new(),
             maintenance_lock: Arc::default(),
@@ -51,19 +51,30 @@ impl SqlStore {
         }
     }
 
-    /// Runs the body of a trait method under the backend's timeout and the middleware.
-    async fn run<T: Send>(
-        &self,
+    /// Runs the body of an operation under the backend's timeout and the middleware.
+    fn run<'a, T: Send + 'a>(
+        &'a self,
         operation: Operation,
-        body: impl Future<Output = StoreResult<T>> + Send,
-    ) -> StoreResult<T> {
-        let mut output = None;
-        let body = Box::pin(async {
-            output = Some(body.await?);
-            Ok(())
-        });
-        self.wrap(operation, body).await?;
-        output.ok_or_else(|| unavailable("a middleware skipped the operation"))
+        body: impl Future<Output = StoreResult<T>> + Send + 'a,
+    ) -> StoreFuture<'a, T> {
+        self.run_boxed(operation, Box::pin(body))
+    }
+
+    /// Compiled once per result type instead of once per operation.
+    fn run_boxed<'a, T: Send + 'a>(
+        &'a self,
+        operation: Operation,
+        body: StoreFuture<'a, T>,
+    ) -> StoreFuture<'a, T> {
+        Box::pin(async move {
+            let mut output = None;
+            let body = Box::pin(async {
+                output = Some(body.await?);
+                Ok(())
+            });
+            self.wrap(operation, body).await?;
+            output.ok_or_else(|| unavailable("a middleware skipped the operation"))
+        })
     }
 
     fn wrap<'a>(&'a self, operation: Operation, body: Next<'a>) -> Next<'a> {

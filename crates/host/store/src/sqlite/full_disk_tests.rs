@@ -10,19 +10,18 @@ use sqlx::SqlitePool;
 
 use crate::error::StoreError;
 use crate::model::{AcquireOutcome, Holder, Lease, NewSpace, SpaceBatch};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sqlite::SqliteBackend;
-use crate::traits::Store;
 
 const DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
 
-async fn open(folder: &std::path::Path) -> (Arc<dyn Store>, SqlitePool) {
+async fn open(folder: &std::path::Path) -> (Arc<Store>, SqlitePool) {
     let backend = SqliteBackend::open(folder).await.unwrap();
     let writer = backend.writer.clone();
-    (Arc::new(SqlStore::new(backend)), writer)
+    (Arc::new(Store::new(backend)), writer)
 }
 
-async fn host(store: &dyn Store, space: ContentId) -> Lease {
+async fn host(store: &Store, space: ContentId) -> Lease {
     let shard = store.shard_of(&space);
     let outcome = store
         .acquire_lease(shard, Holder([1; 16]), Duration::from_secs(3600))

@@ -16,7 +16,7 @@ use super::SqliteBackend;
 use super::error::store_error;
 use crate::error::{StoreError, StoreResult};
 use crate::folder::create_folder;
-use crate::sql::{SqlStore, schema};
+use crate::sql::{Store, schema};
 
 static MIGRATIONS: LazyLock<Migrator> = LazyLock::new(|| schema::migrator(schema::SQLITE));
 
@@ -72,14 +72,14 @@ pub enum OpenError {
     Store(#[from] StoreError),
 }
 
-impl SqlStore {
+impl Store {
     /// Opens the store in `folder`, creating it if necessary, and migrates the schema. The folder
     /// stays locked until the store is closed or dropped.
     ///
     /// # Errors
     /// [`OpenError`].
-    pub async fn open_sqlite(folder: &Path) -> Result<SqlStore, OpenError> {
-        SqliteBackend::open(folder).await.map(SqlStore::new)
+    pub async fn open_sqlite(folder: &Path) -> Result<Store, OpenError> {
+        SqliteBackend::open(folder).await.map(Store::new)
     }
 }
 

@@ -16,11 +16,11 @@ use super::open::{BUSY_TIMEOUT, DATABASE_FILE, OpenError, ROWS_READ_AHEAD, check
 use super::{SqliteBackend, query};
 use crate::error::{StoreError, StoreResult};
 use crate::model::SpaceStatus;
-use crate::sql::SqlStore;
+use crate::reader::SpaceReader;
+use crate::sql::Store;
 use crate::sql::operations::spaces;
 use crate::sql::operations::versions::decode_version;
 use crate::sql::row::{FromRow, Row};
-use crate::traits::SpaceReader;
 
 /// Sorts only the version numbers, which come from an index, then looks up each version. SQLite
 /// would drop an inner `ORDER BY` that has no limit.
@@ -79,8 +79,8 @@ impl SqliteReader {
     }
 
     /// Converts the reader into a store on which every write fails.
-    pub fn into_store(self) -> SqlStore {
-        SqlStore::new(SqliteBackend {
+    pub fn into_store(self) -> Store {
+        Store::new(SqliteBackend {
             writer: self.pool.clone(),
             unchecked_writer: self.pool.clone(),
             readers: self.pool,

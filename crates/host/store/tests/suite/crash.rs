@@ -55,7 +55,7 @@ fn nth_batch(batch: u64) -> Batch {
 
 /// The number of batches in the store. Panics unless the version count matches a prefix of complete
 /// batches.
-async fn complete_batches(store: &dyn Store) -> u64 {
+async fn complete_batches(store: &Store) -> u64 {
     let hosted = store.hosted_spaces(None, 10).await.unwrap();
     let row = hosted.iter().find(|row| row.space == space(0));
     let versions = row.map_or(0, |row| row.versions);
@@ -85,7 +85,7 @@ fn carry_space_at(revision: u64) -> u32 {
 
 /// Atomically writes revision `batch` of a subscription, its carry space and request number
 /// `batch`.
-async fn write_subscription(store: &dyn Store, batch: u64) -> WriteOutcome {
+async fn write_subscription(store: &Store, batch: u64) -> WriteOutcome {
     let existing = store.subscription(&id(1)).await.unwrap();
     let existing = existing.map(|subscription| subscription.revision);
     let carry_space = new_space(carry_space_at(batch));
@@ -98,7 +98,7 @@ async fn write_subscription(store: &dyn Store, batch: u64) -> WriteOutcome {
 /// Checks that the subscription is at the last committed batch, or at the one before if the kill
 /// came in between. Its request must be recorded, the next one must not, and only its current carry
 /// space may be hosted.
-async fn check_subscription(store: &dyn Store, reported: u64, complete: u64) {
+async fn check_subscription(store: &Store, reported: u64, complete: u64) {
     let found = store.subscription(&id(1)).await.unwrap().unwrap();
     assert!((reported..complete).contains(&found.revision));
     for (batch, is_known) in [(found.revision, true), (found.revision + 1, false)] {
@@ -111,7 +111,7 @@ async fn check_subscription(store: &dyn Store, reported: u64, complete: u64) {
 
 /// The child's main loop: commits a batch to two spaces, writes a subscription, and reports the
 /// batch number on stdout.
-pub(crate) async fn commit_until_killed(store: &dyn Store) {
+pub(crate) async fn commit_until_killed(store: &Store) {
     let mut lease = None;
     for number in 0..SPACES {
         lease = Some(host_space(store, number).await.1);
@@ -192,7 +192,7 @@ async fn run_and_kill_child(location: &str, rng: &mut StdRng) -> u64 {
 pub(crate) async fn kill_repeatedly(
     kills: usize,
     location: &str,
-    open: impl AsyncFn() -> Arc<dyn Store>,
+    open: impl AsyncFn() -> Arc<Store>,
 ) {
     let mut rng = StdRng::seed_from_u64(rand::random());
     let mut models = Vec::new();

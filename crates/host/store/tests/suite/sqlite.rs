@@ -7,12 +7,12 @@ use minca_sync::shallow::Depth;
 use std::path::Path;
 use std::sync::Arc;
 
-use store::{OpenError, SqlStore, Store, VersionStore};
+use store::{OpenError, Store};
 use tempfile::TempDir;
 
 /// A store in a temporary folder, which is removed on drop.
 struct Fixture {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     folder: TempDir,
 }
 
@@ -22,8 +22,8 @@ async fn setup() -> Fixture {
     Fixture { store, folder }
 }
 
-async fn open(folder: &Path) -> Arc<dyn Store> {
-    Arc::new(SqlStore::open_sqlite(folder).await.unwrap())
+async fn open(folder: &Path) -> Arc<Store> {
+    Arc::new(Store::open_sqlite(folder).await.unwrap())
 }
 
 crate::conformance_tests!(setup);
@@ -96,7 +96,7 @@ async fn a_closed_store_returns_an_error() {
 #[tokio::test]
 async fn a_folder_cannot_be_opened_twice() {
     let Fixture { store, folder } = setup().await;
-    let second = SqlStore::open_sqlite(folder.path()).await.err().unwrap();
+    let second = Store::open_sqlite(folder.path()).await.err().unwrap();
     assert!(matches!(second, OpenError::InUse));
     assert_eq!(
         second.to_string(),
@@ -112,7 +112,7 @@ async fn a_folder_creation_error_omits_the_path() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("a file");
     std::fs::write(&file, b"").unwrap();
-    let error = SqlStore::open_sqlite(&file).await.err().unwrap();
+    let error = Store::open_sqlite(&file).await.err().unwrap();
     assert!(matches!(error, OpenError::Folder(_)));
     assert!(!error.to_string().contains("a file"), "{error}");
 }

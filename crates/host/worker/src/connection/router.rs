@@ -75,7 +75,7 @@ type EndedTask = (ContentId, mpsc::Receiver<Input>);
 pub(crate) struct Router {
     opener: Arc<SpaceOpener>,
     parser: Arc<Parser>,
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     lookups: Arc<Semaphore>,
     leases: LeaseWatch,
     to_front: LinkSender<ToFront>,
@@ -92,7 +92,7 @@ impl Router {
     pub(crate) fn new(
         opener: SpaceOpener,
         parser: Parser,
-        store: Arc<dyn Store>,
+        store: Arc<Store>,
         max_lookups: usize,
         leases: LeaseWatch,
         to_front: LinkSender<ToFront>,
@@ -277,7 +277,7 @@ impl Router {
 /// The policy for a peer that claims `read_keys`. Needs no lease, and costs the same whether or not
 /// the space exists.
 async fn read_policy(
-    store: &dyn Store,
+    store: &Store,
     space: &ContentId,
     read_keys: &[Did],
 ) -> Result<ReadPolicy, StoreError> {

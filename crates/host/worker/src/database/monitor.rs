@@ -83,7 +83,7 @@ impl StoreMonitor {
     }
 
     /// Probes the store if anything has failed since the last probe began.
-    pub(crate) async fn probe(&self, store: &dyn Store) {
+    pub(crate) async fn probe(&self, store: &Store) {
         if self.probe_due.swap(false, Ordering::Relaxed) {
             match timeout(PROBE_TIMEOUT, store.probe()).await {
                 Ok(Ok(())) => self.record_success(Operation::Probe),

@@ -30,7 +30,7 @@ const MAX_ATTEMPTS: usize = 3;
 pub(crate) struct Downloader {
     /// The host's DID, which frames name as their sender.
     node: Did,
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     bucket: Bucket,
     cache: Arc<FileCache>,
     pool: Arc<CpuPool>,
@@ -40,7 +40,7 @@ pub(crate) struct Downloader {
 impl Downloader {
     pub(crate) fn new(
         node: Did,
-        store: Arc<dyn Store>,
+        store: Arc<Store>,
         bucket: Bucket,
         cache: Arc<FileCache>,
         pool: Arc<CpuPool>,

@@ -27,7 +27,7 @@ use crate::random::random_writer_id;
 
 /// Stores the files of all spaces in the bucket.
 pub(crate) struct Uploader {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     bucket: Bucket,
     cache: Arc<FileCache>,
     flush_queue: Arc<FlushQueue>,
@@ -36,7 +36,7 @@ pub(crate) struct Uploader {
 
 impl Uploader {
     pub(crate) fn new(
-        store: Arc<dyn Store>,
+        store: Arc<Store>,
         bucket: Bucket,
         cache: Arc<FileCache>,
         flush_queue: Arc<FlushQueue>,
@@ -369,7 +369,7 @@ impl Upload {
         }
     }
 
-    fn store(&self) -> &dyn Store {
+    fn store(&self) -> &Store {
         &*self.uploader.store
     }
 

@@ -7,7 +7,7 @@ use minca_hosting::policy::Policy;
 use minca_hosting::references::EndReason;
 use minca_record::content_id::ContentId;
 use store::{
-    HostingStore, OperationKind, RetentionClock, StoreError, are_references_known, remaining_quota,
+    OperationKind, RetentionClock, Store, StoreError, are_references_known, remaining_quota,
 };
 
 use crate::database::StoreMonitor;
@@ -15,7 +15,7 @@ use crate::database::StoreMonitor;
 /// The dependencies for hosting spaces on behalf of subscriptions.
 pub struct Hosting {
     /// Must be the same database as the worker's space store.
-    pub store: Arc<dyn HostingStore>,
+    pub store: Arc<Store>,
     /// Requirements and quotas for carry spaces.
     pub policy: Policy,
     /// The key for the hashes by which the free line counts writers and readers.
@@ -24,7 +24,7 @@ pub struct Hosting {
 
 /// [`Hosting`] with outage tracking and the retention clock.
 pub(crate) struct HostingContext {
-    store: Arc<dyn HostingStore>,
+    store: Arc<Store>,
     policy: Policy,
     monitor: Arc<StoreMonitor>,
     retention: Arc<RetentionClock>,
@@ -53,7 +53,7 @@ impl HostingContext {
     }
 
     /// Wrap each call in [`HostingContext::read`] or [`HostingContext::write`].
-    pub(super) fn store(&self) -> &dyn HostingStore {
+    pub(super) fn store(&self) -> &Store {
         &*self.store
     }
 

@@ -60,7 +60,7 @@ pub(crate) fn may_change_passes(batch: &Batch) -> bool {
 /// Reads changed passes and applies them to the store.
 pub(crate) struct PassApplier {
     hosting: Arc<HostingContext>,
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     control: Control,
     /// Striped locks that serialize pass processing per carry space. Each guards its reader cache.
     stripes: Vec<Mutex<ReaderCache>>,
@@ -81,7 +81,7 @@ impl PassApplier {
     /// A carry space for which [`PassApplier::apply`] fails is added to `retries`.
     pub(crate) fn new(
         hosting: Arc<HostingContext>,
-        store: Arc<dyn Store>,
+        store: Arc<Store>,
         retries: Queue<ContentId>,
         metrics: &WorkerMetrics,
     ) -> PassApplier {

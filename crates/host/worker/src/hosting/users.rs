@@ -19,7 +19,7 @@ use minca_hosting::policy::FreeTier;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use parking_lot::Mutex;
-use store::{HostingStore, Lease, UserAction, UserEvent};
+use store::{Lease, Store, UserAction, UserEvent};
 
 use super::Hosting;
 
@@ -34,7 +34,7 @@ const MAX_EXCESS_USERS: u64 = 1_000;
 
 /// The process-wide queue of events.
 pub(crate) struct UserRecorder {
-    store: Arc<dyn HostingStore>,
+    store: Arc<Store>,
     secret: Arc<BucketSecret>,
     tier: FreeTier,
     events: Mutex<Events>,

@@ -18,7 +18,7 @@ use crate::random::random_writer_id;
 
 /// The compaction job.
 pub(super) struct Compactor {
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<Store>,
     pub(super) bucket: Bucket,
     pub(super) locks: SpaceLocks,
     pub(super) pause: Arc<Pause>,

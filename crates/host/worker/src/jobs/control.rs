@@ -31,7 +31,7 @@ fn control_job(name: &'static str) -> Job {
 }
 
 /// Triggers `queue` now and at each notification on `topic`.
-fn spawn_listener(runner: &Runner, store: &dyn Store, topic: Topic, queue: &Queue) {
+fn spawn_listener(runner: &Runner, store: &Store, topic: Topic, queue: &Queue) {
     let listener = Arc::new(Mutex::new(store.listen(topic, POLL_INTERVAL)));
     runner.spawn_periodic(
         control_job("control_listener"),
@@ -47,7 +47,7 @@ fn spawn_listener(runner: &Runner, store: &dyn Store, topic: Topic, queue: &Queu
 
 /// Applies the changes to spaces that the database's outbox holds for this worker's shards.
 pub(super) struct Outbox {
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<Store>,
     pub(super) worker: Holder,
     pub(super) open_spaces: OpenSpaces,
     pub(super) router: RouterHandle,
@@ -140,7 +140,7 @@ impl Outbox {
 
 /// Applies the operator's `bucket flush`, `bucket pause` and `bucket resume` commands.
 pub(super) struct MaintenanceRequests {
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<Store>,
     pub(super) worker: Holder,
     pub(super) leases: LeaseWatch,
     pub(super) flusher: Arc<Flusher>,

@@ -83,7 +83,7 @@ impl IdleRuns {
 
 /// The job that copies files.
 pub(super) struct FileCopier {
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<Store>,
     pub(super) bucket: Bucket,
     pub(super) uploader: Arc<Uploader>,
     pub(super) budget: Arc<UploadBudget>,

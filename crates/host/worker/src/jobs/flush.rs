@@ -70,7 +70,7 @@ impl SegmentCounter {
 
 /// The flush job.
 pub(super) struct Flusher {
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<Store>,
     pub(super) bucket: Bucket,
     pub(super) leases: LeaseWatch,
     pub(super) locks: SpaceLocks,

@@ -29,7 +29,7 @@ pub(super) fn deletion_job(name: &'static str, interval: Duration) -> Job {
 
 /// The jobs that delete from the bucket.
 pub(super) struct GarbageCollector {
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<Store>,
     pub(super) bucket: Bucket,
     pub(super) leases: LeaseWatch,
     pub(super) router: RouterHandle,

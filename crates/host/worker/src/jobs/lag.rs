@@ -31,7 +31,7 @@ fn bounds(config: &WorkerConfig) -> BackupLag {
 }
 
 struct LagReporter {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     leases: LeaseWatch,
     /// The flush lag and the compaction lag.
     lags: Mutex<[Lag; 2]>,
@@ -41,7 +41,7 @@ struct LagReporter {
 
 pub(super) fn spawn(
     runner: &Runner,
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     leases: LeaseWatch,
     config: &WorkerConfig,
     metrics: &WorkerMetrics,

@@ -19,7 +19,7 @@ use crate::shards::LeaseWatch;
 
 /// The metadata backup job.
 pub(super) struct MetadataBackup {
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<Store>,
     pub(super) bucket: Bucket,
     pub(super) locks: SpaceLocks,
     pub(super) breaker: Arc<CircuitBreaker>,
@@ -70,7 +70,7 @@ type RepairKey = (ContentId, Lease, Duration);
 /// Both owners schedule a rewrite: the old one may exit, and the new one cannot know how long the
 /// old one stays frozen.
 pub(super) struct MetadataRepair {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     leases: LeaseWatch,
     max_request_delay: Duration,
     queue: Queue<RepairKey>,
@@ -81,7 +81,7 @@ impl MetadataRepair {
     /// Starts the job. `backups` is the queue of [`MetadataBackup`].
     pub(super) fn spawn(
         runner: &Runner,
-        store: Arc<dyn Store>,
+        store: Arc<Store>,
         leases: LeaseWatch,
         max_request_delay: Duration,
         backups: Queue<ContentId>,
@@ -149,7 +149,7 @@ impl Drop for RepairGuard<'_> {
 #[cfg(test)]
 mod tests {
     use bucket::FolderStore;
-    use store::{AcquireOutcome, Holder, NewSpace, Shard, SqlStore};
+    use store::{AcquireOutcome, Holder, NewSpace, Shard, Store};
     use testkit::signer::{key, space};
 
     use super::*;
@@ -159,10 +159,8 @@ mod tests {
     #[tokio::test]
     async fn a_newly_hosted_space_is_found_and_backed_up_once() {
         let (folder, metrics) = (tempfile::tempdir().unwrap(), WorkerMetrics::for_test());
-        let store = SqlStore::open_sqlite(&folder.path().join("db"))
-            .await
-            .unwrap();
-        let store: Arc<dyn Store> = Arc::new(store);
+        let store = Store::open_sqlite(&folder.path().join("db")).await.unwrap();
+        let store: Arc<Store> = Arc::new(store);
         let objects = FolderStore::open(folder.path().join("bucket"), "test").await;
         let bucket = Bucket::new(Arc::new(objects.unwrap()), "").unwrap();
         let hour = Duration::from_secs(3_600);

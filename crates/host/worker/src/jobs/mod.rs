@@ -63,7 +63,7 @@ const MAX_BREAKER_COOLDOWN: Duration = Duration::from_secs(10);
 /// The arguments of [`Jobs::start`], which distributes them among the jobs.
 pub(crate) struct JobSetup {
     pub(crate) worker: Holder,
-    pub(crate) store: Arc<dyn Store>,
+    pub(crate) store: Arc<Store>,
     pub(crate) bucket: Bucket,
     pub(crate) leases: LeaseWatch,
     pub(crate) queues: Queues,
@@ -261,7 +261,7 @@ impl Jobs {
     }
 
     /// Starts the monitor's write probe. `store` must not report to `monitor`.
-    pub(crate) fn spawn_probe(&self, monitor: Arc<StoreMonitor>, store: Arc<dyn Store>) {
+    pub(crate) fn spawn_probe(&self, monitor: Arc<StoreMonitor>, store: Arc<Store>) {
         self.maintenance.spawn_periodic(
             Job::new("database_probe"),
             monitor.probe_interval(),

@@ -12,7 +12,7 @@ use tokio::sync::{RwLockReadGuard, watch};
 
 /// Grants permits for maintenance steps.
 pub(crate) struct Pause {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     control: Control,
     is_paused: watch::Sender<bool>,
     is_shut_down: AtomicBool,
@@ -23,7 +23,7 @@ pub(crate) struct Pause {
 
 impl Pause {
     /// Reads the current state. `gauge` is 1 while paused.
-    pub(crate) async fn load(store: Arc<dyn Store>, gauge: IntGauge) -> Result<Pause, StoreError> {
+    pub(crate) async fn load(store: Arc<Store>, gauge: IntGauge) -> Result<Pause, StoreError> {
         let pause = Pause {
             control: Control::new(Arc::clone(&store)),
             store,
@@ -118,14 +118,13 @@ impl Pause {
 
 #[cfg(test)]
 mod tests {
-    use store::ControlStore;
 
     use super::*;
 
     #[tokio::test]
     async fn a_pause_that_was_never_notified_denies_permits_and_cancels_work() {
         let folder = tempfile::tempdir().unwrap();
-        let store = Arc::new(store::SqlStore::open_sqlite(folder.path()).await.unwrap());
+        let store = Arc::new(store::Store::open_sqlite(folder.path()).await.unwrap());
         let gauge = IntGauge::new("paused", "paused").unwrap();
         let pause = Pause::load(store.clone(), gauge).await.unwrap();
         assert!(pause.try_permit().await.unwrap().is_some());

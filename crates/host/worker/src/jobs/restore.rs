@@ -15,7 +15,7 @@ use crate::space::{DisconnectCause, RestoreOutcome};
 
 /// The restore job. Each space's own task does the work, and logs the cause of a failure.
 pub(super) struct Restorer {
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<Store>,
     pub(super) leases: LeaseWatch,
     pub(super) router: RouterHandle,
     pub(super) queue: ScanQueue,

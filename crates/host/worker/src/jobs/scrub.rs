@@ -53,7 +53,7 @@ impl ScrubOutcome {
 
 /// The scrub job.
 pub(super) struct Scrubber {
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<Store>,
     pub(super) bucket: Bucket,
     pub(super) leases: LeaseWatch,
     pub(super) pause: Arc<Pause>,

@@ -41,7 +41,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 const LEAVE_RETRY_PERIOD: Duration = Duration::from_secs(2);
 
 pub(super) struct Balancer {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     monitor: Arc<StoreMonitor>,
     table: Arc<LeaseTable>,
     heartbeat: Arc<Heartbeat>,
@@ -67,7 +67,7 @@ pub(super) struct Round {
 
 impl Balancer {
     pub(super) fn new(
-        store: Arc<dyn Store>,
+        store: Arc<Store>,
         monitor: Arc<StoreMonitor>,
         table: Arc<LeaseTable>,
         heartbeat: Arc<Heartbeat>,

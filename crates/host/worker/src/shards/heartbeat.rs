@@ -14,7 +14,7 @@ use crate::database::StoreMonitor;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Heartbeat {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     monitor: Arc<StoreMonitor>,
     table: Arc<LeaseTable>,
     worker: WorkerInfo,
@@ -31,7 +31,7 @@ struct History {
 
 impl Heartbeat {
     pub(super) fn new(
-        store: Arc<dyn Store>,
+        store: Arc<Store>,
         monitor: Arc<StoreMonitor>,
         table: Arc<LeaseTable>,
         worker: WorkerInfo,

@@ -46,7 +46,7 @@ impl<S: ShutdownSteps> LeaseManager<S> {
     /// # Errors
     /// If the store fails.
     pub(crate) async fn start(
-        store: Arc<dyn Store>,
+        store: Arc<Store>,
         monitor: Arc<StoreMonitor>,
         table: LeaseTable,
         worker: WorkerInfo,

@@ -53,7 +53,7 @@ pub(super) struct LoadedSpace {
 
 /// Adds grouped reads and commits, fair bulk reads and pass processing to the store.
 pub(crate) struct SpaceStorage {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     batcher: Batcher,
     bulk_reads: FairSemaphore,
     loads: Semaphore,
@@ -64,7 +64,7 @@ pub(crate) struct SpaceStorage {
 
 impl SpaceStorage {
     pub(crate) fn new(
-        store: Arc<dyn Store>,
+        store: Arc<Store>,
         batcher: Batcher,
         max_reads: usize,
         passes: Option<Arc<PassApplier>>,
@@ -81,7 +81,7 @@ impl SpaceStorage {
     }
 
     /// For small reads, which need no permit.
-    pub(super) fn store(&self) -> &dyn Store {
+    pub(super) fn store(&self) -> &Store {
         &*self.store
     }
 

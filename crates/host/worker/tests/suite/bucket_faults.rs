@@ -14,7 +14,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use store::{BackedUpSpace, ClusterStore, NewSpace, RestoreStore, Shard, Store};
+use store::{BackedUpSpace, NewSpace, Shard};
 use testkit::flaky_bucket::{FlakyBucket, SeedGuard};
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 use testkit::{eventually, eventually_eq};

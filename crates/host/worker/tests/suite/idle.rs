@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::support::{TestWorker, objects, open};
 use minca_sync::message::{Holds, write_hello};
 use parking_lot::Mutex;
-use store::{Holder, Middleware, Next, Operation, Store, StoreResult};
+use store::{Holder, Middleware, Next, Operation, StoreResult};
 use testkit::eventually_eq;
 use testkit::metered_bucket::{MeteredBucket, RequestCounts};
 use testkit::signer::{Draft, VersionSigner, key, space};

@@ -67,7 +67,7 @@ impl Tenant {
         version
     }
 
-    async fn unflushed(&self, store: &dyn Store) -> usize {
+    async fn unflushed(&self, store: &Store) -> usize {
         store
             .unflushed_versions(&self.space, usize::MAX)
             .await

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{TestWorker, acquire_lease, files, objects, open, version_with_file};
-use ::store::{ClusterStore, FileStore, ScrubStore, Store};
 use bucket::{Bucket, FileLocation, FolderStore, ScrubProgress, ScrubThrottle, scrub_space};
 use minca_record::constitution::Constitution;
 use minca_record::files::{ChunkList, FileRef};

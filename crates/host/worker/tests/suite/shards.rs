@@ -14,7 +14,7 @@ use minca_record::content_id::ContentId;
 use minca_record::signing::SigningKey;
 use minca_sync::message::{Message, RequestId, write_want};
 use store::postgres::{PostgresOptions, migrate};
-use store::{ClusterSnapshot, Holder, Lease, Shard, SqlStore, Store, WorkerInfo, WorkerLoad};
+use store::{ClusterSnapshot, Holder, Lease, Shard, Store, WorkerInfo, WorkerLoad};
 use testkit::flaky_bucket::{FlakyBucket, PutFault};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::Proxy;
@@ -50,13 +50,13 @@ fn options(url: &str) -> PostgresOptions {
     PostgresOptions::new(url, 8, HOUR).unwrap()
 }
 
-async fn open(url: &str) -> Arc<dyn Store> {
-    Arc::new(SqlStore::open_postgres(&options(url)).await.unwrap())
+async fn open(url: &str) -> Arc<Store> {
+    Arc::new(Store::open_postgres(&options(url)).await.unwrap())
 }
 
 /// One database and one bucket.
 struct Cluster {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     objects: Arc<dyn ObjectBackend>,
     lease: Duration,
     server: Server,
@@ -143,7 +143,7 @@ fn fail_heartbeats(host: &TestWorker, fails: bool) {
 }
 
 /// A space in `shard`, and its founder.
-fn space_in(store: &dyn Store, shard: Shard) -> (SigningKey, Constitution) {
+fn space_in(store: &Store, shard: Shard) -> (SigningKey, Constitution) {
     (1..)
         .map(|number| (key(number), space(&[&key(number)], &[])))
         .find(|(_, space)| store.shard_of(&space.id()) == shard)

@@ -18,7 +18,7 @@ use minca_record::hex;
 use minca_record::segment::segment_versions;
 use store::{
     AcquireOutcome, Holder, HostedSpace, Lease, NewSpace, SegmentKey, SegmentRow, SpaceBatch,
-    SqlStore, Store, StoreError,
+    Store, StoreError,
 };
 
 use super::faults::{FaultInjector, FaultMiddleware, FaultyBackend};
@@ -41,7 +41,7 @@ pub(crate) enum Backend {
 pub(crate) struct Host {
     folder: tempfile::TempDir,
     pub(crate) faults: Arc<FaultInjector>,
-    pub(crate) store: Arc<dyn Store>,
+    pub(crate) store: Arc<Store>,
     pub(crate) objects: Arc<dyn ObjectBackend>,
     /// Keeps this host's S3 server running, if it has one.
     _server: Option<S3Server>,
@@ -81,7 +81,7 @@ pub(crate) fn constitution() -> Constitution {
     signer::space(&[&signer::key(1)], &[])
 }
 
-async fn acquire_lease(store: &dyn Store, space: &ContentId, holder: u8) -> Lease {
+async fn acquire_lease(store: &Store, space: &ContentId, holder: u8) -> Lease {
     let shard = store.shard_of(space);
     let outcome = store
         .acquire_lease(shard, Holder([holder; 16]), Duration::from_secs(3_600))
@@ -104,7 +104,7 @@ impl Host {
     ) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let faults = Arc::new(FaultInjector::default());
-        let store = SqlStore::open_sqlite(&folder.path().join("data")).await;
+        let store = Store::open_sqlite(&folder.path().join("data")).await;
         let middleware = Arc::new(FaultMiddleware(Arc::clone(&faults)));
         let store = store.unwrap().with_middleware(middleware);
         let (objects, server) = match backend {

@@ -16,8 +16,7 @@ use minca_record::files::{CHUNK_SIZE, ChunkList};
 use minca_record::hex;
 use minca_record::version::join;
 use store::{
-    AcquireOutcome, ClusterStore, CompactionStore, Holder, Lease, NewSpace, SegmentReplacement,
-    SegmentRow, SpaceBatch, SpaceStore, SqlStore, VersionStore,
+    AcquireOutcome, Holder, Lease, NewSpace, SegmentReplacement, SegmentRow, SpaceBatch, Store,
 };
 
 use testkit::metered_bucket::{MeteredBucket, RequestCounts};
@@ -43,7 +42,7 @@ const AUTHOR: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd"
 /// A space in SQLite, with a bucket that counts requests.
 struct Host {
     folder: tempfile::TempDir,
-    store: SqlStore,
+    store: Store,
     lease: Lease,
     space: ContentId,
 }
@@ -51,7 +50,7 @@ struct Host {
 impl Host {
     async fn new() -> Host {
         let folder = tempfile::tempdir().unwrap();
-        let store = SqlStore::open_sqlite(&folder.path().join("data"))
+        let store = Store::open_sqlite(&folder.path().join("data"))
             .await
             .unwrap();
         let space = ContentId::of(b"a space");

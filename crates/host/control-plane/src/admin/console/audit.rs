@@ -27,7 +27,7 @@ pub(super) async fn show(
     Query(query): Query<AuditQuery>,
 ) -> Result<Response, AdminError> {
     let mut entries = admin
-        .audit
+        .store
         .audit_entries(query.before, PAGE_ROWS + 1)
         .await?;
     let audit = AuditPage {

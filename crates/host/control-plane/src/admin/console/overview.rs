@@ -81,7 +81,7 @@ impl TotalsCache {
             let refresh = tokio::spawn(async move {
                 let service = admin.service.as_ref();
                 let policy = service.map_or_else(Policy::paid, |service| service.policy().clone());
-                match admin.hosting.totals(&policy, now).await {
+                match admin.store.totals(&policy, now).await {
                     Ok(totals) => *latest.lock() = Some((totals, now)),
                     Err(error) => tracing::warn!(%error, "could not count the console's totals"),
                 }

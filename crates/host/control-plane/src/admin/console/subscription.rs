@@ -119,7 +119,7 @@ impl SubscriptionPage {
     ) -> Result<SubscriptionPage, AdminError> {
         let details = admin.details(id).await?;
         let mut statement = admin.statement(id, query.before, PAGE_ROWS + 1).await?;
-        let history = admin.hosting.usage_history(id).await?;
+        let history = admin.store.usage_history(id).await?;
         Ok(SubscriptionPage {
             layout,
             query,

@@ -66,7 +66,7 @@ async fn back_up(context: Context, id: SubscriptionId) -> Result<Next, Error> {
     let (store, bucket, secret) = (&*service.store, &service.bucket, &*service.secret);
     // The bucket cannot check the leader's term. A stale leader's write affects only superseded
     // revisions.
-    service.cluster.check_leader(&context.lease).await?;
+    service.store.check_leader(&context.lease).await?;
     service.write_backup(&id).await?;
     if store.subscription(&id).await?.is_none() {
         let swept = store

@@ -117,7 +117,7 @@ async fn run_term(service: &SubscriptionService, lease: Option<LeaderLease>, run
     }
     super::reminders::spawn_delivery(runner, &service);
 
-    let mut changes = service.cluster.listen(Topic::Subscriptions, POLL_INTERVAL);
+    let mut changes = service.store.listen(Topic::Subscriptions, POLL_INTERVAL);
     let scans = backup::spawn(runner, service, lease);
     loop {
         scans.trigger(());

@@ -9,7 +9,7 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
-use store::{HostingStore, RecipientRow};
+use store::{RecipientRow, Store};
 
 use crate::hosting::{RestoreError, SubscriptionService};
 
@@ -137,7 +137,7 @@ impl SubscriptionService {
 
 /// Merges the bucket's recipients into the database. Returns the number of unreadable documents.
 pub(in crate::hosting) async fn restore_recipients(
-    store: &dyn HostingStore,
+    store: &Store,
     bucket: &Bucket,
     secret: &BucketSecret,
 ) -> Result<u64, RestoreError> {

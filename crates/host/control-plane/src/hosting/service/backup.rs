@@ -32,7 +32,7 @@ impl SubscriptionService {
     /// leader. Call it after this process's worker has stopped. Returns false after a failure,
     /// which it logs.
     pub async fn flush_if_last(&self) -> bool {
-        let snapshot = self.cluster.cluster_snapshot().await;
+        let snapshot = self.store.cluster_snapshot().await;
         let workers = snapshot
             .map(|snapshot| snapshot.workers)
             .unwrap_or_default();

@@ -17,8 +17,8 @@ use minca_hosting::references::EndReason;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{
-    Control, ControlError, HostingStore, LeaderLease, RetentionClock, Scope, Store, StoreError,
-    Topic, check_clock,
+    Control, ControlError, LeaderLease, RetentionClock, Scope, Store, StoreError, Topic,
+    check_clock,
 };
 use tokio::time::timeout;
 
@@ -41,8 +41,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Access to the host's subscriptions. It needs no local worker and runs no tasks.
 #[derive(Clone)]
 pub struct SubscriptionService {
-    pub(super) cluster: Arc<dyn Store>,
-    pub(super) store: Arc<dyn HostingStore>,
+    pub(super) store: Arc<Store>,
     pub(super) control: Control,
     pub(super) bucket: Bucket,
     pub(super) mailer: Option<Arc<Mailer>>,
@@ -55,21 +54,19 @@ pub struct SubscriptionService {
 }
 
 impl SubscriptionService {
-    /// `cluster` and `store` are the same database. `clock` returns seconds since 1970.
+    /// `clock` returns seconds since 1970.
     pub fn new(
-        cluster: Arc<dyn Store>,
-        store: Arc<dyn HostingStore>,
+        store: Arc<Store>,
         bucket: Bucket,
         secret: BucketSecret,
         policy: Policy,
         clock: fn() -> u64,
     ) -> SubscriptionService {
         SubscriptionService {
-            retention: Arc::new(RetentionClock::new(Arc::clone(&cluster) as _, clock)),
-            control: Control::new(Arc::clone(&cluster)),
+            retention: Arc::new(RetentionClock::new(Arc::clone(&store), clock)),
+            control: Control::new(Arc::clone(&store)),
             secret: Arc::new(secret),
             review_interval: Duration::from_secs(60),
-            cluster,
             store,
             bucket,
             policy,
@@ -129,7 +126,7 @@ impl SubscriptionService {
         carry_space: &ContentId,
     ) -> Result<(), ControlError> {
         // The owner publishes this topic after applying passes.
-        let mut listener = self.cluster.listen(Topic::Control, POLL_INTERVAL);
+        let mut listener = self.store.listen(Topic::Control, POLL_INTERVAL);
         let pending = || self.store.changed_passes_in(carry_space, 1);
         let wait = async {
             while !pending().await?.is_empty() {
@@ -170,6 +167,6 @@ impl SubscriptionService {
     /// slow clock in this process cannot shorten a retention period.
     pub(super) async fn latest_time(&self) -> Result<u64, StoreError> {
         let now = (self.clock)();
-        Ok(now.max(check_clock(&*self.cluster, now).await?.latest()))
+        Ok(now.max(check_clock(&*self.store, now).await?.latest()))
     }
 }

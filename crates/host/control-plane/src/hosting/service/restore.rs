@@ -9,7 +9,7 @@ use minca_hosting::pass::pass_key;
 use minca_hosting::policy::Policy;
 use minca_hosting::references::EndReason;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use store::{HostingStore, NewSpace, StoreError, SubscriptionChange, WriteOutcome};
+use store::{NewSpace, Store, StoreError, SubscriptionChange, WriteOutcome};
 
 use super::{MAX_ATTEMPTS, PAGE_SIZE};
 use crate::hosting::reminders::restore_recipients;
@@ -47,7 +47,7 @@ pub struct RestoreReport {
 /// # Errors
 /// If a database or bucket operation fails.
 pub async fn restore(
-    store: &dyn HostingStore,
+    store: &Store,
     bucket: &Bucket,
     secret: &BucketSecret,
     policy: &Policy,
@@ -107,7 +107,7 @@ pub async fn restore(
 
 /// Adds the entries that only the bucket has to a subscription's ledger.
 pub(super) async fn merge_ledger(
-    store: &dyn HostingStore,
+    store: &Store,
     bucket: &Bucket,
     secret: &BucketSecret,
     id: &SubscriptionId,
@@ -126,7 +126,7 @@ pub(super) async fn merge_ledger(
 
 /// Returns how many rows were inserted or changed.
 async fn merge_page(
-    store: &dyn HostingStore,
+    store: &Store,
     page: &[(Subscription, Option<NewSpace>)],
     now: u64,
 ) -> Result<u64, StoreError> {
@@ -142,7 +142,7 @@ async fn merge_page(
 
 /// Merges a backup into the subscription's row, if there is one. Returns whether the row changed.
 pub(super) async fn merge_backup(
-    store: &dyn HostingStore,
+    store: &Store,
     id: &SubscriptionId,
     backup: &SubscriptionBackup,
     now: u64,
@@ -177,7 +177,7 @@ pub(super) async fn merge_backup(
 /// The space that a subscription references directly: its carry space, or the subscribing space. If
 /// the invite or pass is unreadable, the space is looked up among those just restored.
 async fn referenced_space(
-    store: &dyn HostingStore,
+    store: &Store,
     subscription: &Subscription,
 ) -> Result<Option<NewSpace>, StoreError> {
     let (space, constitution) = match (&subscription.carry, subscription.id) {

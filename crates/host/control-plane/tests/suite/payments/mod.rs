@@ -29,7 +29,7 @@ use minca_record::content_id::ContentId;
 use object_store::memory::InMemory;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use store::{Middleware, Next, Operation, SqlStore, Store, StoreError, StoreResult};
+use store::{Middleware, Next, Operation, Store, StoreError, StoreResult};
 use tempfile::TempDir;
 use testkit::flaky_bucket::FlakyBucket;
 use testkit::stripe_server::{
@@ -114,7 +114,7 @@ struct Host {
     objects: FlakyBucket<InMemory>,
     bucket: Bucket,
     folder: TempDir,
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     fault: Arc<StoreFault>,
     settings: Settings,
     policy: Policy,
@@ -128,8 +128,8 @@ fn new_folder() -> TempDir {
     folder.or_else(|_| tempfile::tempdir()).unwrap()
 }
 
-async fn open_store(folder: &Path, fault: &Arc<StoreFault>) -> Arc<dyn Store> {
-    let store = SqlStore::open_sqlite(folder).await.unwrap();
+async fn open_store(folder: &Path, fault: &Arc<StoreFault>) -> Arc<Store> {
+    let store = Store::open_sqlite(folder).await.unwrap();
     store.with_middleware(Arc::clone(fault) as _)
 }
 
@@ -161,7 +161,7 @@ impl Host {
     fn service(&self) -> SubscriptionService {
         let (store, bucket) = (Arc::clone(&self.store), self.bucket.clone());
         let policy = self.policy.clone();
-        SubscriptionService::new(Arc::clone(&store), store, bucket, secret(), policy, now)
+        SubscriptionService::new(store, bucket, secret(), policy, now)
     }
 
     /// Applies the current settings, and resets the metrics and the per-minute limits.

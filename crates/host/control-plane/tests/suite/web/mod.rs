@@ -19,7 +19,7 @@ use minca_record::did::Did;
 use reqwest::header::HeaderMap;
 use reqwest::{Client, RequestBuilder};
 use serde_json::{Value, json};
-use store::{Control, NewSpace, SqlStore, SubscriptionChange};
+use store::{Control, NewSpace, Store, SubscriptionChange};
 use tokio::net::TcpListener;
 
 use super::{Host, settings};
@@ -141,7 +141,7 @@ struct AdminPort {
 impl AdminPort {
     async fn start(policy: Policy, clock: fn() -> u64) -> AdminPort {
         let folder = Arc::new(tempfile::tempdir().unwrap());
-        let store = SqlStore::open_sqlite(&folder.path().join("data")).await;
+        let store = Store::open_sqlite(&folder.path().join("data")).await;
         let store = Arc::new(store.unwrap());
         let host = Host::start_follower(store, folder, &settings(), policy, clock).await;
         AdminPort {
@@ -193,13 +193,11 @@ impl AdminPort {
 async fn serve_admin(host: &Host, name: &str, token: &str, clock: fn() -> u64) -> String {
     let store = &host.store;
     let admin = Admin {
-        control: Control::new(Arc::clone(store) as _),
-        hosting: Arc::clone(store) as _,
-        audit: Arc::clone(store) as _,
-        addresses: Arc::new(AddressList::load(Arc::clone(store) as _).await.unwrap()),
+        control: Control::new(Arc::clone(store)),
+        addresses: Arc::new(AddressList::load(Arc::clone(store)).await.unwrap()),
         service: Some(Arc::clone(&host.service)),
         clock,
-        store: Arc::clone(store) as _,
+        store: Arc::clone(store),
         host_name: name.to_owned(),
         max_backup_lag: Duration::from_secs(90),
     };

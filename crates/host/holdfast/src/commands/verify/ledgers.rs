@@ -9,7 +9,7 @@ use minca_hosting::billing::{Entry, LedgerState};
 use minca_hosting::document::BucketSecret;
 use minca_hosting::subscription::SubscriptionId;
 use serde::Serialize;
-use store::HostingStore;
+use store::Store;
 
 use super::PAGE_SIZE;
 use super::subscriptions::checked_secret;
@@ -75,7 +75,7 @@ pub(super) async fn verify(
     bucket: &Bucket,
     should_repair: bool,
 ) -> Result<LedgerReport> {
-    let store = &**database.hosting();
+    let store = &**database.store();
     let mut ids = bucket.ledger_ids().await?;
     let mut page = store.ledger_ids(None, PAGE_SIZE).await?;
     while let Some(last) = page.last().copied() {
@@ -111,7 +111,7 @@ impl Comparison {
     /// A running host commits an entry, writes it to the bucket and marks it as backed up. The
     /// order of these reads ensures that no step of that looks like a difference.
     async fn read(
-        store: &dyn HostingStore,
+        store: &Store,
         bucket: &Bucket,
         secret: &BucketSecret,
         id: &SubscriptionId,
@@ -134,7 +134,7 @@ impl Comparison {
     /// Returns whether there was anything to repair.
     async fn repair(
         &self,
-        store: &dyn HostingStore,
+        store: &Store,
         bucket: &Bucket,
         secret: &BucketSecret,
         id: &SubscriptionId,

@@ -130,7 +130,7 @@ impl Verifier<'_> {
         if ownership.needs_migration() {
             return self.report_migration().await;
         }
-        let recovery = self.database.recovery();
+        let recovery = self.database.store();
         let status = self.bucket.checkpoint_status(&**recovery).await?;
         self.report.rolled_back = status.needs_recovery() && !self.should_repair;
         if self.should_repair {
@@ -207,7 +207,7 @@ impl Verifier<'_> {
         // A suspended space is not served, but stays listed while it is referenced.
         let state = self
             .database
-            .hosting()
+            .store()
             .references(space)
             .await?
             .unwrap_or_default();
@@ -232,7 +232,7 @@ impl Verifier<'_> {
             && self.database.has_workers().await?)
     }
 
-    fn store(&self) -> &dyn Store {
+    fn store(&self) -> &Store {
         &**self.database.store()
     }
 

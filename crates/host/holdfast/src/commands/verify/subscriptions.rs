@@ -19,7 +19,7 @@ pub(super) async fn verify(
     should_repair: bool,
     report: &mut Report,
 ) -> Result<()> {
-    let store = &**database.hosting();
+    let store = &**database.store();
     let mut page = store.subscriptions(None, PAGE_SIZE).await?;
     if page.is_empty() {
         return Ok(());

@@ -20,7 +20,7 @@ use std::ops::Range;
 use engine::rows::Batch;
 use minca_record::content_id::ContentId;
 
-use super::SqlStore;
+use super::Store;
 use super::backend::{Fence, LockPolicy, LockedSpace, LockedSpaces, TransactionKind, WriteError};
 use super::operations::passes::queue_all;
 use super::param::column;
@@ -34,9 +34,9 @@ type BatchResult = Result<(), BatchError>;
 /// value over 1 GiB, and both allocate several times the input size.
 const STATEMENT_BYTES: u64 = 32 * 1_024 * 1_024;
 
-/// Implements [`VersionStore::commit`](crate::VersionStore::commit) and `try_commit`.
+/// Implements [`Store::commit`](crate::Store::commit) and `try_commit`.
 pub(super) async fn commit(
-    store: &SqlStore,
+    store: &Store,
     leases: &[Lease],
     batches: &[SpaceBatch],
     lock_policy: LockPolicy,
@@ -63,7 +63,7 @@ pub(super) async fn commit(
 }
 
 async fn begin<'a>(
-    store: &'a SqlStore,
+    store: &'a Store,
     fence: Fence<'_>,
 ) -> StoreResult<(Transaction<'a>, LockedSpaces)> {
     let inner = store.backend.begin(TransactionKind::Plain, Some(fence));
@@ -73,7 +73,7 @@ async fn begin<'a>(
 }
 
 async fn commit_with_savepoints(
-    store: &SqlStore,
+    store: &Store,
     fence: Fence<'_>,
     batches: &[SpaceBatch],
 ) -> StoreResult<Vec<BatchResult>> {

@@ -1,16 +1,13 @@
-//! [`AuditStore`]: the log of operator calls.
+//! The log of operator calls.
 
-use async_trait::async_trait;
-
-use crate::error::StoreResult;
+use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{AUDIT_RETENTION_SECONDS, AuditEntry, AuditedCall, CallOutcome};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
-use crate::traits::AuditStore;
 
 const INSERT: &str = "INSERT INTO audit_log (started_at, call, subject, detail)
     VALUES ($1, $2, $3, $4) RETURNING number";
@@ -37,11 +34,13 @@ pub(crate) const FINISH: &str = "UPDATE audit_log SET ended_at = $2, error = $3
 pub(crate) const PAGE: &str = "SELECT number, started_at, call, subject, detail, ended_at, error
     FROM audit_log WHERE number < $1 ORDER BY number DESC LIMIT $2";
 
-#[async_trait]
-impl AuditStore for SqlStore {
-    async fn begin_audit_entry(&self, call: &AuditedCall) -> StoreResult<u64> {
+/// The audit log.
+impl Store {
+    /// Records a call before it is executed and returns the entry's number. Also deletes a few
+    /// entries that predate the call by more than `AUDIT_RETENTION_SECONDS`.
+    pub fn begin_audit_entry<'a>(&'a self, call: &'a AuditedCall) -> StoreFuture<'a, u64> {
         let op = Operation::new("begin_audit_entry", "audit");
-        self.run(op, async {
+        self.run(op, async move {
             let mut tx = self.begin(TransactionKind::Plain).await?;
             let params: Params = &[&call.at, &call.call, &call.subject, &call.detail];
             let number = tx.fetch_one(INSERT, params).await?;
@@ -53,23 +52,32 @@ impl AuditStore for SqlStore {
             }
             Ok(number)
         })
-        .await
     }
 
-    async fn finish_audit_entry(&self, number: u64, outcome: &CallOutcome) -> StoreResult<()> {
+    /// Records the outcome of a call. Only the first outcome is stored.
+    pub fn finish_audit_entry<'a>(
+        &'a self,
+        number: u64,
+        outcome: &'a CallOutcome,
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("finish_audit_entry", "audit");
-        let params: Params = &[&number, &outcome.at, &outcome.error];
-        self.run(op, self.write(FINISH, params)).await.map(drop)
+        self.run(op, async move {
+            let params: Params = &[&number, &outcome.at, &outcome.error];
+            self.write(FINISH, params).await.map(drop)
+        })
     }
 
-    async fn audit_entries(
+    /// At most `limit` entries with numbers below `before`, newest first.
+    pub fn audit_entries(
         &self,
         before: Option<u64>,
         limit: usize,
-    ) -> StoreResult<Vec<AuditEntry>> {
+    ) -> StoreFuture<'_, Vec<AuditEntry>> {
         let op = Operation::new("audit_entries", "audit");
-        let before = before.unwrap_or(u64::MAX);
-        self.run(op, self.read_all(PAGE, &[&before, &limit])).await
+        self.run(op, async move {
+            let before = before.unwrap_or(u64::MAX);
+            self.read_all(PAGE, &[&before, &limit]).await
+        })
     }
 }
 

@@ -1,26 +1,24 @@
-//! [`BackupStore`]: metadata backups (08 §14.1), the flush queue and segments (05 §16.2–16.4).
+//! Metadata backups (08 §14.1), the flush queue and segments (05 §16.2–16.4).
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use engine::rows::StoredVersion;
 use minca_record::content_id::ContentId;
 
 use super::spaces::select_spaces;
 use crate::codec;
-use crate::error::{StoreError, StoreResult, corrupt};
+use crate::error::{StoreError, StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Backup, Read, Space};
 use crate::model::{
     BackupLag, FlushBacklog, HostedSpace, Lease, PendingMetadata, SegmentKey, SegmentRow, Shard,
     StoreWriter,
 };
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::param::{Params, Repeated};
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
-use crate::traits::BackupStore;
 
 /// A space is queued for compaction each time a store writer has written this many segments.
 const SEGMENTS_PER_COMPACTION: u64 = 64;
@@ -220,38 +218,42 @@ const SEGMENT_KEYS: &str = "SELECT g.writer, g.counter, g.name
     FROM spaces s INNER JOIN segments g ON g.space = s.space
     WHERE s.id = $1 ORDER BY g.writer, g.counter";
 
-#[async_trait]
-impl BackupStore for SqlStore {
-    async fn pending_metadata_backups(
+/// Metadata backups, and flushing versions to segments.
+impl Store {
+    /// At most `limit` spaces whose metadata backups must be written or deleted.
+    pub fn pending_metadata_backups(
         &self,
         shard: Shard,
         limit: usize,
-    ) -> StoreResult<Vec<PendingMetadata>> {
+    ) -> StoreFuture<'_, Vec<PendingMetadata>> {
         let op = Operation::new("pending_metadata_backups", "backup").with_kind(Read);
-        self.run(
-            op,
-            self.read_all(PENDING_METADATA_OF_SHARD, &[&shard, &limit]),
-        )
-        .await
+        self.run(op, async move {
+            self.read_all(PENDING_METADATA_OF_SHARD, &[&shard, &limit])
+                .await
+        })
     }
 
-    async fn pending_metadata_backup(
-        &self,
-        space: &ContentId,
-    ) -> StoreResult<Option<PendingMetadata>> {
+    /// The space's row, if its metadata backup must be written or deleted.
+    pub fn pending_metadata_backup<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Option<PendingMetadata>> {
         let op = Operation::new("pending_metadata_backup", "backup").with_kind(Read);
-        self.run(op, self.read_optional(PENDING_METADATA_OF_SPACE, &[space]))
-            .await
+        self.run(op, async move {
+            self.read_optional(PENDING_METADATA_OF_SPACE, &[space])
+                .await
+        })
     }
 
-    async fn mark_metadata_backed_up(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
+    /// Records the revision at which a space's metadata backup was written or deleted.
+    pub fn mark_metadata_backed_up<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
         revision: u64,
-    ) -> StoreResult<()> {
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("mark_metadata_backed_up", "backup").with_kind(Space);
-        self.run(op, async {
+        self.run(op, async move {
             let begun = self.begin_for_space(lease, space).await;
             if matches!(begun, Err(StoreError::Fenced)) {
                 self.write(INVALIDATE_METADATA, &[space, &revision]).await?;
@@ -261,46 +263,61 @@ impl BackupStore for SqlStore {
             tx.execute(sql, &[&number, &revision]).await?;
             tx.commit().await
         })
-        .await
     }
 
-    async fn spaces_to_flush(&self, shard: Shard, limit: usize) -> StoreResult<Vec<ContentId>> {
+    /// At most `limit` spaces with unflushed versions or bodies, oldest first.
+    pub fn spaces_to_flush(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
         let op = Operation::new("spaces_to_flush", "backup").with_kind(Read);
-        self.run(op, self.read_all(TO_FLUSH, &[&shard, &limit]))
-            .await
+        self.run(op, async move {
+            self.read_all(TO_FLUSH, &[&shard, &limit]).await
+        })
     }
 
-    async fn backup_lag(&self, shards: &[Shard], max_files: usize) -> StoreResult<BackupLag> {
+    /// The backup lag of these shards. The cost does not depend on the backlog, except that it
+    /// counts up to `max_files` files to fetch.
+    pub fn backup_lag<'a>(
+        &'a self,
+        shards: &'a [Shard],
+        max_files: usize,
+    ) -> StoreFuture<'a, BackupLag> {
         let op = Operation::new("backup_lag", "backup").with_kind(Read);
-        let lag = self
-            .run(op, self.read_optional(LAG, &[&shards, &max_files]))
-            .await?;
-        Ok(lag.unwrap_or_default())
+        self.run(op, async move {
+            let lag = self.read_optional(LAG, &[&shards, &max_files]).await?;
+            Ok(lag.unwrap_or_default())
+        })
     }
 
-    async fn unflushed_versions(
-        &self,
-        space: &ContentId,
+    /// Unflushed versions in commit order: at least one, and otherwise up to `max_bytes`.
+    pub fn unflushed_versions<'a>(
+        &'a self,
+        space: &'a ContentId,
         max_bytes: usize,
-    ) -> StoreResult<Vec<StoredVersion>> {
+    ) -> StoreFuture<'a, Vec<StoredVersion>> {
         let op = Operation::new("unflushed_versions", "backup").with_kind(Read);
         self.run(op, self.backend.unflushed_versions(space, max_bytes))
-            .await
     }
 
-    async fn flush_backlog(&self, space: &ContentId) -> StoreResult<Option<FlushBacklog>> {
+    /// The extent of [`Self::unflushed_versions`], without reading them. `None` if there are none.
+    pub fn flush_backlog<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Option<FlushBacklog>> {
         let op = Operation::new("flush_backlog", "backup").with_kind(Read);
-        self.run(op, self.read_optional(BACKLOG, &[space])).await
+        self.run(
+            op,
+            async move { self.read_optional(BACKLOG, &[space]).await },
+        )
     }
 
-    async fn store_writer(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
+    /// The space's store writer for this lease's term. Creates it with `new_id` if there is none.
+    pub fn store_writer<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
         new_id: [u8; 16],
-    ) -> StoreResult<StoreWriter> {
+    ) -> StoreFuture<'a, StoreWriter> {
         let op = Operation::new("store_writer", "backup").with_kind(Backup);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let params: Params = &[&number, &lease.term, &new_id];
             let writer: StoreWriter = tx.fetch_one(UPSERT_WRITER, params).await?;
@@ -311,22 +328,23 @@ impl BackupStore for SqlStore {
             tx.commit().await?;
             Ok(writer)
         })
-        .await
     }
 
-    async fn store_writers(&self, space: &ContentId) -> StoreResult<Vec<[u8; 16]>> {
+    /// The ids of the space's store writers, for all terms known to this database.
+    pub fn store_writers<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<[u8; 16]>> {
         let op = Operation::new("store_writers", "backup").with_kind(Read);
-        self.run(op, self.read_all(WRITERS, &[space])).await
+        self.run(op, async move { self.read_all(WRITERS, &[space]).await })
     }
 
-    async fn mark_writer_announced(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
+    /// Records that `host/writers/…` in the bucket lists the store writer.
+    pub fn mark_writer_announced<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
         writer: [u8; 16],
-    ) -> StoreResult<()> {
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("mark_writer_announced", "backup").with_kind(Backup);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let sql = "UPDATE store_writers SET announced = true WHERE space = $1 AND writer = $2";
             if tx.execute(sql, &[&number, &writer]).await? == 0 {
@@ -334,17 +352,17 @@ impl BackupStore for SqlStore {
             }
             tx.commit().await
         })
-        .await
     }
 
-    async fn record_segment(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
-        segment: &SegmentRow,
-    ) -> StoreResult<()> {
+    /// Records an uploaded segment and marks its versions as flushed.
+    pub fn record_segment<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        segment: &'a SegmentRow,
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("record_segment", "backup").with_kind(Backup);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             if is_recorded(&mut tx, number, segment).await? {
                 // A retry. The versions may have changed since, so they must not be dequeued again.
@@ -360,17 +378,21 @@ impl BackupStore for SqlStore {
             tx.execute(REFRESH_UNFLUSHED_SINCE, &[&number]).await?;
             tx.commit().await
         })
-        .await
     }
 
-    async fn segments(&self, space: &ContentId) -> StoreResult<Vec<SegmentRow>> {
+    /// A space's recorded segments, ordered by store writer and counter.
+    pub fn segments<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<SegmentRow>> {
         let op = Operation::new("segments", "backup").with_kind(Read);
-        self.run(op, self.read_all(SEGMENTS, &[space])).await
+        self.run(op, async move { self.read_all(SEGMENTS, &[space]).await })
     }
 
-    async fn segment_keys(&self, space: &ContentId) -> StoreResult<Vec<SegmentKey>> {
+    /// Like [`Self::segments`], but returns only the keys.
+    pub fn segment_keys<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<SegmentKey>> {
         let op = Operation::new("segment_keys", "backup").with_kind(Read);
-        self.run(op, self.read_all(SEGMENT_KEYS, &[space])).await
+        self.run(
+            op,
+            async move { self.read_all(SEGMENT_KEYS, &[space]).await },
+        )
     }
 }
 

@@ -1,15 +1,12 @@
-//! [`ClockStore`]: the state of the retention clock.
+//! The state of the retention clock.
 
-use async_trait::async_trait;
-
-use crate::error::StoreResult;
+use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::ClockState;
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
-use crate::traits::ClockStore;
 
 /// The database's time, in seconds since 1970.
 pub(super) const NOW: Sql = Sql::PerDatabase {
@@ -54,11 +51,12 @@ const CLAMP_SCHEDULES: [Sql; 2] = [
     },
 ];
 
-#[async_trait]
-impl ClockStore for SqlStore {
-    async fn read_clock(&self) -> StoreResult<(ClockState, u64)> {
+/// Storage for the retention clock. Every method fails only if the database does.
+impl Store {
+    /// The clock's state, and the database's time in seconds since 1970.
+    pub fn read_clock(&self) -> StoreFuture<'_, (ClockState, u64)> {
         let op = Operation::new("read_clock", "maintenance");
-        self.run(op, async {
+        self.run(op, async move {
             let now = self.read_one(NOW, &[]).await?;
             if let Some(state) = self.read_optional(SELECT, &[]).await? {
                 return Ok((state, now));
@@ -67,27 +65,31 @@ impl ClockStore for SqlStore {
             let newest = self.read_one(newest, &[]).await?;
             Ok((ClockState::initial(now, newest), now))
         })
-        .await
     }
 
-    async fn swap_clock(&self, next: &ClockState) -> StoreResult<bool> {
+    /// Stores the successor of the state last read. False if another process stored one first.
+    pub fn swap_clock<'a>(&'a self, next: &'a ClockState) -> StoreFuture<'a, bool> {
         let op = Operation::new("swap_clock", "maintenance");
-        let version = next.version + 1;
-        let params: Params = &[
-            &version,
-            &next.uptime,
-            &next.period_end,
-            &next.trusted,
-            &next.candidate,
-            &next.high_water,
-            &next.observed,
-        ];
-        Ok(self.run(op, self.write(SWAP, params)).await? == 1)
+        self.run(op, async move {
+            let version = next.version + 1;
+            let params: Params = &[
+                &version,
+                &next.uptime,
+                &next.period_end,
+                &next.trusted,
+                &next.candidate,
+                &next.high_water,
+                &next.observed,
+            ];
+            Ok(self.write(SWAP, params).await? == 1)
+        })
     }
 
-    async fn clamp_timestamps(&self, now: i64) -> StoreResult<()> {
+    /// Clamps the timestamps and deadlines written by a clock that was ahead of `now` (seconds
+    /// since 1970).
+    pub fn clamp_timestamps(&self, now: i64) -> StoreFuture<'_, ()> {
         let op = Operation::new("clamp_timestamps", "maintenance");
-        self.run(op, async {
+        self.run(op, async move {
             let latest_deadline = now.saturating_add(ClockState::PERIOD);
             for sql in CLAMP_DEADLINES {
                 self.write(sql, &[&latest_deadline]).await?;
@@ -101,7 +103,6 @@ impl ClockStore for SqlStore {
             }
             Ok(())
         })
-        .await
     }
 }
 

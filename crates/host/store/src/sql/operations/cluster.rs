@@ -1,24 +1,22 @@
-//! [`ClusterStore`]. Each backend's [`Coordinator`](crate::sql::backend::Coordinator) has the
-//! statements that change leases.
+//! The worker registry, leases and notifications (decision 0015). Each backend's
+//! [`Coordinator`](crate::sql::backend::Coordinator) has the statements that change leases.
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use backon::{ExponentialBuilder, Retryable};
 
-use crate::error::{StoreError, StoreResult};
+use crate::error::{StoreError, StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{self, Read};
 use crate::model::{
     AcquireOutcome, ClusterSnapshot, Holder, LeaderLease, Lease, LeaseStatus, Listener, Shard,
     Topic, WorkerInfo, WorkerLoad, WorkerStatus,
 };
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::backend::{Access, TransactionKind};
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row::Row;
-use crate::traits::ClusterStore;
 
 const STILL_LOCKED: &str = "a transaction of the shard's previous owner is still open; \
     find it in pg_stat_activity and terminate it";
@@ -36,122 +34,150 @@ fn snapshot_sql(remaining_ttl: &str) -> Sql {
     Sql::generated(text)
 }
 
-#[async_trait]
-impl ClusterStore for SqlStore {
-    async fn heartbeat(
-        &self,
-        worker: &WorkerInfo,
+/// Coordination between the processes that share a database.
+///
+/// Expiry is by the database's clock. Unless noted, a method fails only if the database does, and
+/// may have taken effect even so. Changes of membership or ownership notify [`Topic::Cluster`];
+/// expiry does not.
+impl Store {
+    /// Registers `worker` and renews `leases`, both for `ttl`. Returns the renewed leases; the
+    /// others are lost. An expired lease can be renewed until a takeover starts.
+    pub fn heartbeat<'a>(
+        &'a self,
+        worker: &'a WorkerInfo,
         load: WorkerLoad,
-        leases: &[Lease],
+        leases: &'a [Lease],
         ttl: Duration,
-    ) -> StoreResult<Vec<Lease>> {
+    ) -> StoreFuture<'a, Vec<Lease>> {
         let op = Operation::new("heartbeat", "cluster").with_kind(OperationKind::Lease);
         self.run(op, self.backend.heartbeat(worker, load, leases, ttl))
-            .await
     }
 
-    async fn acquire_leases(
-        &self,
+    /// Acquires the free and expired `shards` under a new term, and renews those that `holder`
+    /// already has. Returns the leases in shard order.
+    ///
+    /// Does not wait. If the previous owner has a transaction open, its lease is revoked and the
+    /// shard is omitted: retry shortly. Transactions older than a second are terminated.
+    pub fn acquire_leases<'a>(
+        &'a self,
         holder: Holder,
-        shards: &[Shard],
+        shards: &'a [Shard],
         ttl: Duration,
-    ) -> StoreResult<Vec<Lease>> {
+    ) -> StoreFuture<'a, Vec<Lease>> {
         let op = Operation::new("acquire_leases", "cluster").with_kind(OperationKind::Lease);
         self.run(op, self.backend.acquire_leases(holder, shards, ttl))
-            .await
     }
 
-    async fn release_leases(&self, leases: &[Lease]) -> StoreResult<()> {
+    /// Releases `leases`, ignoring stale ones. A transaction in flight may still commit, but only
+    /// before the next owner acquires the shard.
+    pub fn release_leases<'a>(&'a self, leases: &'a [Lease]) -> StoreFuture<'a, ()> {
         let op = Operation::new("release_leases", "cluster").with_kind(OperationKind::Lease);
-        self.run(op, self.backend.release_leases(leases)).await?;
-        Ok(())
+        self.run(op, async move {
+            self.backend.release_leases(leases).await?;
+            Ok(())
+        })
     }
 
-    async fn acquire_lease(
+    /// Like [`Self::acquire_leases`] for one shard, but waits for the previous owner's
+    /// transactions to end. [`StoreError::Aborted`](crate::StoreError::Aborted) if that takes over
+    /// ten seconds.
+    pub fn acquire_lease(
         &self,
         shard: Shard,
         holder: Holder,
         ttl: Duration,
-    ) -> StoreResult<AcquireOutcome> {
-        let attempt = || async {
-            if let Some(lease) = self.acquire_leases(holder, &[shard], ttl).await?.pop() {
-                return Ok(AcquireOutcome::Acquired(lease));
-            }
-            match self.cluster_snapshot().await?.lease(shard) {
-                Some(status) if status.lease.holder != holder => Ok(AcquireOutcome::HeldByOther {
-                    expires_in: status.expires_in,
-                }),
-                _ => Err(StoreError::Aborted(STILL_LOCKED.to_owned())),
-            }
-        };
-        let backoff = ExponentialBuilder::new()
-            .with_min_delay(Duration::from_millis(10))
-            .with_max_times(10);
-        let is_retryable = |error: &StoreError| matches!(error, StoreError::Aborted(_));
-        attempt.retry(backoff).when(is_retryable).await
+    ) -> StoreFuture<'_, AcquireOutcome> {
+        Box::pin(async move {
+            let attempt = || async {
+                if let Some(lease) = self.acquire_leases(holder, &[shard], ttl).await?.pop() {
+                    return Ok(AcquireOutcome::Acquired(lease));
+                }
+                match self.cluster_snapshot().await?.lease(shard) {
+                    Some(status) if status.lease.holder != holder => {
+                        Ok(AcquireOutcome::HeldByOther {
+                            expires_in: status.expires_in,
+                        })
+                    }
+                    _ => Err(StoreError::Aborted(STILL_LOCKED.to_owned())),
+                }
+            };
+            let backoff = ExponentialBuilder::new()
+                .with_min_delay(Duration::from_millis(10))
+                .with_max_times(10);
+            let is_retryable = |error: &StoreError| matches!(error, StoreError::Aborted(_));
+            attempt.retry(backoff).when(is_retryable).await
+        })
     }
 
-    async fn renew_lease(&self, lease: &Lease, ttl: Duration) -> StoreResult<()> {
+    /// Renews a lease for `ttl`. [`StoreError::Fenced`](crate::StoreError::Fenced) if it was taken
+    /// over.
+    pub fn renew_lease<'a>(&'a self, lease: &'a Lease, ttl: Duration) -> StoreFuture<'a, ()> {
         let op = Operation::new("renew_lease", "cluster").with_kind(OperationKind::Lease);
-        self.run(op, async {
+        self.run(op, async move {
             let is_current = self.backend.renew_lease(lease, ttl).await?;
             is_current.then_some(()).ok_or(StoreError::Fenced)
         })
-        .await
     }
 
-    async fn release_lease(&self, lease: &Lease) -> StoreResult<()> {
+    /// Releases a lease. [`StoreError::Fenced`](crate::StoreError::Fenced) if it is no longer
+    /// current.
+    pub fn release_lease<'a>(&'a self, lease: &'a Lease) -> StoreFuture<'a, ()> {
         let op = Operation::new("release_lease", "cluster").with_kind(OperationKind::Lease);
-        self.run(op, async {
+        self.run(op, async move {
             let is_current = self.backend.release_leases(&[*lease]).await?;
             is_current.then_some(()).ok_or(StoreError::Fenced)
         })
-        .await
     }
 
-    async fn deregister(&self, worker: Holder) -> StoreResult<()> {
+    /// Removes a worker from the registry. Does not release its leases.
+    pub fn deregister(&self, worker: Holder) -> StoreFuture<'_, ()> {
         let op = Operation::new("deregister", "cluster").with_kind(OperationKind::Lease);
-        let sql = "DELETE FROM workers WHERE id = $1";
-        self.run(op, self.backend.update_registry(sql, &[&worker]))
-            .await?;
-        Ok(())
+        self.run(op, async move {
+            let sql = "DELETE FROM workers WHERE id = $1";
+            self.backend.update_registry(sql, &[&worker]).await?;
+            Ok(())
+        })
     }
 
-    async fn set_draining(&self, worker: Holder, is_draining: bool) -> StoreResult<bool> {
+    /// Sets whether a worker should hand over its shards. False if it is not registered.
+    pub fn set_draining(&self, worker: Holder, is_draining: bool) -> StoreFuture<'_, bool> {
         let op = Operation::new("set_draining", "cluster").with_kind(OperationKind::Lease);
-        let sql = "UPDATE workers SET draining = $2 WHERE id = $1";
-        let params: Params = &[&worker, &is_draining];
-        self.run(op, self.backend.update_registry(sql, params))
-            .await
+        self.run(op, async move {
+            let sql = "UPDATE workers SET draining = $2 WHERE id = $1";
+            let params: Params = &[&worker, &is_draining];
+            self.backend.update_registry(sql, params).await
+        })
     }
 
-    async fn cluster_snapshot(&self) -> StoreResult<ClusterSnapshot> {
+    /// The live workers and unexpired leases, read at one instant.
+    pub fn cluster_snapshot(&self) -> StoreFuture<'_, ClusterSnapshot> {
         let op = Operation::new("cluster_snapshot", "cluster").with_kind(Read);
-        self.run(op, async {
+        self.run(op, async move {
             let sql = snapshot_sql(self.backend.remaining_ttl_sql());
             let rows = self.backend.fetch(Access::Coordination, sql, &[]).await?;
             decode_snapshot(self.backend.shards(), &rows)
         })
-        .await
     }
 
-    async fn check_leader(&self, leader: &LeaderLease) -> StoreResult<()> {
+    /// Fails with [`StoreError::Fenced`](crate::StoreError::Fenced) if the leader's term is over.
+    pub fn check_leader<'a>(&'a self, leader: &'a LeaderLease) -> StoreFuture<'a, ()> {
         let op = Operation::new("check_leader", "cluster").with_kind(Read);
-        self.run(op, async {
+        self.run(op, async move {
             let tx = self
                 .begin_fenced(TransactionKind::Plain, leader.lease(), &[])
                 .await?;
             tx.roll_back().await
         })
-        .await
     }
 
-    async fn notify(&self, topic: Topic) -> StoreResult<()> {
+    /// Wakes the listeners of `topic` in every process.
+    pub fn notify(&self, topic: Topic) -> StoreFuture<'_, ()> {
         let op = Operation::new("notify", "cluster").with_kind(Read);
-        self.run(op, self.backend.notify(topic)).await
+        self.run(op, self.backend.notify(topic))
     }
 
-    fn listen(&self, topic: Topic, poll_interval: Duration) -> Listener {
+    /// Subscribes to `topic`; call it before reading the state to watch. Needs a Tokio runtime.
+    pub fn listen(&self, topic: Topic, poll_interval: Duration) -> Listener {
         self.backend.listen(topic, poll_interval)
     }
 }

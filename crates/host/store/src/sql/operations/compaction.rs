@@ -1,20 +1,18 @@
-//! [`CompactionStore`]: replacing segments (05 §16.4).
+//! Replacing segments (05 §16.4).
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use minca_record::content_id::ContentId;
 
 use super::backup::insert_segment;
 use crate::codec;
-use crate::error::StoreResult;
+use crate::error::StoreFuture;
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Backup, Read};
 use crate::model::{Lease, SegmentKey, SegmentReplacement, Shard};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::param::{Params, Repeated, column};
-use crate::traits::CompactionStore;
 
 /// `$2` is the minimum age in milliseconds.
 pub(crate) const TO_COMPACT: Sql = Sql::PerDatabase {
@@ -87,38 +85,51 @@ const REFRESH_NEEDS_COMPACTION: &str = "UPDATE spaces SET needs_compaction_since
         ) AS oldest
     ) WHERE space = $1";
 
-#[async_trait]
-impl CompactionStore for SqlStore {
-    async fn spaces_to_compact(
+/// Rewriting segments (05 §16.4).
+impl Store {
+    /// At most `limit` spaces that have needed compaction for at least `min_age`, oldest first. The
+    /// causes are a dropped body, many small segments, or writes by an earlier owner.
+    pub fn spaces_to_compact(
         &self,
         shard: Shard,
         min_age: Duration,
         limit: usize,
-    ) -> StoreResult<Vec<ContentId>> {
+    ) -> StoreFuture<'_, Vec<ContentId>> {
         let op = Operation::new("spaces_to_compact", "maintenance").with_kind(Read);
-        let params: Params = &[&shard, &codec::to_milliseconds(min_age), &limit];
-        self.run(op, self.read_all(TO_COMPACT, params)).await
+        self.run(op, async move {
+            let params: Params = &[&shard, &codec::to_milliseconds(min_age), &limit];
+            self.read_all(TO_COMPACT, params).await
+        })
     }
 
-    async fn dropped_bodies(&self, space: &ContentId) -> StoreResult<Vec<ContentId>> {
+    /// Versions whose dropped bodies a segment may still contain.
+    pub fn dropped_bodies<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
         let op = Operation::new("dropped_bodies", "maintenance").with_kind(Read);
-        self.run(op, self.read_all(DROPPED_BODIES, &[space])).await
+        self.run(
+            op,
+            async move { self.read_all(DROPPED_BODIES, &[space]).await },
+        )
     }
 
-    async fn removed_versions(&self, space: &ContentId) -> StoreResult<Vec<ContentId>> {
+    /// Pruned versions ([`Store::prune`](crate::Store::prune)) that a segment may
+    /// still contain.
+    pub fn removed_versions<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
         let op = Operation::new("removed_versions", "maintenance").with_kind(Read);
-        self.run(op, self.read_all(REMOVED_VERSIONS, &[space]))
-            .await
+        self.run(op, async move {
+            self.read_all(REMOVED_VERSIONS, &[space]).await
+        })
     }
 
-    async fn replace_segments(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
-        replacement: &SegmentReplacement,
-    ) -> StoreResult<()> {
+    /// Atomically records uploaded segments in place of others, which become
+    /// [`Self::replaced_segments`].
+    pub fn replace_segments<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        replacement: &'a SegmentReplacement,
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("replace_segments", "maintenance").with_kind(Backup);
-        self.run(op, async {
+        self.run(op, async move {
             let SegmentReplacement { new, old, dropped } = replacement;
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             for segment in new {
@@ -135,24 +146,33 @@ impl CompactionStore for SqlStore {
                 .await?;
             tx.commit().await
         })
-        .await
     }
 
-    async fn replaced_segments(&self, space: &ContentId) -> StoreResult<Vec<SegmentKey>> {
+    /// Segments that compaction has superseded and that must be deleted from the bucket.
+    pub fn replaced_segments<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Vec<SegmentKey>> {
         let op = Operation::new("replaced_segments", "maintenance").with_kind(Read);
-        self.run(op, self.read_all(REPLACED_SEGMENTS, &[space]))
-            .await
+        self.run(op, async move {
+            self.read_all(REPLACED_SEGMENTS, &[space]).await
+        })
     }
 
-    async fn mark_compacted(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+    /// Records that the replaced segments were deleted. The space stays queued if it has needed
+    /// compaction again since.
+    pub fn mark_compacted<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("mark_compacted", "maintenance").with_kind(Backup);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let sql = "DELETE FROM replaced_segments WHERE space = $1";
             tx.execute(sql, &[&number]).await?;
             tx.execute(REFRESH_NEEDS_COMPACTION, &[&number]).await?;
             tx.commit().await
         })
-        .await
     }
 }

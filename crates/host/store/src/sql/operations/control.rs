@@ -1,22 +1,20 @@
-//! [`ControlStore`]: operator changes without a lease, the outbox, flush requests and the pause.
+//! Operator changes without a lease, the outbox, flush requests and the pause.
 
-use async_trait::async_trait;
 use minca_record::content_id::ContentId;
 use tokio::sync::RwLock;
 
 use super::{hosting_state, outbox, restore, spaces};
-use crate::error::StoreResult;
+use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{
     ChangeKind, FlushStatus, Holder, HostedSpace, NewSpace, PauseState, Scope, SpaceChange,
 };
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
-use crate::traits::ControlStore;
 
 /// `$1` is the owner and `$2` the limit. With `is_for_one_space`, `$3` is the space.
 fn pending_changes_sql(is_for_one_space: bool) -> Sql {
@@ -69,7 +67,7 @@ const FINISH_FLUSH: &str = "UPDATE flush_requests
 const SET_PAUSED: &str =
     "UPDATE bucket_pause SET is_paused = $1, version = version + 1 WHERE one RETURNING version";
 
-impl SqlStore {
+impl Store {
     /// Begins a transaction with the locks needed to change the operator's reference to `space`.
     async fn begin_operator_change(&self, space: &ContentId) -> StoreResult<Transaction<'_>> {
         let mut tx = self.begin(TransactionKind::ChangeReferences).await?;
@@ -78,30 +76,35 @@ impl SqlStore {
     }
 }
 
-#[async_trait]
-impl ControlStore for SqlStore {
-    async fn add_space(&self, space: &NewSpace) -> StoreResult<HostedSpace> {
-        self.run(Operation::new("add_space", "control"), async {
+/// Atomic operations that need no lease, send no notification and wait for no worker. Request
+/// handlers use [`Control`](crate::Control) instead.
+impl Store {
+    /// [`Store::host_space`](crate::Store::host_space) without a lease.
+    pub fn add_space<'a>(&'a self, space: &'a NewSpace) -> StoreFuture<'a, HostedSpace> {
+        let op = Operation::new("add_space", "control");
+        self.run(op, async move {
             let mut tx = self.begin_operator_change(&space.space).await?;
             let hosted = spaces::add_operator_reference(&mut tx, space).await?;
             tx.commit().await?;
             Ok(hosted)
         })
-        .await
     }
 
-    async fn remove_space(&self, space: &ContentId) -> StoreResult<bool> {
-        self.run(Operation::new("remove_space", "control"), async {
+    /// [`Store::unhost_space`](crate::Store::unhost_space) without a lease.
+    pub fn remove_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
+        let op = Operation::new("remove_space", "control");
+        self.run(op, async move {
             let mut tx = self.begin_operator_change(space).await?;
             let is_removed = spaces::remove_operator_reference(&mut tx, space).await?;
             tx.commit().await?;
             Ok(is_removed)
         })
-        .await
     }
 
-    async fn delete_space(&self, space: &ContentId) -> StoreResult<bool> {
-        self.run(Operation::new("delete_space", "control"), async {
+    /// Removes a space and marks it for deletion. False if it is unknown or still hosted.
+    pub fn delete_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
+        let op = Operation::new("delete_space", "control");
+        self.run(op, async move {
             let mut tx = self.begin_operator_change(space).await?;
             spaces::remove_operator_reference(&mut tx, space).await?;
             let is_marked = tx.execute(spaces::MARK_FOR_DELETION, &[space]).await? == 1;
@@ -111,11 +114,13 @@ impl ControlStore for SqlStore {
             tx.commit().await?;
             Ok(is_marked)
         })
-        .await
     }
 
-    async fn import_space(&self, space: &NewSpace, now: u64) -> StoreResult<bool> {
-        self.run(Operation::new("import_space", "control"), async {
+    /// Adds a space unless it is hosted, and schedules it for restore. False if it already was
+    /// scheduled. `now` is in seconds since 1970.
+    pub fn import_space<'a>(&'a self, space: &'a NewSpace, now: u64) -> StoreFuture<'a, bool> {
+        let op = Operation::new("import_space", "control");
+        self.run(op, async move {
             let id = space.space;
             let mut tx = self.begin_operator_change(&id).await?;
             let sql = "SELECT restore_priority IS NOT NULL FROM spaces WHERE id = $1 AND is_hosted";
@@ -134,87 +139,121 @@ impl ControlStore for SqlStore {
             tx.commit().await?;
             Ok(is_scheduled)
         })
-        .await
     }
 
-    async fn pending_changes(
+    /// At most `limit` outbox rows of the shards that `owner` has leased, optionally of one space
+    /// only.
+    pub fn pending_changes(
         &self,
         owner: Holder,
         space: Option<ContentId>,
         limit: usize,
-    ) -> StoreResult<Vec<SpaceChange>> {
+    ) -> StoreFuture<'_, Vec<SpaceChange>> {
         let op = Operation::new("pending_changes", "control");
-        let sql = pending_changes_sql(space.is_some());
-        self.run(op, self.read_all(sql, &[&owner, &limit, &space]))
-            .await
+        self.run(op, async move {
+            let sql = pending_changes_sql(space.is_some());
+            self.read_all(sql, &[&owner, &limit, &space]).await
+        })
     }
 
-    async fn complete_changes(&self, ids: &[i64]) -> StoreResult<()> {
+    /// Deletes outbox rows. This needs no fence: the caller owned the shard when it read them, so
+    /// any later owner opens the spaces in their changed state.
+    pub fn complete_changes<'a>(&'a self, ids: &'a [i64]) -> StoreFuture<'a, ()> {
         let op = Operation::new("complete_changes", "control");
-        self.run(op, self.write(COMPLETE_CHANGES, &[&ids])).await?;
-        Ok(())
+        self.run(op, async move {
+            self.write(COMPLETE_CHANGES, &[&ids]).await?;
+            Ok(())
+        })
     }
 
-    async fn has_pending(&self, scope: Scope) -> StoreResult<bool> {
+    /// Whether `scope` has outbox rows. Ignores released shards, which have no peers.
+    pub fn has_pending(&self, scope: Scope) -> StoreFuture<'_, bool> {
         let op = Operation::new("has_pending", "control");
-        let (space, account, subscription) = match scope {
-            Scope::Space(space) => (Some(space), None, None),
-            Scope::Account(account) => (None, Some(account), None),
-            Scope::Subscription(id) => (None, None, Some(id)),
-        };
-        let params: Params = &[&space, &account, &subscription];
-        self.run(op, self.read_one(HAS_PENDING, params)).await
+        self.run(op, async move {
+            let (space, account, subscription) = match scope {
+                Scope::Space(space) => (Some(space), None, None),
+                Scope::Account(account) => (None, Some(account), None),
+                Scope::Subscription(id) => (None, None, Some(id)),
+            };
+            let params: Params = &[&space, &account, &subscription];
+            self.read_one(HAS_PENDING, params).await
+        })
     }
 
-    async fn request_flush(&self) -> StoreResult<Vec<FlushStatus>> {
+    /// Requests a flush of every shard that has data to back up, and returns those shards.
+    pub fn request_flush(&self) -> StoreFuture<'_, Vec<FlushStatus>> {
         let op = Operation::new("request_flush", "control");
-        self.run(op, self.write_returning(REQUEST_FLUSH, &[])).await
+        self.run(
+            op,
+            async move { self.write_returning(REQUEST_FLUSH, &[]).await },
+        )
     }
 
-    async fn flush_status(&self) -> StoreResult<Vec<FlushStatus>> {
+    /// The status of every shard for which a flush was ever requested.
+    pub fn flush_status(&self) -> StoreFuture<'_, Vec<FlushStatus>> {
         let op = Operation::new("flush_status", "control");
-        let sql = "SELECT shard, requested, attempted, succeeded FROM flush_requests";
-        self.run(op, self.read_all(sql, &[])).await
+        self.run(op, async move {
+            let sql = "SELECT shard, requested, attempted, succeeded FROM flush_requests";
+            self.read_all(sql, &[]).await
+        })
     }
 
-    async fn finish_flush(&self, request: &FlushStatus, is_flushed: bool) -> StoreResult<()> {
+    /// Records the outcome of a flush that began after `request` was read.
+    pub fn finish_flush<'a>(
+        &'a self,
+        request: &'a FlushStatus,
+        is_flushed: bool,
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("finish_flush", "control");
-        let params: Params = &[&request.shard, &request.requested, &is_flushed];
-        self.run(op, self.write(FINISH_FLUSH, params)).await?;
-        Ok(())
+        self.run(op, async move {
+            let params: Params = &[&request.shard, &request.requested, &is_flushed];
+            self.write(FINISH_FLUSH, params).await?;
+            Ok(())
+        })
     }
 
-    async fn pause_state(&self) -> StoreResult<PauseState> {
+    /// Reads the pause state.
+    pub fn pause_state(&self) -> StoreFuture<'_, PauseState> {
         let op = Operation::new("pause_state", "control");
-        let sql = "SELECT is_paused, version FROM bucket_pause WHERE one";
-        let (is_paused, version) = self.run(op, self.read_one(sql, &[])).await?;
-        Ok(PauseState { is_paused, version })
+        self.run(op, async move {
+            let sql = "SELECT is_paused, version FROM bucket_pause WHERE one";
+            let (is_paused, version) = self.read_one(sql, &[]).await?;
+            Ok(PauseState { is_paused, version })
+        })
     }
 
-    async fn set_paused(&self, is_paused: bool) -> StoreResult<i64> {
-        self.run(Operation::new("set_paused", "control"), async {
+    /// Pauses or resumes, and returns the new version.
+    pub fn set_paused(&self, is_paused: bool) -> StoreFuture<'_, i64> {
+        let op = Operation::new("set_paused", "control");
+        self.run(op, async move {
             let mut tx = self.begin(TransactionKind::Plain).await?;
             let version = tx.fetch_one(SET_PAUSED, &[&is_paused]).await?;
             tx.commit().await?;
             Ok(version)
         })
-        .await
     }
 
-    async fn acknowledge_pause(&self, worker: Holder, version: i64) -> StoreResult<()> {
+    /// Records that a worker has applied this version of the pause state.
+    pub fn acknowledge_pause(&self, worker: Holder, version: i64) -> StoreFuture<'_, ()> {
         let op = Operation::new("acknowledge_pause", "control");
-        let sql = "UPDATE workers SET pause_version = $2 WHERE id = $1";
-        self.run(op, self.write(sql, &[&worker, &version])).await?;
-        Ok(())
+        self.run(op, async move {
+            let sql = "UPDATE workers SET pause_version = $2 WHERE id = $1";
+            self.write(sql, &[&worker, &version]).await?;
+            Ok(())
+        })
     }
 
-    async fn workers_pending_pause_ack(&self, version: i64) -> StoreResult<Vec<Holder>> {
+    /// The registered workers, live or not, that have yet to acknowledge `version`.
+    pub fn workers_pending_pause_ack(&self, version: i64) -> StoreFuture<'_, Vec<Holder>> {
         let op = Operation::new("workers_pending_pause_ack", "control");
-        let sql = "SELECT id FROM workers WHERE pause_version < $1";
-        self.run(op, self.read_all(sql, &[&version])).await
+        self.run(op, async move {
+            let sql = "SELECT id FROM workers WHERE pause_version < $1";
+            self.read_all(sql, &[&version]).await
+        })
     }
 
-    fn maintenance_lock(&self) -> &RwLock<()> {
+    /// The lock that this process's maintenance steps hold for reading.
+    pub fn maintenance_lock(&self) -> &RwLock<()> {
         &self.maintenance_lock
     }
 }

@@ -1,25 +1,23 @@
-//! [`FileStore`]: the upload, lookup and deletion of files. The numbers in `files.stage` are the
+//! The upload, lookup and deletion of files. The numbers in `files.stage` are the
 //! values of [`Stage`].
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
 use engine::rows::{PendingFile, PendingFiles, part_bytes};
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileRef};
 
 use crate::codec;
-use crate::error::{StoreResult, corrupt};
+use crate::error::{StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Backup, Read};
 use crate::model::{DroppedFile, FetchingSpace, FileUpload, Lease, Shard, StoredFile};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::commit::files::{Stage, counted_bytes};
 use crate::sql::dialect::Sql;
 use crate::sql::param::{Params, Repeated, column};
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
-use crate::traits::FileStore;
 
 /// One row per file, or a single row without a file. The last column lists the uploaded parts,
 /// separated by commas.
@@ -243,16 +241,19 @@ pub(crate) const UPDATE_SPACE: &str = "UPDATE spaces SET
             (SELECT since FROM files WHERE space = $1 AND stage = 0 ORDER BY since LIMIT 1)
     WHERE space = $1";
 
-#[async_trait]
-impl FileStore for SqlStore {
-    async fn files_to_fetch(
-        &self,
-        space: &ContentId,
-        after: Option<&PendingFile>,
+/// The upload, lookup and deletion of files. Commits maintain the references: dropping a version's
+/// body also drops its references.
+impl Store {
+    /// At most `limit` files to fetch, continuing after `after`. They are in descending order of
+    /// the time they became wanted, then id, then size.
+    pub fn files_to_fetch<'a>(
+        &'a self,
+        space: &'a ContentId,
+        after: Option<&'a PendingFile>,
         limit: usize,
-    ) -> StoreResult<PendingFiles> {
+    ) -> StoreFuture<'a, PendingFiles> {
         let op = Operation::new("files_to_fetch", "files").with_kind(Read);
-        self.run(op, async {
+        self.run(op, async move {
             let (since, id, size): (_, &[u8], _) = match after {
                 Some(file) => (
                     file.wanted_since,
@@ -278,40 +279,46 @@ impl FileStore for SqlStore {
             }
             Ok(pending)
         })
-        .await
     }
 
-    async fn spaces_with_files_to_fetch(
+    /// At most `limit` hosted spaces with files to fetch, continuing after `after`. The space that
+    /// has waited longest comes first, and spaces that await a restore are omitted.
+    pub fn spaces_with_files_to_fetch(
         &self,
         shard: Shard,
         after: Option<FetchingSpace>,
         limit: usize,
-    ) -> StoreResult<Vec<FetchingSpace>> {
+    ) -> StoreFuture<'_, Vec<FetchingSpace>> {
         let op = Operation::new("spaces_with_files_to_fetch", "maintenance").with_kind(Read);
-        let (since, number) = after.map_or((-1, 0), |after| after.position);
-        let params: Params = &[&shard, &since, &number, &limit];
-        self.run(op, self.read_all(SPACES_WITH_FILES_TO_FETCH, params))
-            .await
+        self.run(op, async move {
+            let (since, number) = after.map_or((-1, 0), |after| after.position);
+            let params: Params = &[&shard, &since, &number, &limit];
+            self.read_all(SPACES_WITH_FILES_TO_FETCH, params).await
+        })
     }
 
-    async fn withheld_versions(
-        &self,
-        space: &ContentId,
-        after: Option<&ContentId>,
+    /// At most `limit` versions after `after`, in commit order, whose files are not fetched because
+    /// the version did not stand when it was committed.
+    pub fn withheld_versions<'a>(
+        &'a self,
+        space: &'a ContentId,
+        after: Option<&'a ContentId>,
         limit: usize,
-    ) -> StoreResult<Vec<ContentId>> {
+    ) -> StoreFuture<'a, Vec<ContentId>> {
         let op = Operation::new("withheld_versions", "files").with_kind(Read);
-        self.run(op, self.read_all(WITHHELD, &[space, &after, &limit]))
-            .await
+        self.run(op, async move {
+            self.read_all(WITHHELD, &[space, &after, &limit]).await
+        })
     }
 
-    async fn file_upload(
-        &self,
-        space: &ContentId,
-        file: &FileRef,
-    ) -> StoreResult<Option<FileUpload>> {
+    /// The progress of a file's upload. `None` if none was started or the file is no longer wanted.
+    pub fn file_upload<'a>(
+        &'a self,
+        space: &'a ContentId,
+        file: &'a FileRef,
+    ) -> StoreFuture<'a, Option<FileUpload>> {
         let op = Operation::new("file_upload", "files").with_kind(Read);
-        self.run(op, async {
+        self.run(op, async move {
             let rows: Vec<Row> = self
                 .read_all(UPLOAD, &[space, &file.id, &file.size])
                 .await?;
@@ -330,19 +337,21 @@ impl FileStore for SqlStore {
             }
             Ok(Some(upload))
         })
-        .await
     }
 
-    async fn begin_file_upload(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
-        file: &FileRef,
+    /// Records the start of an upload, replacing any earlier one, which the caller must have
+    /// aborted. The size must have been verified against the id. False, with no change, if the file
+    /// is no longer wanted.
+    pub fn begin_file_upload<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        file: &'a FileRef,
         writer: [u8; 16],
-        upload: Option<&str>,
-    ) -> StoreResult<bool> {
+        upload: Option<&'a str>,
+    ) -> StoreFuture<'a, bool> {
         let op = Operation::new("begin_file_upload", "files").with_kind(Backup);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let key: Params = &[&number, &file.id, &file.size];
             let state: Option<UploadState> = tx.fetch_optional(UPLOAD_STATE, key).await?;
@@ -362,20 +371,21 @@ impl FileStore for SqlStore {
             tx.commit().await?;
             Ok(true)
         })
-        .await
     }
 
-    async fn record_file_part(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
-        file: &FileRef,
-        upload: &str,
+    /// Records an uploaded part, which then counts toward the space's size. False if the file is no
+    /// longer wanted or `upload` is not the recorded upload.
+    pub fn record_file_part<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        file: &'a FileRef,
+        upload: &'a str,
         index: u32,
-        tag: &str,
-    ) -> StoreResult<bool> {
+        tag: &'a str,
+    ) -> StoreFuture<'a, bool> {
         let op = Operation::new("record_file_part", "files").with_kind(Backup);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let key: Params = &[&number, &file.id, &file.size];
             let state: Option<UploadState> = tx.fetch_optional(UPLOAD_STATE, key).await?;
@@ -398,18 +408,20 @@ impl FileStore for SqlStore {
             tx.commit().await?;
             Ok(true)
         })
-        .await
     }
 
-    async fn finish_file_upload(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
-        file: &FileRef,
+    /// Records that a file and its chunk list are complete in the bucket. The whole file then
+    /// counts toward the space's size, and other sizes of its id are no longer fetched. False if
+    /// the file is unreferenced or being deleted, in which case it is queued for deletion.
+    pub fn finish_file_upload<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        file: &'a FileRef,
         writer: [u8; 16],
-    ) -> StoreResult<bool> {
+    ) -> StoreFuture<'a, bool> {
         let op = Operation::new("finish_file_upload", "files").with_kind(Backup);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let key: Params = &[&number, &file.id, &file.size];
             let before: Option<UploadState> = tx.fetch_optional(UPLOAD_STATE, key).await?;
@@ -434,35 +446,45 @@ impl FileStore for SqlStore {
             tx.commit().await?;
             Ok(is_stored)
         })
-        .await
     }
 
-    async fn stored_file(&self, space: &ContentId, id: &FileId) -> StoreResult<Option<StoredFile>> {
+    /// Looks up a stored file that a whole version references. Takes the same time if there is
+    /// none.
+    pub fn stored_file<'a>(
+        &'a self,
+        space: &'a ContentId,
+        id: &'a FileId,
+    ) -> StoreFuture<'a, Option<StoredFile>> {
         let op = Operation::new("stored_file", "files").with_kind(Read);
-        self.run(op, self.read_optional(STORED_FILE, &[space, id]))
-            .await
+        self.run(op, async move {
+            self.read_optional(STORED_FILE, &[space, id]).await
+        })
     }
 
-    async fn stored_files(
-        &self,
-        space: &ContentId,
+    /// At most `limit` stored files with ids after `after`, ordered by id.
+    pub fn stored_files<'a>(
+        &'a self,
+        space: &'a ContentId,
         after: Option<FileId>,
         limit: usize,
-    ) -> StoreResult<Vec<StoredFile>> {
+    ) -> StoreFuture<'a, Vec<StoredFile>> {
         let op = Operation::new("stored_files", "files").with_kind(Read);
-        let after: &[u8] = after.as_ref().map_or(&[], |id| id.as_bytes());
-        self.run(op, self.read_all(STORED_FILES, &[space, &after, &limit]))
-            .await
+        self.run(op, async move {
+            let after: &[u8] = after.as_ref().map_or(&[], |id| id.as_bytes());
+            self.read_all(STORED_FILES, &[space, &after, &limit]).await
+        })
     }
 
-    async fn mark_file_lost(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
-        id: &FileId,
-    ) -> StoreResult<()> {
+    /// Records that a stored file is missing or damaged in the bucket. Its objects are deleted, and
+    /// then it is fetched again.
+    pub fn mark_file_lost<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        id: &'a FileId,
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("mark_file_lost", "files").with_kind(Backup);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let lost: Vec<StoredFile> = tx.fetch_all(MARK_LOST, &[&number, id]).await?;
             let size = |file: &StoredFile| counted_bytes(&file.file_ref, Stage::Stored, 0);
@@ -470,30 +492,35 @@ impl FileStore for SqlStore {
             add_file_bytes(&mut tx, number, -bytes).await?;
             tx.commit().await
         })
-        .await
     }
 
-    async fn spaces_with_dropped_files(
+    /// At most `limit` spaces with files that are lost or were dropped by `cutoff` (seconds since
+    /// 1970), oldest first.
+    pub fn spaces_with_dropped_files(
         &self,
         shard: Shard,
         cutoff: u64,
         limit: usize,
-    ) -> StoreResult<Vec<ContentId>> {
+    ) -> StoreFuture<'_, Vec<ContentId>> {
         let op = Operation::new("spaces_with_dropped_files", "maintenance").with_kind(Read);
-        let params: Params = &[&shard, &cutoff, &limit];
-        self.run(op, self.read_all(SPACES_WITH_DROPPED_FILES, params))
-            .await
+        self.run(op, async move {
+            let params: Params = &[&shard, &cutoff, &limit];
+            self.read_all(SPACES_WITH_DROPPED_FILES, params).await
+        })
     }
 
-    async fn begin_deleting_files(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
+    /// Starts deleting at most `limit` files dropped by `cutoff`, oldest first. Unfinished
+    /// deletions are returned again. For a space that is being deleted, this covers every file with
+    /// objects in the bucket.
+    pub fn begin_deleting_files<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
         cutoff: u64,
         limit: usize,
-    ) -> StoreResult<Vec<DroppedFile>> {
+    ) -> StoreFuture<'a, Vec<DroppedFile>> {
         let op = Operation::new("begin_deleting_files", "maintenance").with_kind(Backup);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let params: Params = &[&number, &cutoff, &limit];
             let mut files = tx.fetch_all(BEGIN_DELETING_DROPPED, params).await?;
@@ -503,17 +530,18 @@ impl FileStore for SqlStore {
             tx.commit().await?;
             Ok(files)
         })
-        .await
     }
 
-    async fn finish_deleting_files(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
-        files: &[FileRef],
-    ) -> StoreResult<()> {
+    /// Records that files were deleted from the bucket. A file that was referenced again in the
+    /// meantime is fetched again; one that was uploaded again is deleted again.
+    pub fn finish_deleting_files<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        files: &'a [FileRef],
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("finish_deleting_files", "maintenance").with_kind(Backup);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let columns: Params = &[
                 &Repeated::new(number, files),
@@ -524,7 +552,6 @@ impl FileStore for SqlStore {
             add_file_bytes(&mut tx, number, 0).await?;
             tx.commit().await
         })
-        .await
     }
 }
 

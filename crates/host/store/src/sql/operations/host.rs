@@ -1,18 +1,17 @@
-//! [`Store`] and [`MaintenanceStore`]: host properties, totals and derived handles.
+//! Host properties, totals and derived handles.
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 use minca_hosting::policy::Policy;
 
-use crate::error::StoreResult;
+use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::OperationKind::{Commit, Read, Space};
 use crate::middleware::{Middleware, Operation};
 use crate::model::{LeaderLease, Totals};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::param::Params;
 use crate::sql::row::{self, FromRow, Row};
-use crate::traits::{HostingStore, MaintenanceStore, Store};
 
 /// The no-op update makes `RETURNING` yield an existing row.
 const INIT_PROPERTY: &str = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
@@ -65,55 +64,74 @@ const TOTALS: &str = "SELECT s.*, u.*,
         FROM space_lines
     ) l";
 
-#[async_trait]
-impl Store for SqlStore {
-    fn with_middleware(&self, middleware: Arc<dyn Middleware>) -> Arc<dyn Store> {
+impl Store {
+    /// A handle on the same connections whose operations also pass through `middleware`, which runs
+    /// outside any middleware that this handle already has.
+    pub fn with_middleware(&self, middleware: Arc<dyn Middleware>) -> Arc<Store> {
         let mut store = self.clone();
         store.middleware.push(middleware);
         Arc::new(store)
     }
 
-    async fn host_property(&self, name: &str) -> StoreResult<Option<String>> {
+    /// A host-wide property, such as the host's DID.
+    pub fn host_property<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<String>> {
         let op = Operation::new("host_property", "control").with_kind(Read);
-        let sql = "SELECT value FROM host_properties WHERE name = $1";
-        self.run(op, self.read_optional(sql, &[&name])).await
+        self.run(op, async move {
+            let sql = "SELECT value FROM host_properties WHERE name = $1";
+            self.read_optional(sql, &[&name]).await
+        })
     }
 
-    async fn init_host_property(&self, name: &str, value: &str) -> StoreResult<String> {
+    /// Sets a property unless it exists, and returns the stored value.
+    pub fn init_host_property<'a>(
+        &'a self,
+        name: &'a str,
+        value: &'a str,
+    ) -> StoreFuture<'a, String> {
         let op = Operation::new("init_host_property", "control").with_kind(Space);
-        self.run(op, async {
+        self.run(op, async move {
             let mut stored = self
                 .write_returning(INIT_PROPERTY, &[&name, &value])
                 .await?;
             row::required(stored.pop())
         })
-        .await
     }
 
-    async fn probe(&self) -> StoreResult<()> {
+    /// Checks that the database accepts new data, by writing and deleting 128 KiB. Needs no lease.
+    pub fn probe(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("probe", "probe").with_kind(Commit);
-        self.run(op, self.backend.probe()).await
+        self.run(op, self.backend.probe())
     }
 
-    async fn close(&self) {
-        self.backend.close().await;
+    /// Waits for operations in flight, then closes the database.
+    pub fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.backend.close().await;
+        })
     }
 }
 
-impl HostingStore for SqlStore {}
-
-#[async_trait]
-impl MaintenanceStore for SqlStore {
-    fn fenced(&self, leader: LeaderLease) -> Arc<dyn HostingStore> {
-        Arc::new(SqlStore {
+/// Support for the leader's jobs.
+impl Store {
+    /// A handle on the same connections for the leader's jobs. These writes check the term inside
+    /// their transaction and fail with [`StoreError::Fenced`](crate::StoreError::Fenced) once it is
+    /// over: `write_subscription`, `delete_subscription`, `mark_subscription_backed_up`,
+    /// `mark_subscription_backup_deleted`, `append_to_ledger`, `merge_into_ledger`,
+    /// `set_quota_state`, `change_passes`, `renew_quota_notice`, `request_all_reviews`,
+    /// `record_usage`, `finish_review`, `prune_reviews`, `orphan_unclaimed_spaces`,
+    /// `write_line`, `set_billing_heartbeat`, `track_pass_backlog` and `prune_rate_limits`.
+    pub fn fenced(&self, leader: LeaderLease) -> Arc<Store> {
+        Arc::new(Store {
             leader: Some(leader),
             ..self.clone()
         })
     }
 
-    async fn track_pass_backlog(&self, seen_at: Option<u64>) -> StoreResult<Option<u64>> {
+    /// Records that passes were pending at `seen_at`, or that none are. Returns the start of the
+    /// current unbroken backlog. Times are in seconds since 1970.
+    pub fn track_pass_backlog(&self, seen_at: Option<u64>) -> StoreFuture<'_, Option<u64>> {
         let op = Operation::new("track_pass_backlog", "maintenance");
-        self.run(op, async {
+        self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             let since = match seen_at {
                 Some(now) => tx.fetch_optional(RECORD_BACKLOG, &[&now]).await?,
@@ -122,23 +140,26 @@ impl MaintenanceStore for SqlStore {
             tx.commit().await?;
             Ok(since)
         })
-        .await
     }
 
-    async fn totals(&self, policy: &Policy, now: u64) -> StoreResult<Totals> {
+    /// Counts all spaces and subscriptions, with a scan of both tables. `now` is in seconds
+    /// since 1970.
+    pub fn totals<'a>(&'a self, policy: &'a Policy, now: u64) -> StoreFuture<'a, Totals> {
         let op = Operation::new("totals", "maintenance");
-        let active_from = if policy.is_free { 0 } else { now };
-        // A subscription that was never paid has no grace period.
-        let grace_from = now.saturating_sub(policy.grace_seconds).max(1);
-        let params: Params = &[
-            &policy.charges_since,
-            &active_from,
-            &grace_from,
-            &now,
-            &policy.free_tier.is_some(),
-            &policy.charges_accounts_since(),
-        ];
-        self.run(op, self.read_one(TOTALS, params)).await
+        self.run(op, async move {
+            let active_from = if policy.is_free { 0 } else { now };
+            // A subscription that was never paid has no grace period.
+            let grace_from = now.saturating_sub(policy.grace_seconds).max(1);
+            let params: Params = &[
+                &policy.charges_since,
+                &active_from,
+                &grace_from,
+                &now,
+                &policy.free_tier.is_some(),
+                &policy.charges_accounts_since(),
+            ];
+            self.read_one(TOTALS, params).await
+        })
     }
 }
 

@@ -1,19 +1,17 @@
-//! [`LedgerStore`]: ledger entries and the balances that are folded from them.
+//! Ledger entries and the balances that are folded from them.
 
-use async_trait::async_trait;
 use minca_hosting::billing::{Entry, LedgerState, Posting, Terms};
 use minca_hosting::subscription::SubscriptionId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{reviews, subscriptions};
-use crate::error::{StoreResult, corrupt};
+use crate::error::{StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
-use crate::traits::LedgerStore;
 
 /// The no-op update locks an existing row and makes `RETURNING` yield it.
 const LOCK_BALANCE: &str = "INSERT INTO balances (id, state) VALUES ($1, $2)
@@ -35,16 +33,23 @@ pub(crate) const ENTRIES_TO_BACK_UP: &str = "SELECT entry
     FROM ledger_entries /*sqlite INDEXED BY ledger_entries_to_back_up*/
     WHERE NOT is_backed_up AND id = $1";
 
-#[async_trait]
-impl LedgerStore for SqlStore {
-    async fn append_to_ledger(
-        &self,
-        id: &SubscriptionId,
+/// Append-only ledgers (08 §18). Every write also updates the subscription's
+/// [`ledger`](minca_hosting::subscription::Subscription::ledger) state.
+impl Store {
+    /// Atomically appends `terms`, if they change the charge, and the postings whose keys are new.
+    /// Returns the new entries. `now` is in seconds since 1970.
+    ///
+    /// A new posting also creates the subscription or raises its revision, so that a concurrent
+    /// sweep cannot delete it.
+    pub fn append_to_ledger<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
         terms: Terms,
-        postings: &[Posting],
+        postings: &'a [Posting],
         now: u64,
-    ) -> StoreResult<Vec<Entry>> {
-        self.run(Operation::new("append_to_ledger", "subscriptions"), async {
+    ) -> StoreFuture<'a, Vec<Entry>> {
+        let op = Operation::new("append_to_ledger", "subscriptions");
+        self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             let mut state = lock_balance(&mut tx, id).await?;
             let mut new: Vec<Posting> = Vec::new();
@@ -62,91 +67,115 @@ impl LedgerStore for SqlStore {
             save_and_commit(tx, id, &state).await?;
             Ok(entries)
         })
-        .await
     }
 
-    async fn merge_into_ledger(
-        &self,
-        id: &SubscriptionId,
-        entries: &[Entry],
+    /// Atomically inserts the entries whose keys are new, at their own times, and folds the whole
+    /// ledger again. Returns the number inserted. `is_backed_up` is whether the bucket has them.
+    pub fn merge_into_ledger<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        entries: &'a [Entry],
         is_backed_up: bool,
-    ) -> StoreResult<u64> {
-        self.run(
-            Operation::new("merge_into_ledger", "subscriptions"),
-            async {
-                let mut tx = self.begin_hosting().await?;
-                lock_balance(&mut tx, id).await?;
-                let inserted = insert_entries(&mut tx, id, entries, is_backed_up).await?;
-                let state = LedgerState::fold(tx.fetch_all(ENTRIES, &[id]).await?);
-                save_and_commit(tx, id, &state).await?;
-                Ok(inserted)
-            },
-        )
-        .await
+    ) -> StoreFuture<'a, u64> {
+        let op = Operation::new("merge_into_ledger", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            lock_balance(&mut tx, id).await?;
+            let inserted = insert_entries(&mut tx, id, entries, is_backed_up).await?;
+            let state = LedgerState::fold(tx.fetch_all(ENTRIES, &[id]).await?);
+            save_and_commit(tx, id, &state).await?;
+            Ok(inserted)
+        })
     }
 
-    async fn ledger_entries(&self, id: &SubscriptionId) -> StoreResult<Vec<Entry>> {
+    /// All entries of a ledger, in no order.
+    pub fn ledger_entries<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Vec<Entry>> {
         let op = Operation::new("ledger_entries", "subscriptions");
-        self.run(op, self.read_all(ENTRIES, &[id])).await
+        self.run(op, async move { self.read_all(ENTRIES, &[id]).await })
     }
 
-    async fn ledger_state(&self, id: &SubscriptionId) -> StoreResult<LedgerState> {
+    /// The stored fold of a ledger, which is the default if it has no entries.
+    pub fn ledger_state<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, LedgerState> {
         let op = Operation::new("ledger_state", "subscriptions");
-        let sql = "SELECT state FROM balances WHERE id = $1";
-        let state = self.run(op, self.read_optional(sql, &[id])).await?;
-        Ok(state.unwrap_or_default())
+        self.run(op, async move {
+            let sql = "SELECT state FROM balances WHERE id = $1";
+            let state = self.read_optional(sql, &[id]).await?;
+            Ok(state.unwrap_or_default())
+        })
     }
 
-    async fn ledger_ids(
-        &self,
-        after: Option<&SubscriptionId>,
+    /// At most `limit` ledgers after `after`, ordered by id. Includes those of swept subscriptions.
+    pub fn ledger_ids<'a>(
+        &'a self,
+        after: Option<&'a SubscriptionId>,
         limit: usize,
-    ) -> StoreResult<Vec<SubscriptionId>> {
+    ) -> StoreFuture<'a, Vec<SubscriptionId>> {
         let op = Operation::new("ledger_ids", "subscriptions");
-        let after = after.map(ToString::to_string).unwrap_or_default();
-        let sql = "SELECT id FROM balances WHERE id > $1 ORDER BY id LIMIT $2";
-        self.run(op, self.read_all(sql, &[&after, &limit])).await
+        self.run(op, async move {
+            let after = after.map(ToString::to_string).unwrap_or_default();
+            let sql = "SELECT id FROM balances WHERE id > $1 ORDER BY id LIMIT $2";
+            self.read_all(sql, &[&after, &limit]).await
+        })
     }
 
-    async fn ledgers_to_back_up(
-        &self,
-        after: Option<&SubscriptionId>,
+    /// At most `limit` ledgers with entries that are not backed up, after `after`, ordered by id.
+    pub fn ledgers_to_back_up<'a>(
+        &'a self,
+        after: Option<&'a SubscriptionId>,
         limit: usize,
-    ) -> StoreResult<Vec<SubscriptionId>> {
+    ) -> StoreFuture<'a, Vec<SubscriptionId>> {
         let op = Operation::new("ledgers_to_back_up", "subscriptions");
-        let after = after.map(ToString::to_string).unwrap_or_default();
-        self.run(op, self.read_all(LEDGERS_TO_BACK_UP, &[&after, &limit]))
-            .await
+        self.run(op, async move {
+            let after = after.map(ToString::to_string).unwrap_or_default();
+            self.read_all(LEDGERS_TO_BACK_UP, &[&after, &limit]).await
+        })
     }
 
-    async fn ledger_entries_to_back_up(&self, id: &SubscriptionId) -> StoreResult<Vec<Entry>> {
+    /// The entries of a ledger that are not backed up, in no order.
+    pub fn ledger_entries_to_back_up<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+    ) -> StoreFuture<'a, Vec<Entry>> {
         let op = Operation::new("ledger_entries_to_back_up", "subscriptions");
-        self.run(op, self.read_all(ENTRIES_TO_BACK_UP, &[id])).await
+        self.run(
+            op,
+            async move { self.read_all(ENTRIES_TO_BACK_UP, &[id]).await },
+        )
     }
 
-    async fn mark_ledger_entry_backed_up(&self, id: &SubscriptionId, key: &str) -> StoreResult<()> {
+    /// Records that the bucket has an entry.
+    pub fn mark_ledger_entry_backed_up<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        key: &'a str,
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("mark_ledger_entry_backed_up", "subscriptions");
-        let sql = "UPDATE ledger_entries SET is_backed_up = true WHERE id = $1 AND key = $2";
-        self.run(op, self.write(sql, &[id, &key])).await.map(drop)
+        self.run(op, async move {
+            let sql = "UPDATE ledger_entries SET is_backed_up = true WHERE id = $1 AND key = $2";
+            self.write(sql, &[id, &key]).await.map(drop)
+        })
     }
 
-    async fn billing_heartbeat(&self) -> StoreResult<Option<u64>> {
+    /// The last billing heartbeat, in seconds since 1970.
+    pub fn billing_heartbeat(&self) -> StoreFuture<'_, Option<u64>> {
         let op = Operation::new("billing_heartbeat", "subscriptions");
-        let sql =
-            "SELECT CAST(value AS bigint) FROM host_properties WHERE name = 'billing_heartbeat'";
-        self.run(op, self.read_optional(sql, &[])).await
+        self.run(op, async move {
+            let sql = "SELECT CAST(value AS bigint) FROM host_properties
+                WHERE name = 'billing_heartbeat'";
+            self.read_optional(sql, &[]).await
+        })
     }
 
-    async fn set_billing_heartbeat(&self, now: u64) -> StoreResult<()> {
+    /// Replaces the billing heartbeat, even with an earlier time.
+    pub fn set_billing_heartbeat(&self, now: u64) -> StoreFuture<'_, ()> {
         let op = Operation::new("set_billing_heartbeat", "subscriptions");
-        self.run(op, async {
+        self.run(op, async move {
             let sql = "INSERT INTO host_properties (name, value) VALUES ('billing_heartbeat', $1)
                 ON CONFLICT (name) DO UPDATE SET value = excluded.value";
             let mut tx = self.begin_hosting().await?;
             tx.execute(sql, &[&now.to_string()]).await?;
             tx.commit().await
         })
-        .await
     }
 }
 

@@ -1,20 +1,18 @@
-//! [`LineStore`]: the writers and readers of spaces, and their lines.
+//! The writers and readers of spaces, and their lines.
 
 use std::ops::RangeInclusive;
 
-use async_trait::async_trait;
 use minca_hosting::line::{Activity, CATCH_UP_SECONDS, Line, Reasons, Stage, day_of};
 use minca_record::content_id::ContentId;
 
 use super::reviews::REQUEST_FOR_SPACE;
-use crate::error::{StoreResult, corrupt};
+use crate::error::{StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::model::{LineStatus, UserAction, UserEvent};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::param::{Params, id_cursor};
 use crate::sql::row::{FromRow, Row};
-use crate::traits::LineStore;
 
 /// Indexed by `space_lines.stage`.
 const STAGES: [Stage; 4] = [
@@ -74,15 +72,18 @@ const INSERT_LINE: &str = "INSERT INTO space_lines (space, stage, since, until, 
         over_bytes, under_since, clearing_since, unserved_since)
     VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9)";
 
-#[async_trait]
-impl LineStore for SqlStore {
-    async fn record_users(
-        &self,
-        events: &[UserEvent],
+/// The writers and readers of spaces, and the lines of those that exceed the free limits.
+impl Store {
+    /// Applies `events` in order, at `now` in seconds since 1970. A space keeps at most `max_users`
+    /// writers and as many readers; further ones are ignored. Idempotent.
+    pub fn record_users<'a>(
+        &'a self,
+        events: &'a [UserEvent],
         max_users: u64,
         now: u64,
-    ) -> StoreResult<()> {
-        self.run(Operation::new("record_users", "subscriptions"), async {
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("record_users", "subscriptions");
+        self.run(op, async move {
             let mut tx = self.begin(TransactionKind::Plain).await?;
             let day = day_of(now);
             for event in events {
@@ -99,46 +100,65 @@ impl LineStore for SqlStore {
             }
             tx.commit().await
         })
-        .await
     }
 
-    async fn expire_users(&self, days: RangeInclusive<u64>, limit: usize) -> StoreResult<u64> {
+    /// Deletes up to `limit` writers and readers whose last activity is outside `days`, and returns
+    /// their number.
+    pub fn expire_users(&self, days: RangeInclusive<u64>, limit: usize) -> StoreFuture<'_, u64> {
         let op = Operation::new("expire_users", "subscriptions");
-        let params: Params = &[days.start(), days.end(), &limit];
-        self.run(op, self.write(EXPIRE_USERS, params)).await
+        self.run(op, async move {
+            let params: Params = &[days.start(), days.end(), &limit];
+            self.write(EXPIRE_USERS, params).await
+        })
     }
 
-    async fn line_candidates(
-        &self,
-        after: Option<&ContentId>,
+    /// A page of the spaces that have a line or several writers, ordered by the bytes of their ids.
+    pub fn line_candidates<'a>(
+        &'a self,
+        after: Option<&'a ContentId>,
         limit: usize,
-    ) -> StoreResult<Vec<ContentId>> {
+    ) -> StoreFuture<'a, Vec<ContentId>> {
         let op = Operation::new("line_candidates", "subscriptions");
-        let params: Params = &[&id_cursor(after), &limit];
-        self.run(op, self.read_all(CANDIDATES, params)).await
+        self.run(op, async move {
+            let params: Params = &[&id_cursor(after), &limit];
+            self.read_all(CANDIDATES, params).await
+        })
     }
 
-    async fn line_statuses(
-        &self,
-        spaces: &[ContentId],
+    /// The status of each of `spaces`, in no particular order, counting from `first_day`.
+    pub fn line_statuses<'a>(
+        &'a self,
+        spaces: &'a [ContentId],
         first_day: u64,
-    ) -> StoreResult<Vec<LineStatus>> {
+    ) -> StoreFuture<'a, Vec<LineStatus>> {
         let op = Operation::new("line_statuses", "subscriptions");
-        self.run(op, self.read_all(STATUSES, &[&spaces, &first_day]))
-            .await
+        self.run(op, async move {
+            self.read_all(STATUSES, &[&spaces, &first_day]).await
+        })
     }
 
-    async fn lines_for(&self, carry_space: &ContentId) -> StoreResult<Vec<(ContentId, Line)>> {
-        self.run(Operation::new("lines_for", "subscriptions"), async {
+    /// The lines of the spaces that a carry space has passes for.
+    pub fn lines_for<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
+    ) -> StoreFuture<'a, Vec<(ContentId, Line)>> {
+        let op = Operation::new("lines_for", "subscriptions");
+        self.run(op, async move {
             let rows: Vec<Row> = self.read_all(BY_CARRY_SPACE, &[carry_space]).await?;
             let decode = |row: &Row| Ok((row.get(0)?, decode_line(row)?));
             rows.iter().map(decode).collect()
         })
-        .await
     }
 
-    async fn write_line(&self, space: &ContentId, line: Option<&Line>) -> StoreResult<()> {
-        self.run(Operation::new("write_line", "subscriptions"), async {
+    /// Replaces or deletes a space's line. A forgotten line also resets its writers. Stopping or
+    /// resuming a space requests reviews of the accounts with a pass for it, which apply the change.
+    pub fn write_line<'a>(
+        &'a self,
+        space: &'a ContentId,
+        line: Option<&'a Line>,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("write_line", "subscriptions");
+        self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             let sql = "DELETE FROM space_lines WHERE space = $1 RETURNING is_stopped";
             let was_stopped = tx.fetch_optional(sql, &[space]).await? == Some(true);
@@ -165,7 +185,6 @@ impl LineStore for SqlStore {
             }
             tx.commit().await
         })
-        .await
     }
 }
 

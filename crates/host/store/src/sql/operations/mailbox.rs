@@ -1,18 +1,16 @@
-//! [`MailboxStore`]. Every write first locks the single row of `mailbox`.
+//! The relay mailbox (07 §5). Every write first locks the single row of `mailbox`.
 
-use async_trait::async_trait;
 use minca_record::hash::sha256;
 use minca_sync::relay::{Delivery, Item, Post, Refusal};
 
-use crate::error::StoreResult;
+use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{MailUsage, MailboxUsage, NewMail};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
-use crate::traits::MailboxStore;
 
 /// The lifetime of a published blob, in seconds. It covers a lost notification and clock skew.
 const PUBLISHED_TTL: u64 = 30;
@@ -69,15 +67,19 @@ pub(crate) const EXPIRE: &str = "DELETE FROM mail WHERE seq IN (
         SELECT seq FROM mail WHERE expires_at <= $1 ORDER BY expires_at LIMIT $2
     ) RETURNING size";
 
-#[async_trait]
-impl MailboxStore for SqlStore {
-    async fn store_mail(
-        &self,
-        mail: &NewMail,
+/// Blobs by topic. Writes are serialized across all processes and need no lease. Every `now` is in
+/// seconds since 1970, and expired blobs are never returned.
+impl Store {
+    /// Stores a blob, unless that would exceed a quota of a mailbox of `capacity` bytes. Succeeds
+    /// without a change if the topic already has the blob.
+    pub fn store_mail<'a>(
+        &'a self,
+        mail: &'a NewMail,
         capacity: usize,
         now: u64,
-    ) -> StoreResult<Result<(), Refusal>> {
-        self.run(Operation::new("store_mail", "mailbox"), async {
+    ) -> StoreFuture<'a, Result<(), Refusal>> {
+        let op = Operation::new("store_mail", "mailbox");
+        self.run(op, async move {
             let NewMail { post, source, ttl } = mail;
             let (id, size) = (sha256(post.blob.as_bytes()), mail.size());
             let (mut tx, total_bytes) = self.lock_mailbox().await?;
@@ -100,28 +102,32 @@ impl MailboxStore for SqlStore {
             insert(&mut tx, post, Some(id), *source, size, *ttl, now).await?;
             tx.commit().await.map(Ok)
         })
-        .await
     }
 
-    async fn publish_mail(&self, post: &Post, now: u64) -> StoreResult<()> {
-        self.run(Operation::new("publish_mail", "mailbox"), async {
+    /// Adds a blob that only [`Self::mail_after`] returns. It expires after a few seconds, and only
+    /// a fixed number of the newest are kept.
+    pub fn publish_mail<'a>(&'a self, post: &'a Post, now: u64) -> StoreFuture<'a, ()> {
+        let op = Operation::new("publish_mail", "mailbox");
+        self.run(op, async move {
             // Allocating the sequence number takes the lock.
             let mut tx = self.begin(TransactionKind::Plain).await?;
             insert(&mut tx, post, None, 0, 0, PUBLISHED_TTL, now).await?;
             tx.execute(TRIM_PUBLISHED, &[&MAX_PUBLISHED]).await?;
             tx.commit().await
         })
-        .await
     }
 
-    async fn fetch_mail(
-        &self,
-        topic: &str,
+    /// At most `limit` stored blobs of a topic with `seq > after`, oldest first. If `after` is 0,
+    /// the topic's hosted link precedes them.
+    pub fn fetch_mail<'a>(
+        &'a self,
+        topic: &'a str,
         after: u64,
         limit: usize,
         now: u64,
-    ) -> StoreResult<Vec<Item>> {
-        self.run(Operation::new("fetch_mail", "mailbox"), async {
+    ) -> StoreFuture<'a, Vec<Item>> {
+        let op = Operation::new("fetch_mail", "mailbox");
+        self.run(op, async move {
             let mut rows: Vec<(u64, String)> = Vec::new();
             if after == 0 {
                 let params: Params = &[&topic, &now];
@@ -136,47 +142,54 @@ impl MailboxStore for SqlStore {
             };
             Ok(rows.into_iter().map(item).collect())
         })
-        .await
     }
 
-    async fn mail_after(
+    /// At most `limit` stored or published blobs of all topics with a sequence number above
+    /// `after`, each with that number. Blobs are committed in this order, so none is skipped.
+    pub fn mail_after(
         &self,
         after: u64,
         limit: usize,
         now: u64,
-    ) -> StoreResult<Vec<(u64, Delivery)>> {
+    ) -> StoreFuture<'_, Vec<(u64, Delivery)>> {
         let op = Operation::new("mail_after", "mailbox");
-        self.run(op, async {
+        self.run(op, async move {
             let rows: Vec<Row> = self.read_all(AFTER, &[&after, &limit, &now]).await?;
             rows.iter().map(delivery).collect()
         })
-        .await
     }
 
-    async fn purge_mail(&self, topic: &str, ids: Option<&[[u8; 32]]>) -> StoreResult<u64> {
-        self.run(Operation::new("purge_mail", "mailbox"), async {
+    /// Deletes a topic's stored blobs with these hashes, or all of them. Returns their number.
+    pub fn purge_mail<'a>(
+        &'a self,
+        topic: &'a str,
+        ids: Option<&'a [[u8; 32]]>,
+    ) -> StoreFuture<'a, u64> {
+        let op = Operation::new("purge_mail", "mailbox");
+        self.run(op, async move {
             let params: Params = &[&topic, &ids.unwrap_or_default(), &ids.is_none()];
             self.delete_mail(PURGE, params).await
         })
-        .await
     }
 
-    async fn expire_mail(&self, now: u64) -> StoreResult<bool> {
-        self.run(Operation::new("expire_mail", "mailbox"), async {
+    /// Deletes a batch of expired blobs. Returns false if there were none.
+    pub fn expire_mail(&self, now: u64) -> StoreFuture<'_, bool> {
+        let op = Operation::new("expire_mail", "mailbox");
+        self.run(op, async move {
             // An idle mailbox takes no lock.
             let expired: Option<u64> = self.read_optional(HAS_EXPIRED, &[&now]).await?;
             Ok(expired.is_some() && self.delete_mail(EXPIRE, &[&now, &EXPIRY_BATCH]).await? > 0)
         })
-        .await
     }
 
-    async fn mailbox_usage(&self) -> StoreResult<MailboxUsage> {
+    /// The mailbox's size and last sequence number.
+    pub fn mailbox_usage(&self) -> StoreFuture<'_, MailboxUsage> {
         let op = Operation::new("mailbox_usage", "mailbox");
-        self.run(op, self.read_one(USAGE, &[])).await
+        self.run(op, async move { self.read_one(USAGE, &[]).await })
     }
 }
 
-impl SqlStore {
+impl Store {
     /// Begins a write. Also returns the mailbox's size in bytes.
     async fn lock_mailbox(&self) -> StoreResult<(Transaction<'_>, u64)> {
         let mut tx = self.begin(TransactionKind::Plain).await?;

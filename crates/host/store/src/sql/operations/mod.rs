@@ -1,5 +1,5 @@
-//! The store traits, implemented on [`SqlStore`](super::SqlStore). Each module has the statements,
-//! row mapping and control flow of one subject.
+//! The methods of [`Store`](super::Store). Each module has the statements, row mapping and control
+//! flow of one subject.
 //!
 //! In statements, `spaces.id` is a space's 32-byte id and `space` is its number in this database,
 //! except in `passes`, `suspensions` and `outbox`, where `space` is the id.

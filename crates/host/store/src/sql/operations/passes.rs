@@ -1,6 +1,5 @@
-//! [`PassStore`]: the queue of changed passes and short links, and the rows derived from them.
+//! The queue of changed passes and short links, and the rows derived from them.
 
-use async_trait::async_trait;
 use minca_hosting::constants::{LINKS, PASSES};
 use minca_hosting::link::{HostedLink, MAX_LINKS};
 use minca_record::content_id::ContentId;
@@ -8,16 +7,15 @@ use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 
 use super::{hosting_state, reviews};
 use crate::codec;
-use crate::error::StoreResult;
+use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{ChangedPass, Lease, NewSpace, PassTarget, Shard};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
-use crate::traits::PassStore;
 
 /// Queues all records in the collection `$2` of the carry spaces `$1`, oldest first. SQLite takes a
 /// single carry space. The `LIMIT` keeps Postgres from scanning all spaces.
@@ -139,35 +137,44 @@ const TRIM_LINKS: &str = "DELETE FROM hosted_links WHERE carry_space = $1 AND ke
     SELECT key FROM hosted_links WHERE carry_space = $1
     ORDER BY written_at DESC, key DESC LIMIT $2)";
 
-#[async_trait]
-impl PassStore for SqlStore {
-    async fn changed_passes(&self, shard: Shard, limit: usize) -> StoreResult<Vec<ChangedPass>> {
+/// The passes in attached carry spaces.
+impl Store {
+    /// At most `limit` unprocessed passes in a shard's hosted carry spaces, oldest first. A commit
+    /// queues the passes it changes. An access change or attaching a carry space queues all of that
+    /// space's passes.
+    pub fn changed_passes(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ChangedPass>> {
         let op = Operation::new("changed_passes", "subscriptions");
-        self.run(op, self.read_all(CHANGED_IN_SHARD, &[&shard, &limit]))
-            .await
+        self.run(op, async move {
+            self.read_all(CHANGED_IN_SHARD, &[&shard, &limit]).await
+        })
     }
 
-    async fn changed_passes_in(
-        &self,
-        carry_space: &ContentId,
+    /// Like [`Self::changed_passes`], for one carry space.
+    pub fn changed_passes_in<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
         limit: usize,
-    ) -> StoreResult<Vec<ChangedPass>> {
+    ) -> StoreFuture<'a, Vec<ChangedPass>> {
         let op = Operation::new("changed_passes_in", "subscriptions");
-        self.run(
-            op,
-            self.read_all(CHANGED_IN_CARRY_SPACE, &[carry_space, &limit]),
-        )
-        .await
+        self.run(op, async move {
+            self.read_all(CHANGED_IN_CARRY_SPACE, &[carry_space, &limit])
+                .await
+        })
     }
 
-    async fn apply_pass(
-        &self,
-        lease: &Lease,
-        changed: &ChangedPass,
-        target: Option<&PassTarget>,
+    /// Records the `target` of a processed pass, or `None` if the key has no valid pass, and
+    /// dequeues it. `lease` is the carry space's. A space that loses its last reference may be
+    /// deleted from `delete_at` (seconds since 1970). Does nothing if the record has a newer
+    /// version or the carry space is not attached.
+    pub fn apply_pass<'a>(
+        &'a self,
+        lease: &'a Lease,
+        changed: &'a ChangedPass,
+        target: Option<&'a PassTarget>,
         delete_at: u64,
-    ) -> StoreResult<()> {
-        self.run(Operation::new("apply_pass", "subscriptions"), async {
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("apply_pass", "subscriptions");
+        self.run(op, async move {
             let ChangedPass {
                 carry_space,
                 key,
@@ -208,17 +215,20 @@ impl PassStore for SqlStore {
             reviews::request(&mut tx, None, Some(carry_space)).await?;
             tx.commit().await
         })
-        .await
     }
 
-    async fn apply_links(
-        &self,
-        lease: &Lease,
-        carry_space: &ContentId,
-        links: &[(ChangedPass, Option<HostedLink>)],
+    /// Like [`Self::apply_pass`], for records of one carry space at short links' keys, in one
+    /// transaction. Those share the queue of passes. Only the newest links that have not expired by
+    /// `now` (seconds since 1970) are kept, and unchanged ones are not rewritten.
+    pub fn apply_links<'a>(
+        &'a self,
+        lease: &'a Lease,
+        carry_space: &'a ContentId,
+        links: &'a [(ChangedPass, Option<HostedLink>)],
         now: u64,
-    ) -> StoreResult<()> {
-        self.run(Operation::new("apply_links", "subscriptions"), async {
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("apply_links", "subscriptions");
+        self.run(op, async move {
             self.check_shard(lease, carry_space)?;
             let kind = TransactionKind::ChangeReferences;
             let mut tx = self.begin_fenced(kind, lease, &[]).await?;
@@ -255,17 +265,19 @@ impl PassStore for SqlStore {
             tx.execute(TRIM_LINKS, &[carry_space, &MAX_LINKS]).await?;
             tx.commit().await
         })
-        .await
     }
 
-    async fn space_by_pass_key(
-        &self,
-        carry_space: &ContentId,
-        key: &str,
-    ) -> StoreResult<Option<NewSpace>> {
+    /// The space that a pass at record key `key` names, for when the pass itself is unreadable.
+    /// Finds only spaces that have a pass in `carry_space`, were restored, or once lost a pass.
+    pub fn space_by_pass_key<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
+        key: &'a str,
+    ) -> StoreFuture<'a, Option<NewSpace>> {
         let op = Operation::new("space_by_pass_key", "subscriptions");
-        self.run(op, self.read_optional(SPACE_BY_KEY, &[carry_space, &key]))
-            .await
+        self.run(op, async move {
+            self.read_optional(SPACE_BY_KEY, &[carry_space, &key]).await
+        })
     }
 }
 

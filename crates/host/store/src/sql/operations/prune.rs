@@ -13,7 +13,7 @@ use crate::sql::dialect::Sql;
 use crate::sql::param::{Params, Repeated, column};
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
-use crate::sql::{SqlStore, commit};
+use crate::sql::{Store, commit};
 
 pub(crate) const TO_PRUNE: &str = "SELECT s.id FROM spaces s
     WHERE s.shard = $1 AND s.delete_at <= $2 AND s.is_hosted AND s.restore_priority IS NULL AND (
@@ -146,7 +146,7 @@ impl FromRow for PrunedVersion {
 
 /// Returns true if nothing is left to prune.
 pub(super) async fn prune_one_run(
-    store: &SqlStore,
+    store: &Store,
     lease: &Lease,
     space: &ContentId,
     now: u64,

@@ -1,8 +1,7 @@
-//! [`QuotaStore`]: storage usage and quota state of carry spaces (08 §17.1).
+//! Storage usage and quota state of carry spaces (08 §17.1).
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
 use minca_hosting::quota::{PassState, RequestedSpace};
 use minca_hosting::review::PassChange;
 use minca_hosting::status::QuotaNotice;
@@ -10,13 +9,12 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
 use super::{hosting_state, passes, reviews};
-use crate::error::StoreResult;
+use crate::error::StoreFuture;
 use crate::middleware::Operation;
 use crate::model::Usage;
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::param::{Params, column};
 use crate::sql::row::Row;
-use crate::traits::QuotaStore;
 
 /// `carry_spaces_under_quota` returns at most this many, to bound the cost of a popular space.
 const MAX_UNDER_QUOTA: i64 = 8;
@@ -86,10 +84,12 @@ const RENEW_NOTICE: &str = "INSERT INTO quota_notices (account, since, until, cl
     VALUES ($1, $2, $3, $4)
     ON CONFLICT (account) DO UPDATE SET clears_at = $4 WHERE quota_notices.clears_at < $4";
 
-#[async_trait]
-impl QuotaStore for SqlStore {
-    async fn usage(&self, carry_space: &ContentId) -> StoreResult<Usage> {
-        self.run(Operation::new("usage", "subscriptions"), async {
+/// The storage usage and quota state of carry spaces (08 §17.1).
+impl Store {
+    /// The usage of a carry space, from the counters that commits maintain.
+    pub fn usage<'a>(&'a self, carry_space: &'a ContentId) -> StoreFuture<'a, Usage> {
+        let op = Operation::new("usage", "subscriptions");
+        self.run(op, async move {
             let Some(own) = self
                 .read_optional::<Row>(CARRY_SPACE, &[carry_space])
                 .await?
@@ -121,16 +121,19 @@ impl QuotaStore for SqlStore {
                 notice: dates.map(|(since, until)| QuotaNotice { since, until }),
             })
         })
-        .await
     }
 
-    async fn set_quota_state(
-        &self,
-        carry_space: &ContentId,
-        waiting: &[ContentId],
+    /// Admits the waiting passes of a carry space, except those for `waiting`, and records whether
+    /// its quota blocks new files. A space's files are paused while that holds for every carry
+    /// space with a pass for it, unless the operator references it.
+    pub fn set_quota_state<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
+        waiting: &'a [ContentId],
         are_files_paused: bool,
-    ) -> StoreResult<()> {
-        self.run(Operation::new("set_quota_state", "subscriptions"), async {
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("set_quota_state", "subscriptions");
+        self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             tx.lock_carry_spaces(&[*carry_space]).await?;
             let params: Params = &[carry_space, &waiting, &are_files_paused];
@@ -144,16 +147,18 @@ impl QuotaStore for SqlStore {
             }
             tx.commit().await
         })
-        .await
     }
 
-    async fn change_passes(
-        &self,
-        carry_space: &ContentId,
-        changes: &[(ContentId, PassChange)],
+    /// Withholds, releases or resumes the passes for the given spaces, and requests another review.
+    /// A space that loses its last reference may be deleted from `delete_at` (seconds since 1970).
+    pub fn change_passes<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
+        changes: &'a [(ContentId, PassChange)],
         delete_at: u64,
-    ) -> StoreResult<()> {
-        self.run(Operation::new("change_passes", "subscriptions"), async {
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("change_passes", "subscriptions");
+        self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             tx.lock_carry_spaces(&[*carry_space]).await?;
             let affected = column(changes, |(space, _)| *space);
@@ -176,53 +181,56 @@ impl QuotaStore for SqlStore {
             reviews::request(&mut tx, None, Some(carry_space)).await?;
             tx.commit().await
         })
-        .await
     }
 
-    async fn renew_quota_notice(
-        &self,
-        account: &Did,
+    /// Stores an account's notice unless it has one, and keeps it until at least `clears_at`
+    /// (seconds since 1970).
+    pub fn renew_quota_notice<'a>(
+        &'a self,
+        account: &'a Did,
         notice: QuotaNotice,
         clears_at: u64,
-    ) -> StoreResult<()> {
-        self.run(
-            Operation::new("renew_quota_notice", "subscriptions"),
-            async {
-                let params: Params = &[account, &notice.since, &notice.until, &clears_at];
-                let tx = self.begin_hosting().await?;
-                tx.execute_and_commit(RENEW_NOTICE, params).await.map(drop)
-            },
-        )
-        .await
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("renew_quota_notice", "subscriptions");
+        self.run(op, async move {
+            let params: Params = &[account, &notice.since, &notice.until, &clears_at];
+            let tx = self.begin_hosting().await?;
+            tx.execute_and_commit(RENEW_NOTICE, params).await.map(drop)
+        })
     }
 
-    async fn track_quota_reached(
-        &self,
-        carry_space: &ContentId,
+    /// Records whether a carry space is at its quota at `now`, and returns when that was first
+    /// recorded; `None` if it is not. Times are in seconds since 1970.
+    pub fn track_quota_reached<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
         is_full: bool,
         now: u64,
-    ) -> StoreResult<Option<u64>> {
-        self.run(
-            Operation::new("track_quota_reached", "subscriptions"),
-            async {
-                let sql = "SELECT quota_reached_at FROM carry_spaces WHERE carry_space = $1";
-                let mut row: Option<Option<u64>> = self.read_optional(sql, &[carry_space]).await?;
-                if row.is_some_and(|since| since.is_some() != is_full) {
-                    let params: Params = &[carry_space, &is_full, &now];
-                    row = self
-                        .write_returning(SET_QUOTA_REACHED_AT, params)
-                        .await?
-                        .pop();
-                }
-                Ok(row.flatten())
-            },
-        )
-        .await
+    ) -> StoreFuture<'a, Option<u64>> {
+        let op = Operation::new("track_quota_reached", "subscriptions");
+        self.run(op, async move {
+            let sql = "SELECT quota_reached_at FROM carry_spaces WHERE carry_space = $1";
+            let mut row: Option<Option<u64>> = self.read_optional(sql, &[carry_space]).await?;
+            if row.is_some_and(|since| since.is_some() != is_full) {
+                let params: Params = &[carry_space, &is_full, &now];
+                row = self
+                    .write_returning(SET_QUOTA_REACHED_AT, params)
+                    .await?
+                    .pop();
+            }
+            Ok(row.flatten())
+        })
     }
 
-    async fn carry_spaces_under_quota(&self, space: &ContentId) -> StoreResult<Vec<ContentId>> {
+    /// A few of the carry spaces that reference `space` and accept new files. Empty if the
+    /// operator references the space.
+    pub fn carry_spaces_under_quota<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Vec<ContentId>> {
         let op = Operation::new("carry_spaces_under_quota", "subscriptions");
-        self.run(op, self.read_all(UNDER_QUOTA, &[space, &MAX_UNDER_QUOTA]))
-            .await
+        self.run(op, async move {
+            self.read_all(UNDER_QUOTA, &[space, &MAX_UNDER_QUOTA]).await
+        })
     }
 }

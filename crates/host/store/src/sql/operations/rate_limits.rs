@@ -1,14 +1,11 @@
-//! [`RateLimitStore`]: GCRA state that all processes share. Stored times are in microseconds.
+//! GCRA state that all processes share. Stored times are in microseconds.
 
 use std::time::Duration;
 
-use async_trait::async_trait;
-
-use crate::error::StoreResult;
+use crate::error::StoreFuture;
 use crate::middleware::Operation;
 use crate::model::RateLimit;
-use crate::sql::SqlStore;
-use crate::traits::RateLimitStore;
+use crate::sql::Store;
 
 const SELECT: &str = "SELECT refilled_at FROM rate_limits WHERE key = $1";
 
@@ -22,16 +19,18 @@ const CHARGE: &str = "INSERT INTO rate_limits (key, refilled_at) VALUES ($1, $2 
 const PRUNE: &str =
     "DELETE FROM rate_limits WHERE refilled_at / 1000000 NOT BETWEEN $1 AND $1 + 2 * 86400";
 
-#[async_trait]
-impl RateLimitStore for SqlStore {
-    async fn charge_rate_limit(
-        &self,
-        key: &[u8; 32],
+/// Storage for shared rate limits. `now` is in seconds since 1970.
+impl Store {
+    /// Atomically counts a request for `key`. If the key is throttled, writes nothing and returns
+    /// the time to wait.
+    pub fn charge_rate_limit<'a>(
+        &'a self,
+        key: &'a [u8; 32],
         limit: RateLimit,
         now: u64,
-    ) -> StoreResult<Option<Duration>> {
+    ) -> StoreFuture<'a, Option<Duration>> {
         let op = Operation::new("charge_rate_limit", "rate_limit");
-        self.run(op, async {
+        self.run(op, async move {
             let [time, cost, low, high] = limit.parameters(now);
             loop {
                 let refilled_at = self.read_optional(SELECT, &[key]).await?;
@@ -47,15 +46,14 @@ impl RateLimitStore for SqlStore {
                 }
             }
         })
-        .await
     }
 
-    async fn prune_rate_limits(&self, now: u64) -> StoreResult<u64> {
+    /// Deletes the keys whose rate limit has fully refilled, and returns how many there were.
+    pub fn prune_rate_limits(&self, now: u64) -> StoreFuture<'_, u64> {
         let op = Operation::new("prune_rate_limits", "rate_limit");
-        self.run(op, async {
+        self.run(op, async move {
             let tx = self.begin_hosting().await?;
             tx.execute_and_commit(PRUNE, &[&now]).await
         })
-        .await
     }
 }

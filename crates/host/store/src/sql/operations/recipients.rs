@@ -1,21 +1,19 @@
-//! [`RecipientStore`]: the addresses that receive reminders.
+//! The addresses that receive reminders.
 
 use std::collections::HashMap;
 
-use async_trait::async_trait;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 
 use super::subscription_row::select_subscriptions;
-use crate::error::StoreResult;
+use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{Enrollment, ListedRecipient, RecipientLimits, RecipientRow};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::param::{Params, ToParam, id_cursor};
 use crate::sql::row::{FromRow, Row};
-use crate::traits::RecipientStore;
 
 /// Selects the columns that [`RecipientRow::from_row`] decodes.
 macro_rules! select_recipients {
@@ -72,14 +70,17 @@ pub(crate) const REMOVE: &str = "UPDATE recipients
             UNION ALL SELECT id FROM recipients WHERE unsubscribe_key = $1)
         AND sealed IS NOT NULL RETURNING id";
 
-#[async_trait]
-impl RecipientStore for SqlStore {
-    async fn add_recipient(
-        &self,
-        row: &RecipientRow,
+/// Reminder recipients (08 §20). Writes check revisions and claims instead of the leader's term,
+/// because a former leader must still record a mail that it has sent.
+impl Store {
+    /// Atomically adds a recipient, unless its address is already listed or a limit is reached.
+    pub fn add_recipient<'a>(
+        &'a self,
+        row: &'a RecipientRow,
         limits: RecipientLimits,
-    ) -> StoreResult<Enrollment> {
-        self.run(operation("add_recipient"), async {
+    ) -> StoreFuture<'a, Enrollment> {
+        let op = operation("add_recipient");
+        self.run(op, async move {
             let mut tx = self.begin(TransactionKind::Plain).await?;
             tx.execute(LOCK_LIST, &[&row.subscription]).await?;
             let list = tx.fetch_all(BY_SUBSCRIPTION, &[&row.subscription]).await?;
@@ -90,28 +91,34 @@ impl RecipientStore for SqlStore {
             tx.execute_and_commit(UPSERT, &columns(row)).await?;
             Ok(Enrollment::Listed(row.id))
         })
-        .await
     }
 
-    async fn restore_recipient(&self, row: &RecipientRow) -> StoreResult<()> {
+    /// Stores a recipient from its backup, unless it was removed or has that revision or a later
+    /// one.
+    pub fn restore_recipient<'a>(&'a self, row: &'a RecipientRow) -> StoreFuture<'a, ()> {
         let op = operation("restore_recipient");
-        self.run(op, self.write(UPSERT, &columns(row)))
-            .await
-            .map(drop)
+        self.run(op, async move {
+            self.write(UPSERT, &columns(row)).await.map(drop)
+        })
     }
 
-    async fn recipient(&self, id: &ContentId) -> StoreResult<Option<RecipientRow>> {
-        let sql = select_recipients!(where "id = $1");
-        self.run(operation("recipient"), self.read_optional(sql, &[id]))
-            .await
+    /// One recipient.
+    pub fn recipient<'a>(&'a self, id: &'a ContentId) -> StoreFuture<'a, Option<RecipientRow>> {
+        let op = operation("recipient");
+        self.run(op, async move {
+            let sql = select_recipients!(where "id = $1");
+            self.read_optional(sql, &[id]).await
+        })
     }
 
-    async fn recipients(
-        &self,
-        after: Option<&ContentId>,
+    /// At most `limit` recipients after `after`, ordered by id.
+    pub fn recipients<'a>(
+        &'a self,
+        after: Option<&'a ContentId>,
         limit: usize,
-    ) -> StoreResult<Vec<ListedRecipient>> {
-        self.run(operation("recipients"), async {
+    ) -> StoreFuture<'a, Vec<ListedRecipient>> {
+        let op = operation("recipients");
+        self.run(op, async move {
             let after = id_cursor(after);
             let page: Vec<RecipientRow> = self.read_all(PAGE, &[&after, &limit]).await?;
             let Some(last) = page.last() else {
@@ -129,49 +136,70 @@ impl RecipientStore for SqlStore {
             };
             Ok(page.into_iter().map(join).collect())
         })
-        .await
     }
 
-    async fn claim_recipient(
-        &self,
-        id: &ContentId,
+    /// Reserves the right to mail a recipient for `seconds`, by the database's clock. Returns false
+    /// if it is no longer at `revision`, or another claim has not expired.
+    pub fn claim_recipient<'a>(
+        &'a self,
+        id: &'a ContentId,
         revision: u64,
         seconds: u64,
-    ) -> StoreResult<bool> {
-        let params: Params = &[id, &revision, &seconds];
-        Ok(self
-            .run(operation("claim_recipient"), self.write(CLAIM, params))
-            .await?
-            == 1)
+    ) -> StoreFuture<'a, bool> {
+        let op = operation("claim_recipient");
+        self.run(op, async move {
+            let params: Params = &[id, &revision, &seconds];
+            Ok(self.write(CLAIM, params).await? == 1)
+        })
     }
 
-    async fn release_recipient(&self, id: &ContentId, revision: u64) -> StoreResult<()> {
-        let op = operation("release_recipient");
-        let sql = "UPDATE recipients SET claimed_until = 0 WHERE id = $1 AND revision = $2";
-        self.run(op, self.write(sql, &[id, &revision]))
-            .await
-            .map(drop)
-    }
-
-    async fn update_recipient(
-        &self,
-        id: &ContentId,
+    /// Ends the claim on a recipient that is still at `revision`.
+    pub fn release_recipient<'a>(
+        &'a self,
+        id: &'a ContentId,
         revision: u64,
-        sealed: &[u8],
-    ) -> StoreResult<()> {
+    ) -> StoreFuture<'a, ()> {
+        let op = operation("release_recipient");
+        self.run(op, async move {
+            let sql = "UPDATE recipients SET claimed_until = 0 WHERE id = $1 AND revision = $2";
+            self.write(sql, &[id, &revision]).await.map(drop)
+        })
+    }
+
+    /// Replaces the document of a recipient that is still at `revision`, increments the revision and
+    /// ends any claim.
+    pub fn update_recipient<'a>(
+        &'a self,
+        id: &'a ContentId,
+        revision: u64,
+        sealed: &'a [u8],
+    ) -> StoreFuture<'a, ()> {
         let op = operation("update_recipient");
-        self.run(op, self.write(UPDATE, &[id, &revision, &Some(sealed)]))
-            .await
-            .map(drop)
+        self.run(op, async move {
+            self.write(UPDATE, &[id, &revision, &Some(sealed)])
+                .await
+                .map(drop)
+        })
     }
 
-    async fn remove_recipients(&self, key: &ContentId) -> StoreResult<Vec<ContentId>> {
+    /// Erases the documents of the recipients whose id or unsubscribe key is `key`, and returns
+    /// their ids.
+    pub fn remove_recipients<'a>(&'a self, key: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
         let op = operation("remove_recipients");
-        self.run(op, self.write_returning(REMOVE, &[key])).await
+        self.run(
+            op,
+            async move { self.write_returning(REMOVE, &[key]).await },
+        )
     }
 
-    async fn mark_recipient_backed_up(&self, id: &ContentId, revision: u64) -> StoreResult<()> {
-        self.run(operation("mark_recipient_backed_up"), async {
+    /// Records that the bucket has `revision`. The row of a removed recipient is then deleted.
+    pub fn mark_recipient_backed_up<'a>(
+        &'a self,
+        id: &'a ContentId,
+        revision: u64,
+    ) -> StoreFuture<'a, ()> {
+        let op = operation("mark_recipient_backed_up");
+        self.run(op, async move {
             // At most one of the two statements matches.
             for sql in [
                 "UPDATE recipients SET is_backed_up = true
@@ -182,7 +210,6 @@ impl RecipientStore for SqlStore {
             }
             Ok(())
         })
-        .await
     }
 }
 

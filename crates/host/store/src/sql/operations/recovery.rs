@@ -1,18 +1,16 @@
-//! [`RecoveryStore`]: the watermark, and the steps of recovering from a database rollback.
+//! The watermark, and the steps of recovering from a database rollback.
 
-use async_trait::async_trait;
 use minca_record::content_id::ContentId;
 
 use super::hosting_state;
 use crate::codec;
-use crate::error::StoreResult;
+use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{BackedUpSpace, CounterRow, Lease, RollbackDetector, Watermark};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::param::{Params, column};
 use crate::sql::row::{FromRow, Row};
-use crate::traits::RecoveryStore;
 
 /// Selects the input of [`RollbackDetector::check`].
 pub(crate) const COUNTERS: &str = "SELECT w.checkpoint, w.epoch, CAST(l.shard AS bigint), l.writes
@@ -46,48 +44,59 @@ const UPDATE_STALE_SPACE: &str = "UPDATE spaces SET
     WHERE id = $1 AND (revision < $2 OR (backup_revision = revision AND NOT is_hosted))
     RETURNING deleting_since IS NOT NULL";
 
-#[async_trait]
-impl RecoveryStore for SqlStore {
-    fn detector(&self) -> &RollbackDetector {
+/// The store operations that detect a rollback and recover from it.
+impl Store {
+    /// The detector that tracks the counters this store has seen.
+    pub fn detector(&self) -> &RollbackDetector {
         self.backend.detector()
     }
 
-    async fn watermark(&self) -> StoreResult<Watermark> {
+    /// Reads the current watermark.
+    pub fn watermark(&self) -> StoreFuture<'_, Watermark> {
         let op = Operation::new("watermark", "recovery");
-        let sql = "SELECT checkpoint, epoch, recovering FROM watermark WHERE one";
-        self.run(op, self.read_one(sql, &[])).await
+        self.run(op, async move {
+            let sql = "SELECT checkpoint, epoch, recovering FROM watermark WHERE one";
+            self.read_one(sql, &[]).await
+        })
     }
 
-    async fn check_counters(&self) -> StoreResult<()> {
+    /// Compares the database with the detector. Fails, and trips the detector, after a rollback.
+    pub fn check_counters(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("check_counters", "recovery");
-        self.run(op, self.detector().check(self.read_all(COUNTERS, &[])))
-            .await
+        self.run(op, async move {
+            self.detector().check(self.read_all(COUNTERS, &[])).await
+        })
     }
 
-    async fn advance_checkpoint(&self) -> StoreResult<u64> {
-        self.run(Operation::new("advance_checkpoint", "recovery"), async {
+    /// Increments the checkpoint and returns it. Fails after a rollback.
+    pub fn advance_checkpoint(&self) -> StoreFuture<'_, u64> {
+        let op = Operation::new("advance_checkpoint", "recovery");
+        self.run(op, async move {
             let mut tx = self.begin(TransactionKind::Plain).await?;
             self.detector().check(tx.fetch_all(COUNTERS, &[])).await?;
             let checkpoint = tx.increment_and_commit(ADVANCE).await?;
             self.detector().record_checkpoint(checkpoint);
             codec::count(checkpoint)
         })
-        .await
     }
 
-    async fn begin_recovery(&self, epoch: u64, checkpoint: u64) -> StoreResult<()> {
-        self.run(Operation::new("begin_recovery", "recovery"), async {
+    /// Starts a new epoch, raises the checkpoint to at least `checkpoint` and revokes all leases.
+    /// Does nothing if another process has already ended `epoch`.
+    pub fn begin_recovery(&self, epoch: u64, checkpoint: u64) -> StoreFuture<'_, ()> {
+        let op = Operation::new("begin_recovery", "recovery");
+        self.run(op, async move {
             let mut tx = self.begin(TransactionKind::Plain).await?;
             if tx.execute(BEGIN_RECOVERY, &[&epoch, &checkpoint]).await? == 1 {
                 tx.execute(REVOKE_LEASES, &[]).await?;
             }
             tx.commit().await
         })
-        .await
     }
 
-    async fn invalidate_shard(&self, lease: &Lease) -> StoreResult<()> {
-        self.run(Operation::new("invalidate_shard", "recovery"), async {
+    /// Schedules every space of a shard for restore, and cancels its pending segment deletions.
+    pub fn invalidate_shard<'a>(&'a self, lease: &'a Lease) -> StoreFuture<'a, ()> {
+        let op = Operation::new("invalidate_shard", "recovery");
+        self.run(op, async move {
             let mut tx = self
                 .begin_fenced(TransactionKind::Plain, lease, &[])
                 .await?;
@@ -96,15 +105,18 @@ impl RecoveryStore for SqlStore {
             }
             tx.commit().await
         })
-        .await
     }
 
-    async fn update_stale_spaces(
-        &self,
-        lease: &Lease,
-        spaces: &[BackedUpSpace],
-    ) -> StoreResult<Vec<ContentId>> {
-        self.run(Operation::new("update_stale_spaces", "recovery"), async {
+    /// Updates existing rows that are older than their metadata backups. Returns the spaces that
+    /// are being deleted; [`Store::quarantine`](crate::Store::quarantine) gives such a
+    /// space a new row.
+    pub fn update_stale_spaces<'a>(
+        &'a self,
+        lease: &'a Lease,
+        spaces: &'a [BackedUpSpace],
+    ) -> StoreFuture<'a, Vec<ContentId>> {
+        let op = Operation::new("update_stale_spaces", "recovery");
+        self.run(op, async move {
             let ids = column(spaces, |backup| backup.space.space);
             let kind = TransactionKind::ChangeReferences;
             let mut tx = self.begin_fenced(kind, lease, &ids).await?;
@@ -131,17 +143,17 @@ impl RecoveryStore for SqlStore {
             tx.commit().await?;
             Ok(deleting)
         })
-        .await
     }
 
-    async fn finish_recovery(&self, epoch: u64) -> StoreResult<()> {
-        self.run(Operation::new("finish_recovery", "recovery"), async {
+    /// Ends the recovery that started `epoch`.
+    pub fn finish_recovery(&self, epoch: u64) -> StoreFuture<'_, ()> {
+        let op = Operation::new("finish_recovery", "recovery");
+        self.run(op, async move {
             let mut tx = self.begin(TransactionKind::Plain).await?;
             let sql = "UPDATE watermark SET recovering = false WHERE epoch = $1";
             tx.execute(sql, &[&epoch]).await?;
             tx.commit().await
         })
-        .await
     }
 }
 

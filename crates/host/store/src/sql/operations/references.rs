@@ -1,20 +1,30 @@
-//! [`SpaceRefStore`]: the references to spaces, and spaces that have lost them.
+//! The references that keep spaces hosted (08 §11).
+//!
+//! A space is hosted while the operator references it, a subscription has attached it as its carry
+//! space, or a pass within the quota names it, unless the space or the account is suspended. A
+//! self-funded space has a synthetic carry space, [`Subscription::referrer_id`], with a single
+//! pass.
+//!
+//! Every change to a reference updates the hosting state in the same transaction. A space that
+//! loses its last reference is *orphaned*, and is deleted after a retention period. A restored
+//! space is *unclaimed* until a subscription references it. A *withheld* pass hosts nothing, but
+//! retains its space for a while.
+//!
+//! [`Subscription::referrer_id`]: minca_hosting::subscription::Subscription::referrer_id
 
 use std::collections::HashMap;
 
-use async_trait::async_trait;
 use minca_hosting::references::Reference;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use super::{hosting_state, prune};
-use crate::error::StoreResult;
+use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{HostingState, Lease, Shard, SpaceReferences};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::param::column;
 use crate::sql::row::Row;
-use crate::traits::SpaceRefStore;
 
 pub(crate) const HOSTING_STATES: &str = "SELECT id, read_key, is_carry_space, ingest_mode, bytes
     FROM spaces WHERE id = ANY ($1) AND is_hosted";
@@ -68,46 +78,68 @@ pub(crate) const ORPHAN_UNCLAIMED: &str = "UPDATE spaces
     SET is_unclaimed = false, retain_until = greatest(coalesce(retain_until, 0), $2)
     WHERE id = ANY ($1) AND is_unclaimed";
 
-#[async_trait]
-impl SpaceRefStore for SqlStore {
-    async fn hosting_states(&self, spaces: &[ContentId]) -> StoreResult<Vec<Option<HostingState>>> {
-        self.run(Operation::new("hosting_states", "subscriptions"), async {
+/// The references to spaces, and the cleanup of spaces that have lost them.
+impl Store {
+    /// The state of each space, in order, or `None` for one that is not hosted. Costs one index
+    /// lookup per space.
+    pub fn hosting_states<'a>(
+        &'a self,
+        spaces: &'a [ContentId],
+    ) -> StoreFuture<'a, Vec<Option<HostingState>>> {
+        let op = Operation::new("hosting_states", "subscriptions");
+        self.run(op, async move {
             let mut states: HashMap<ContentId, HostingState> = HashMap::new();
             for row in self.read_all::<Row>(HOSTING_STATES, &[&spaces]).await? {
                 states.insert(row.get(0)?, hosting_state::decode(&row)?);
             }
             Ok(column(spaces, |space| states.get(space).copied()))
         })
-        .await
     }
 
-    async fn references(&self, space: &ContentId) -> StoreResult<Option<SpaceReferences>> {
-        self.run(Operation::new("references", "subscriptions"), async {
+    /// The references to a space, or `None` if the host knows nothing about it.
+    pub fn references<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Option<SpaceReferences>> {
+        let op = Operation::new("references", "subscriptions");
+        self.run(op, async move {
             decode_references(space, self.read_all(REFERENCES, &[space]).await?)
         })
-        .await
     }
 
-    async fn are_references_current(&self) -> StoreResult<bool> {
+    /// Whether no hosted space needs a restore or has unprocessed passes. Until then, a space that
+    /// looks unreferenced may still have a reference.
+    pub fn are_references_current(&self) -> StoreFuture<'_, bool> {
         let op = Operation::new("are_references_current", "subscriptions");
-        self.run(op, self.read_one(ARE_REFERENCES_CURRENT, &[]))
-            .await
+        self.run(op, async move {
+            self.read_one(ARE_REFERENCES_CURRENT, &[]).await
+        })
     }
 
-    async fn is_restore_complete(&self) -> StoreResult<bool> {
+    /// Whether no hosted space needs a restore.
+    pub fn is_restore_complete(&self) -> StoreFuture<'_, bool> {
         let op = Operation::new("is_restore_complete", "subscriptions");
-        self.run(op, self.read_one(IS_RESTORE_COMPLETE, &[])).await
+        self.run(
+            op,
+            async move { self.read_one(IS_RESTORE_COMPLETE, &[]).await },
+        )
     }
 
-    async fn has_unclaimed_spaces(&self) -> StoreResult<bool> {
+    /// Whether any restored space is still hosted without a subscription that references it.
+    pub fn has_unclaimed_spaces(&self) -> StoreFuture<'_, bool> {
         let op = Operation::new("has_unclaimed_spaces", "subscriptions");
-        let sql = "SELECT EXISTS (SELECT 1 FROM spaces WHERE is_unclaimed)";
-        self.run(op, self.read_one(sql, &[])).await
+        self.run(op, async move {
+            let sql = "SELECT EXISTS (SELECT 1 FROM spaces WHERE is_unclaimed)";
+            self.read_one(sql, &[]).await
+        })
     }
 
-    async fn orphan_unclaimed_spaces(&self, delete_at: u64, limit: usize) -> StoreResult<u64> {
+    /// Stops hosting at most `limit` restored spaces that no subscription has claimed, and returns
+    /// their number. Does nothing while any carry space needs a restore or has unprocessed passes.
+    /// Unlike [`Self::are_references_current`], that includes suspended accounts.
+    pub fn orphan_unclaimed_spaces(&self, delete_at: u64, limit: usize) -> StoreFuture<'_, u64> {
         let op = Operation::new("orphan_unclaimed_spaces", "subscriptions");
-        self.run(op, async {
+        self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             let spaces: Vec<ContentId> = tx.fetch_all(UNCLAIMED, &[&limit]).await?;
             let locked = tx.lock_spaces(&spaces).await?;
@@ -116,52 +148,67 @@ impl SpaceRefStore for SqlStore {
             tx.commit().await?;
             Ok(orphaned)
         })
-        .await
     }
 
-    async fn orphaned_spaces(
+    /// At most `limit` unreferenced spaces whose retention has ended at `now`, oldest first.
+    pub fn orphaned_spaces(
         &self,
         shard: Shard,
         now: u64,
         limit: usize,
-    ) -> StoreResult<Vec<ContentId>> {
+    ) -> StoreFuture<'_, Vec<ContentId>> {
         let op = Operation::new("orphaned_spaces", "maintenance");
-        self.run(op, self.read_all(ORPHANED, &[&shard, &now, &limit]))
-            .await
+        self.run(op, async move {
+            self.read_all(ORPHANED, &[&shard, &now, &limit]).await
+        })
     }
 
-    async fn begin_deleting_orphan(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
+    /// Marks an orphaned space for deletion, like
+    /// [`Store::begin_deleting`](crate::Store::begin_deleting). False if it is referenced
+    /// again or its retention has not ended.
+    pub fn begin_deleting_orphan<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
         now: u64,
-    ) -> StoreResult<bool> {
+    ) -> StoreFuture<'a, bool> {
         let op = Operation::new("begin_deleting_orphan", "maintenance");
-        self.run(op, async {
+        self.run(op, async move {
             let (tx, number) = self.begin_for_space(lease, space).await?;
             Ok(tx
                 .execute_and_commit(BEGIN_DELETING_ORPHAN, &[&number, &now])
                 .await?
                 == 1)
         })
-        .await
     }
 
-    async fn spaces_to_prune(
+    /// At most `limit` spaces that are hosted only as carry spaces and have collections outside
+    /// `sys.*` whose retention has ended at `now`, oldest first.
+    pub fn spaces_to_prune(
         &self,
         shard: Shard,
         now: u64,
         limit: usize,
-    ) -> StoreResult<Vec<ContentId>> {
+    ) -> StoreFuture<'_, Vec<ContentId>> {
         let op = Operation::new("spaces_to_prune", "maintenance");
-        self.run(op, self.read_all(prune::TO_PRUNE, &[&shard, &now, &limit]))
-            .await
+        self.run(op, async move {
+            self.read_all(prune::TO_PRUNE, &[&shard, &now, &limit])
+                .await
+        })
     }
 
-    async fn prune(&self, lease: &Lease, space: &ContentId, now: u64) -> StoreResult<bool> {
+    /// Removes a few thousand versions outside `sys.*` from such a space (05 §10.1). True once none
+    /// are left, or if they must be kept.
+    pub fn prune<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        now: u64,
+    ) -> StoreFuture<'a, bool> {
         let op = Operation::new("prune", "maintenance");
-        self.run(op, prune::prune_one_run(self, lease, space, now))
-            .await
+        self.run(op, async move {
+            prune::prune_one_run(self, lease, space, now).await
+        })
     }
 }
 

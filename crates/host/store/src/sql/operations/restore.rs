@@ -1,20 +1,18 @@
-//! [`RestoreStore`]: spaces that must be restored from the bucket.
+//! Spaces that must be restored from the bucket.
 
-use async_trait::async_trait;
 use minca_hosting::pass::pass_key;
 use minca_record::content_id::ContentId;
 
 use super::hosting_state;
-use crate::error::StoreResult;
+use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Backup, Read, Space};
 use crate::model::{BackedUpSpace, Lease, Shard};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::param::{Params, Repeated, column};
 use crate::sql::transaction::Transaction;
-use crate::traits::RestoreStore;
 
 /// Inserts the rows of unknown spaces, and with `$2` also schedules hosted ones. Affects one row
 /// per scheduled space.
@@ -80,16 +78,21 @@ const MARK_RESTORED: Sql = Sql::PerDatabase {
         WHERE space = $1",
 };
 
-#[async_trait]
-impl RestoreStore for SqlStore {
-    async fn schedule_restores(
-        &self,
-        lease: &Lease,
-        spaces: &[BackedUpSpace],
+/// Restoring spaces from the bucket.
+impl Store {
+    /// Hosts spaces of the lease's shard that were found in the bucket, and schedules them for
+    /// restore, atomically. Until a space is restored, versions read from the bucket
+    /// ([`in_bucket`](engine::rows::Batch::in_bucket)) are not flushed. A space that already has a
+    /// row is left unchanged, unless it is hosted and `include_hosted` is set. Returns the number
+    /// of spaces scheduled.
+    pub fn schedule_restores<'a>(
+        &'a self,
+        lease: &'a Lease,
+        spaces: &'a [BackedUpSpace],
         include_hosted: bool,
-    ) -> StoreResult<u64> {
+    ) -> StoreFuture<'a, u64> {
         let op = Operation::new("schedule_restores", "recovery").with_kind(Space);
-        self.run(op, async {
+        self.run(op, async move {
             let ids = column(spaces, |backup| backup.space.space);
             let kind = TransactionKind::ChangeReferences;
             let mut tx = self.begin_fenced(kind, lease, &ids).await?;
@@ -113,39 +116,46 @@ impl RestoreStore for SqlStore {
             tx.commit().await?;
             Ok(scheduled)
         })
-        .await
     }
 
-    async fn spaces_to_restore(&self, shard: Shard, limit: usize) -> StoreResult<Vec<ContentId>> {
+    /// At most `limit` spaces that need a restore, most recently written first.
+    pub fn spaces_to_restore(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
         let op = Operation::new("spaces_to_restore", "recovery").with_kind(Read);
-        self.run(op, self.read_all(TO_RESTORE, &[&shard, &limit]))
-            .await
+        self.run(op, async move {
+            self.read_all(TO_RESTORE, &[&shard, &limit]).await
+        })
     }
 
-    async fn record_dropped_bodies(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
-        versions: &[ContentId],
-    ) -> StoreResult<()> {
+    /// Records versions whose dropped bodies a segment still contains. Call it before recording
+    /// that segment, so that compaction rewrites it.
+    pub fn record_dropped_bodies<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        versions: &'a [ContentId],
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("record_dropped_bodies", "recovery").with_kind(Backup);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let params: Params = &[&Repeated::new(number, versions), &versions];
             tx.execute(RECORD_DROPPED_BODIES, params).await?;
             tx.commit().await
         })
-        .await
     }
 
-    async fn mark_restored(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+    /// Records that a restore is complete. Restored versions that are in no recorded segment now
+    /// need a flush.
+    pub fn mark_restored<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("mark_restored", "recovery").with_kind(Space);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             tx.execute(MARK_RESTORED, &[&number]).await?;
             tx.commit().await
         })
-        .await
     }
 }
 

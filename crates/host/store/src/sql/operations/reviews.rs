@@ -1,23 +1,21 @@
-//! [`ReviewStore`]: the review queue, usage history and idle deadlines.
+//! The review queue, usage history and idle deadlines.
 //!
 //! To avoid deadlocks, a transaction writes to `reviews` after it has taken its other locks, and in
 //! id order.
 
-use async_trait::async_trait;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use super::subscriptions::cursor;
-use crate::error::StoreResult;
+use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::DueReview;
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::param::{Params, column};
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
-use crate::traits::ReviewStore;
 
 const DAY: u64 = 86_400;
 const HISTORY_SECONDS: u64 = 400 * DAY;
@@ -111,116 +109,139 @@ const PRUNE_NOTICES: &str = "DELETE FROM quota_notices WHERE clears_at <= $1 AND
 pub(crate) const IDLE: &str = "SELECT idle_at, id FROM subscriptions
     WHERE idle_at <= $1 AND (idle_at, id) > ($2, $3) ORDER BY idle_at, id LIMIT $4";
 
-#[async_trait]
-impl ReviewStore for SqlStore {
-    async fn request_review(&self, id: &SubscriptionId) -> StoreResult<()> {
+/// Reviews of subscriptions. Every write to a subscription, its ledger or its passes requests one
+/// in the same transaction. Times are in seconds since 1970.
+impl Store {
+    /// Requests a review of one subscription.
+    pub fn request_review<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, ()> {
         let op = Operation::new("request_review", "subscriptions");
-        let params: Params = &[id, &None::<ContentId>];
-        self.run(op, self.write(REQUEST, params)).await.map(drop)
+        self.run(op, async move {
+            let params: Params = &[id, &None::<ContentId>];
+            self.write(REQUEST, params).await.map(drop)
+        })
     }
 
-    async fn request_reviews_for_space(&self, space: &ContentId) -> StoreResult<()> {
+    /// Requests a review of every account that has a pass for `space`.
+    pub fn request_reviews_for_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, ()> {
         let op = Operation::new("request_reviews_for_space", "subscriptions");
-        self.run(op, self.write(REQUEST_FOR_SPACE, &[space]))
-            .await
-            .map(drop)
+        self.run(op, async move {
+            self.write(REQUEST_FOR_SPACE, &[space]).await.map(drop)
+        })
     }
 
-    async fn request_reviews_for_resized(&self, cursor: u64) -> StoreResult<Option<u64>> {
-        let op = || Operation::new("request_reviews_for_resized", "maintenance");
-        let end = cursor.saturating_add(SCAN_PAGE);
-        let resized: Vec<(ContentId, u64)> = self
-            .run(op(), self.read_all(RESIZED, &[&cursor, &end]))
-            .await?;
-        for chunk in resized.chunks(RESIZED_PER_WRITE) {
-            let ids = column(chunk, |(id, _)| *id);
-            self.run(op(), async {
-                // Separate transactions, so that no space is locked while the requests are written.
-                // A crash between them only repeats the requests.
-                self.write(REQUEST_FOR_RESIZED, &[&ids]).await?;
-                let mut tx = self.begin(TransactionKind::Plain).await?;
-                tx.lock_spaces(&ids).await?;
-                let sizes = column(chunk, |(_, bytes)| *bytes);
-                tx.execute_batch(MARK_REVIEWED, &[&ids, &sizes]).await?;
-                tx.commit().await
-            })
-            .await?;
-        }
-        let sql = "SELECT min(space) - 1 FROM spaces WHERE space > $1";
-        self.run(op(), self.read_one(sql, &[&end])).await
+    /// Examines one page of spaces, and requests reviews of all subscriptions that reference one
+    /// whose size has changed since the previous call. Returns the next `cursor`, or `None` after
+    /// the last page. The first is 0.
+    pub fn request_reviews_for_resized(&self, cursor: u64) -> StoreFuture<'_, Option<u64>> {
+        Box::pin(async move {
+            let op = || Operation::new("request_reviews_for_resized", "maintenance");
+            let end = cursor.saturating_add(SCAN_PAGE);
+            let resized: Vec<(ContentId, u64)> = self
+                .run(op(), self.read_all(RESIZED, &[&cursor, &end]))
+                .await?;
+            for chunk in resized.chunks(RESIZED_PER_WRITE) {
+                let ids = column(chunk, |(id, _)| *id);
+                self.run(op(), async {
+                    // Separate transactions, so that no space is locked while the requests are written.
+                    // A crash between them only repeats the requests.
+                    self.write(REQUEST_FOR_RESIZED, &[&ids]).await?;
+                    let mut tx = self.begin(TransactionKind::Plain).await?;
+                    tx.lock_spaces(&ids).await?;
+                    let sizes = column(chunk, |(_, bytes)| *bytes);
+                    tx.execute_batch(MARK_REVIEWED, &[&ids, &sizes]).await?;
+                    tx.commit().await
+                })
+                .await?;
+            }
+            let sql = "SELECT min(space) - 1 FROM spaces WHERE space > $1";
+            self.run(op(), self.read_one(sql, &[&end])).await
+        })
     }
 
-    async fn request_all_reviews(
-        &self,
-        policy: &str,
+    /// Requests low-priority reviews of at most `limit` subscriptions after `after`, and postpones
+    /// their idle deadlines to at least `idle_at`. Returns the last id, or `None` if there were no
+    /// more, in which case `policy` becomes the [`reviewed_policy`](Self::reviewed_policy).
+    pub fn request_all_reviews<'a>(
+        &'a self,
+        policy: &'a str,
         idle_at: Option<u64>,
-        after: Option<&SubscriptionId>,
+        after: Option<&'a SubscriptionId>,
         limit: usize,
-    ) -> StoreResult<Option<SubscriptionId>> {
-        self.run(
-            Operation::new("request_all_reviews", "maintenance"),
-            async {
-                let after = after.map(ToString::to_string).unwrap_or_default();
-                let mut tx = self.begin_hosting().await?;
-                let last: Option<SubscriptionId> =
-                    tx.fetch_one(RANGE_END, &[&after, &limit]).await?;
-                if let Some(last) = &last {
-                    tx.execute(POSTPONE_RANGE, &[&after, last, &idle_at])
-                        .await?;
-                    tx.execute(REQUEST_RANGE, &[&after, last]).await?;
-                } else {
-                    tx.execute(SET_POLICY, &[&policy]).await?;
-                }
-                tx.commit().await?;
-                Ok(last)
-            },
-        )
-        .await
+    ) -> StoreFuture<'a, Option<SubscriptionId>> {
+        let op = Operation::new("request_all_reviews", "maintenance");
+        self.run(op, async move {
+            let after = after.map(ToString::to_string).unwrap_or_default();
+            let mut tx = self.begin_hosting().await?;
+            let last: Option<SubscriptionId> = tx.fetch_one(RANGE_END, &[&after, &limit]).await?;
+            if let Some(last) = &last {
+                tx.execute(POSTPONE_RANGE, &[&after, last, &idle_at])
+                    .await?;
+                tx.execute(REQUEST_RANGE, &[&after, last]).await?;
+            } else {
+                tx.execute(SET_POLICY, &[&policy]).await?;
+            }
+            tx.commit().await?;
+            Ok(last)
+        })
     }
 
-    async fn reviewed_policy(&self) -> StoreResult<Option<String>> {
+    /// The policy for which reviews of all subscriptions were last requested.
+    pub fn reviewed_policy(&self) -> StoreFuture<'_, Option<String>> {
         let op = Operation::new("reviewed_policy", "maintenance");
-        let sql = "SELECT value FROM host_properties WHERE name = 'reviewed_policy'";
-        self.run(op, self.read_optional(sql, &[])).await
+        self.run(op, async move {
+            let sql = "SELECT value FROM host_properties WHERE name = 'reviewed_policy'";
+            self.read_optional(sql, &[]).await
+        })
     }
 
-    async fn reset_reviews(&self) -> StoreResult<()> {
-        self.run(Operation::new("reset_reviews", "maintenance"), async {
+    /// Clears the reviewed policy, all quota notices and all lines. After a rollback their dates, and
+    /// the idle deadlines, may be earlier than those that users were given.
+    pub fn reset_reviews(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("reset_reviews", "maintenance");
+        self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             tx.execute("DELETE FROM quota_notices", &[]).await?;
             tx.execute("DELETE FROM space_lines", &[]).await?;
             let sql = "DELETE FROM host_properties WHERE name = 'reviewed_policy'";
             tx.execute_and_commit(sql, &[]).await.map(drop)
         })
-        .await
     }
 
-    async fn due_reviews(&self, now: u64, limit: usize) -> StoreResult<Vec<DueReview>> {
+    /// At most `limit` reviews that are due at `now`: requested ones first, then by deadline.
+    pub fn due_reviews(&self, now: u64, limit: usize) -> StoreFuture<'_, Vec<DueReview>> {
         let op = Operation::new("due_reviews", "maintenance");
-        self.run(op, self.read_all(DUE, &[&now, &limit])).await
+        self.run(op, async move { self.read_all(DUE, &[&now, &limit]).await })
     }
 
-    async fn finish_review(&self, review: &DueReview, next_at: Option<u64>) -> StoreResult<()> {
-        let sql = match next_at {
-            Some(_) => "UPDATE reviews SET due_at = $3 WHERE id = $1 AND requests = $2",
-            None => "DELETE FROM reviews WHERE id = $1 AND requests = $2",
-        };
-        self.run(Operation::new("finish_review", "maintenance"), async {
+    /// Dequeues a review or moves it to `next_at`, unless it was requested again in the meantime.
+    pub fn finish_review<'a>(
+        &'a self,
+        review: &'a DueReview,
+        next_at: Option<u64>,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("finish_review", "maintenance");
+        self.run(op, async move {
+            let sql = match next_at {
+                Some(_) => "UPDATE reviews SET due_at = $3 WHERE id = $1 AND requests = $2",
+                None => "DELETE FROM reviews WHERE id = $1 AND requests = $2",
+            };
             let tx = self.begin_hosting().await?;
             let params: Params = &[&review.id, &review.requests, &next_at];
             tx.execute_and_commit(sql, params).await.map(drop)
         })
-        .await
     }
 
-    async fn record_usage(
-        &self,
-        id: &SubscriptionId,
+    /// Records a subscription's size at `now`, and gives it the idle deadline `idle_at` unless it
+    /// has one. If the subscription was deleted, deletes its history instead.
+    pub fn record_usage<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
         bytes: u64,
         idle_at: Option<u64>,
         now: u64,
-    ) -> StoreResult<()> {
-        self.run(Operation::new("record_usage", "maintenance"), async {
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("record_usage", "maintenance");
+        self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             let sql = "SELECT bytes, idle_at FROM subscriptions WHERE id = $1 FOR UPDATE";
             let row: Option<(u64, Option<u64>)> = tx.fetch_optional(sql, &[id]).await?;
@@ -239,16 +260,20 @@ impl ReviewStore for SqlStore {
             }
             tx.commit().await
         })
-        .await
     }
 
-    async fn usage_history(&self, id: &SubscriptionId) -> StoreResult<Vec<(u64, u64)>> {
+    /// The start of each UTC day on which a subscription's size changed, with its last size that
+    /// day in bytes. Oldest first, for the last 400 days.
+    pub fn usage_history<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Vec<(u64, u64)>> {
         let op = Operation::new("usage_history", "subscriptions");
-        self.run(op, self.read_all(HISTORY, &[id])).await
+        self.run(op, async move { self.read_all(HISTORY, &[id]).await })
     }
 
-    async fn prune_reviews(&self, now: u64) -> StoreResult<()> {
-        self.run(Operation::new("prune_reviews", "maintenance"), async {
+    /// Deletes a batch of expired history, and the quota notices that have cleared at `now` unless
+    /// their account has a review due.
+    pub fn prune_reviews(&self, now: u64) -> StoreFuture<'_, ()> {
+        let op = Operation::new("prune_reviews", "maintenance");
+        self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             let cutoff = now.saturating_sub(HISTORY_SECONDS);
             tx.execute(PRUNE_HISTORY, &[&cutoff, &HISTORY_ROWS_PER_PRUNE])
@@ -257,35 +282,44 @@ impl ReviewStore for SqlStore {
                 .await
                 .map(drop)
         })
-        .await
     }
 
-    async fn idle_deadline(&self, id: &SubscriptionId) -> StoreResult<Option<u64>> {
+    /// When an account expires unless it signs another request. `None` if it has no such deadline.
+    pub fn idle_deadline<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Option<u64>> {
         let op = Operation::new("idle_deadline", "subscriptions");
-        let sql = "SELECT idle_at FROM subscriptions WHERE id = $1";
-        let row: Option<Option<u64>> = self.run(op, self.read_optional(sql, &[id])).await?;
-        Ok(row.flatten())
+        self.run(op, async move {
+            let sql = "SELECT idle_at FROM subscriptions WHERE id = $1";
+            let row: Option<Option<u64>> = self.read_optional(sql, &[id]).await?;
+            Ok(row.flatten())
+        })
     }
 
-    async fn postpone_idle_deadline(&self, id: &SubscriptionId, idle_at: u64) -> StoreResult<()> {
+    /// Moves an existing idle deadline to `idle_at`, if that is later.
+    pub fn postpone_idle_deadline<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        idle_at: u64,
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("postpone_idle_deadline", "subscriptions");
-        // `+ 0` keeps the planner from choosing the index on `idle_at`.
-        let sql = "UPDATE subscriptions SET idle_at = $2 WHERE id = $1 AND idle_at + 0 < $2";
-        self.run(op, self.write(sql, &[id, &idle_at]))
-            .await
-            .map(drop)
+        self.run(op, async move {
+            // `+ 0` keeps the planner from choosing the index on `idle_at`.
+            let sql = "UPDATE subscriptions SET idle_at = $2 WHERE id = $1 AND idle_at + 0 < $2";
+            self.write(sql, &[id, &idle_at]).await.map(drop)
+        })
     }
 
-    async fn idle_subscriptions(
-        &self,
+    /// At most `limit` idle deadlines up to `now` that follow `after`, ordered by time and id.
+    pub fn idle_subscriptions<'a>(
+        &'a self,
         now: u64,
-        after: Option<&(u64, SubscriptionId)>,
+        after: Option<&'a (u64, SubscriptionId)>,
         limit: usize,
-    ) -> StoreResult<Vec<(u64, SubscriptionId)>> {
+    ) -> StoreFuture<'a, Vec<(u64, SubscriptionId)>> {
         let op = Operation::new("idle_subscriptions", "subscriptions");
-        let (idle_at, id) = cursor(after.copied());
-        self.run(op, self.read_all(IDLE, &[&now, &idle_at, &id, &limit]))
-            .await
+        self.run(op, async move {
+            let (idle_at, id) = cursor(after.copied());
+            self.read_all(IDLE, &[&now, &idle_at, &id, &limit]).await
+        })
     }
 }
 

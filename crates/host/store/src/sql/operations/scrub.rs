@@ -1,21 +1,19 @@
-//! [`ScrubStore`]: the scrub schedule and the repairs that a scrub makes.
+//! The scrub schedule and the repairs that a scrub makes.
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use minca_record::content_id::ContentId;
 use minca_record::hash::sha256;
 
 use super::hosting_state;
-use crate::error::StoreResult;
+use crate::error::StoreFuture;
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Backup, Read, Space};
 use crate::model::{Lease, Shard, SpaceCounters};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::param::Repeated;
 use crate::sql::row::Row;
-use crate::traits::ScrubStore;
 
 /// The length of the id prefix that determines a space's shard.
 const SHARD_PREFIX_BYTES: usize = 8;
@@ -90,11 +88,15 @@ pub(crate) const DELETE_QUARANTINED: &str = "UPDATE spaces SET deleting_since = 
         SELECT versions FROM spaces WHERE id = $1 AND is_hosted AND restore_priority IS NULL
     )";
 
-#[async_trait]
-impl ScrubStore for SqlStore {
-    async fn space_counters(&self, space: &ContentId) -> StoreResult<Option<SpaceCounters>> {
+/// Verifying spaces against the bucket, and repairing them.
+impl Store {
+    /// The counters that a scrub verifies, or `None` if the space is not hosted.
+    pub fn space_counters<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Option<SpaceCounters>> {
         let op = Operation::new("space_counters", "maintenance").with_kind(Read);
-        self.run(op, async {
+        self.run(op, async move {
             let rows: Vec<Row> = self.read_all(COUNTERS, &[space]).await?;
             let mut counters = SpaceCounters::default();
             for row in &rows {
@@ -105,29 +107,30 @@ impl ScrubStore for SqlStore {
             }
             Ok((!rows.is_empty()).then_some(counters))
         })
-        .await
     }
 
-    async fn requeue_for_flush(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
-        versions: &[ContentId],
-    ) -> StoreResult<()> {
+    /// Queues versions for another flush because no segment in the bucket contains them.
+    pub fn requeue_for_flush<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        versions: &'a [ContentId],
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("requeue_for_flush", "maintenance").with_kind(Backup);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             tx.execute(REQUEUE, &[&Repeated::new(number, versions), &versions])
                 .await?;
             tx.execute(REFRESH_UNFLUSHED_SINCE, &[&number]).await?;
             tx.commit().await
         })
-        .await
     }
 
-    async fn quarantine(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+    /// Schedules a full restore of a hosted space. Its current rows move to a synthetic id that is
+    /// not hosted, and stay there until the restored space passes a scrub.
+    pub fn quarantine<'a>(&'a self, lease: &'a Lease, space: &'a ContentId) -> StoreFuture<'a, ()> {
         let op = Operation::new("quarantine", "maintenance").with_kind(Space);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             tx.execute(
                 MOVE_TO_QUARANTINE,
@@ -140,30 +143,33 @@ impl ScrubStore for SqlStore {
             hosting_state::recompute_locked(&mut tx, &[*space]).await?;
             tx.commit().await
         })
-        .await
     }
 
-    async fn spaces_to_scrub(
+    /// At most `limit` spaces with the time since their last scrub, longest first. A new space
+    /// counts as scrubbed when it was added.
+    pub fn spaces_to_scrub(
         &self,
         shard: Shard,
         limit: usize,
-    ) -> StoreResult<Vec<(ContentId, Duration)>> {
+    ) -> StoreFuture<'_, Vec<(ContentId, Duration)>> {
         let op = Operation::new("spaces_to_scrub", "maintenance").with_kind(Read);
-        let rows = self
-            .run(op, self.read_all(TO_SCRUB, &[&shard, &limit]))
-            .await?;
-        let with_age = |(space, seconds)| (space, Duration::from_secs(seconds));
-        Ok(rows.into_iter().map(with_age).collect())
+        self.run(op, async move {
+            let rows = self.read_all(TO_SCRUB, &[&shard, &limit]).await?;
+            let with_age = |(space, seconds)| (space, Duration::from_secs(seconds));
+            Ok(rows.into_iter().map(with_age).collect())
+        })
     }
 
-    async fn mark_scrubbed(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
+    /// Records a scrub. Starts deleting the space's quarantined rows if it is intact, restored, and
+    /// has at least as many versions as they do.
+    pub fn mark_scrubbed<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
         is_intact: bool,
-    ) -> StoreResult<()> {
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("mark_scrubbed", "maintenance").with_kind(Space);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             tx.execute(MARK_SCRUBBED, &[&number]).await?;
             if is_intact {
@@ -171,7 +177,6 @@ impl ScrubStore for SqlStore {
             }
             tx.commit().await
         })
-        .await
     }
 }
 

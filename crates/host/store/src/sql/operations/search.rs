@@ -1,21 +1,20 @@
-//! [`SearchStore`]: finds subscriptions by id, account, space and state.
+//! Finds subscriptions by id, account, space and state.
 //!
 //! The state filters mirror `Subscription::state`. In both statements that have one, `$1` and `$2`
 //! bound the id, `$3` is the limit, `$4` the current time, `$5` when charging began, and `$6` is
 //! whether accounts have a free tier.
 
-use async_trait::async_trait;
 use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{State, SubscriptionId};
 use minca_record::content_id::ContentId;
 
 use super::subscription_row::select_subscriptions;
 use super::subscriptions::BY_ID;
-use crate::error::StoreResult;
+use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
-use crate::sql::SqlStore;
+use crate::model::{SubscriptionMatch, SubscriptionSearch};
+use crate::sql::Store;
 use crate::sql::param::Params;
-use crate::traits::{SearchStore, SubscriptionMatch, SubscriptionSearch};
 
 /// All subscriptions if `$7`, and otherwise the active ones. Those are the majority, because the
 /// sweep deletes lapsed ones, so a page is full after a few rows.
@@ -51,17 +50,18 @@ pub(crate) const RELATED: &str = "SELECT id FROM subscriptions WHERE id = $1
     SELECT s.id FROM passes p INNER JOIN subscriptions s ON s.carry_space = p.carry_space
     WHERE p.space = $2";
 
-#[async_trait]
-impl SearchStore for SqlStore {
-    async fn search_subscriptions(
-        &self,
-        search: &SubscriptionSearch<'_>,
-        policy: &Policy,
+/// Searches subscriptions by index.
+impl Store {
+    /// At most `limit` matches, ordered by id. `now` is in seconds since 1970.
+    pub fn search_subscriptions<'a>(
+        &'a self,
+        search: &'a SubscriptionSearch<'a>,
+        policy: &'a Policy,
         now: u64,
         limit: usize,
-    ) -> StoreResult<Vec<SubscriptionMatch>> {
+    ) -> StoreFuture<'a, Vec<SubscriptionMatch>> {
         let op = Operation::new("search_subscriptions", "subscriptions");
-        self.run(op, async {
+        self.run(op, async move {
             let is_unpaid = search.state.is_some_and(|state| state != State::Active);
             // Postgres rejects text with a NUL.
             if search.text.contains('\0') || (is_unpaid && policy.is_free) {
@@ -106,11 +106,10 @@ impl SearchStore for SqlStore {
             }
             Ok(found)
         })
-        .await
     }
 }
 
-impl SqlStore {
+impl Store {
     /// The result of [`RELATED`] after the id `after`, in order.
     async fn related_subscriptions(
         &self,

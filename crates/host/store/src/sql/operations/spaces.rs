@@ -1,24 +1,22 @@
-//! [`SpaceStore`]: the operator's references to spaces, lookups, and the deletion of a space's rows.
+//! The operator's references to spaces, lookups, and the deletion of a space's rows.
 
 use std::collections::HashSet;
 
-use async_trait::async_trait;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
 use super::{hosting_state, outbox};
 use crate::codec;
-use crate::error::{StoreError, StoreResult};
+use crate::error::{StoreError, StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Read, Space};
 use crate::model::{ChangeKind, HostedSpace, Lease, NewSpace, ReadPolicy, Shard, SpaceStatus};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::backend::{TransactionKind, shard_of};
 use crate::sql::dialect::Sql;
 use crate::sql::param::id_cursor;
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
-use crate::traits::SpaceStore;
 
 /// Parsed in place of a missing read key, so that `read_policy` takes the same time for every
 /// space.
@@ -134,7 +132,7 @@ pub(crate) const TO_DELETE: &str = "SELECT id FROM spaces
     WHERE shard = $1 AND deleting_since IS NOT NULL
     ORDER BY deleting_since, space LIMIT $2";
 
-impl SqlStore {
+impl Store {
     /// Fails unless `space` belongs to the shard of `lease`.
     pub(super) fn check_shard(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
         let is_same = lease.shard == self.shard_of(space);
@@ -142,19 +140,28 @@ impl SqlStore {
     }
 }
 
-#[async_trait]
-impl SpaceStore for SqlStore {
-    fn shards(&self) -> u32 {
+/// The set of hosted spaces, and the deletion of their rows.
+impl Store {
+    /// The number of shards.
+    pub fn shards(&self) -> u32 {
         self.backend.shards()
     }
 
-    fn shard_of(&self, space: &ContentId) -> Shard {
+    /// The shard that contains a space.
+    pub fn shard_of(&self, space: &ContentId) -> Shard {
         shard_of(space, self.shards())
     }
 
-    async fn host_space(&self, lease: &Lease, space: &NewSpace) -> StoreResult<HostedSpace> {
+    /// Adds the operator's reference to a space, or changes its read key if that reference exists.
+    /// A space that has versions and is hosted only for subscriptions keeps the read key from its
+    /// access history. Returns the updated row.
+    pub fn host_space<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a NewSpace,
+    ) -> StoreFuture<'a, HostedSpace> {
         let op = Operation::new("host_space", "control").with_kind(Space);
-        self.run(op, async {
+        self.run(op, async move {
             self.check_shard(lease, &space.space)?;
             let kind = TransactionKind::ChangeReferences;
             let mut tx = self.begin_fenced(kind, lease, &[space.space]).await?;
@@ -162,12 +169,17 @@ impl SpaceStore for SqlStore {
             tx.commit().await?;
             Ok(hosted)
         })
-        .await
     }
 
-    async fn unhost_space(&self, lease: &Lease, space: &ContentId) -> StoreResult<bool> {
+    /// Removes the operator's reference to a space, which stays hosted if a subscription references
+    /// it. Its data is kept either way. False if there was no such reference.
+    pub fn unhost_space<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, bool> {
         let op = Operation::new("unhost_space", "control").with_kind(Space);
-        self.run(op, async {
+        self.run(op, async move {
             self.check_shard(lease, space)?;
             let kind = TransactionKind::Plain;
             let mut tx = self.begin_fenced(kind, lease, &[*space]).await?;
@@ -175,22 +187,25 @@ impl SpaceStore for SqlStore {
             tx.commit().await?;
             Ok(is_removed)
         })
-        .await
     }
 
-    async fn hosted_spaces(
+    /// At most `limit` hosted spaces with ids after `after`, ordered by digest.
+    pub fn hosted_spaces(
         &self,
         after: Option<ContentId>,
         limit: usize,
-    ) -> StoreResult<Vec<HostedSpace>> {
+    ) -> StoreFuture<'_, Vec<HostedSpace>> {
         let op = Operation::new("hosted_spaces", "control").with_kind(Read);
-        let after = id_cursor(after.as_ref());
-        self.run(op, self.read_all(PAGE, &[&after, &limit])).await
+        self.run(op, async move {
+            let after = id_cursor(after.as_ref());
+            self.read_all(PAGE, &[&after, &limit]).await
+        })
     }
 
-    async fn read_policy(&self, space: &ContentId) -> StoreResult<Option<ReadPolicy>> {
+    /// A space's read policy, or `None` if it is not hosted. Takes the same time in both cases.
+    pub fn read_policy<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<ReadPolicy>> {
         let op = Operation::new("read_policy", "lookup").with_kind(Read);
-        self.run(op, async {
+        self.run(op, async move {
             let sql = "SELECT read_key FROM spaces WHERE id = $1 AND is_hosted";
             let row: Option<Option<String>> = self.read_optional(sql, &[space]).await?;
             let stored = row.as_ref().and_then(Option::as_deref);
@@ -198,33 +213,51 @@ impl SpaceStore for SqlStore {
             let read_key = stored.map(|_| parsed);
             Ok(row.map(|_| ReadPolicy { read_key }))
         })
-        .await
     }
 
-    async fn listed_read_key(&self, space: &ContentId, keys: &[Did]) -> StoreResult<Option<Did>> {
+    /// One of `keys` that a commit has listed for the space, if any is.
+    pub fn listed_read_key<'a>(
+        &'a self,
+        space: &'a ContentId,
+        keys: &'a [Did],
+    ) -> StoreFuture<'a, Option<Did>> {
         let op = Operation::new("listed_read_key", "lookup").with_kind(Read);
-        self.run(op, self.read_optional(LISTED_READ_KEY, &[space, &keys]))
-            .await
+        self.run(op, async move {
+            self.read_optional(LISTED_READ_KEY, &[space, &keys]).await
+        })
     }
 
-    async fn begin_deleting(&self, lease: &Lease, space: &ContentId) -> StoreResult<bool> {
+    /// Marks a space for deletion. It cannot be hosted again until the deletion has finished. False
+    /// if it is still hosted.
+    pub fn begin_deleting<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, bool> {
         let op = Operation::new("begin_deleting", "maintenance").with_kind(Space);
-        self.run(op, async {
+        self.run(op, async move {
             let (tx, _) = self.begin_for_space(lease, space).await?;
             Ok(tx.execute_and_commit(MARK_FOR_DELETION, &[space]).await? == 1)
         })
-        .await
     }
 
-    async fn spaces_to_delete(&self, shard: Shard, limit: usize) -> StoreResult<Vec<ContentId>> {
+    /// At most `limit` spaces that are being deleted, oldest first.
+    pub fn spaces_to_delete(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
         let op = Operation::new("spaces_to_delete", "maintenance").with_kind(Read);
-        self.run(op, self.read_all(TO_DELETE, &[&shard, &limit]))
-            .await
+        self.run(op, async move {
+            self.read_all(TO_DELETE, &[&shard, &limit]).await
+        })
     }
 
-    async fn delete_rows(&self, lease: &Lease, space: &ContentId) -> StoreResult<bool> {
+    /// Deletes a few thousand rows of a space that is being deleted. True if only its row in
+    /// `spaces` was left.
+    pub fn delete_rows<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, bool> {
         let op = Operation::new("delete_rows", "maintenance").with_kind(Space);
-        self.run(op, async {
+        self.run(op, async move {
             let kind = TransactionKind::DeleteVersions;
             let (mut tx, number) = self.begin_for_space_as(kind, lease, space).await?;
             let mut deleted = 0;
@@ -239,12 +272,16 @@ impl SpaceStore for SqlStore {
             tx.commit().await?;
             Ok(deleted == 0)
         })
-        .await
     }
 
-    async fn finish_deleting(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+    /// Deletes the space's row in `spaces`.
+    pub fn finish_deleting<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("finish_deleting", "maintenance").with_kind(Space);
-        self.run(op, async {
+        self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let sql = "DELETE FROM spaces WHERE space = $1 AND deleting_since IS NOT NULL";
             tx.execute(sql, &[&number]).await?;
@@ -256,7 +293,6 @@ impl SpaceStore for SqlStore {
             hosting_state::recompute(&mut tx, &[*space], &HashSet::new()).await?;
             tx.commit().await
         })
-        .await
     }
 }
 

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use super::ledger;
 use crate::codec;
 use crate::error::{StoreResult, corrupt};
+use crate::model::SubscriptionMatch;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
-use crate::traits::SubscriptionMatch;
 
 /// Selects the columns that [`SubscriptionMatch::from_row`] decodes.
 macro_rules! select_subscriptions {

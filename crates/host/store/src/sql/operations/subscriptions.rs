@@ -1,6 +1,5 @@
-//! [`SubscriptionStore`]: subscriptions, their backups, and replay protection for signed requests.
+//! Subscriptions, their backups, and replay protection for signed requests.
 
-use async_trait::async_trait;
 use minca_hosting::request::ReplayKey;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_hosting::sweep::OverdueFilter;
@@ -9,18 +8,17 @@ use minca_record::content_id::ContentId;
 use super::attachments::{Detachment, attach};
 use super::subscription_row::{self, select_subscriptions};
 use super::{clock, reviews};
-use crate::error::StoreResult;
+use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{
     AcceptedRequest, NewSpace, OverdueSubscription, SubscriptionChange, WriteOutcome,
 };
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::param::{Params, column};
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
-use crate::traits::SubscriptionStore;
 
 pub(crate) const BY_ID: &str = select_subscriptions!(where "id = $1");
 
@@ -104,86 +102,103 @@ const RECORD_BILLING_MODE: &str = "INSERT INTO host_properties (name, value)
     END
     RETURNING value";
 
-#[async_trait]
-impl SubscriptionStore for SqlStore {
-    async fn subscription(&self, id: &SubscriptionId) -> StoreResult<Option<Subscription>> {
+/// Subscriptions and their backups (08 §4 to §8). They belong to no shard and need no lease: writes
+/// use optimistic concurrency on the revision.
+impl Store {
+    /// Looks up a subscription.
+    pub fn subscription<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+    ) -> StoreFuture<'a, Option<Subscription>> {
         let op = Operation::new("subscription", "subscriptions");
-        self.run(op, self.read_optional(BY_ID, &[id])).await
+        self.run(op, async move { self.read_optional(BY_ID, &[id]).await })
     }
 
-    async fn subscriptions(
-        &self,
-        after: Option<&SubscriptionId>,
+    /// At most `limit` subscriptions with ids after `after`, ordered by id.
+    pub fn subscriptions<'a>(
+        &'a self,
+        after: Option<&'a SubscriptionId>,
         limit: usize,
-    ) -> StoreResult<Vec<Subscription>> {
+    ) -> StoreFuture<'a, Vec<Subscription>> {
         let op = Operation::new("subscriptions", "subscriptions");
-        let after = after.map(ToString::to_string).unwrap_or_default();
-        self.run(op, self.read_all(PAGE, &[&after, &limit])).await
+        self.run(op, async move {
+            let after = after.map(ToString::to_string).unwrap_or_default();
+            self.read_all(PAGE, &[&after, &limit]).await
+        })
     }
 
-    async fn subscriptions_for(&self, carry_space: &ContentId) -> StoreResult<Vec<Subscription>> {
+    /// The subscriptions that have attached a carry space, ordered by id.
+    pub fn subscriptions_for<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
+    ) -> StoreFuture<'a, Vec<Subscription>> {
         let op = Operation::new("subscriptions_for", "subscriptions");
-        self.run(op, self.read_all(BY_CARRY_SPACE, &[carry_space]))
-            .await
+        self.run(op, async move {
+            self.read_all(BY_CARRY_SPACE, &[carry_space]).await
+        })
     }
 
-    async fn write_subscription(
-        &self,
-        change: &SubscriptionChange<'_>,
-    ) -> StoreResult<WriteOutcome> {
-        self.run(
-            Operation::new("write_subscription", "subscriptions"),
-            async {
-                let mut tx = self.begin_hosting().await?;
-                let outcome = write_change(&mut tx, change).await?;
-                match outcome {
-                    WriteOutcome::Written => tx.commit().await?,
-                    WriteOutcome::Replayed | WriteOutcome::Conflict => tx.roll_back().await?,
-                }
-                Ok(outcome)
-            },
-        )
-        .await
+    /// Atomically writes a subscription, its request, and the resulting hosting states. A carry
+    /// space that loses its last subscription also loses its passes.
+    ///
+    /// # Errors
+    /// [`StoreError::NotHosted`](crate::StoreError::NotHosted) if [`SubscriptionChange::space`] is
+    /// required but missing, and no other subscription has attached that carry space.
+    pub fn write_subscription<'a>(
+        &'a self,
+        change: &'a SubscriptionChange<'a>,
+    ) -> StoreFuture<'a, WriteOutcome> {
+        let op = Operation::new("write_subscription", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let outcome = write_change(&mut tx, change).await?;
+            match outcome {
+                WriteOutcome::Written => tx.commit().await?,
+                WriteOutcome::Replayed | WriteOutcome::Conflict => tx.roll_back().await?,
+            }
+            Ok(outcome)
+        })
     }
 
-    async fn delete_subscription(
-        &self,
-        id: &SubscriptionId,
+    /// Deletes a subscription, detaches its carry space, and queues its backup for deletion. False
+    /// if it is not at `revision`.
+    pub fn delete_subscription<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
         revision: u64,
         delete_at: u64,
-    ) -> StoreResult<bool> {
-        self.run(
-            Operation::new("delete_subscription", "subscriptions"),
-            async {
-                let mut tx = self.begin_hosting().await?;
-                let deleted = tx.fetch_optional(DELETE, &[id, &revision]).await?;
-                let Some(carry_space): Option<Option<ContentId>> = deleted else {
-                    tx.roll_back().await?;
-                    return Ok(false);
-                };
-                tx.execute(QUEUE_BACKUP_DELETION, &[id, &revision]).await?;
-                if let Some(carry_space) = carry_space {
-                    tx.lock_carry_spaces(&[carry_space]).await?;
-                    if let Some(detachment) = Detachment::prepare(&mut tx, *id, carry_space).await?
-                    {
-                        let locked = tx.lock_spaces(&detachment.spaces).await?;
-                        detachment.apply(&mut tx, delete_at, &locked).await?;
-                    }
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("delete_subscription", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let deleted = tx.fetch_optional(DELETE, &[id, &revision]).await?;
+            let Some(carry_space): Option<Option<ContentId>> = deleted else {
+                tx.roll_back().await?;
+                return Ok(false);
+            };
+            tx.execute(QUEUE_BACKUP_DELETION, &[id, &revision]).await?;
+            if let Some(carry_space) = carry_space {
+                tx.lock_carry_spaces(&[carry_space]).await?;
+                if let Some(detachment) = Detachment::prepare(&mut tx, *id, carry_space).await? {
+                    let locked = tx.lock_spaces(&detachment.spaces).await?;
+                    detachment.apply(&mut tx, delete_at, &locked).await?;
                 }
-                reviews::request(&mut tx, Some(id), carry_space.as_ref()).await?;
-                tx.commit().await?;
-                Ok(true)
-            },
-        )
-        .await
+            }
+            reviews::request(&mut tx, Some(id), carry_space.as_ref()).await?;
+            tx.commit().await?;
+            Ok(true)
+        })
     }
 
-    async fn restore_subscriptions(
-        &self,
-        backups: &[(Subscription, Option<NewSpace>)],
-    ) -> StoreResult<u64> {
+    /// Atomically inserts subscriptions from their backups, each with the space that it references
+    /// directly. That space is scheduled for restore unless it has a row. Skips a subscription that
+    /// exists, or that was swept at the same or a later revision. Returns the number inserted.
+    pub fn restore_subscriptions<'a>(
+        &'a self,
+        backups: &'a [(Subscription, Option<NewSpace>)],
+    ) -> StoreFuture<'a, u64> {
         let op = Operation::new("restore_subscriptions", "subscriptions");
-        self.run(op, async {
+        self.run(op, async move {
             let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
             let (mut restored, mut to_attach) = (0, Vec::new());
             for (subscription, space) in backups {
@@ -200,141 +215,168 @@ impl SubscriptionStore for SqlStore {
             tx.commit().await?;
             Ok(restored)
         })
-        .await
     }
 
-    async fn accept_request(&self, request: &AcceptedRequest) -> StoreResult<()> {
-        self.run(Operation::new("accept_request", "subscriptions"), async {
+    /// Records a request that changed nothing. An existing entry is left unchanged.
+    pub fn accept_request<'a>(&'a self, request: &'a AcceptedRequest) -> StoreFuture<'a, ()> {
+        let op = Operation::new("accept_request", "subscriptions");
+        self.run(op, async move {
             let mut tx = self.begin(TransactionKind::Plain).await?;
             record_request(&mut tx, request).await?;
             tx.commit().await
         })
-        .await
     }
 
-    async fn has_accepted(&self, request: &ReplayKey, now: u64) -> StoreResult<bool> {
+    /// Whether a request was accepted and its entry has not expired at `now` (seconds since 1970).
+    pub fn has_accepted<'a>(&'a self, request: &'a ReplayKey, now: u64) -> StoreFuture<'a, bool> {
         let op = Operation::new("has_accepted", "subscriptions");
-        let sql = "SELECT expires_at FROM accepted_requests WHERE key = $1 AND expires_at >= $2";
-        let row: Option<i64> = self
-            .run(op, self.read_optional(sql, &[&request.0, &now]))
-            .await?;
-        Ok(row.is_some())
+        self.run(op, async move {
+            let sql =
+                "SELECT expires_at FROM accepted_requests WHERE key = $1 AND expires_at >= $2";
+            let row: Option<i64> = self.read_optional(sql, &[&request.0, &now]).await?;
+            Ok(row.is_some())
+        })
     }
 
-    async fn overdue_subscriptions(
-        &self,
-        overdue: &OverdueFilter,
-        after: Option<&OverdueSubscription>,
+    /// At most `limit` subscriptions for the sweep to process, after `after`, ordered by
+    /// `paid_until` and id.
+    pub fn overdue_subscriptions<'a>(
+        &'a self,
+        overdue: &'a OverdueFilter,
+        after: Option<&'a OverdueSubscription>,
         limit: usize,
-    ) -> StoreResult<Vec<OverdueSubscription>> {
+    ) -> StoreFuture<'a, Vec<OverdueSubscription>> {
         let op = Operation::new("overdue_subscriptions", "subscriptions");
-        // Accounts sort before spaces, so starting there skips all free accounts in the index.
-        let first_id = if overdue.excludes_accounts {
-            "space:"
-        } else {
-            ""
-        };
-        let start = (0, first_id.to_owned());
-        let (paid_until, id) = cursor(after.map(|last| (last.paid_until, last.id))).max(start);
-        let params: Params = &[
-            &overdue.paid_before,
-            &overdue.invoiced_before,
-            &overdue.created_before,
-            &paid_until,
-            &id,
-            &limit,
-            &overdue.lapsed_by,
-            &first_id,
-        ];
-        self.run(op, self.read_all(OVERDUE, params)).await
+        self.run(op, async move {
+            // Accounts sort before spaces, so starting there skips all free accounts in the index.
+            let first_id = if overdue.excludes_accounts {
+                "space:"
+            } else {
+                ""
+            };
+            let start = (0, first_id.to_owned());
+            let (paid_until, id) = cursor(after.map(|last| (last.paid_until, last.id))).max(start);
+            let params: Params = &[
+                &overdue.paid_before,
+                &overdue.invoiced_before,
+                &overdue.created_before,
+                &paid_until,
+                &id,
+                &limit,
+                &overdue.lapsed_by,
+                &first_id,
+            ];
+            self.read_all(OVERDUE, params).await
+        })
     }
 
-    async fn subscriptions_to_back_up(
-        &self,
-        after: Option<&Subscription>,
+    /// At most `limit` subscriptions whose backups may be out of date, after `after`, ordered by
+    /// creation time and id.
+    pub fn subscriptions_to_back_up<'a>(
+        &'a self,
+        after: Option<&'a Subscription>,
         limit: usize,
-    ) -> StoreResult<Vec<Subscription>> {
+    ) -> StoreFuture<'a, Vec<Subscription>> {
         let op = Operation::new("subscriptions_to_back_up", "subscriptions");
-        let (created_at, id) = cursor(after.map(|last| (last.created_at, last.id)));
-        self.run(op, self.read_all(TO_BACK_UP, &[&created_at, &id, &limit]))
-            .await
+        self.run(op, async move {
+            let (created_at, id) = cursor(after.map(|last| (last.created_at, last.id)));
+            self.read_all(TO_BACK_UP, &[&created_at, &id, &limit]).await
+        })
     }
 
-    async fn mark_subscription_backed_up(
-        &self,
-        id: &SubscriptionId,
+    /// Records the revision of a subscription's backup. A slow process may report an earlier
+    /// revision than the recorded one, which queues the backup again.
+    pub fn mark_subscription_backed_up<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
         revision: u64,
-    ) -> StoreResult<()> {
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("mark_subscription_backed_up", "subscriptions");
-        self.run(op, async {
+        self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             tx.execute(MARK_BACKED_UP, &[id, &revision]).await?;
             tx.commit().await
         })
-        .await
     }
 
-    async fn is_subscription_backed_up(
-        &self,
-        id: &SubscriptionId,
+    /// Whether a subscription's backup is known to have `revision` or a later one.
+    pub fn is_subscription_backed_up<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
         revision: u64,
-    ) -> StoreResult<bool> {
+    ) -> StoreFuture<'a, bool> {
         let op = Operation::new("is_subscription_backed_up", "subscriptions");
-        let sql =
-            "SELECT EXISTS (SELECT 1 FROM subscriptions WHERE id = $1 AND backup_revision >= $2)";
-        self.run(op, self.read_one(sql, &[id, &revision])).await
+        self.run(op, async move {
+            let sql = "SELECT EXISTS (
+                SELECT 1 FROM subscriptions WHERE id = $1 AND backup_revision >= $2)";
+            self.read_one(sql, &[id, &revision]).await
+        })
     }
 
-    async fn subscription_backups_to_delete(
+    /// At most `limit` deleted subscriptions whose backups must be deleted, with their last
+    /// revisions. Excludes any that were created again.
+    pub fn subscription_backups_to_delete(
         &self,
         limit: usize,
-    ) -> StoreResult<Vec<(SubscriptionId, u64)>> {
+    ) -> StoreFuture<'_, Vec<(SubscriptionId, u64)>> {
         let op = Operation::new("subscription_backups_to_delete", "subscriptions");
-        let sql = "SELECT id, revision FROM deleted_subscriptions ORDER BY id LIMIT $1";
-        self.run(op, self.read_all(sql, &[&limit])).await
+        self.run(op, async move {
+            let sql = "SELECT id, revision FROM deleted_subscriptions ORDER BY id LIMIT $1";
+            self.read_all(sql, &[&limit]).await
+        })
     }
 
-    async fn deleted_revision(&self, id: &SubscriptionId) -> StoreResult<Option<u64>> {
+    /// The last revision of a deleted subscription whose backup must still be deleted.
+    pub fn deleted_revision<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Option<u64>> {
         let op = Operation::new("deleted_revision", "subscriptions");
-        let sql = "SELECT revision FROM deleted_subscriptions WHERE id = $1";
-        self.run(op, self.read_optional(sql, &[id])).await
+        self.run(op, async move {
+            let sql = "SELECT revision FROM deleted_subscriptions WHERE id = $1";
+            self.read_optional(sql, &[id]).await
+        })
     }
 
-    async fn mark_subscription_backup_deleted(
-        &self,
-        id: &SubscriptionId,
+    /// Records that the backup of a subscription swept at `revision` no longer needs to be deleted.
+    pub fn mark_subscription_backup_deleted<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
         revision: u64,
-    ) -> StoreResult<()> {
+    ) -> StoreFuture<'a, ()> {
         let op = Operation::new("mark_subscription_backup_deleted", "subscriptions");
-        self.run(op, async {
+        self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             let sql = "DELETE FROM deleted_subscriptions WHERE id = $1 AND revision <= $2";
             tx.execute(sql, &[id, &revision]).await?;
             tx.commit().await
         })
-        .await
     }
 
-    async fn record_billing_mode(&self, is_free: bool, now: u64) -> StoreResult<u64> {
+    /// Records whether the host is free. Returns when it began to charge, or 0 if it is free or has
+    /// always charged. Times are in seconds since 1970.
+    pub fn record_billing_mode(&self, is_free: bool, now: u64) -> StoreFuture<'_, u64> {
         let op = Operation::new("record_billing_mode", "subscriptions");
-        self.run(op, record_mode(self, "billing_mode", is_free, now))
-            .await
+        self.run(op, async move {
+            record_mode(self, "billing_mode", is_free, now).await
+        })
     }
 
-    async fn record_free_tier(&self, is_enabled: bool, now: u64) -> StoreResult<u64> {
+    /// Records whether the free tier is on. Returns when it was turned off, or 0 if it is on or
+    /// never was. Times are in seconds since 1970.
+    pub fn record_free_tier(&self, is_enabled: bool, now: u64) -> StoreFuture<'_, u64> {
         let op = Operation::new("record_free_tier", "subscriptions");
-        self.run(op, record_mode(self, "free_tier", is_enabled, now))
-            .await
+        self.run(op, async move {
+            record_mode(self, "free_tier", is_enabled, now).await
+        })
     }
 
-    async fn database_clock(&self) -> StoreResult<u64> {
+    /// The database's time, in seconds since 1970.
+    pub fn database_clock(&self) -> StoreFuture<'_, u64> {
         let op = Operation::new("database_clock", "subscriptions");
-        self.run(op, self.read_one(clock::NOW, &[])).await
+        self.run(op, async move { self.read_one(clock::NOW, &[]).await })
     }
 }
 
 /// Returns when the property `name` stopped being `free`, or 0.
-async fn record_mode(store: &SqlStore, name: &str, is_free: bool, now: u64) -> StoreResult<u64> {
+async fn record_mode(store: &Store, name: &str, is_free: bool, now: u64) -> StoreResult<u64> {
     let params: Params = &[&is_free, &now.to_string(), &name];
     let mut stored: Vec<String> = store.write_returning(RECORD_BILLING_MODE, params).await?;
     Ok(stored.pop().and_then(|mode| mode.parse().ok()).unwrap_or(0))

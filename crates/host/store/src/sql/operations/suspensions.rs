@@ -1,20 +1,18 @@
-//! [`SuspensionStore`]: suspended accounts, spaces and client addresses.
+//! Suspended accounts, spaces and client addresses.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use async_trait::async_trait;
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 
 use super::hosting_state;
 use crate::codec;
-use crate::error::{StoreResult, corrupt};
+use crate::error::{StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::model::SuspensionTarget;
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::row::{FromRow, Row};
-use crate::traits::SuspensionStore;
 
 // The values of `suspensions.kind`. Rows sort by kind and name as `SuspensionTarget` does.
 const ACCOUNT: i64 = 0;
@@ -37,14 +35,17 @@ pub(crate) const SPACES_OF_ACCOUNT: &str = "SELECT carry_space FROM carry_spaces
 pub(crate) const PAGE: &str = "SELECT kind, name FROM suspensions
     WHERE (kind, name) > ($1, $2) ORDER BY kind, name LIMIT $3";
 
-#[async_trait]
-impl SuspensionStore for SqlStore {
-    async fn set_suspended(
-        &self,
-        target: &SuspensionTarget,
+/// Suspended accounts, spaces and client addresses.
+impl Store {
+    /// Starts or ends a suspension. False if nothing changed. The affected spaces are neither
+    /// hosted nor deleted while it lasts.
+    pub fn set_suspended<'a>(
+        &'a self,
+        target: &'a SuspensionTarget,
         is_suspended: bool,
-    ) -> StoreResult<bool> {
-        self.run(Operation::new("set_suspended", "subscriptions"), async {
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("set_suspended", "subscriptions");
+        self.run(op, async move {
             let (kind, name) = primary_key(target);
             let space = match target {
                 SuspensionTarget::Space(space) => Some(*space),
@@ -67,25 +68,29 @@ impl SuspensionStore for SqlStore {
             tx.commit().await?;
             Ok(true)
         })
-        .await
     }
 
-    async fn is_suspended(&self, target: &SuspensionTarget) -> StoreResult<bool> {
+    /// Whether `target` is suspended.
+    pub fn is_suspended<'a>(&'a self, target: &'a SuspensionTarget) -> StoreFuture<'a, bool> {
         let op = Operation::new("is_suspended", "subscriptions");
-        let (kind, name) = primary_key(target);
-        let sql = "SELECT EXISTS (SELECT 1 FROM suspensions WHERE kind = $1 AND name = $2)";
-        self.run(op, self.read_one(sql, &[&kind, &name])).await
+        self.run(op, async move {
+            let (kind, name) = primary_key(target);
+            let sql = "SELECT EXISTS (SELECT 1 FROM suspensions WHERE kind = $1 AND name = $2)";
+            self.read_one(sql, &[&kind, &name]).await
+        })
     }
 
-    async fn suspensions(
-        &self,
-        after: Option<&SuspensionTarget>,
+    /// At most `limit` suspensions after `after`, in order.
+    pub fn suspensions<'a>(
+        &'a self,
+        after: Option<&'a SuspensionTarget>,
         limit: usize,
-    ) -> StoreResult<Vec<SuspensionTarget>> {
+    ) -> StoreFuture<'a, Vec<SuspensionTarget>> {
         let op = Operation::new("suspensions", "subscriptions");
-        let (kind, name) = after.map_or((-1, String::new()), primary_key);
-        self.run(op, self.read_all(PAGE, &[&kind, &name, &limit]))
-            .await
+        self.run(op, async move {
+            let (kind, name) = after.map_or((-1, String::new()), primary_key);
+            self.read_all(PAGE, &[&kind, &name, &limit]).await
+        })
     }
 }
 

@@ -1,9 +1,8 @@
-//! [`VersionStore`]: opening a space and looking up its versions. Bulk reads are implemented by each
+//! Opening a space and looking up its versions. Bulk reads are implemented by each
 //! backend.
 
 use std::collections::HashMap;
 
-use async_trait::async_trait;
 use engine::rows::{
     IngestMode, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion, VersionMeta,
 };
@@ -17,17 +16,16 @@ use minca_sync::shallow::Depth;
 
 use super::hosting_state;
 use crate::codec;
-use crate::error::{BatchError, StoreResult, corrupt};
+use crate::error::{BatchError, StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Commit, Read};
 use crate::model::{Lease, SpaceBatch};
-use crate::sql::SqlStore;
+use crate::sql::Store;
 use crate::sql::backend::LockPolicy;
 use crate::sql::commit::{self, waiting};
 use crate::sql::dialect::Sql;
 use crate::sql::list::{List, ListStatement};
 use crate::sql::row::Row;
-use crate::traits::VersionStore;
 
 // The row kinds of `OPEN`.
 const SPACE: i64 = 0;
@@ -166,7 +164,7 @@ pub(crate) const WAITING_VERSIONS: &str = "WITH ids AS MATERIALIZED (
     SELECT w.id, w.version FROM ids INNER JOIN waiting w USING (space, id)
     WHERE w.version IS NOT NULL";
 
-impl SqlStore {
+impl Store {
     async fn read_bytes_used(&self, space: &ContentId) -> StoreResult<u64> {
         Ok(self.read_optional(BYTES_USED, &[space]).await?.unwrap_or(0))
     }
@@ -186,11 +184,12 @@ impl SqlStore {
     }
 }
 
-#[async_trait]
-impl VersionStore for SqlStore {
-    async fn open_space(&self, space: &ContentId) -> StoreResult<Option<OpenedSpace>> {
+/// Reads and commits of a space's versions.
+impl Store {
+    /// The state that the engine needs to open a space, or `None` if it is not hosted.
+    pub fn open_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<OpenedSpace>> {
         let op = Operation::new("open_space", "open_space").with_kind(Read);
-        self.run(op, async {
+        self.run(op, async move {
             let access = ACCESS_COLLECTIONS.as_slice();
             let rows = self.read_all(OPEN, &[space, &access]).await?;
             let Some(mut opened) = decode_opened_space(rows)? else {
@@ -203,12 +202,16 @@ impl VersionStore for SqlStore {
             }
             Ok(Some(opened))
         })
-        .await
     }
 
-    async fn read_many(&self, queries: &[(ContentId, &RowQuery)]) -> StoreResult<Vec<RowSet>> {
+    /// Like [`Store::read`] for several spaces, with a result for each query, in order. All
+    /// versions and heads are read in one statement.
+    pub fn read_many<'a>(
+        &'a self,
+        queries: &'a [(ContentId, &'a RowQuery)],
+    ) -> StoreFuture<'a, Vec<RowSet>> {
         let op = Operation::new("read", "read").with_kind(Read);
-        self.run(op, async {
+        self.run(op, async move {
             let mut keys = Vec::new();
             for (index, (space, query)) in queries.iter().enumerate() {
                 let count = query.versions.len().max(query.records.len());
@@ -234,66 +237,88 @@ impl VersionStore for SqlStore {
             }
             Ok(found)
         })
-        .await
     }
 
-    async fn runs(
-        &self,
-        space: &ContentId,
-        collections: &[String],
+    /// The runs of each collection, in order and from one snapshot. Both depths have the same
+    /// boundaries, so a shallow run may be empty.
+    pub fn runs<'a>(
+        &'a self,
+        space: &'a ContentId,
+        collections: &'a [String],
         depth: Depth,
-    ) -> StoreResult<Vec<Vec<Run>>> {
+    ) -> StoreFuture<'a, Vec<Vec<Run>>> {
         let op = Operation::new("runs", "read").with_kind(Read);
         self.run(op, self.backend.runs(space, collections, depth))
-            .await
     }
 
-    async fn items(
-        &self,
-        space: &ContentId,
-        collection: &str,
+    /// The items of a collection within each span, in sync order.
+    pub fn items<'a>(
+        &'a self,
+        space: &'a ContentId,
+        collection: &'a str,
         depth: Depth,
-        spans: &[Span],
-    ) -> StoreResult<Vec<Vec<Item>>> {
+        spans: &'a [Span],
+    ) -> StoreFuture<'a, Vec<Vec<Item>>> {
         let op = Operation::new("items", "read").with_kind(Read);
         self.run(op, self.backend.items(space, collection, depth, spans))
-            .await
     }
 
-    async fn versions(
-        &self,
-        space: &ContentId,
-        ids: &[ContentId],
+    /// The stored versions among `ids`, in the order requested. Stops before exceeding `max_bytes`,
+    /// but always returns the first stored one.
+    pub fn versions<'a>(
+        &'a self,
+        space: &'a ContentId,
+        ids: &'a [ContentId],
         max_bytes: usize,
-    ) -> StoreResult<Vec<StoredVersion>> {
+    ) -> StoreFuture<'a, Vec<StoredVersion>> {
         let op = Operation::new("versions", "read").with_kind(Read);
         self.run(op, self.backend.versions(space, ids, max_bytes))
-            .await
     }
 
-    async fn bytes_used(&self, space: &ContentId) -> StoreResult<u64> {
+    /// The bytes that count toward a space's size limit: those of all versions, or only those of
+    /// `sys.*` if it is hosted just as a carry space. 0 if it is not hosted.
+    pub fn bytes_used<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
         let op = Operation::new("bytes_used", "read").with_kind(Read);
-        self.run(op, self.read_bytes_used(space)).await
+        self.run(op, async move { self.read_bytes_used(space).await })
     }
 
-    async fn commit(
-        &self,
-        leases: &[Lease],
-        batches: &[SpaceBatch],
-    ) -> StoreResult<Vec<Result<(), BatchError>>> {
+    /// Commits batches for spaces of the leases' shards in one transaction, and returns a result
+    /// for each, in order. A rejected batch does not affect the others. The outer error applies to
+    /// all batches, and is [`Fenced`](crate::StoreError::Fenced) unless every lease is current.
+    pub fn commit<'a>(
+        &'a self,
+        leases: &'a [Lease],
+        batches: &'a [SpaceBatch],
+    ) -> StoreFuture<'a, Vec<Result<(), BatchError>>> {
         let op = Operation::new("commit", "commit").with_kind(Commit);
-        self.run(op, commit::commit(self, leases, batches, LockPolicy::Wait))
-            .await
+        self.run(op, async move {
+            commit::commit(self, leases, batches, LockPolicy::Wait).await
+        })
     }
 
-    async fn try_commit(
-        &self,
-        leases: &[Lease],
-        batches: &[SpaceBatch],
-    ) -> StoreResult<Vec<Result<(), BatchError>>> {
+    /// Like [`Store::commit`], but rejects a batch with [`BatchError::Busy`] instead of
+    /// making the others wait for a lock on its space.
+    pub fn try_commit<'a>(
+        &'a self,
+        leases: &'a [Lease],
+        batches: &'a [SpaceBatch],
+    ) -> StoreFuture<'a, Vec<Result<(), BatchError>>> {
         let op = Operation::new("commit", "commit").with_kind(Commit);
-        self.run(op, commit::commit(self, leases, batches, LockPolicy::Skip))
-            .await
+        self.run(op, async move {
+            commit::commit(self, leases, batches, LockPolicy::Skip).await
+        })
+    }
+
+    /// Looks up the stored versions, record heads and bodies that an inbound batch refers to.
+    pub fn read<'a>(
+        &'a self,
+        space: &'a ContentId,
+        query: &'a RowQuery,
+    ) -> StoreFuture<'a, RowSet> {
+        Box::pin(async move {
+            let mut found = self.read_many(&[(*space, query)]).await?;
+            Ok(found.pop().unwrap_or_default())
+        })
     }
 }
 

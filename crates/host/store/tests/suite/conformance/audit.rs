@@ -1,6 +1,6 @@
 //! The audit log of operator calls.
 
-use store::{AUDIT_RETENTION_SECONDS, AuditEntry, AuditStore, AuditedCall, CallOutcome};
+use store::{AUDIT_RETENTION_SECONDS, AuditEntry, AuditedCall, CallOutcome, Store};
 
 /// Unix time in seconds.
 const NOW: u64 = 1_790_000_000;
@@ -24,12 +24,12 @@ pub(crate) fn outcome(at: u64, succeeded: bool) -> CallOutcome {
     }
 }
 
-async fn entry_numbers(store: &dyn AuditStore) -> Vec<u64> {
+async fn entry_numbers(store: &Store) -> Vec<u64> {
     let calls = store.audit_entries(None, 1_000).await.unwrap();
     calls.iter().map(|entry| entry.number).collect()
 }
 
-pub(crate) async fn a_call_is_recorded_at_its_start_and_at_its_end(store: &dyn AuditStore) {
+pub(crate) async fn a_call_is_recorded_at_its_start_and_at_its_end(store: &Store) {
     assert_eq!(store.audit_entries(None, 9).await.unwrap(), []);
     let mut expected = Vec::new();
     for at in 0..5 {
@@ -68,7 +68,7 @@ pub(crate) async fn a_call_is_recorded_at_its_start_and_at_its_end(store: &dyn A
     assert_eq!(pages, expected);
 }
 
-pub(crate) async fn audit_entries_older_than_a_year_are_pruned_by_new_ones(store: &dyn AuditStore) {
+pub(crate) async fn audit_entries_older_than_a_year_are_pruned_by_new_ones(store: &Store) {
     const OLD: u64 = 25;
     for number in 0..OLD {
         store.begin_audit_entry(&call(number, NOW)).await.unwrap();

@@ -11,16 +11,14 @@ use super::model::{commit, insert_batch, version};
 use super::{AN_HOUR, host_space, new_space};
 
 /// Measures the lag after a short delay, so that any pending work has a nonzero age.
-async fn lag_after_delay(store: &dyn Store, shards: &[Shard]) -> BackupLag {
+async fn lag_after_delay(store: &Store, shards: &[Shard]) -> BackupLag {
     tokio::time::sleep(Duration::from_millis(5)).await;
     let lag = store.backup_lag(shards, 9).await.unwrap();
     assert!(lag.flush < AN_HOUR && lag.compaction < AN_HOUR);
     lag
 }
 
-pub(crate) async fn lag_is_the_age_of_the_oldest_pending_change_in_the_given_shards(
-    store: &dyn Store,
-) {
+pub(crate) async fn lag_is_the_age_of_the_oldest_pending_change_in_the_given_shards(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let all: Vec<Shard> = (0..store.shards()).map(Shard).collect();
     let others: Vec<Shard> = all
@@ -73,7 +71,7 @@ pub(crate) async fn lag_is_the_age_of_the_oldest_pending_change_in_the_given_sha
     assert_eq!(lag_after_delay(store, &all).await, no_lag);
 }
 
-pub(crate) async fn unfetched_files_are_counted_in_the_given_shards(store: &dyn Store) {
+pub(crate) async fn unfetched_files_are_counted_in_the_given_shards(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let all: Vec<Shard> = (0..store.shards()).map(Shard).collect();
     let others = all.iter().copied().filter(|shard| *shard != lease.shard);

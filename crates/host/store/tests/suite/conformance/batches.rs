@@ -18,7 +18,7 @@ fn batch_for(space: ContentId, batch: Batch) -> SpaceBatch {
     }
 }
 
-pub(crate) async fn a_batch_for_an_unhosted_space_is_rejected(store: &dyn Store) {
+pub(crate) async fn a_batch_for_an_unhosted_space_is_rejected(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let (stopped, _) = host_space(store, 2).await;
     store.unhost_space(&lease, &stopped).await.unwrap();
@@ -225,7 +225,7 @@ fn conflicting_batches() -> Vec<(&'static str, Batch)> {
     ]
 }
 
-pub(crate) async fn conflicting_batches_are_rejected_and_the_rest_are_committed(store: &dyn Store) {
+pub(crate) async fn conflicting_batches_are_rejected_and_the_rest_are_committed(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let (other, _) = host_space(store, 2).await;
     let delete = VersionRow {
@@ -273,7 +273,7 @@ pub(crate) async fn conflicting_batches_are_rejected_and_the_rest_are_committed(
     assert_eq!(unflushed.len(), model.versions.len());
 }
 
-pub(crate) async fn filling_and_dropping_bodies_updates_the_byte_count(store: &dyn Store) {
+pub(crate) async fn filling_and_dropping_bodies_updates_the_byte_count(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let mut model = Model::default();
     let fill = |number: u64, body: &[u8]| vec![(version(number).id, body.to_vec())];
@@ -299,7 +299,7 @@ pub(crate) async fn filling_and_dropping_bodies_updates_the_byte_count(store: &d
     }
 }
 
-pub(crate) async fn batches_of_one_space_in_one_commit_see_each_other(store: &dyn Store) {
+pub(crate) async fn batches_of_one_space_in_one_commit_see_each_other(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let mut edit = version(2);
     edit.key = version(1).key;
@@ -332,7 +332,7 @@ pub(crate) async fn batches_of_one_space_in_one_commit_see_each_other(store: &dy
     model.check(store, space_id).await;
 }
 
-pub(crate) async fn spaces_do_not_see_each_others_versions(store: &dyn Store) {
+pub(crate) async fn spaces_do_not_see_each_others_versions(store: &Store) {
     let (one, lease) = host_space(store, 1).await;
     let (two, _) = host_space(store, 2).await;
     commit(
@@ -368,7 +368,7 @@ pub(crate) async fn spaces_do_not_see_each_others_versions(store: &dyn Store) {
     assert_eq!(whole, [stored(&version(1))]);
 }
 
-pub(crate) async fn a_shared_note_is_returned_with_each_version(store: &dyn Store) {
+pub(crate) async fn a_shared_note_is_returned_with_each_version(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let with_note = |number: u64, note: &[u8]| VersionRow {
         proof: Some(note.to_vec()),
@@ -389,7 +389,7 @@ pub(crate) async fn a_shared_note_is_returned_with_each_version(store: &dyn Stor
     }
 }
 
-pub(crate) async fn a_read_key_is_committed_with_its_batch(store: &dyn Store) {
+pub(crate) async fn a_read_key_is_committed_with_its_batch(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let before = store.hosted_spaces(None, 10).await.unwrap();
     let first_key = testkit::signer::key(50).did();

@@ -26,7 +26,7 @@ pub(crate) fn worker(number: u8) -> WorkerInfo {
     }
 }
 
-pub(crate) async fn heartbeat(store: &dyn Store, number: u8, leases: &[Lease]) -> Vec<Lease> {
+pub(crate) async fn heartbeat(store: &Store, number: u8, leases: &[Lease]) -> Vec<Lease> {
     let renewed = store
         .heartbeat(&worker(number), LOAD, leases, AN_HOUR)
         .await;
@@ -34,13 +34,13 @@ pub(crate) async fn heartbeat(store: &dyn Store, number: u8, leases: &[Lease]) -
 }
 
 /// Makes the worker's heartbeat and `leases` expire.
-pub(crate) async fn expire(store: &dyn Store, number: u8, leases: &[Lease]) {
+pub(crate) async fn expire(store: &Store, number: u8, leases: &[Lease]) {
     let (worker, load) = (worker(number), WorkerLoad::default());
     let renewed = store.heartbeat(&worker, load, leases, Duration::ZERO).await;
     assert_eq!(renewed.unwrap(), leases);
 }
 
-pub(crate) async fn acquire(store: &dyn Store, number: u8, shards: &[Shard]) -> Vec<Lease> {
+pub(crate) async fn acquire(store: &Store, number: u8, shards: &[Shard]) -> Vec<Lease> {
     let leases = store.acquire_leases(holder(number), shards, AN_HOUR).await;
     leases.unwrap()
 }
@@ -50,7 +50,7 @@ pub(crate) async fn wait_for_notification(listener: &mut Listener) {
     changed.await.expect("no notification arrived");
 }
 
-pub(crate) async fn workers_register_drain_expire_and_are_taken_over(store: &dyn Store) {
+pub(crate) async fn workers_register_drain_expire_and_are_taken_over(store: &Store) {
     let snapshot = async || store.cluster_snapshot().await.unwrap();
     assert!(!store.set_draining(holder(1), true).await.unwrap());
     heartbeat(store, 2, &[]).await;
@@ -89,7 +89,7 @@ pub(crate) async fn workers_register_drain_expire_and_are_taken_over(store: &dyn
     assert_eq!(last.leader.unwrap().lease, new[0]);
 }
 
-pub(crate) async fn cluster_changes_notify_but_renewals_and_commits_do_not(store: &dyn Store) {
+pub(crate) async fn cluster_changes_notify_but_renewals_and_commits_do_not(store: &Store) {
     let mut cluster = store.listen(Topic::Cluster, AN_HOUR);
     let mut barrier = store.listen(Topic::Addresses, AN_HOUR);
     // On Postgres, wait for the wake-up that follows connecting.

@@ -27,13 +27,13 @@ fn key(segment: &SegmentRow) -> SegmentKey {
     }
 }
 
-async fn spaces_to_compact(store: &dyn Store) -> Vec<ContentId> {
+async fn spaces_to_compact(store: &Store) -> Vec<ContentId> {
     let shard = store.shard_of(&space(1));
     let spaces = store.spaces_to_compact(shard, Duration::ZERO, 9).await;
     spaces.unwrap()
 }
 
-pub(crate) async fn a_dropped_body_queues_the_space_until_it_is_compacted(store: &dyn Store) {
+pub(crate) async fn a_dropped_body_queues_the_space_until_it_is_compacted(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let rows = vec![version(1), version(2), version(3)];
     let ids: Vec<_> = rows.iter().map(|row| row.id).collect();
@@ -92,7 +92,7 @@ pub(crate) async fn a_dropped_body_queues_the_space_until_it_is_compacted(store:
     assert_eq!(spaces_to_compact(store).await, []);
 }
 
-pub(crate) async fn a_new_terms_store_writer_queues_the_space_for_compaction(store: &dyn Store) {
+pub(crate) async fn a_new_terms_store_writer_queues_the_space_for_compaction(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     store
         .store_writer(&lease, &space_id, [1; 16])
@@ -117,7 +117,7 @@ pub(crate) async fn a_new_terms_store_writer_queues_the_space_for_compaction(sto
     assert!(matches!(fenced, Err(StoreError::Fenced)), "{fenced:?}");
 }
 
-pub(crate) async fn two_segments_with_the_same_counter_are_both_replaced(store: &dyn Store) {
+pub(crate) async fn two_segments_with_the_same_counter_are_both_replaced(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let recorded = segment(5, 1, &[]);
     store

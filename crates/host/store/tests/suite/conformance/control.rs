@@ -10,7 +10,7 @@ use super::subscriptions::id;
 use super::{holder, host_space, lease_for, new_space, space};
 
 /// Empties the outbox, and checks that it named exactly these spaces.
-pub(crate) async fn expect_changes(store: &dyn Store, expected: &[u32]) {
+pub(crate) async fn expect_changes(store: &Store, expected: &[u32]) {
     let changes = store.pending_changes(holder(1), None, 99).await.unwrap();
     let ids: Vec<_> = changes.iter().map(|change| change.id).collect();
     store.complete_changes(&ids).await.unwrap();
@@ -19,7 +19,7 @@ pub(crate) async fn expect_changes(store: &dyn Store, expected: &[u32]) {
     assert_eq!(spaces, expected.iter().copied().map(space).collect());
 }
 
-pub(crate) async fn changes_stay_in_their_scope_until_completed(store: &dyn Store) {
+pub(crate) async fn changes_stay_in_their_scope_until_completed(store: &Store) {
     let is_pending = async |scope| store.has_pending(scope).await.unwrap();
     let (account, subscription) = (account_of(&space(1)), Scope::Subscription(id(1)));
     let lease = attach_and_lease(store, 1, 1).await;
@@ -56,7 +56,7 @@ pub(crate) async fn changes_stay_in_their_scope_until_completed(store: &dyn Stor
     assert!(!is_pending(subscription).await);
 }
 
-pub(crate) async fn operator_changes_need_no_lease(store: &dyn Store) {
+pub(crate) async fn operator_changes_need_no_lease(store: &Store) {
     assert!(!store.delete_space(&space(1)).await.unwrap());
     assert!(store.import_space(&new_space(1), 5).await.unwrap());
     assert!(!store.import_space(&new_space(1), 5).await.unwrap());
@@ -80,7 +80,7 @@ pub(crate) async fn operator_changes_need_no_lease(store: &dyn Store) {
     ));
 }
 
-pub(crate) async fn a_flush_does_not_answer_a_later_request(store: &dyn Store) {
+pub(crate) async fn a_flush_does_not_answer_a_later_request(store: &Store) {
     assert_eq!(store.request_flush().await.unwrap(), []);
     host_space(store, 1).await;
     let first = store.request_flush().await.unwrap()[0];

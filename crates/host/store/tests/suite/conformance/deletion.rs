@@ -5,7 +5,7 @@ use store::{Store, StoreError};
 use super::model::{commit, insert_batch, stored, version};
 use super::{host_space, new_space, space};
 
-pub(crate) async fn an_unhosted_space_is_deleted_and_others_are_not(store: &dyn Store) {
+pub(crate) async fn an_unhosted_space_is_deleted_and_others_are_not(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let other = (2..).find(|number| store.shard_of(&space(*number)) == lease.shard);
     let (other, _) = host_space(store, other.unwrap()).await;

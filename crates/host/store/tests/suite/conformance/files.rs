@@ -60,14 +60,14 @@ pub(crate) fn release_batch(number: u64, files: &[FileRef]) -> Batch {
 
 /// Applies each operation to both the store and the model, and compares the results.
 struct ModeledSpace<'store> {
-    store: &'store dyn Store,
+    store: &'store Store,
     space: ContentId,
     lease: Lease,
     model: Model,
 }
 
 impl<'store> ModeledSpace<'store> {
-    async fn host(store: &'store dyn Store, number: u32) -> ModeledSpace<'store> {
+    async fn host(store: &'store Store, number: u32) -> ModeledSpace<'store> {
         let (space, lease) = host_space(store, number).await;
         ModeledSpace {
             store,
@@ -148,7 +148,7 @@ impl<'store> ModeledSpace<'store> {
     }
 }
 
-pub(crate) async fn a_file_is_stored_while_a_version_references_it(store: &dyn Store) {
+pub(crate) async fn a_file_is_stored_while_a_version_references_it(store: &Store) {
     let mut subject = ModeledSpace::host(store, 1).await;
     let one = file(1);
     subject.commit(batch_with_files(1, &[one, file(2)])).await;
@@ -210,7 +210,7 @@ pub(crate) async fn a_file_is_stored_while_a_version_references_it(store: &dyn S
     subject.check().await;
 }
 
-pub(crate) async fn files_are_withheld_until_they_are_released(store: &dyn Store) {
+pub(crate) async fn files_are_withheld_until_they_are_released(store: &Store) {
     let mut subject = ModeledSpace::host(store, 1).await;
     for number in 1..9 {
         subject.commit(withhold_batch(number)).await;
@@ -237,7 +237,7 @@ pub(crate) async fn files_are_withheld_until_they_are_released(store: &dyn Store
     subject.check().await;
 }
 
-pub(crate) async fn a_multipart_upload_is_resumable(store: &dyn Store) {
+pub(crate) async fn a_multipart_upload_is_resumable(store: &Store) {
     let mut subject = ModeledSpace::host(store, 1).await;
     let one = file(1);
     assert!(!subject.begin_upload(one, Some("early")).await);
@@ -270,7 +270,7 @@ pub(crate) async fn a_multipart_upload_is_resumable(store: &dyn Store) {
     assert!(subject.model.files.dropped().is_empty());
 }
 
-pub(crate) async fn only_one_size_of_a_file_id_is_stored(store: &dyn Store) {
+pub(crate) async fn only_one_size_of_a_file_id_is_stored(store: &Store) {
     let mut subject = ModeledSpace::host(store, 1).await;
     let (one, wrong) = (file(1), with_wrong_size(file(1)));
     subject.commit(batch_with_files(1, &[wrong])).await;
@@ -292,7 +292,7 @@ pub(crate) async fn only_one_size_of_a_file_id_is_stored(store: &dyn Store) {
     assert_eq!(subject.model.files.stored().len(), 1);
 }
 
-pub(crate) async fn a_lost_file_is_fetched_again_after_its_deletion(store: &dyn Store) {
+pub(crate) async fn a_lost_file_is_fetched_again_after_its_deletion(store: &Store) {
     let mut subject = ModeledSpace::host(store, 1).await;
     subject.commit(batch_with_files(1, &[file(1)])).await;
     subject.mark_lost(file(1)).await;
@@ -311,7 +311,7 @@ pub(crate) async fn a_lost_file_is_fetched_again_after_its_deletion(store: &dyn 
     assert_eq!(subject.begin_deleting(9).await[0].file_ref, file(2));
 }
 
-pub(crate) async fn the_most_recently_wanted_file_is_fetched_first(store: &dyn Store) {
+pub(crate) async fn the_most_recently_wanted_file_is_fetched_first(store: &Store) {
     let mut subject = ModeledSpace::host(store, 1).await;
     // Start with the greatest id, so that ordering by id would fail.
     subject.commit(batch_with_files(1, &[file(9)])).await;
@@ -327,7 +327,7 @@ pub(crate) async fn the_most_recently_wanted_file_is_fetched_first(store: &dyn S
     }
 }
 
-pub(crate) async fn the_space_with_the_oldest_dropped_file_comes_first(store: &dyn Store) {
+pub(crate) async fn the_space_with_the_oldest_dropped_file_comes_first(store: &Store) {
     let shard = store.shard_of(&space(1));
     let other = (2..).find(|number| store.shard_of(&space(*number)) == shard);
     let mut first = ModeledSpace::host(store, 1).await;
@@ -357,7 +357,7 @@ pub(crate) async fn the_space_with_the_oldest_dropped_file_comes_first(store: &d
     assert_eq!(one, [second.space]);
 }
 
-pub(crate) async fn files_are_deleted_with_their_space(store: &dyn Store) {
+pub(crate) async fn files_are_deleted_with_their_space(store: &Store) {
     let mut subject = ModeledSpace::host(store, 1).await;
     for round in 0..2 {
         subject
@@ -420,7 +420,7 @@ pub(crate) async fn files_are_deleted_with_their_space(store: &dyn Store) {
     subject.check().await;
 }
 
-pub(crate) async fn an_unknown_space_has_no_files(store: &dyn Store) {
+pub(crate) async fn an_unknown_space_has_no_files(store: &Store) {
     let (_, lease) = host_space(store, 1).await;
     let unknown = (2..).find(|number| store.shard_of(&space(*number)) == lease.shard);
     let unknown = space(unknown.unwrap());
@@ -474,7 +474,7 @@ fn random_batch(rng: &mut StdRng, model: &Model, next: &mut u64) -> Batch {
     batch
 }
 
-pub(crate) async fn random_file_operations_match_the_model(store: &dyn Store) {
+pub(crate) async fn random_file_operations_match_the_model(store: &Store) {
     for seed in 0..3 {
         let mut rng = StdRng::seed_from_u64(seed);
         let other_spaces_pending = pending_file_count(store).await;
@@ -526,12 +526,12 @@ pub(crate) async fn random_file_operations_match_the_model(store: &dyn Store) {
 }
 
 /// The number of files waiting to be fetched, across all spaces.
-async fn pending_file_count(store: &dyn Store) -> u64 {
+async fn pending_file_count(store: &Store) -> u64 {
     let all: Vec<Shard> = (0..store.shards()).map(Shard).collect();
     store.backup_lag(&all, 100).await.unwrap().files_to_fetch
 }
 
-pub(crate) async fn a_dropped_file_waits_for_its_cutoff(store: &dyn Store) {
+pub(crate) async fn a_dropped_file_waits_for_its_cutoff(store: &Store) {
     let mut subject = ModeledSpace::host(store, 1).await;
     subject.commit(batch_with_files(1, &[file(1)])).await;
     assert!(subject.finish_upload(file(1), WRITER).await);
@@ -547,7 +547,7 @@ pub(crate) async fn a_dropped_file_waits_for_its_cutoff(store: &dyn Store) {
     }
 }
 
-pub(crate) async fn spaces_with_files_to_fetch_are_paged(store: &dyn Store) {
+pub(crate) async fn spaces_with_files_to_fetch_are_paged(store: &Store) {
     let mut expected = Vec::new();
     for number in 1..=4 {
         let mut subject = ModeledSpace::host(store, number).await;

@@ -207,7 +207,7 @@ impl FilesModel {
     }
 
     /// Asserts that the store's file state for `space` matches the model.
-    pub(crate) async fn check(&self, store: &dyn Store, space: ContentId) {
+    pub(crate) async fn check(&self, store: &Store, space: ContentId) {
         self.check_wanted(store, space).await;
         self.check_stored(store, space).await;
         self.check_withheld(store, space).await;
@@ -219,7 +219,7 @@ impl FilesModel {
         assert_eq!(is_listed, !self.dropped().is_empty());
     }
 
-    async fn check_wanted(&self, store: &dyn Store, space: ContentId) {
+    async fn check_wanted(&self, store: &Store, space: ContentId) {
         let wanted = self.to_fetch();
         let opened = store.open_space(&space).await.unwrap().unwrap();
         let wants_files = !wanted.is_empty() || !self.withheld.is_empty();
@@ -250,7 +250,7 @@ impl FilesModel {
         }
     }
 
-    async fn check_stored(&self, store: &dyn Store, space: ContentId) {
+    async fn check_stored(&self, store: &Store, space: ContentId) {
         let hosted = store.hosted_spaces(None, usize::MAX).await.unwrap();
         let row = hosted.iter().find(|row| row.space == space).unwrap();
         assert_eq!(row.file_bytes, self.bytes());
@@ -275,7 +275,7 @@ impl FilesModel {
         }
     }
 
-    async fn check_withheld(&self, store: &dyn Store, space: ContentId) {
+    async fn check_withheld(&self, store: &Store, space: ContentId) {
         let mut found: Vec<ContentId> = Vec::new();
         loop {
             let page = store

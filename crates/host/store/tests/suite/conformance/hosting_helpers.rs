@@ -16,7 +16,7 @@ pub(crate) const DEFAULT_DELETE_AT: u64 = 5_000;
 
 /// Replaces or removes a subscription's carry space, creating the subscription if needed.
 pub(crate) async fn set_carry_space(
-    store: &dyn Store,
+    store: &Store,
     subscription: u32,
     carry_space: Option<&NewSpace>,
     delete_at: u64,
@@ -59,7 +59,7 @@ pub(crate) fn account_of(carry_space: &ContentId) -> Did {
 }
 
 /// Attaches a carry space to a subscription, replacing any previous one.
-pub(crate) async fn attach(store: &dyn Store, subscription: u32, carry_space: u32, delete_at: u64) {
+pub(crate) async fn attach(store: &Store, subscription: u32, carry_space: u32, delete_at: u64) {
     set_carry_space(
         store,
         subscription,
@@ -70,17 +70,13 @@ pub(crate) async fn attach(store: &dyn Store, subscription: u32, carry_space: u3
 }
 
 /// Attaches a carry space to a subscription that has none, and returns the lease on its shard.
-pub(crate) async fn attach_and_lease(
-    store: &dyn Store,
-    subscription: u32,
-    carry_space: u32,
-) -> Lease {
+pub(crate) async fn attach_and_lease(store: &Store, subscription: u32, carry_space: u32) -> Lease {
     attach(store, subscription, carry_space, DEFAULT_DELETE_AT).await;
     lease_for(store, space(carry_space)).await
 }
 
 /// Detaches a subscription's carry space.
-pub(crate) async fn detach(store: &dyn Store, subscription: u32, delete_at: u64) {
+pub(crate) async fn detach(store: &Store, subscription: u32, delete_at: u64) {
     set_carry_space(store, subscription, None, delete_at).await;
 }
 
@@ -117,7 +113,7 @@ pub(crate) fn pass_target(passed: u32) -> PassTarget {
 
 /// Applies a queued pass.
 pub(crate) async fn apply_pass(
-    store: &dyn Store,
+    store: &Store,
     lease: &Lease,
     changed: &ChangedPass,
     target: Option<PassTarget>,
@@ -129,12 +125,7 @@ pub(crate) async fn apply_pass(
 }
 
 /// Applies a pass for `target` in a carry space. A pass for the carry space itself is ignored.
-pub(crate) async fn add_pass(
-    store: &dyn Store,
-    lease: &Lease,
-    carry_space: u32,
-    target: &PassTarget,
-) {
+pub(crate) async fn add_pass(store: &Store, lease: &Lease, carry_space: u32, target: &PassTarget) {
     let number = (0..).find(|number| space(*number) == target.space.space);
     let changed = changed_pass(carry_space, number.unwrap(), 0);
     let is_valid = target.space.space != changed.carry_space;
@@ -147,7 +138,7 @@ pub(crate) async fn add_pass(
 
 /// Applies the removal of a pass from a carry space.
 pub(crate) async fn remove_pass(
-    store: &dyn Store,
+    store: &Store,
     lease: &Lease,
     carry_space: u32,
     passed: u32,
@@ -159,7 +150,7 @@ pub(crate) async fn remove_pass(
 }
 
 /// The sorted numbers of all hosted spaces.
-pub(crate) async fn hosted_numbers(store: &dyn Store) -> Vec<u32> {
+pub(crate) async fn hosted_numbers(store: &Store) -> Vec<u32> {
     let hosted = store.hosted_spaces(None, usize::MAX).await.unwrap();
     let number = |id| (0..).find(|number| space(*number) == id).unwrap();
     let mut numbers: Vec<u32> = hosted.iter().map(|row| number(row.space)).collect();

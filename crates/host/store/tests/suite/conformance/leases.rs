@@ -12,7 +12,7 @@ use super::{AN_HOUR, holder, host_space, lease_for_holder, new_space, space};
 
 const SHARD: Shard = Shard(0);
 
-async fn acquire(store: &dyn Store, holder: Holder, ttl: Duration) -> Lease {
+async fn acquire(store: &Store, holder: Holder, ttl: Duration) -> Lease {
     match store.acquire_lease(SHARD, holder, ttl).await.unwrap() {
         AcquireOutcome::Acquired(lease) => {
             assert_eq!((lease.shard, lease.holder), (SHARD, holder));
@@ -26,7 +26,7 @@ fn is_fenced<T>(result: Result<T, StoreError>) -> bool {
     matches!(result, Err(StoreError::Fenced))
 }
 
-pub(crate) async fn a_lease_is_exclusive_until_it_is_released(store: &dyn Store) {
+pub(crate) async fn a_lease_is_exclusive_until_it_is_released(store: &Store) {
     let first = acquire(store, holder(1), AN_HOUR).await;
     match store
         .acquire_lease(SHARD, holder(2), AN_HOUR)
@@ -51,7 +51,7 @@ pub(crate) async fn a_lease_is_exclusive_until_it_is_released(store: &dyn Store)
     store.renew_lease(&second, AN_HOUR).await.unwrap();
 }
 
-pub(crate) async fn an_expired_lease_can_be_acquired_by_any_holder(store: &dyn Store) {
+pub(crate) async fn an_expired_lease_can_be_acquired_by_any_holder(store: &Store) {
     let first = acquire(store, holder(1), Duration::ZERO).await;
     let second = acquire(store, holder(2), Duration::ZERO).await;
     assert_eq!(second.term, first.term + 1);
@@ -62,7 +62,7 @@ pub(crate) async fn an_expired_lease_can_be_acquired_by_any_holder(store: &dyn S
     assert_eq!(third.term, second.term + 1);
 }
 
-pub(crate) async fn an_expired_lease_can_be_renewed_until_it_is_taken_over(store: &dyn Store) {
+pub(crate) async fn an_expired_lease_can_be_renewed_until_it_is_taken_over(store: &Store) {
     let lease = acquire(store, holder(1), Duration::ZERO).await;
     store.renew_lease(&lease, AN_HOUR).await.unwrap();
     assert!(matches!(
@@ -75,7 +75,7 @@ pub(crate) async fn an_expired_lease_can_be_renewed_until_it_is_taken_over(store
 }
 
 /// Asserts that every method that writes under a lease rejects `stale`.
-async fn assert_writes_are_fenced(store: &dyn Store, stale: &Lease) {
+async fn assert_writes_are_fenced(store: &Store, stale: &Lease) {
     let (space_id, writer) = (space(1), [7; 16]);
     let mut changed = new_space(1);
     changed.read_key = Some(super::model::did(0));
@@ -129,7 +129,7 @@ async fn assert_writes_are_fenced(store: &dyn Store, stale: &Lease) {
     assert!(is_fenced(finished));
 }
 
-pub(crate) async fn writes_under_an_old_term_are_fenced(store: &dyn Store) {
+pub(crate) async fn writes_under_an_old_term_are_fenced(store: &Store) {
     let (space_id, old) = host_space(store, 1).await;
     let batch = batch_with_files(1, &[file(1)]);
     let mut model = Model::default();
@@ -168,7 +168,7 @@ pub(crate) async fn writes_under_an_old_term_are_fenced(store: &dyn Store) {
     assert_eq!(writer.id, [8; 16]);
 }
 
-pub(crate) async fn writes_under_a_released_lease_are_fenced(store: &dyn Store) {
+pub(crate) async fn writes_under_a_released_lease_are_fenced(store: &Store) {
     let (_, lease) = host_space(store, 1).await;
     store.release_lease(&lease).await.unwrap();
     assert_writes_are_fenced(store, &lease).await;

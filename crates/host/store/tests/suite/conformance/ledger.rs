@@ -27,7 +27,7 @@ fn payment(key: &str, cents: i64) -> Posting {
 
 /// Posts a payment to subscription number `number`.
 pub(crate) async fn pay(
-    store: &dyn Store,
+    store: &Store,
     number: u32,
     key: &str,
     cents: i64,
@@ -40,19 +40,19 @@ pub(crate) async fn pay(
 }
 
 /// The balance in cents. Also checks that the stored state is the fold of the stored entries.
-pub(crate) async fn balance(store: &dyn Store, number: u32, now: u64) -> i64 {
+pub(crate) async fn balance(store: &Store, number: u32, now: u64) -> i64 {
     let subscription = store.subscription(&id(number)).await.unwrap().unwrap();
     let entries = store.ledger_entries(&id(number)).await.unwrap();
     assert_eq!(subscription.ledger, LedgerState::fold(entries));
     subscription.ledger.balance().amount(now).cents()
 }
 
-async fn revision(store: &dyn Store, number: u32) -> u64 {
+async fn revision(store: &Store, number: u32) -> u64 {
     let subscription = store.subscription(&id(number)).await.unwrap();
     subscription.unwrap().revision
 }
 
-pub(crate) async fn a_posting_is_appended_once_and_creates_its_subscription(store: &dyn Store) {
+pub(crate) async fn a_posting_is_appended_once_and_creates_its_subscription(store: &Store) {
     let append = async |postings: &[Posting], now| {
         let entries = store.append_to_ledger(&id(1), TERMS, postings, now).await;
         Vec::from_iter(entries.unwrap().iter().map(|entry| entry.event.kind()))
@@ -73,7 +73,7 @@ pub(crate) async fn a_posting_is_appended_once_and_creates_its_subscription(stor
     assert_eq!(balance(store, 2, NOW).await, 7);
 }
 
-pub(crate) async fn concurrent_duplicates_are_credited_once(store: &dyn Store) {
+pub(crate) async fn concurrent_duplicates_are_credited_once(store: &Store) {
     let keys = ["a", "b", "c"].iter().cycle().take(18);
     let appended = join_all(keys.map(|key| pay(store, 1, key, 100, NOW))).await;
     let entries = appended.into_iter().flat_map(Result::unwrap);
@@ -81,7 +81,7 @@ pub(crate) async fn concurrent_duplicates_are_credited_once(store: &dyn Store) {
     assert_eq!(balance(store, 1, NOW).await, 300);
 }
 
-pub(crate) async fn a_payment_survives_a_concurrent_sweep(store: &dyn Store) {
+pub(crate) async fn a_payment_survives_a_concurrent_sweep(store: &Store) {
     for number in 1..=20 {
         let unpaid = at_revision(number, NOW + 5);
         write(store, &unpaid, None, None).await.unwrap();
@@ -100,7 +100,7 @@ pub(crate) async fn a_payment_survives_a_concurrent_sweep(store: &dyn Store) {
     assert_eq!(store.subscription_backups_to_delete(1).await.unwrap(), []);
 }
 
-pub(crate) async fn a_debt_and_its_payments_outlive_the_subscription(store: &dyn Store) {
+pub(crate) async fn a_debt_and_its_payments_outlive_the_subscription(store: &Store) {
     pay(store, 1, "a", 20, NOW).await.unwrap();
     let (later, revision) = (NOW + 100 * DAY, revision(store, 1).await);
     let deleted = store.delete_subscription(&id(1), revision, 0).await;
@@ -111,7 +111,7 @@ pub(crate) async fn a_debt_and_its_payments_outlive_the_subscription(store: &dyn
     assert_eq!(balance(store, 1, later).await, 40);
 }
 
-pub(crate) async fn merging_inserts_missing_entries_at_their_own_times(store: &dyn Store) {
+pub(crate) async fn merging_inserts_missing_entries_at_their_own_times(store: &Store) {
     let mut backup = pay(store, 1, "a", 100, NOW).await.unwrap();
     backup.extend(pay(store, 1, "b", 50, NOW + DAY).await.unwrap());
     pay(store, 2, "b", 50, NOW + 5 * DAY).await.unwrap();
@@ -126,7 +126,7 @@ pub(crate) async fn merging_inserts_missing_entries_at_their_own_times(store: &d
     assert_eq!(pending.len(), 2, "only its own terms and payment");
 }
 
-pub(crate) async fn entries_are_pending_until_they_are_backed_up(store: &dyn Store) {
+pub(crate) async fn entries_are_pending_until_they_are_backed_up(store: &Store) {
     for number in 0..3 {
         pay(store, number, "a", 100, NOW).await.unwrap();
     }
@@ -147,7 +147,7 @@ pub(crate) async fn entries_are_pending_until_they_are_backed_up(store: &dyn Sto
     assert_eq!(pending.len(), 2);
 }
 
-pub(crate) async fn totals_and_the_sweep_follow_balances(store: &dyn Store) {
+pub(crate) async fn totals_and_the_sweep_follow_balances(store: &Store) {
     // An account whose grace ends on day 30, and a space whose grace ends on day 50.
     pay(store, 0, "a", 20, NOW).await.unwrap();
     pay(store, 1, "a", 40, NOW).await.unwrap();
@@ -185,7 +185,7 @@ pub(crate) async fn totals_and_the_sweep_follow_balances(store: &dyn Store) {
     assert_eq!(totals(&policy, NOW + 50 * DAY).await, [1, 0, 1]);
 }
 
-pub(crate) async fn the_billing_heartbeat_is_replaced(store: &dyn Store) {
+pub(crate) async fn the_billing_heartbeat_is_replaced(store: &Store) {
     assert_eq!(store.billing_heartbeat().await.unwrap(), None);
     for at in [NOW, NOW + DAY, NOW] {
         store.set_billing_heartbeat(at).await.unwrap();

@@ -2,13 +2,11 @@
 
 use minca_hosting::billing::{Entry, Event, LedgerState, Money};
 use minca_hosting::subscription::SubscriptionId;
-use store::HostingStore;
+use store::Store;
 
 use super::space;
 
-pub(crate) async fn ledgers_without_a_subscription_are_listed_with_their_state(
-    store: &dyn HostingStore,
-) {
+pub(crate) async fn ledgers_without_a_subscription_are_listed_with_their_state(store: &Store) {
     let mut ids = [1, 2, 3].map(|number| SubscriptionId::Space(space(number)));
     ids.sort_by_key(ToString::to_string);
     let entries = vec![Entry {

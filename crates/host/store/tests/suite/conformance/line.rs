@@ -34,18 +34,18 @@ pub(crate) fn line(stage: Stage) -> Line {
     }
 }
 
-pub(crate) async fn status(store: &dyn Store, number: u32, first_day: u64) -> LineStatus {
+pub(crate) async fn status(store: &Store, number: u32, first_day: u64) -> LineStatus {
     let statuses = store.line_statuses(&[space(number)], first_day).await;
     statuses.unwrap()[0]
 }
 
 /// Records `users` of space `number` at `now`, with a limit of three.
-async fn record(store: &dyn Store, number: u32, action: UserAction, users: &[u8], now: u64) {
+async fn record(store: &Store, number: u32, action: UserAction, users: &[u8], now: u64) {
     let events = events(number, action, users);
     store.record_users(&events, 3, now).await.unwrap();
 }
 
-pub(crate) async fn users_are_distinct_bounded_and_expire(store: &dyn Store) {
+pub(crate) async fn users_are_distinct_bounded_and_expire(store: &Store) {
     let counts = async |first_day| {
         let activity = status(store, 1, first_day).await.activity;
         (activity.writers, activity.readers)
@@ -66,7 +66,7 @@ pub(crate) async fn users_are_distinct_bounded_and_expire(store: &dyn Store) {
     assert_eq!(status(store, 2, 0).await.activity, Activity::default());
 }
 
-pub(crate) async fn history_is_ignored_only_during_the_first_catch_up(store: &dyn Store) {
+pub(crate) async fn history_is_ignored_only_during_the_first_catch_up(store: &Store) {
     let before = store.database_clock().await.unwrap();
     host_space(store, 1).await;
     record(store, 1, WriteHistory, &[1], before + CATCH_UP_SECONDS - 5).await;
@@ -77,7 +77,7 @@ pub(crate) async fn history_is_ignored_only_during_the_first_catch_up(store: &dy
     assert_eq!(status(store, 1, 0).await.activity.writers, 1);
 }
 
-pub(crate) async fn lines_round_trip_and_are_listed_with_shared_spaces(store: &dyn Store) {
+pub(crate) async fn lines_round_trip_and_are_listed_with_shared_spaces(store: &Store) {
     let lease = attach_and_lease(store, 1, 9).await;
     add_pass(store, &lease, 9, &pass_target(1)).await;
     let activity = status(store, 1, 0).await.activity;
@@ -122,7 +122,7 @@ pub(crate) async fn lines_round_trip_and_are_listed_with_shared_spaces(store: &d
     assert_eq!(store.lines_for(&space(9)).await.unwrap(), []);
 }
 
-pub(crate) async fn a_restore_discards_lines(store: &dyn Store) {
+pub(crate) async fn a_restore_discards_lines(store: &Store) {
     let stopped = line(Stage::Stopped);
     store.write_line(&space(2), Some(&stopped)).await.unwrap();
     store.reset_reviews().await.unwrap();

@@ -29,7 +29,7 @@ pub(crate) fn mail(topic: &str, blob: &str, source: i64) -> NewMail {
 }
 
 pub(crate) async fn put(
-    store: &dyn Store,
+    store: &Store,
     topic: &str,
     blob: &str,
     source: i64,
@@ -38,16 +38,16 @@ pub(crate) async fn put(
     store.store_mail(&mail, CAPACITY, NOW).await.unwrap()
 }
 
-pub(crate) async fn blobs(store: &dyn Store, topic: &str, now: u64) -> Vec<String> {
+pub(crate) async fn blobs(store: &Store, topic: &str, now: u64) -> Vec<String> {
     let items = store.fetch_mail(topic, 0, 100, now).await.unwrap();
     items.into_iter().map(|item| item.blob).collect()
 }
 
-pub(crate) async fn bytes(store: &dyn Store) -> u64 {
+pub(crate) async fn bytes(store: &Store) -> u64 {
     store.mailbox_usage().await.unwrap().bytes
 }
 
-pub(crate) async fn mail_is_stored_once_paged_purged_and_expired(store: &dyn Store) {
+pub(crate) async fn mail_is_stored_once_paged_purged_and_expired(store: &Store) {
     for (topic, blob) in [
         ("b", "1"),
         ("a", "2"),
@@ -82,7 +82,7 @@ pub(crate) async fn mail_is_stored_once_paged_purged_and_expired(store: &dyn Sto
     assert_eq!(bytes(store).await, 513);
 }
 
-pub(crate) async fn mail_quotas_hold_under_concurrent_drops(store: &dyn Store) {
+pub(crate) async fn mail_quotas_hold_under_concurrent_drops(store: &Store) {
     // Each batch is small enough not to exceed the pool's timeout.
     let flood = async |count: i64, make: &dyn Fn(i64) -> NewMail| {
         let mut results = Vec::new();
@@ -111,7 +111,7 @@ pub(crate) async fn mail_quotas_hold_under_concurrent_drops(store: &dyn Store) {
     assert_eq!(all, (free / 12_512, Refusal::MailboxFull));
 }
 
-pub(crate) async fn the_mail_feed_has_stored_and_recently_published_blobs(store: &dyn Store) {
+pub(crate) async fn the_mail_feed_has_stored_and_recently_published_blobs(store: &Store) {
     let publish = async |blob: &str| store.publish_mail(&mail("a", blob, 2).post, NOW).await;
     put(store, "a", "stored", 1).await.unwrap();
     publish("published").await.unwrap();
@@ -128,7 +128,7 @@ pub(crate) async fn the_mail_feed_has_stored_and_recently_published_blobs(store:
     assert_eq!(bytes(store).await, 518);
 }
 
-pub(crate) async fn only_the_newest_published_blobs_are_kept(store: &dyn Store) {
+pub(crate) async fn only_the_newest_published_blobs_are_kept(store: &Store) {
     put(store, "a", "stored", 1).await.unwrap();
     for number in 0..1026 {
         let post = mail("a", &number.to_string(), 2).post;
@@ -151,7 +151,7 @@ pub(crate) fn link(number: u64) -> HostedLink {
 
 /// Commits version `seq` of a link's record to carry space 1, and returns its queue entry.
 pub(crate) async fn commit_link(
-    store: &dyn Store,
+    store: &Store,
     lease: &Lease,
     number: u64,
     seq: u64,
@@ -169,7 +169,7 @@ pub(crate) async fn commit_link(
 }
 
 pub(crate) async fn apply_link(
-    store: &dyn Store,
+    store: &Store,
     lease: &Lease,
     changed: &ChangedPass,
     link: Option<HostedLink>,
@@ -178,9 +178,7 @@ pub(crate) async fn apply_link(
     store.apply_links(lease, &space(1), &links, NOW).await
 }
 
-pub(crate) async fn expired_links_make_room_and_unchanged_ones_are_not_rewritten(
-    store: &dyn Store,
-) {
+pub(crate) async fn expired_links_make_room_and_unchanged_ones_are_not_rewritten(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     let changed = commit_link(store, &lease, 0, 0).await;
     let entry = |link: HostedLink| {
@@ -215,7 +213,7 @@ pub(crate) async fn expired_links_make_room_and_unchanged_ones_are_not_rewritten
     assert_eq!(blobs(store, "0", NOW + TTL).await, ["rewritten"]);
 }
 
-pub(crate) async fn the_newest_links_of_a_hosted_carry_space_are_served(store: &dyn Store) {
+pub(crate) async fn the_newest_links_of_a_hosted_carry_space_are_served(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     let is_served = async |number: u64| !blobs(store, &number.to_string(), NOW).await.is_empty();
     for number in 0..=64 {

@@ -14,7 +14,7 @@ use super::{AN_HOUR, holder, space};
 
 const NOW: u64 = 1_800_000_000;
 
-pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &dyn Store) {
+pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &Store) {
     let acquire = async || {
         let leases = store
             .acquire_leases(holder(1), &[Shard::LEADER], AN_HOUR)
@@ -65,7 +65,7 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &dyn Store) {
     }
 }
 
-pub(crate) async fn pending_passes_delay_deletions_for_an_hour(store: &dyn Store) {
+pub(crate) async fn pending_passes_delay_deletions_for_an_hour(store: &Store) {
     let are_known = async |now| are_references_known(store, now).await.unwrap();
     let lease = attach_and_lease(store, 1, 2).await;
     for (number, now) in [(7, NOW), (8, NOW + 10_000)] {
@@ -85,7 +85,7 @@ pub(crate) async fn pending_passes_delay_deletions_for_an_hour(store: &dyn Store
     }
 }
 
-pub(crate) async fn a_rate_limit_is_atomic_refills_and_expires(store: &dyn Store) {
+pub(crate) async fn a_rate_limit_is_atomic_refills_and_expires(store: &Store) {
     let charge = async |key, now| {
         store
             .charge_rate_limit(&[key; 32], RateLimit::per_hour(3), now)

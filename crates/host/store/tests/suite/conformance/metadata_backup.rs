@@ -6,7 +6,7 @@ use store::{BackedUpSpace, Lease, PendingMetadata, Store, StoreError};
 use super::model::did;
 use super::{holder, host_space, lease_for, lease_for_holder, new_space, space};
 
-async fn pending_backups(store: &dyn Store, lease: &Lease) -> Vec<PendingMetadata> {
+async fn pending_backups(store: &Store, lease: &Lease) -> Vec<PendingMetadata> {
     let all = store
         .pending_metadata_backups(lease.shard, 10)
         .await
@@ -22,7 +22,7 @@ async fn pending_backups(store: &dyn Store, lease: &Lease) -> Vec<PendingMetadat
 }
 
 /// The id, revision and `is_referenced` flag of each pending backup.
-async fn pending_summary(store: &dyn Store, lease: &Lease) -> Vec<(ContentId, u64, bool)> {
+async fn pending_summary(store: &Store, lease: &Lease) -> Vec<(ContentId, u64, bool)> {
     let found = pending_backups(store, lease).await.into_iter();
     let summary = found.map(|pending| {
         (
@@ -34,7 +34,7 @@ async fn pending_summary(store: &dyn Store, lease: &Lease) -> Vec<(ContentId, u6
     summary.collect()
 }
 
-pub(crate) async fn every_row_change_requires_a_metadata_backup(store: &dyn Store) {
+pub(crate) async fn every_row_change_requires_a_metadata_backup(store: &Store) {
     let lease = lease_for(store, space(1)).await;
     assert_eq!(pending_backups(store, &lease).await, []);
     let mut new = new_space(1);
@@ -95,7 +95,7 @@ pub(crate) async fn every_row_change_requires_a_metadata_backup(store: &dyn Stor
     assert!(matches!(fenced, Err(StoreError::Fenced)), "{fenced:?}");
 }
 
-pub(crate) async fn restored_metadata_needs_no_new_backup(store: &dyn Store) {
+pub(crate) async fn restored_metadata_needs_no_new_backup(store: &Store) {
     let lease = lease_for(store, space(1)).await;
     let backed_up = BackedUpSpace {
         space: new_space(1),

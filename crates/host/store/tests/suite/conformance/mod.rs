@@ -217,12 +217,12 @@ pub(crate) fn holder(number: u8) -> Holder {
 }
 
 /// Acquires the lease on the shard of `space` for an hour.
-pub(crate) async fn lease_for(store: &dyn Store, space: ContentId) -> Lease {
+pub(crate) async fn lease_for(store: &Store, space: ContentId) -> Lease {
     lease_for_holder(store, space, holder(1)).await
 }
 
 /// Like [`lease_for`], for a given holder.
-pub(crate) async fn lease_for_holder(store: &dyn Store, space: ContentId, holder: Holder) -> Lease {
+pub(crate) async fn lease_for_holder(store: &Store, space: ContentId, holder: Holder) -> Lease {
     let outcome = store
         .acquire_lease(store.shard_of(&space), holder, AN_HOUR)
         .await
@@ -248,7 +248,7 @@ pub(crate) fn new_space(number: u32) -> NewSpace {
 }
 
 /// Hosts test space number `number`, and returns its id and the lease on its shard.
-pub(crate) async fn host_space(store: &dyn Store, number: u32) -> (ContentId, Lease) {
+pub(crate) async fn host_space(store: &Store, number: u32) -> (ContentId, Lease) {
     let lease = lease_for(store, space(number)).await;
     store.host_space(&lease, &new_space(number)).await.unwrap();
     (space(number), lease)

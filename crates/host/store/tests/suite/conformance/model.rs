@@ -187,7 +187,7 @@ impl Model {
     }
 
     /// Asserts that the store's state for `space` matches the model.
-    pub(crate) async fn check(&self, store: &dyn Store, space: ContentId) {
+    pub(crate) async fn check(&self, store: &Store, space: ContentId) {
         self.check_counters(store, space).await;
         self.check_sums(store, space).await;
         self.check_waiting(store, space).await;
@@ -201,14 +201,14 @@ impl Model {
         self.files.check(store, space).await;
     }
 
-    async fn check_counters(&self, store: &dyn Store, space: ContentId) {
+    async fn check_counters(&self, store: &Store, space: ContentId) {
         let hosted = store.hosted_spaces(None, usize::MAX).await.unwrap();
         let row = hosted.iter().find(|row| row.space == space).unwrap();
         assert_eq!(row.bytes, self.bytes());
         assert_eq!(row.versions, self.versions.len() as u64);
     }
 
-    async fn check_waiting(&self, store: &dyn Store, space: ContentId) {
+    async fn check_waiting(&self, store: &Store, space: ContentId) {
         let rows = store.open_space(&space).await.unwrap().unwrap().waiting;
         let wanted = RowQuery {
             waiting: rows.iter().map(|row| row.id).collect(),
@@ -221,7 +221,7 @@ impl Model {
         assert_eq!(found.collect::<BTreeMap<_, _>>(), self.waiting);
     }
 
-    async fn check_sums(&self, store: &dyn Store, space: ContentId) {
+    async fn check_sums(&self, store: &Store, space: ContentId) {
         let opened = store.open_space(&space).await.unwrap().unwrap();
         let found: BTreeMap<String, Sums> = opened.sums.iter().cloned().collect();
         assert_eq!(found.len(), opened.sums.len());
@@ -239,13 +239,7 @@ impl Model {
     }
 
     /// Checks the items of each run's span, and of the whole collection.
-    async fn check_items(
-        &self,
-        store: &dyn Store,
-        space: ContentId,
-        collection: &str,
-        depth: Depth,
-    ) {
+    async fn check_items(&self, store: &Store, space: ContentId, collection: &str, depth: Depth) {
         let runs = collection_runs(store, space, collection).await;
         let firsts: Vec<Item> = runs.iter().skip(1).map(|run| run.first).collect();
         let froms = std::iter::once(None).chain(firsts.iter().copied().map(Some));
@@ -264,13 +258,7 @@ impl Model {
         }
     }
 
-    async fn check_runs(
-        &self,
-        store: &dyn Store,
-        space: ContentId,
-        collection: &str,
-        depth: Depth,
-    ) {
+    async fn check_runs(&self, store: &Store, space: ContentId, collection: &str, depth: Depth) {
         let runs = store
             .runs(&space, &[collection.to_owned()], depth)
             .await
@@ -289,7 +277,7 @@ impl Model {
         }
     }
 
-    async fn check_versions(&self, store: &dyn Store, space: ContentId) {
+    async fn check_versions(&self, store: &Store, space: ContentId) {
         let ids: Vec<ContentId> = self.versions.keys().copied().collect();
         let wanted = RowQuery {
             versions: ids.clone(),
@@ -318,11 +306,7 @@ impl Model {
 }
 
 /// A collection's runs.
-pub(crate) async fn collection_runs(
-    store: &dyn Store,
-    space: ContentId,
-    collection: &str,
-) -> Vec<Run> {
+pub(crate) async fn collection_runs(store: &Store, space: ContentId, collection: &str) -> Vec<Run> {
     let collections = [collection.to_owned()];
     let mut runs = store.runs(&space, &collections, Depth::Full).await.unwrap();
     assert_eq!(runs.len(), 1);
@@ -330,12 +314,7 @@ pub(crate) async fn collection_runs(
 }
 
 /// Commits one batch and asserts that it is accepted.
-pub(crate) async fn commit(
-    store: &dyn Store,
-    lease: &store::Lease,
-    space: ContentId,
-    batch: Batch,
-) {
+pub(crate) async fn commit(store: &Store, lease: &store::Lease, space: ContentId, batch: Batch) {
     let results = store
         .commit(
             &[*lease],

@@ -10,11 +10,11 @@ use super::hosting_helpers::{
 use super::model::{commit, insert_batch, stub, version};
 use super::{holder, host_space, lease_for, lease_for_holder, space};
 
-async fn queued_passes(store: &dyn Store, lease: &Lease) -> Vec<store::ChangedPass> {
+async fn queued_passes(store: &Store, lease: &Lease) -> Vec<store::ChangedPass> {
     store.changed_passes(lease.shard, 9).await.unwrap()
 }
 
-pub(crate) async fn a_commit_queues_passes_only_in_attached_carry_spaces(store: &dyn Store) {
+pub(crate) async fn a_commit_queues_passes_only_in_attached_carry_spaces(store: &Store) {
     let (other, lease) = host_space(store, 1).await;
     commit(store, &lease, other, insert_batch(vec![pass_version(7, 1)])).await;
     assert_eq!(
@@ -61,7 +61,7 @@ pub(crate) async fn a_commit_queues_passes_only_in_attached_carry_spaces(store: 
     assert!(store.are_references_current().await.unwrap());
 }
 
-pub(crate) async fn a_pass_is_queued_again_when_its_body_arrives(store: &dyn Store) {
+pub(crate) async fn a_pass_is_queued_again_when_its_body_arrives(store: &Store) {
     let lease = attach_and_lease(store, 1, 2).await;
     let stub_pass = VersionRow {
         body: None,
@@ -94,7 +94,7 @@ pub(crate) async fn a_pass_is_queued_again_when_its_body_arrives(store: &dyn Sto
     assert_eq!(queued_passes(store, &lease).await, []);
 }
 
-pub(crate) async fn passes_are_queued_again_when_access_changes(store: &dyn Store) {
+pub(crate) async fn passes_are_queued_again_when_access_changes(store: &Store) {
     let (carry_space, lease) = host_space(store, 2).await;
     // The queue is ordered by timestamp, not by insertion.
     let passes = [3, 1, 2].map(|number| pass_version(number + 6, number.into()));
@@ -136,9 +136,7 @@ pub(crate) async fn passes_are_queued_again_when_access_changes(store: &dyn Stor
     assert_eq!(queued_passes(store, &lease).await, []);
 }
 
-pub(crate) async fn applying_a_pass_requires_a_current_lease_and_an_attached_space(
-    store: &dyn Store,
-) {
+pub(crate) async fn applying_a_pass_requires_a_current_lease_and_an_attached_space(store: &Store) {
     let lease = lease_for(store, space(2)).await;
     let write = async |lease: &Lease| {
         let changed = changed_pass(2, 7, 1);

@@ -31,7 +31,7 @@ fn system_version(number: u64) -> VersionRow {
 
 /// Sets up a carry space that holds versions of all kinds and was the target of a pass that has
 /// since been removed.
-async fn prunable_carry_space(store: &dyn Store, retain_until: u64) -> (Lease, Model) {
+async fn prunable_carry_space(store: &Store, retain_until: u64) -> (Lease, Model) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
     add_pass(store, &lease, 2, &pass_target(1)).await;
@@ -65,7 +65,7 @@ async fn prunable_carry_space(store: &dyn Store, retain_until: u64) -> (Lease, M
     (lease, model)
 }
 
-pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(store: &dyn Store) {
+pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(store: &Store) {
     let (lease, mut model) = prunable_carry_space(store, 300).await;
     let space_id = space(1);
     let system_bytes: u64 = (10_000..10_003)
@@ -165,7 +165,7 @@ pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(st
     assert_eq!(to_compact().await, []);
 }
 
-pub(crate) async fn pruning_stops_when_the_space_is_referenced_again(store: &dyn Store) {
+pub(crate) async fn pruning_stops_when_the_space_is_referenced_again(store: &Store) {
     let (lease, model) = prunable_carry_space(store, 300).await;
     let space_id = space(1);
     let all = model.versions.len() as u64;
@@ -190,7 +190,7 @@ pub(crate) async fn pruning_stops_when_the_space_is_referenced_again(store: &dyn
 }
 
 pub(crate) async fn data_referenced_by_a_suspended_account_or_the_operator_is_not_pruned(
-    store: &dyn Store,
+    store: &Store,
 ) {
     let (lease, _) = prunable_carry_space(store, 300).await;
     let space_id = space(1);

@@ -12,7 +12,7 @@ use super::model::{commit, insert_batch, version};
 use super::subscriptions::id;
 use super::{new_space, space};
 
-async fn usage(store: &dyn Store, carry_space: u32) -> Usage {
+async fn usage(store: &Store, carry_space: u32) -> Usage {
     store.usage(&space(carry_space)).await.unwrap()
 }
 
@@ -23,7 +23,7 @@ fn passed(number: u32, bytes: u64) -> RequestedSpace {
     }
 }
 
-pub(crate) async fn usage_lists_stored_bytes_in_pass_order(store: &dyn Store) {
+pub(crate) async fn usage_lists_stored_bytes_in_pass_order(store: &Store) {
     assert_eq!(usage(store, 1).await, Usage::default());
     let lease = attach_and_lease(store, 1, 1).await;
     for number in [9, 7, 8] {
@@ -57,7 +57,7 @@ pub(crate) async fn usage_lists_stored_bytes_in_pass_order(store: &dyn Store) {
     assert_eq!(usage(store, 1).await, expected);
 }
 
-pub(crate) async fn the_time_of_reaching_the_quota_is_kept_until_usage_drops(store: &dyn Store) {
+pub(crate) async fn the_time_of_reaching_the_quota_is_kept_until_usage_drops(store: &Store) {
     let track = async |is_full, now| {
         store
             .track_quota_reached(&space(1), is_full, now)
@@ -73,7 +73,7 @@ pub(crate) async fn the_time_of_reaching_the_quota_is_kept_until_usage_drops(sto
 }
 
 pub(crate) async fn files_are_paused_while_no_referencing_subscription_is_under_quota(
-    store: &dyn Store,
+    store: &Store,
 ) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
@@ -124,9 +124,7 @@ pub(crate) async fn files_are_paused_while_no_referencing_subscription_is_under_
     );
 }
 
-pub(crate) async fn remaining_quota_is_the_maximum_over_referencing_subscriptions(
-    store: &dyn Store,
-) {
+pub(crate) async fn remaining_quota_is_the_maximum_over_referencing_subscriptions(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
     for carry_space in [1, 2] {
@@ -159,7 +157,7 @@ pub(crate) async fn remaining_quota_is_the_maximum_over_referencing_subscription
 }
 
 /// Sets a subscription's quota override.
-async fn set_quota(store: &dyn Store, subscription: u32, quota: Option<u64>) {
+async fn set_quota(store: &Store, subscription: u32, quota: Option<u64>) {
     let existing = store.subscription(&id(subscription)).await.unwrap();
     let existing = existing.unwrap();
     let revision = existing.revision;
@@ -172,7 +170,7 @@ async fn set_quota(store: &dyn Store, subscription: u32, quota: Option<u64>) {
     store.write_subscription(&change).await.unwrap();
 }
 
-pub(crate) async fn waiting_spaces_are_hosted_when_quota_allows_and_stay_hosted(store: &dyn Store) {
+pub(crate) async fn waiting_spaces_are_hosted_when_quota_allows_and_stay_hosted(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     for number in [6, 7, 8] {
         let is_waiting = number != 8;

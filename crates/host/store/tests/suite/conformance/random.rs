@@ -66,7 +66,7 @@ fn random_batch(rng: &mut StdRng, model: &Model, next: &mut u64) -> Batch {
     batch
 }
 
-pub(crate) async fn random_batches_match_the_model(store: &dyn Store) {
+pub(crate) async fn random_batches_match_the_model(store: &Store) {
     for seed in 0..3 {
         let mut rng = StdRng::seed_from_u64(seed);
         let numbers = [seed as u32 * 2, seed as u32 * 2 + 1];
@@ -104,7 +104,7 @@ pub(crate) async fn random_batches_match_the_model(store: &dyn Store) {
     }
 }
 
-pub(crate) async fn runs_are_split_when_they_grow_at_the_end_front_or_middle(store: &dyn Store) {
+pub(crate) async fn runs_are_split_when_they_grow_at_the_end_front_or_middle(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let mut model = Model::default();
     let at = |number: u64, timestamp: u64| VersionRow {
@@ -150,7 +150,7 @@ pub(crate) async fn runs_are_split_when_they_grow_at_the_end_front_or_middle(sto
     assert_eq!(counts, [run / 2, run / 2 + 1]);
 }
 
-pub(crate) async fn readers_never_see_a_partial_commit(store: &dyn Store) {
+pub(crate) async fn readers_never_see_a_partial_commit(store: &Store) {
     const ROUNDS: u64 = 60;
     const VERSIONS_PER_ROUND: u64 = 40;
     let (space_id, lease) = host_space(store, 1).await;
@@ -200,7 +200,7 @@ pub(crate) async fn readers_never_see_a_partial_commit(store: &dyn Store) {
     tokio::join!(writer, reader);
 }
 
-pub(crate) async fn a_cancelled_commit_is_atomic(store: &dyn Store) {
+pub(crate) async fn a_cancelled_commit_is_atomic(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let mut model = Model::default();
     let (mut committed, mut aborted) = (0, 0);

@@ -9,7 +9,7 @@ use store::Store;
 use super::model::{collection_runs, commit, head, insert_batch, stored, stub, version};
 use super::{host_space, space};
 
-pub(crate) async fn missing_data_reads_as_empty(store: &dyn Store) {
+pub(crate) async fn missing_data_reads_as_empty(store: &Store) {
     let (space_id, _) = host_space(store, 1).await;
     let wanted = RowQuery {
         versions: vec![version(1).id],
@@ -47,7 +47,7 @@ pub(crate) async fn missing_data_reads_as_empty(store: &dyn Store) {
     }
 }
 
-pub(crate) async fn reading_a_record_also_returns_its_current_version(store: &dyn Store) {
+pub(crate) async fn reading_a_record_also_returns_its_current_version(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let mut edit = version(2);
     edit.key = "quote\" and ü".to_owned();
@@ -88,7 +88,7 @@ pub(crate) async fn reading_a_record_also_returns_its_current_version(store: &dy
     assert!(!found.versions[&first.id].whole);
 }
 
-pub(crate) async fn only_whole_versions_return_bodies(store: &dyn Store) {
+pub(crate) async fn only_whole_versions_return_bodies(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     commit(
         store,
@@ -107,7 +107,7 @@ pub(crate) async fn only_whole_versions_return_bodies(store: &dyn Store) {
     assert!(found.versions.is_empty() && found.records.is_empty());
 }
 
-pub(crate) async fn versions_are_returned_in_request_order_up_to_a_byte_limit(store: &dyn Store) {
+pub(crate) async fn versions_are_returned_in_request_order_up_to_a_byte_limit(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let rows: Vec<VersionRow> = (0..300).map(version).collect();
     commit(store, &lease, space_id, insert_batch(rows.clone())).await;
@@ -144,7 +144,7 @@ pub(crate) async fn versions_are_returned_in_request_order_up_to_a_byte_limit(st
     }
 }
 
-pub(crate) async fn items_are_returned_per_span_in_sync_order(store: &dyn Store) {
+pub(crate) async fn items_are_returned_per_span_in_sync_order(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let mut rows: Vec<VersionRow> = (0..500).map(version).collect();
     for row in &mut rows {
@@ -198,7 +198,7 @@ pub(crate) async fn items_are_returned_per_span_in_sync_order(store: &dyn Store)
     );
 }
 
-pub(crate) async fn runs_are_returned_per_collection_in_request_order(store: &dyn Store) {
+pub(crate) async fn runs_are_returned_per_collection_in_request_order(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let in_collection = |collection: &str, number| VersionRow {
         collection: collection.to_owned(),
@@ -226,7 +226,7 @@ pub(crate) async fn runs_are_returned_per_collection_in_request_order(store: &dy
     );
 }
 
-pub(crate) async fn opening_a_space_returns_its_access_versions_whole(store: &dyn Store) {
+pub(crate) async fn opening_a_space_returns_its_access_versions_whole(store: &Store) {
     // 02 §6.4.
     let access = [
         "sys.role",
@@ -274,7 +274,7 @@ pub(crate) async fn opening_a_space_returns_its_access_versions_whole(store: &dy
     assert_eq!(found, expected);
 }
 
-pub(crate) async fn a_read_of_many_spaces_keeps_their_rows_apart(store: &dyn Store) {
+pub(crate) async fn a_read_of_many_spaces_keeps_their_rows_apart(store: &Store) {
     // The same record key has a different version in each space.
     let row = |number| VersionRow {
         key: "shared".to_owned(),

@@ -26,7 +26,7 @@ pub(crate) fn recipient(number: u8) -> RecipientRow {
     }
 }
 
-pub(crate) async fn concurrent_recipients_respect_the_limits(store: &dyn Store) {
+pub(crate) async fn concurrent_recipients_respect_the_limits(store: &Store) {
     let add = async |row: RecipientRow| store.add_recipient(&row, LIMITS).await.unwrap();
     for (numbers, source, expected) in [(1..9, "first", 2), (11..19, "second", 1)] {
         let rows = numbers.map(|number| RecipientRow {
@@ -59,7 +59,7 @@ pub(crate) async fn concurrent_recipients_respect_the_limits(store: &dyn Store) 
     assert_eq!(add(same_address).await, Enrollment::Listed(page[0].row.id));
 }
 
-pub(crate) async fn a_recipient_is_claimed_updated_restored_and_removed(store: &dyn Store) {
+pub(crate) async fn a_recipient_is_claimed_updated_restored_and_removed(store: &Store) {
     let row = recipient(1);
     let id = &row.id;
     let read = async || {
@@ -104,7 +104,7 @@ pub(crate) async fn a_recipient_is_claimed_updated_restored_and_removed(store: &
     assert_eq!(read().await, None);
 }
 
-pub(crate) async fn a_recipient_is_listed_with_its_accounts_quota_notice(store: &dyn Store) {
+pub(crate) async fn a_recipient_is_listed_with_its_accounts_quota_notice(store: &Store) {
     attach(store, 1, 1, 0).await;
     store.restore_recipient(&recipient(1)).await.unwrap();
     let listed = async || store.recipients(None, 9).await.unwrap()[0].notice_until;

@@ -33,7 +33,7 @@ fn subscription_backup(number: u32, carry_space: u32) -> (Subscription, Option<N
     (subscription, Some(carry_space))
 }
 
-pub(crate) async fn restored_spaces_stay_hosted_until_all_references_are_known(store: &dyn Store) {
+pub(crate) async fn restored_spaces_stay_hosted_until_all_references_are_known(store: &Store) {
     let lease = lease_for(store, space(1)).await;
     let all = [1, 6, 7, 8].map(backed_up_space);
     assert_eq!(
@@ -81,9 +81,7 @@ pub(crate) async fn restored_spaces_stay_hosted_until_all_references_are_known(s
     assert_eq!(orphaned.len(), 2);
 }
 
-pub(crate) async fn nothing_is_orphaned_while_a_suspended_account_may_reference_it(
-    store: &dyn Store,
-) {
+pub(crate) async fn nothing_is_orphaned_while_a_suspended_account_may_reference_it(store: &Store) {
     let lease = lease_for(store, space(1)).await;
     store
         .schedule_restores(&lease, &[1, 7].map(backed_up_space), false)
@@ -104,9 +102,7 @@ pub(crate) async fn nothing_is_orphaned_while_a_suspended_account_may_reference_
     assert_eq!(store.orphan_unclaimed_spaces(9, 9).await.unwrap(), 1);
 }
 
-pub(crate) async fn a_carry_space_known_only_from_a_subscription_backup_is_restored(
-    store: &dyn Store,
-) {
+pub(crate) async fn a_carry_space_known_only_from_a_subscription_backup_is_restored(store: &Store) {
     let (existing, mut deleted_backup) = (subscription_backup(2, 2), subscription_backup(3, 3));
     let lease = attach_and_lease(store, 2, 2).await;
     let created = store.subscription(&id(2)).await.unwrap().unwrap();

@@ -15,19 +15,19 @@ use super::model::{commit, did, insert_batch, version};
 use super::subscriptions::id;
 use super::{new_space, space};
 
-async fn delete_at(store: &dyn Store, number: u32) -> Option<u64> {
+async fn delete_at(store: &Store, number: u32) -> Option<u64> {
     let references = store.references(&space(number)).await.unwrap();
     references.unwrap().delete_at
 }
 
 /// The row of a hosted space.
-async fn hosted_row(store: &dyn Store, number: u32) -> store::HostedSpace {
+async fn hosted_row(store: &Store, number: u32) -> store::HostedSpace {
     let rows = store.hosted_spaces(None, usize::MAX).await.unwrap();
     let row = rows.into_iter().find(|row| row.space == space(number));
     row.unwrap()
 }
 
-pub(crate) async fn a_shared_space_is_retained_until_the_latest_deletion_time(store: &dyn Store) {
+pub(crate) async fn a_shared_space_is_retained_until_the_latest_deletion_time(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
     for carry_space in [1, 2] {
@@ -60,9 +60,7 @@ pub(crate) async fn a_shared_space_is_retained_until_the_latest_deletion_time(st
     assert_eq!(hosted_numbers(store).await, [1, 7]);
 }
 
-pub(crate) async fn a_carry_space_is_hosted_until_its_last_subscription_detaches(
-    store: &dyn Store,
-) {
+pub(crate) async fn a_carry_space_is_hosted_until_its_last_subscription_detaches(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 1).await;
     for passed in 10..40 {
@@ -91,7 +89,7 @@ pub(crate) async fn a_carry_space_is_hosted_until_its_last_subscription_detaches
     assert_eq!(delete_at(store, 2).await, Some(300));
 }
 
-pub(crate) async fn attaching_a_carry_space_requires_its_constitution(store: &dyn Store) {
+pub(crate) async fn attaching_a_carry_space_requires_its_constitution(store: &Store) {
     let carry = Carry {
         account: did(1),
         space: space(1),
@@ -118,9 +116,7 @@ pub(crate) async fn attaching_a_carry_space_requires_its_constitution(store: &dy
     assert_eq!(hosted_numbers(store).await, [1]);
 }
 
-pub(crate) async fn a_space_last_hosted_by_the_operator_is_retained_indefinitely(
-    store: &dyn Store,
-) {
+pub(crate) async fn a_space_last_hosted_by_the_operator_is_retained_indefinitely(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;
     let before = hosted_row(store, 7).await;
@@ -140,9 +136,7 @@ pub(crate) async fn a_space_last_hosted_by_the_operator_is_retained_indefinitely
     assert!(!store.begin_deleting(&lease, &space(1)).await.unwrap());
 }
 
-pub(crate) async fn a_space_referenced_during_its_deletion_is_hosted_again_empty(
-    store: &dyn Store,
-) {
+pub(crate) async fn a_space_referenced_during_its_deletion_is_hosted_again_empty(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;
     commit(store, &lease, space(7), insert_batch(vec![version(1)])).await;
@@ -162,7 +156,7 @@ pub(crate) async fn a_space_referenced_during_its_deletion_is_hosted_again_empty
     assert_eq!(opened.sums, []);
 }
 
-pub(crate) async fn the_ingest_policy_follows_the_references(store: &dyn Store) {
+pub(crate) async fn the_ingest_policy_follows_the_references(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
     let system_version = VersionRow {
@@ -245,7 +239,7 @@ pub(crate) async fn the_ingest_policy_follows_the_references(store: &dyn Store) 
     assert_eq!(policy_of(1).await, IngestPolicy { mode, ..system });
 }
 
-pub(crate) async fn a_pass_never_changes_the_read_key(store: &dyn Store) {
+pub(crate) async fn a_pass_never_changes_the_read_key(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
     let mut passed = pass_target(7);
@@ -273,7 +267,7 @@ pub(crate) async fn a_pass_never_changes_the_read_key(store: &dyn Store) {
     assert_eq!(read_key().await, Some(did(0)));
 }
 
-pub(crate) async fn a_space_is_found_by_the_record_key_of_its_pass(store: &dyn Store) {
+pub(crate) async fn a_space_is_found_by_the_record_key_of_its_pass(store: &Store) {
     let find =
         async |carry, key: String| store.space_by_pass_key(&space(carry), &key).await.unwrap();
     let lease = attach_and_lease(store, 1, 1).await;

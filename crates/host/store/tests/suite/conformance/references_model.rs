@@ -228,7 +228,7 @@ impl Model {
         }
     }
 
-    async fn check(&self, store: &dyn Store, lease: &Lease, now: u64) {
+    async fn check(&self, store: &Store, lease: &Lease, now: u64) {
         let expected: Vec<u32> = (0..SPACES)
             .filter(|number| self.is_hosted(*number))
             .collect();
@@ -256,7 +256,7 @@ fn random_spaces(rng: &mut StdRng) -> BTreeSet<u32> {
 
 /// Applies one random reference change to both the store and the model.
 async fn random_change(
-    store: &dyn Store,
+    store: &Store,
     lease: &Lease,
     model: &mut Model,
     rng: &mut StdRng,
@@ -399,7 +399,7 @@ async fn random_change(
 
 /// Finishes a deletion that is in progress, or else tries to start one.
 async fn random_deletion(
-    store: &dyn Store,
+    store: &Store,
     lease: &Lease,
     model: &mut Model,
     rng: &mut StdRng,
@@ -428,7 +428,7 @@ async fn random_deletion(
     }
 }
 
-pub(crate) async fn random_reference_changes_match_the_model(store: &dyn Store) {
+pub(crate) async fn random_reference_changes_match_the_model(store: &Store) {
     let lease = lease_for(store, space(0)).await;
     let rng = &mut StdRng::seed_from_u64(1);
     let mut model = Model::default();

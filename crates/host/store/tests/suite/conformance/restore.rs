@@ -19,13 +19,13 @@ fn backed_up_space(number: u32, revision: u64, last_written_at: u64) -> BackedUp
 }
 
 /// The first four space numbers that map to the same shard as space 1.
-fn numbers_in_one_shard(store: &dyn Store) -> Vec<u32> {
+fn numbers_in_one_shard(store: &Store) -> Vec<u32> {
     let shard = store.shard_of(&space(1));
     let numbers = (1..).filter(|number| store.shard_of(&space(*number)) == shard);
     numbers.take(4).collect()
 }
 
-pub(crate) async fn the_most_recently_written_space_is_restored_first(store: &dyn Store) {
+pub(crate) async fn the_most_recently_written_space_is_restored_first(store: &Store) {
     let numbers = numbers_in_one_shard(store);
     let (space_id, lease) = host_space(store, numbers[0]).await;
     let before = store.hosted_spaces(None, 10).await.unwrap();
@@ -96,7 +96,7 @@ fn restored_batch(numbers: &[u64]) -> Batch {
 }
 
 /// The ids of the unflushed versions, and whether the space is queued for a flush.
-async fn flush_state(store: &dyn Store, lease: &Lease) -> (Vec<ContentId>, bool) {
+async fn flush_state(store: &Store, lease: &Lease) -> (Vec<ContentId>, bool) {
     let versions = store
         .unflushed_versions(&space(1), 1_000_000)
         .await
@@ -113,9 +113,7 @@ async fn flush_state(store: &dyn Store, lease: &Lease) -> (Vec<ContentId>, bool)
     )
 }
 
-pub(crate) async fn restored_versions_are_not_flushed_until_the_restore_completes(
-    store: &dyn Store,
-) {
+pub(crate) async fn restored_versions_are_not_flushed_until_the_restore_completes(store: &Store) {
     let lease = lease_for(store, space(1)).await;
     store
         .schedule_restores(&lease, &[backed_up_space(1, 1, 1)], false)
@@ -185,9 +183,7 @@ pub(crate) async fn restored_versions_are_not_flushed_until_the_restore_complete
     );
 }
 
-pub(crate) async fn versions_from_the_bucket_are_flushed_normally_outside_a_restore(
-    store: &dyn Store,
-) {
+pub(crate) async fn versions_from_the_bucket_are_flushed_normally_outside_a_restore(store: &Store) {
     let (_, lease) = host_space(store, 1).await;
     commit(store, &lease, space(1), restored_batch(&[1])).await;
     tokio::time::sleep(Duration::from_millis(2)).await;
@@ -197,7 +193,7 @@ pub(crate) async fn versions_from_the_bucket_are_flushed_normally_outside_a_rest
     );
 }
 
-pub(crate) async fn a_restore_keeps_the_read_key_and_requires_a_current_lease(store: &dyn Store) {
+pub(crate) async fn a_restore_keeps_the_read_key_and_requires_a_current_lease(store: &Store) {
     let read_key = Some(super::model::did(7));
     let private = BackedUpSpace {
         space: NewSpace {

@@ -34,7 +34,7 @@ fn free_tier() -> Policy {
 }
 
 /// Finishes the reviews that are due at `now`, and asserts that they are those of `expected`.
-async fn expect_due(store: &dyn Store, now: u64, expected: &[SubscriptionId]) {
+async fn expect_due(store: &Store, now: u64, expected: &[SubscriptionId]) {
     let (mut found, mut expected) = (Vec::new(), expected.to_vec());
     for review in store.due_reviews(now, 99).await.unwrap() {
         store.finish_review(&review, None).await.unwrap();
@@ -45,13 +45,13 @@ async fn expect_due(store: &dyn Store, now: u64, expected: &[SubscriptionId]) {
     assert_eq!(found, expected);
 }
 
-async fn delete(store: &dyn Store, id: &SubscriptionId) -> u64 {
+async fn delete(store: &Store, id: &SubscriptionId) -> u64 {
     let revision = store.subscription(id).await.unwrap().unwrap().revision;
     assert!(store.delete_subscription(id, revision, 0).await.unwrap());
     revision
 }
 
-pub(crate) async fn changes_request_reviews_of_the_affected_subscriptions(store: &dyn Store) {
+pub(crate) async fn changes_request_reviews_of_the_affected_subscriptions(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 1).await;
     attach_and_lease(store, 3, 3).await;
@@ -79,7 +79,7 @@ pub(crate) async fn changes_request_reviews_of_the_affected_subscriptions(store:
     expect_due(store, 0, &[id(3)]).await;
 }
 
-pub(crate) async fn a_request_during_a_review_is_not_lost(store: &dyn Store) {
+pub(crate) async fn a_request_during_a_review_is_not_lost(store: &Store) {
     store.request_review(&id(1)).await.unwrap();
     for next_at in [None, Some(50)] {
         let review = store.due_reviews(0, 1).await.unwrap()[0];
@@ -93,7 +93,7 @@ pub(crate) async fn a_request_during_a_review_is_not_lost(store: &dyn Store) {
     expect_due(store, u64::MAX, &[]).await;
 }
 
-pub(crate) async fn a_resized_space_requests_reviews_once(store: &dyn Store) {
+pub(crate) async fn a_resized_space_requests_reviews_once(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;
@@ -110,9 +110,7 @@ pub(crate) async fn a_resized_space_requests_reviews_once(store: &dyn Store) {
     }
 }
 
-pub(crate) async fn a_new_policy_requests_all_reviews_and_postpones_idle_deadlines(
-    store: &dyn Store,
-) {
+pub(crate) async fn a_new_policy_requests_all_reviews_and_postpones_idle_deadlines(store: &Store) {
     for (number, idle_at) in [(1, None), (2, Some(10)), (3, Some(30))] {
         attach_and_lease(store, number, number).await;
         store
@@ -150,7 +148,7 @@ pub(crate) async fn a_new_policy_requests_all_reviews_and_postpones_idle_deadlin
     assert_eq!(store.reviewed_policy().await.unwrap(), None);
 }
 
-pub(crate) async fn history_has_the_last_size_of_each_day_with_a_change(store: &dyn Store) {
+pub(crate) async fn history_has_the_last_size_of_each_day_with_a_change(store: &Store) {
     attach_and_lease(store, 1, 1).await;
     for (now, bytes) in [(DAY, 5), (2 * DAY - 1, 6), (2 * DAY, 6), (3 * DAY + 1, 0)] {
         store.record_usage(&id(1), bytes, None, now).await.unwrap();
@@ -165,7 +163,7 @@ pub(crate) async fn history_has_the_last_size_of_each_day_with_a_change(store: &
     assert_eq!(history().await, []);
 }
 
-pub(crate) async fn a_notice_keeps_its_dates_until_it_clears(store: &dyn Store) {
+pub(crate) async fn a_notice_keeps_its_dates_until_it_clears(store: &Store) {
     attach_and_lease(store, 1, 1).await;
     let account = account_of(&space(1));
     let notice = |since| QuotaNotice {
@@ -200,7 +198,7 @@ pub(crate) async fn a_notice_keeps_its_dates_until_it_clears(store: &dyn Store) 
     assert_eq!(stored().await, None);
 }
 
-pub(crate) async fn a_withheld_space_keeps_its_size_after_its_deletion(store: &dyn Store) {
+pub(crate) async fn a_withheld_space_keeps_its_size_after_its_deletion(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     let (carry_space, passed) = (space(1), space(7));
     add_pass(store, &lease, 1, &pass_target(7)).await;
@@ -244,7 +242,7 @@ pub(crate) async fn a_withheld_space_keeps_its_size_after_its_deletion(store: &d
     assert_eq!(hosted_numbers(store).await, [1, 7]);
 }
 
-pub(crate) async fn the_retention_of_a_withheld_space_only_grows(store: &dyn Store) {
+pub(crate) async fn the_retention_of_a_withheld_space_only_grows(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;
     for keep_until in [50, 70, 60] {
@@ -264,7 +262,7 @@ pub(crate) async fn the_retention_of_a_withheld_space_only_grows(store: &dyn Sto
     }
 }
 
-pub(crate) async fn usage_reports_when_a_space_pays_for_itself(store: &dyn Store) {
+pub(crate) async fn usage_reports_when_a_space_pays_for_itself(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;
     let until = async |id| store.usage(&id).await.unwrap().passed[0].self_funded_until;
@@ -280,7 +278,7 @@ pub(crate) async fn usage_reports_when_a_space_pays_for_itself(store: &dyn Store
     assert_eq!(until(space_subscriptions::reference_id(7)).await, 0);
 }
 
-pub(crate) async fn the_sweep_skips_accounts_on_the_free_tier(store: &dyn Store) {
+pub(crate) async fn the_sweep_skips_accounts_on_the_free_tier(store: &Store) {
     let own = SubscriptionId::Space(space(7));
     let [free, granted] = [0, 1].map(|number| SubscriptionId::Account(did(number)));
     for (id, paid_until) in [(free, 0), (granted, 5), (own, 0)] {

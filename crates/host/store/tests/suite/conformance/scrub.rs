@@ -16,7 +16,7 @@ fn segment(versions: &[ContentId]) -> SegmentRow {
     }
 }
 
-pub(crate) async fn space_counters_report_totals_and_unflushed_versions(store: &dyn Store) {
+pub(crate) async fn space_counters_report_totals_and_unflushed_versions(store: &Store) {
     assert_eq!(store.space_counters(&space(1)).await.unwrap(), None);
     let (space_id, lease) = host_space(store, 1).await;
     let empty = store.space_counters(&space_id).await.unwrap();
@@ -57,7 +57,7 @@ pub(crate) async fn space_counters_report_totals_and_unflushed_versions(store: &
     assert_eq!(pending.len(), 1);
 }
 
-pub(crate) async fn a_quarantined_space_is_hosted_empty_and_needs_a_restore(store: &dyn Store) {
+pub(crate) async fn a_quarantined_space_is_hosted_empty_and_needs_a_restore(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let rows = vec![version(1), version(2)];
     let ids: Vec<_> = rows.iter().map(|row| row.id).collect();
@@ -100,7 +100,7 @@ pub(crate) async fn a_quarantined_space_is_hosted_empty_and_needs_a_restore(stor
     assert!(matches!(fenced, Err(StoreError::Fenced)), "{fenced:?}");
 }
 
-pub(crate) async fn the_least_recently_scrubbed_space_comes_first(store: &dyn Store) {
+pub(crate) async fn the_least_recently_scrubbed_space_comes_first(store: &Store) {
     let shard = store.shard_of(&space(1));
     let numbers = (1..).filter(|number| store.shard_of(&space(*number)) == shard);
     let numbers: Vec<u32> = numbers.take(3).collect();
@@ -134,7 +134,7 @@ pub(crate) async fn the_least_recently_scrubbed_space_comes_first(store: &dyn St
     assert_eq!(first.len(), 1);
 }
 
-pub(crate) async fn a_quarantined_copy_is_deleted_after_a_clean_scrub(store: &dyn Store) {
+pub(crate) async fn a_quarantined_copy_is_deleted_after_a_clean_scrub(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     commit(
         store,

@@ -13,7 +13,7 @@ const NOW: u64 = 1_790_000_000;
 
 /// All results, read in pages of two.
 async fn search(
-    store: &dyn Store,
+    store: &Store,
     mut search: SubscriptionSearch<'_>,
     policy: &Policy,
     now: u64,
@@ -31,7 +31,7 @@ async fn search(
     }
 }
 
-pub(crate) async fn the_state_filter_agrees_with_the_rules(store: &dyn Store) {
+pub(crate) async fn the_state_filter_agrees_with_the_rules(store: &Store) {
     let dollar = Money::from_cents(100);
     let priced = Policy {
         pricing: Some(Pricing {
@@ -101,7 +101,7 @@ pub(crate) async fn the_state_filter_agrees_with_the_rules(store: &dyn Store) {
     }
 }
 
-pub(crate) async fn a_search_matches_id_prefixes_accounts_and_spaces(store: &dyn Store) {
+pub(crate) async fn a_search_matches_id_prefixes_accounts_and_spaces(store: &Store) {
     for number in 0..4 {
         let lease = attach_and_lease(store, number, number).await;
         add_pass(store, &lease, number, &pass_target(10 + number / 3)).await;

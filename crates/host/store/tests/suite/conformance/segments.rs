@@ -19,7 +19,7 @@ fn segment(counter: u64, versions: &[ContentId]) -> SegmentRow {
     }
 }
 
-async fn unflushed_ids(store: &dyn Store, space: ContentId) -> Vec<ContentId> {
+async fn unflushed_ids(store: &Store, space: ContentId) -> Vec<ContentId> {
     let versions = store.unflushed_versions(&space, usize::MAX).await.unwrap();
     let backlog = store.flush_backlog(&space).await.unwrap();
     assert_eq!(backlog.is_none(), versions.is_empty());
@@ -31,7 +31,7 @@ async fn unflushed_ids(store: &dyn Store, space: ContentId) -> Vec<ContentId> {
     versions.iter().map(|version| version.id).collect()
 }
 
-pub(crate) async fn versions_are_unflushed_until_their_segment_is_recorded(store: &dyn Store) {
+pub(crate) async fn versions_are_unflushed_until_their_segment_is_recorded(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let rows: Vec<_> = (0..10).map(|number| version(9 - number)).collect();
     commit(store, &lease, space_id, insert_batch(rows.clone())).await;
@@ -92,7 +92,7 @@ pub(crate) async fn versions_are_unflushed_until_their_segment_is_recorded(store
     assert_eq!(store.segments(&space_id).await.unwrap(), [one, two]);
 }
 
-pub(crate) async fn a_version_filled_during_its_flush_is_flushed_again(store: &dyn Store) {
+pub(crate) async fn a_version_filled_during_its_flush_is_flushed_again(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let filled = version(1).id;
     let fill = || Batch {
@@ -148,7 +148,7 @@ pub(crate) async fn a_version_filled_during_its_flush_is_flushed_again(store: &d
     assert_eq!(unflushed_ids(store, space_id).await, []);
 }
 
-pub(crate) async fn a_dropped_body_needs_no_new_segment(store: &dyn Store) {
+pub(crate) async fn a_dropped_body_needs_no_new_segment(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     commit(
         store,
@@ -177,7 +177,7 @@ pub(crate) async fn a_dropped_body_needs_no_new_segment(store: &dyn Store) {
     assert_eq!(store.spaces_to_flush(lease.shard, 10).await.unwrap(), []);
 }
 
-pub(crate) async fn spaces_are_flushed_oldest_first(store: &dyn Store) {
+pub(crate) async fn spaces_are_flushed_oldest_first(store: &Store) {
     let mut expected = Vec::new();
     let lease = lease_for(store, space(0)).await;
     for number in 0..5 {
@@ -210,7 +210,7 @@ pub(crate) async fn spaces_are_flushed_oldest_first(store: &dyn Store) {
     );
 }
 
-pub(crate) async fn each_term_has_its_own_store_writer(store: &dyn Store) {
+pub(crate) async fn each_term_has_its_own_store_writer(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let (other, _) = host_space(store, 2).await;
     let created = store.store_writer(&lease, &space_id, WRITER).await.unwrap();
@@ -266,7 +266,7 @@ pub(crate) async fn each_term_has_its_own_store_writer(store: &dyn Store) {
     assert!(matches!(unknown, Err(StoreError::Corrupt(_))));
 }
 
-pub(crate) async fn recording_a_segment_is_idempotent(store: &dyn Store) {
+pub(crate) async fn recording_a_segment_is_idempotent(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     commit(store, &lease, space_id, insert_batch(vec![stub(1)])).await;
     let one = segment(1, &[version(1).id]);
@@ -302,7 +302,7 @@ pub(crate) async fn recording_a_segment_is_idempotent(store: &dyn Store) {
     assert_eq!(store.segments(&space_id).await.unwrap(), [others, one]);
 }
 
-pub(crate) async fn segment_operations_reject_an_unknown_space(store: &dyn Store) {
+pub(crate) async fn segment_operations_reject_an_unknown_space(store: &Store) {
     let unknown = space(9);
     let lease = lease_for(store, unknown).await;
     let writer = store.store_writer(&lease, &unknown, WRITER).await;

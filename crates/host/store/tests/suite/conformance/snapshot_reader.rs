@@ -12,7 +12,7 @@ const MANY: u64 = 3_000;
 
 /// `open` returns a reader on the store's database.
 pub(crate) async fn a_reader_streams_a_consistent_snapshot<R: SpaceReader>(
-    store: &dyn Store,
+    store: &Store,
     open: impl AsyncFn() -> R,
 ) {
     let (other, other_lease) = host_space(store, 2).await;

@@ -32,12 +32,7 @@ pub(crate) fn with_pass(subscription: Subscription, has_pass: bool) -> Subscript
 }
 
 /// Sets or removes the pass of a space's own subscription.
-async fn set_pass(
-    store: &dyn Store,
-    id: SubscriptionId,
-    target: Option<&NewSpace>,
-    delete_at: u64,
-) {
+async fn set_pass(store: &Store, id: SubscriptionId, target: Option<&NewSpace>, delete_at: u64) {
     let before = store.subscription(&id).await.unwrap();
     let replaces = before.as_ref().map(|before| before.revision);
     let next = Subscription {
@@ -53,7 +48,7 @@ async fn set_pass(
     assert_eq!(written, WriteOutcome::Written);
 }
 
-pub(crate) async fn subscribe(store: &dyn Store, number: u32) {
+pub(crate) async fn subscribe(store: &Store, number: u32) {
     set_pass(
         store,
         space_subscription_id(number),
@@ -63,11 +58,11 @@ pub(crate) async fn subscribe(store: &dyn Store, number: u32) {
     .await;
 }
 
-pub(crate) async fn unsubscribe(store: &dyn Store, number: u32, delete_at: u64) {
+pub(crate) async fn unsubscribe(store: &Store, number: u32, delete_at: u64) {
     set_pass(store, space_subscription_id(number), None, delete_at).await;
 }
 
-pub(crate) async fn a_space_subscription_coexists_with_other_references(store: &dyn Store) {
+pub(crate) async fn a_space_subscription_coexists_with_other_references(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;
     subscribe(store, 7).await;
@@ -109,7 +104,7 @@ pub(crate) async fn a_space_subscription_coexists_with_other_references(store: &
     assert_eq!(hosted_numbers(store).await, [7]);
 }
 
-pub(crate) async fn a_space_subscription_requires_the_constitution(store: &dyn Store) {
+pub(crate) async fn a_space_subscription_requires_the_constitution(store: &Store) {
     let subscription = with_pass(Subscription::new(space_subscription_id(7), 0), true);
     let change = SubscriptionChange::new(&subscription, None);
     let written = store.write_subscription(&change).await;
@@ -129,7 +124,7 @@ pub(crate) async fn a_space_subscription_requires_the_constitution(store: &dyn S
     assert_eq!(hosted_numbers(store).await, [7]);
 }
 
-pub(crate) async fn a_space_subscriptions_usage_is_measured_like_a_carry_spaces(store: &dyn Store) {
+pub(crate) async fn a_space_subscriptions_usage_is_measured_like_a_carry_spaces(store: &Store) {
     subscribe(store, 7).await;
     let lease = lease_for(store, space(7)).await;
     commit(store, &lease, space(7), insert_batch(vec![version(1)])).await;
@@ -156,7 +151,7 @@ pub(crate) async fn a_space_subscriptions_usage_is_measured_like_a_carry_spaces(
     }
 }
 
-pub(crate) async fn a_space_known_only_from_its_subscription_backup_is_restored(store: &dyn Store) {
+pub(crate) async fn a_space_known_only_from_its_subscription_backup_is_restored(store: &Store) {
     let subscription = Subscription {
         revision: 7,
         ..with_pass(Subscription::new(space_subscription_id(7), 0), true)

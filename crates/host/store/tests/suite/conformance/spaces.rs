@@ -5,7 +5,7 @@ use store::{HostedSpace, ReadPolicy, Store};
 use super::model::{Model, commit, did, insert_batch, version};
 use super::{host_space, lease_for, new_space, space};
 
-pub(crate) async fn hosting_a_space_is_idempotent(store: &dyn Store) {
+pub(crate) async fn hosting_a_space_is_idempotent(store: &Store) {
     let new = new_space(1);
     let lease = lease_for(store, new.space).await;
     assert_eq!(store.read_policy(&new.space).await.unwrap(), None);
@@ -35,7 +35,7 @@ pub(crate) async fn hosting_a_space_is_idempotent(store: &dyn Store) {
     assert_eq!((opened.sums.len(), opened.access.len()), (0, 0));
 }
 
-pub(crate) async fn a_changed_read_key_raises_the_revision(store: &dyn Store) {
+pub(crate) async fn a_changed_read_key_raises_the_revision(store: &Store) {
     let mut new = new_space(1);
     new.read_key = Some(did(0));
     let lease = lease_for(store, new.space).await;
@@ -55,7 +55,7 @@ pub(crate) async fn a_changed_read_key_raises_the_revision(store: &dyn Store) {
     assert_eq!(policy.read_key, Some(did(1)));
 }
 
-pub(crate) async fn an_unhosted_space_keeps_its_versions(store: &dyn Store) {
+pub(crate) async fn an_unhosted_space_keeps_its_versions(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let first = store.hosted_spaces(None, 1).await.unwrap()[0].revision;
     let batch = insert_batch(vec![version(1), version(2)]);
@@ -81,7 +81,7 @@ pub(crate) async fn an_unhosted_space_keeps_its_versions(store: &dyn Store) {
     );
 }
 
-pub(crate) async fn hosted_spaces_are_paginated_by_digest(store: &dyn Store) {
+pub(crate) async fn hosted_spaces_are_paginated_by_digest(store: &Store) {
     let mut expected = Vec::new();
     for number in 0..25 {
         let (space_id, lease) = host_space(store, number).await;
@@ -106,7 +106,7 @@ pub(crate) async fn hosted_spaces_are_paginated_by_digest(store: &dyn Store) {
     assert_eq!(store.hosted_spaces(None, 0).await.unwrap(), []);
 }
 
-pub(crate) async fn host_properties_are_write_once(store: &dyn Store) {
+pub(crate) async fn host_properties_are_write_once(store: &Store) {
     assert_eq!(store.host_property("did").await.unwrap(), None);
     assert_eq!(store.init_host_property("did", "one").await.unwrap(), "one");
     assert_eq!(

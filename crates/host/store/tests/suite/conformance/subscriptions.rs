@@ -13,8 +13,8 @@ use minca_record::hash::sha256;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use store::{
-    AcceptedRequest, HostingStore, NewSpace, OverdueSubscription, StoreError, SubscriptionChange,
-    SubscriptionStore, WriteOutcome,
+    AcceptedRequest, NewSpace, OverdueSubscription, Store, StoreError, SubscriptionChange,
+    WriteOutcome,
 };
 
 use super::model::did;
@@ -88,7 +88,7 @@ pub(crate) fn at_revision(number: u32, revision: u64) -> Subscription {
 
 /// Writes a subscription with its carry space, if it has one.
 pub(crate) async fn write(
-    store: &dyn SubscriptionStore,
+    store: &Store,
     subscription: &Subscription,
     replaces: Option<u64>,
     request: Option<&AcceptedRequest>,
@@ -106,7 +106,7 @@ pub(crate) async fn write(
     store.write_subscription(&change).await
 }
 
-pub(crate) async fn a_subscription_round_trips(store: &dyn SubscriptionStore) {
+pub(crate) async fn a_subscription_round_trips(store: &Store) {
     assert_eq!(store.subscription(&id(0)).await.unwrap(), None);
     for subscription in [fully_populated(0), fully_populated(1), at_revision(2, 0)] {
         let written = write(store, &subscription, None, None).await;
@@ -124,7 +124,7 @@ pub(crate) async fn a_subscription_round_trips(store: &dyn SubscriptionStore) {
     );
 }
 
-pub(crate) async fn a_write_with_a_stale_revision_conflicts(store: &dyn SubscriptionStore) {
+pub(crate) async fn a_write_with_a_stale_revision_conflicts(store: &Store) {
     let accepted = request(1, NOW);
     let change = async |revision, replaces| {
         let subscription = at_revision(1, revision);
@@ -156,7 +156,7 @@ pub(crate) async fn a_write_with_a_stale_revision_conflicts(store: &dyn Subscrip
     assert_eq!(change(5, Some(4)).await, WriteOutcome::Written);
 }
 
-pub(crate) async fn a_replayed_request_is_rejected_until_it_expires(store: &dyn SubscriptionStore) {
+pub(crate) async fn a_replayed_request_is_rejected_until_it_expires(store: &Store) {
     let change = async |revision: u64, replaces, accepted: &AcceptedRequest| {
         let subscription = at_revision(1, revision);
         let written = write(store, &subscription, replaces, Some(accepted));
@@ -190,7 +190,7 @@ pub(crate) async fn a_replayed_request_is_rejected_until_it_expires(store: &dyn 
     assert_eq!(revision().await, 1);
 }
 
-pub(crate) async fn only_one_of_two_concurrent_writes_succeeds(store: &dyn SubscriptionStore) {
+pub(crate) async fn only_one_of_two_concurrent_writes_succeeds(store: &Store) {
     let first = at_revision(1, 0);
     write(store, &first, None, None).await.unwrap();
     for round in 0..20 {
@@ -211,7 +211,7 @@ pub(crate) async fn only_one_of_two_concurrent_writes_succeeds(store: &dyn Subsc
     }
 }
 
-pub(crate) async fn subscriptions_are_paginated_by_id(store: &dyn SubscriptionStore) {
+pub(crate) async fn subscriptions_are_paginated_by_id(store: &Store) {
     let mut all: Vec<Subscription> = (0..10).map(|number| at_revision(number, 1)).collect();
     for subscription in &all {
         write(store, subscription, None, None).await.unwrap();
@@ -232,7 +232,7 @@ pub(crate) async fn subscriptions_are_paginated_by_id(store: &dyn SubscriptionSt
 }
 
 pub(crate) async fn a_deleted_subscriptions_backup_is_deleted_unless_it_is_recreated(
-    store: &dyn SubscriptionStore,
+    store: &Store,
 ) {
     let delete = async |number, revision| {
         let deleted = store.delete_subscription(&id(number), revision, NOW).await;
@@ -336,7 +336,7 @@ impl Model {
 
     /// Asserts that the store matches the model. Requests are looked up at `request_time`, which
     /// must not precede the latest request.
-    async fn check(&self, store: &dyn HostingStore, policy: &Policy, now: u64, request_time: u64) {
+    async fn check(&self, store: &Store, policy: &Policy, now: u64, request_time: u64) {
         for number in 0..IDS {
             let expected = self.subscriptions.get(&id(number).to_string());
             let found = store.subscription(&id(number)).await.unwrap();
@@ -415,7 +415,7 @@ fn random_subscription(rng: &mut StdRng, number: u32, revision: u64) -> Subscrip
     }
 }
 
-pub(crate) async fn random_subscription_writes_match_the_model(store: &dyn HostingStore) {
+pub(crate) async fn random_subscription_writes_match_the_model(store: &Store) {
     let rng = &mut StdRng::seed_from_u64(1);
     let mut model = Model::default();
     let policy = Policy::paid();
@@ -458,9 +458,7 @@ pub(crate) async fn random_subscription_writes_match_the_model(store: &dyn Hosti
     assert!(overdue > 0);
 }
 
-pub(crate) async fn the_start_of_charging_is_recorded_when_a_free_host_turns_paid(
-    store: &dyn SubscriptionStore,
-) {
+pub(crate) async fn the_start_of_charging_is_recorded_when_a_free_host_turns_paid(store: &Store) {
     let record = async |is_free, now| store.record_billing_mode(is_free, now).await.unwrap();
     assert_eq!(record(false, NOW).await, 0);
     assert_eq!(record(true, NOW + 1).await, 0);

@@ -12,7 +12,7 @@ use super::model::did;
 use super::subscriptions::id;
 use super::{host_space, new_space, space};
 
-pub(crate) async fn a_suspended_accounts_spaces_are_unhosted_but_not_deleted(store: &dyn Store) {
+pub(crate) async fn a_suspended_accounts_spaces_are_unhosted_but_not_deleted(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;
     add_pass(store, &lease, 1, &pass_target(8)).await;
@@ -39,7 +39,7 @@ pub(crate) async fn a_suspended_accounts_spaces_are_unhosted_but_not_deleted(sto
     assert_eq!(hosted_numbers(store).await, [1, other.unwrap(), 8, 9]);
 }
 
-pub(crate) async fn a_suspended_space_behaves_as_unhosted(store: &dyn Store) {
+pub(crate) async fn a_suspended_space_behaves_as_unhosted(store: &Store) {
     let (operator_space, lease) = host_space(store, 6).await;
     attach_and_lease(store, 1, 1).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;
@@ -90,7 +90,7 @@ pub(crate) async fn a_suspended_space_behaves_as_unhosted(store: &dyn Store) {
     );
 }
 
-pub(crate) async fn suspensions_are_paginated_in_order(store: &dyn Store) {
+pub(crate) async fn suspensions_are_paginated_in_order(store: &Store) {
     let address = |text: &str| SuspensionTarget::Address(text.parse::<IpAddr>().unwrap());
     let mut all: Vec<SuspensionTarget> = (0..20)
         .map(|number| SuspensionTarget::Space(space(number)))

@@ -29,7 +29,7 @@ fn backed_up_spaces() -> [BackedUpSpace; 1] {
 }
 
 /// Sets up a space with a segment and a body that was dropped after the flush.
-async fn with_a_dropped_body(store: &dyn Store) -> Lease {
+async fn with_a_dropped_body(store: &Store) -> Lease {
     let (space_id, lease) = host_space(store, 1).await;
     commit(
         store,
@@ -56,7 +56,7 @@ fn replacement() -> SegmentReplacement {
     }
 }
 
-async fn unhosted_space(store: &dyn Store) -> Lease {
+async fn unhosted_space(store: &Store) -> Lease {
     let lease = with_a_dropped_body(store).await;
     assert!(store.unhost_space(&lease, &space(1)).await.unwrap());
     lease
@@ -64,7 +64,7 @@ async fn unhosted_space(store: &dyn Store) -> Lease {
 
 #[tokio::test]
 async fn restore_and_quarantine_writes_are_atomic_when_cut() {
-    let assert_needs_restore = async |store: &dyn Store, expected| {
+    let assert_needs_restore = async |store: &Store, expected| {
         let opened = store.open_space(&space(1)).await.unwrap().unwrap();
         assert_eq!(opened.needs_restore, expected);
     };
@@ -188,7 +188,7 @@ async fn compaction_writes_are_atomic_when_cut() {
 
 #[tokio::test]
 async fn each_deletion_step_is_atomic_when_cut() {
-    let assert_deleting = async |store: &dyn Store, lease: &Lease, expected: bool| {
+    let assert_deleting = async |store: &Store, lease: &Lease, expected: bool| {
         let deleting = store.spaces_to_delete(lease.shard, 9).await.unwrap();
         assert_eq!(!deleting.is_empty(), expected);
     };
@@ -200,7 +200,7 @@ async fn each_deletion_step_is_atomic_when_cut() {
             async |store, lease| assert_deleting(store, lease, true).await,
         )
         .await;
-    let being_deleted = async |store: &dyn Store| {
+    let being_deleted = async |store: &Store| {
         let lease = unhosted_space(store).await;
         assert!(store.begin_deleting(&lease, &space(1)).await.unwrap());
         lease

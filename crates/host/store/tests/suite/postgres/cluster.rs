@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use store::postgres::{PostgresOptions, RESERVED_CONNECTIONS};
-use store::{RecoveryStore, Shard, SqlStore, Topic};
+use store::{Shard, Store, Topic};
 use testkit::postgres_server::Server;
 use testkit::postgres_server::proxy::Proxy;
 use testkit::{eventually, eventually_eq};
@@ -93,7 +93,7 @@ async fn coordination_keeps_its_connections_when_the_server_accepts_no_more() {
 #[tokio::test]
 async fn a_process_frozen_while_advancing_the_checkpoint_blocks_no_other() {
     let Fixture { server, .. } = setup().await;
-    let store = SqlStore::open_postgres(&options(&server)).await.unwrap();
+    let store = Store::open_postgres(&options(&server)).await.unwrap();
     let mut session = SqlSession::connect(&server).await;
     session.run("BEGIN; SELECT FROM watermark FOR UPDATE").await;
     // Polled until the server has its UPDATE, and never again.

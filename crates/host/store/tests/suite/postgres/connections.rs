@@ -1,7 +1,7 @@
 //! Poolers, TLS, rotated secrets and a change of primary.
 
+use store::Store;
 use store::postgres::{PostgresOptions, migrate};
-use store::{SqlStore, Store};
 use testkit::eventually;
 use testkit::postgres_server::proxy::{Cut, Proxy};
 use testkit::postgres_server::{PgBouncer, Server};
@@ -25,7 +25,7 @@ async fn round_trip(url: &str) {
     model.check(&*store, space).await;
 }
 
-async fn fails_with(store: &dyn Store, cause: &str) -> bool {
+async fn fails_with(store: &Store, cause: &str) -> bool {
     store
         .probe()
         .await
@@ -43,7 +43,7 @@ async fn data_passes_over_tls_and_dropped_connections_are_closed() {
 #[tokio::test]
 async fn pgbouncer_works_in_session_mode_and_is_refused_in_the_others() {
     let server = Server::start();
-    let refusal = async |url: &str| SqlStore::open_postgres(&options(url)).await.err().unwrap();
+    let refusal = async |url: &str| Store::open_postgres(&options(url)).await.err().unwrap();
     let pooler = PgBouncer::start(&server, "");
     let url = pooler.url();
     round_trip(&url).await;

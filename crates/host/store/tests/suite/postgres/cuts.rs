@@ -61,7 +61,7 @@ const CLEAR_TABLES: &str = "DO $$
 
 /// A store, and a proxy to its server that can cut connections.
 pub(crate) struct CutHarness {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     proxy: Proxy,
     session: SqlSession,
     _server: Server,
@@ -91,9 +91,9 @@ impl CutHarness {
     /// pass `check` after a retry.
     pub(crate) async fn assert_atomic<P>(
         &mut self,
-        prepare: impl AsyncFn(&dyn Store) -> P,
-        operation: impl AsyncFn(&dyn Store, &P) -> Result<(), StoreError>,
-        check: impl AsyncFn(&dyn Store, &P),
+        prepare: impl AsyncFn(&Store) -> P,
+        operation: impl AsyncFn(&Store, &P) -> Result<(), StoreError>,
+        check: impl AsyncFn(&Store, &P),
     ) {
         for cut in [Cut::Before, Cut::After] {
             let (changed_at, last) = self
@@ -110,9 +110,9 @@ impl CutHarness {
     async fn cut_each_statement<P>(
         &mut self,
         cut: Cut,
-        prepare: &impl AsyncFn(&dyn Store) -> P,
-        operation: &impl AsyncFn(&dyn Store, &P) -> Result<(), StoreError>,
-        check: &impl AsyncFn(&dyn Store, &P),
+        prepare: &impl AsyncFn(&Store) -> P,
+        operation: &impl AsyncFn(&Store, &P) -> Result<(), StoreError>,
+        check: &impl AsyncFn(&Store, &P),
     ) -> (Vec<u32>, u32) {
         let store = Arc::clone(&self.store);
         let options = PostgresOptions::new(&self.proxy.url(), 1, AN_HOUR).unwrap();
@@ -157,7 +157,7 @@ struct CommitFixture {
 }
 
 /// Stores `existing` versions in advance, besides those that lose or gain a body.
-async fn prepare_commit(store: &dyn Store, existing: u64) -> CommitFixture {
+async fn prepare_commit(store: &Store, existing: u64) -> CommitFixture {
     let (mut models, mut lease) = ([Model::default(), Model::default()], None);
     for (number, model) in (0..).zip(&mut models) {
         let (space, acquired) = host_space(store, number).await;
@@ -238,7 +238,7 @@ async fn a_commit_that_splits_runs_is_atomic_when_cut() {
     cut_commits(minca_sync::run::MAX_RUN_ITEMS as u64).await;
 }
 
-async fn assert_hosted(store: &dyn Store, expected: Option<&NewSpace>) {
+async fn assert_hosted(store: &Store, expected: Option<&NewSpace>) {
     let hosted = store.hosted_spaces(None, 10).await.unwrap();
     let found = hosted.into_iter().map(|row| NewSpace {
         space: row.space,
@@ -280,7 +280,7 @@ async fn hosting_and_unhosting_are_atomic_when_cut() {
 
 #[tokio::test]
 async fn creating_and_announcing_a_store_writer_are_atomic_when_cut() {
-    let assert_writer = async |store: &dyn Store, lease: &Lease, announced| {
+    let assert_writer = async |store: &Store, lease: &Lease, announced| {
         let found = store.store_writer(lease, &space(1), [6; 16]).await.unwrap();
         assert_eq!((found.id, found.announced), (WRITER, announced));
     };
@@ -356,7 +356,7 @@ async fn a_cut_while_recording_a_segment_loses_no_unflushed_version() {
 }
 
 /// Acquires a free lease for an hour.
-async fn acquire(store: &dyn Store, number: u8) -> Result<Lease, StoreError> {
+async fn acquire(store: &Store, number: u8) -> Result<Lease, StoreError> {
     let shard = store.shard_of(&space(1));
     match store.acquire_lease(shard, holder(number), AN_HOUR).await? {
         AcquireOutcome::Acquired(lease) => Ok(lease),

@@ -51,7 +51,7 @@ async fn a_connection_terminated_mid_commit_writes_nothing_and_the_retry_succeed
 
 /// Retries until the server is reachable. Each stale connection must fail once before the pool
 /// discards it.
-async fn wait_for_reconnect(store: &dyn Store) {
+async fn wait_for_reconnect(store: &Store) {
     loop {
         match store.host_property("any").await {
             Ok(_) => return,
@@ -64,7 +64,7 @@ async fn wait_for_reconnect(store: &dyn Store) {
 /// Retries like the worker's committer: after `Unavailable`, it first checks whether the batch was
 /// committed anyway.
 async fn commit_with_retry(
-    store: &dyn Store,
+    store: &Store,
     lease: &Lease,
     space_id: ContentId,
     batch: &Batch,
@@ -226,10 +226,7 @@ async fn a_server_at_its_connection_limit_is_unavailable() {
     let options = PostgresOptions::new(&url, 1, AN_HOUR).unwrap();
     let one = PgConnection::connect(&url).await.unwrap();
     let other = PgConnection::connect(&url).await.unwrap();
-    let refused = store::SqlStore::open_postgres(&options)
-        .await
-        .err()
-        .unwrap();
+    let refused = store::Store::open_postgres(&options).await.err().unwrap();
     assert!(refused.is_transient());
     assert!(
         refused.to_string().contains("too many connections"),

@@ -28,7 +28,7 @@ fn upload() -> FileUpload {
 
 /// Sets up a space with two wanted files. The first is also referenced with a wrong size, and has
 /// one part uploaded.
-async fn with_partial_upload(store: &dyn Store) -> (Lease, Model) {
+async fn with_partial_upload(store: &Store) -> (Lease, Model) {
     let (space_id, lease) = host_space(store, 1).await;
     let mut model = Model::default();
     for batch in [
@@ -47,7 +47,7 @@ async fn with_partial_upload(store: &dyn Store) -> (Lease, Model) {
 }
 
 /// Like [`with_partial_upload`], with the upload finished.
-async fn with_stored_file(store: &dyn Store) -> (Lease, Model) {
+async fn with_stored_file(store: &Store) -> (Lease, Model) {
     let (lease, mut model) = with_partial_upload(store).await;
     let stored = store
         .finish_file_upload(&lease, &space(1), &file(1), WRITER)
@@ -130,7 +130,7 @@ async fn finishing_an_upload_and_marking_a_file_lost_are_atomic_when_cut() {
 
 #[tokio::test]
 async fn file_deletion_steps_are_atomic_when_cut() {
-    let dropped = async |store: &dyn Store| {
+    let dropped = async |store: &Store| {
         let (lease, mut model) = with_stored_file(store).await;
         model.apply(&drop_body_batch(1));
         commit(store, &lease, space(1), drop_body_batch(1)).await;

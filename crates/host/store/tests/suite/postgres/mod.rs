@@ -28,7 +28,7 @@ use engine::rows::Batch;
 use minca_record::content_id::ContentId;
 use sqlx::{Connection, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
-use store::{SpaceBatch, SqlStore, Store};
+use store::{SpaceBatch, Store};
 use testkit::postgres_server::Server;
 
 /// A test store's unreserved connections, and its total.
@@ -37,7 +37,7 @@ const CONNECTIONS: u32 = UNRESERVED + store::postgres::RESERVED_CONNECTIONS;
 
 /// A store with its own server, which stops on drop.
 struct Fixture {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
     server: Server,
 }
 
@@ -52,13 +52,13 @@ fn options(server: &Server) -> PostgresOptions {
 }
 
 /// Migrates the server's database with `shards` shards, and opens a store on it.
-async fn migrate_and_open(server: &Server, shards: u32) -> Arc<dyn Store> {
+async fn migrate_and_open(server: &Server, shards: u32) -> Arc<Store> {
     migrate(&options(server), Some(shards)).await.unwrap();
     open_store(&options(server)).await
 }
 
-async fn open_store(options: &PostgresOptions) -> Arc<dyn Store> {
-    Arc::new(SqlStore::open_postgres(options).await.unwrap())
+async fn open_store(options: &PostgresOptions) -> Arc<Store> {
+    Arc::new(Store::open_postgres(options).await.unwrap())
 }
 
 fn batch_for(space: ContentId, batch: Batch) -> [SpaceBatch; 1] {

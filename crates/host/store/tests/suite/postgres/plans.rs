@@ -19,8 +19,8 @@ use minca_sync::shallow::Depth;
 use sqlx::Row;
 use store::postgres::{PostgresOptions, migrate};
 use store::{
-    AUDIT_RETENTION_SECONDS, AuditStore, BackedUpSpace, Lease, PassTarget, SegmentKey,
-    SegmentReplacement, SegmentRow, Store, SubscriptionStore, SuspensionTarget, WriteOutcome,
+    AUDIT_RETENTION_SECONDS, BackedUpSpace, Lease, PassTarget, SegmentKey, SegmentReplacement,
+    SegmentRow, Store, SuspensionTarget, WriteOutcome,
 };
 
 use super::{SqlSession, migrate_and_open, open_store};
@@ -38,13 +38,7 @@ use crate::conformance::{mailbox, recipients};
 use testkit::postgres_server::Server;
 
 /// Runs every statement on spaces, using `count` versions starting at number `from`.
-async fn exercise_spaces(
-    store: &dyn Store,
-    space_id: ContentId,
-    lease: &Lease,
-    from: u64,
-    count: u64,
-) {
+async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from: u64, count: u64) {
     let mut rows: Vec<_> = (from..from + count).map(version).collect();
     let stub_row = stub(from + count);
     rows.push(stub_row.clone());
@@ -187,13 +181,7 @@ fn batch_with_files(versions: Range<u64>) -> Batch {
 }
 
 /// Runs every statement on files, using `count` versions starting at number `from`.
-async fn exercise_files(
-    store: &dyn Store,
-    space_id: ContentId,
-    lease: &Lease,
-    from: u64,
-    count: u64,
-) {
+async fn exercise_files(store: &Store, space_id: ContentId, lease: &Lease, from: u64, count: u64) {
     let (writer, upload) = ([7; 16], "upload");
     store.files_to_fetch(&space_id, None, 10).await.unwrap();
     commit(store, lease, space_id, batch_with_files(from..from + count)).await;
@@ -257,7 +245,7 @@ async fn exercise_files(
 
 /// Runs every statement on versions with withheld files.
 async fn withhold_and_release(
-    store: &dyn Store,
+    store: &Store,
     space_id: ContentId,
     lease: &Lease,
     from: u64,
@@ -304,7 +292,7 @@ async fn withhold_and_release(
 }
 
 /// Runs every statement on subscriptions, using `count` of them starting at number `from`.
-async fn exercise_subscriptions(store: &dyn SubscriptionStore, from: u32, count: u32) {
+async fn exercise_subscriptions(store: &Store, from: u32, count: u32) {
     let policy = Policy::paid();
     let times = OverdueFilter::at(&policy, policy.grace_seconds + 1).unwrap();
     let times = OverdueFilter {
@@ -334,7 +322,7 @@ async fn exercise_subscriptions(store: &dyn SubscriptionStore, from: u32, count:
 }
 
 /// Runs every statement on reminder recipients.
-async fn exercise_recipients(store: &dyn Store) {
+async fn exercise_recipients(store: &Store) {
     recipients::a_recipient_is_claimed_updated_restored_and_removed(store).await;
     store
         .restore_recipient(&recipients::recipient(2))
@@ -344,7 +332,7 @@ async fn exercise_recipients(store: &dyn Store) {
 }
 
 /// Runs every statement on mail, using `count` topics starting at number `from`.
-async fn exercise_mailbox(store: &dyn Store, from: i64, count: i64) {
+async fn exercise_mailbox(store: &Store, from: i64, count: i64) {
     let after = store.mailbox_usage().await.unwrap().last_seq;
     for number in from..from + count {
         let topic = number.to_string();
@@ -359,7 +347,7 @@ async fn exercise_mailbox(store: &dyn Store, from: i64, count: i64) {
 }
 
 /// Runs every statement on ledgers, using `count` of them starting at number `from`.
-async fn exercise_ledgers(store: &dyn Store, from: u32, count: u32) {
+async fn exercise_ledgers(store: &Store, from: u32, count: u32) {
     for number in from..from + count {
         let id = id(number);
         let entries = pay(store, number, "card:1", 500, 1).await.unwrap();
@@ -373,7 +361,7 @@ async fn exercise_ledgers(store: &dyn Store, from: u32, count: u32) {
 }
 
 /// Runs every statement on the audit log `count` times.
-async fn exercise_audit_log(store: &dyn AuditStore, count: u64) {
+async fn exercise_audit_log(store: &Store, count: u64) {
     for number in 0..count {
         // Each call prunes the previous one.
         let audited_call = call(number, number * 2 * AUDIT_RETENTION_SECONDS);
@@ -387,7 +375,7 @@ async fn exercise_audit_log(store: &dyn AuditStore, count: u64) {
 }
 
 /// Runs every statement on reviews, using subscription and carry space number `from`.
-async fn exercise_reviews(store: &dyn Store, from: u32, passed: ContentId) {
+async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
     let (id, carry_space) = (id(from), space(from));
     let withhold = PassChange::Withhold {
         bytes: 1,
@@ -422,7 +410,7 @@ async fn exercise_reviews(store: &dyn Store, from: u32, passed: ContentId) {
 
 /// Runs every statement on references, using carry space number `from` with passes for the next
 /// `count` spaces.
-async fn exercise_hosting(store: &dyn Store, from: u32, count: u32) {
+async fn exercise_hosting(store: &Store, from: u32, count: u32) {
     let lease = attach_and_lease(store, from, from).await;
     let carry_space = space(from);
     let passed = from + 1..from + 1 + count;
@@ -527,7 +515,7 @@ async fn exercise_hosting(store: &dyn Store, from: u32, count: u32) {
 }
 
 /// Adds and removes a pass for a carry space, and then prunes its non-system collections.
-async fn exercise_pruning(store: &dyn Store, lease: &Lease, from: u32, count: u32) {
+async fn exercise_pruning(store: &Store, lease: &Lease, from: u32, count: u32) {
     let (space_id, other) = (space(from), from + count + 2);
     attach_and_lease(store, other, other).await;
     add_pass(store, lease, other, &pass_target(from)).await;
@@ -545,7 +533,7 @@ async fn exercise_pruning(store: &dyn Store, lease: &Lease, from: u32, count: u3
 
 /// Closes the store, because statistics are only guaranteed to reach the views once their
 /// connection ends.
-async fn flush_statistics(store: &dyn Store, session: &mut SqlSession) {
+async fn flush_statistics(store: &Store, session: &mut SqlSession) {
     store.close().await;
     session
         .wait_until(

@@ -14,7 +14,7 @@ use crate::conformance::subscriptions::id;
 use crate::conformance::{host_space, lease_for, new_space, space};
 
 /// Writes revision 2 of subscription 1, replacing or removing its carry space.
-async fn set_carry_space(store: &dyn Store, carry_space: Option<u32>) -> Result<(), StoreError> {
+async fn set_carry_space(store: &Store, carry_space: Option<u32>) -> Result<(), StoreError> {
     let existing = store.subscription(&id(1)).await?;
     let replaces = existing.is_some().then_some(1);
     let carry_space = carry_space.map(new_space);
@@ -32,7 +32,7 @@ async fn set_carry_space(store: &dyn Store, carry_space: Option<u32>) -> Result<
 
 /// Sets up a subscription with carry space 1 and passes for spaces 6, 7 and 8. Space 8 is waiting
 /// for quota.
-async fn with_passes(store: &dyn Store) -> Lease {
+async fn with_passes(store: &Store) -> Lease {
     let lease = attach_and_lease(store, 1, 1).await;
     for number in [6, 7, 8] {
         let mut target = pass_target(number);

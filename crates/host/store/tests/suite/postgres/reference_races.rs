@@ -29,7 +29,7 @@ const CARRY_SPACES: u32 = 3;
 const SUBSCRIPTIONS: u32 = 4;
 
 /// Runs one random operation, which must be valid in any state.
-async fn random_operation(store: &dyn Store, lease: &Lease, seed: u64) -> Result<(), StoreError> {
+async fn random_operation(store: &Store, lease: &Lease, seed: u64) -> Result<(), StoreError> {
     let rng = &mut StdRng::seed_from_u64(seed);
     let (number, carry_space) = (
         rng.random_range(0..SPACES),
@@ -160,7 +160,7 @@ fn ignore_not_hosted<T>(result: Result<T, StoreError>) -> Result<Option<T>, Stor
 }
 
 /// Asserts that a space is hosted exactly when it has a reference that is not suspended.
-async fn check(store: &dyn Store, lease: &Lease) {
+async fn check(store: &Store, lease: &Lease) {
     let deleting = store.spaces_to_delete(lease.shard, 99).await.unwrap();
     for number in 0..SPACES {
         let Some(references) = store.references(&space(number)).await.unwrap() else {

@@ -2,7 +2,7 @@
 
 use minca_sync::shallow::Depth;
 use store::postgres::{Migrated, OpenError, PostgresOptions, migrate};
-use store::{PostgresReader, SqlStore, StoreError};
+use store::{PostgresReader, Store, StoreError};
 
 use super::{Fixture, SqlSession, open_store, options, setup};
 use crate::conformance::model::{Model, commit, insert_batch, version};
@@ -13,10 +13,7 @@ use testkit::postgres_server::Server;
 const SCHEMA: i64 = 9;
 
 async fn open_error(server: &Server) -> OpenError {
-    SqlStore::open_postgres(&options(server))
-        .await
-        .err()
-        .unwrap()
+    Store::open_postgres(&options(server)).await.err().unwrap()
 }
 
 #[tokio::test]
@@ -110,7 +107,7 @@ async fn a_program_runs_and_restarts_after_an_expand_migration_but_not_after_a_c
             VALUES ({number}, 'later', true, '', 0)"
         ));
     };
-    let work = async |store: &dyn store::Store, number| {
+    let work = async |store: &store::Store, number| {
         let (space, lease) = host_space(store, 1).await;
         commit(store, &lease, space, insert_batch(vec![version(number)])).await;
         store.read_clock().await.unwrap();
@@ -250,7 +247,7 @@ async fn a_setting_that_changes_while_the_store_is_open_makes_it_unavailable() {
 async fn an_unreachable_server_is_a_transient_error_that_hides_the_url() {
     let url = "postgres://somebody:secret@localhost/there?host=/nonexistent";
     let options = PostgresOptions::new(url, 1, AN_HOUR).unwrap();
-    let error = SqlStore::open_postgres(&options).await.err().unwrap();
+    let error = Store::open_postgres(&options).await.err().unwrap();
     assert!(error.is_transient(), "{error}");
     let output = format!("{error} {error:?}");
     for secret in ["somebody", "secret", "nonexistent"] {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use store::{OpenError, SqlStore, Store};
+use store::{OpenError, Store};
 
 use crate::crash::{
     child_store_location, commit_until_killed, kill_repeatedly, next_report, slow_tests_enabled,
@@ -12,15 +12,14 @@ use crate::crash::{
 #[tokio::test]
 async fn committed_data_survives_a_killed_process() {
     if let Some(folder) = child_store_location() {
-        let store = SqlStore::open_sqlite(folder.as_ref()).await.unwrap();
+        let store = Store::open_sqlite(folder.as_ref()).await.unwrap();
         return commit_until_killed(&store).await;
     }
     let folders = if slow_tests_enabled() { 15 } else { 1 };
     for _ in 0..folders {
         let folder = tempfile::tempdir().unwrap();
         let open = async || {
-            let store: Arc<dyn Store> =
-                Arc::new(SqlStore::open_sqlite(folder.path()).await.unwrap());
+            let store: Arc<Store> = Arc::new(Store::open_sqlite(folder.path()).await.unwrap());
             store
         };
         kill_repeatedly(20, folder.path().to_str().unwrap(), open).await;
@@ -32,8 +31,8 @@ async fn a_folder_open_in_another_process_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let (mut child, mut out) = start_child(folder.path().to_str().unwrap());
     next_report(&mut out).await.unwrap();
-    let refused = SqlStore::open_sqlite(folder.path()).await.err().unwrap();
+    let refused = Store::open_sqlite(folder.path()).await.err().unwrap();
     assert!(matches!(refused, OpenError::InUse), "{refused}");
     child.kill().await.unwrap();
-    SqlStore::open_sqlite(folder.path()).await.unwrap();
+    Store::open_sqlite(folder.path()).await.unwrap();
 }

@@ -22,7 +22,7 @@ const BATCH_SIZE: usize = 1_000;
 
 /// The dependencies of restores and pulls.
 pub(crate) struct BucketSource {
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<Store>,
     pub(super) bucket: Bucket,
     pub(super) pool: Arc<CpuPool>,
     pub(super) flush_queue: Arc<FlushQueue>,
@@ -34,7 +34,7 @@ pub(crate) struct BucketSource {
 
 impl BucketSource {
     pub(crate) fn new(
-        store: Arc<dyn Store>,
+        store: Arc<Store>,
         bucket: Bucket,
         pool: Arc<CpuPool>,
         flush_queue: Arc<FlushQueue>,

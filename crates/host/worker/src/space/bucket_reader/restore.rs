@@ -116,7 +116,7 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
 }
 
 /// Checks the shard `first` before the others, so that most calls take one query.
-async fn are_all_restored(store: &dyn Store, first: Shard) -> Result<bool, StoreError> {
+async fn are_all_restored(store: &Store, first: Shard) -> Result<bool, StoreError> {
     for offset in 0..store.shards() {
         let shard = Shard((first.0 + offset) % store.shards());
         if !store.spaces_to_restore(shard, 1).await?.is_empty() {

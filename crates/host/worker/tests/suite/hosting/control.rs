@@ -10,8 +10,7 @@ use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::constitution::Constitution;
 use store::postgres::{PostgresOptions, migrate};
 use store::{
-    BackupStore, ClusterStore, Control, ControlError, ControlStore, Holder, NewSpace, Scope, Shard,
-    SpaceRefStore, SpaceStore, SqlStore, SubscriptionChange, SubscriptionStore, SuspensionStore,
+    Control, ControlError, Holder, NewSpace, Scope, Shard, Store, SubscriptionChange,
     SuspensionTarget,
 };
 use testkit::flaky_bucket::{FlakyBucket, PutFault};
@@ -27,7 +26,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const SHARDS: u32 = 4;
 
 struct Cluster {
-    store: Arc<SqlStore>,
+    store: Arc<Store>,
     control: Control,
     bucket: FlakyBucket<dyn ObjectBackend>,
     options: PostgresOptions,
@@ -40,7 +39,7 @@ impl Cluster {
         let (server, folder) = (Server::start(), tempfile::tempdir().unwrap());
         let options = PostgresOptions::new(&server.url(), 8, HOUR).unwrap();
         migrate(&options, Some(SHARDS)).await.unwrap();
-        let store = Arc::new(SqlStore::open_postgres(&options).await.unwrap());
+        let store = Arc::new(Store::open_postgres(&options).await.unwrap());
         Cluster {
             control: Control::new(store.clone()),
             store,
@@ -52,7 +51,7 @@ impl Cluster {
     }
 
     async fn worker(&self, id: u8) -> TestWorker {
-        let store = Arc::new(SqlStore::open_postgres(&self.options).await.unwrap());
+        let store = Arc::new(Store::open_postgres(&self.options).await.unwrap());
         let stores = Stores {
             spaces: store.clone(),
             hosting: Some(Hosting {

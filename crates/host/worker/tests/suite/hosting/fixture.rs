@@ -18,10 +18,7 @@ use minca_record::json::Object;
 use minca_record::signing::SigningKey;
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
-use store::{
-    Holder, HostingStore, NewSpace, QuotaStore, SpaceStore, SqlStore, Store, StoreMetrics,
-    SubscriptionChange, SubscriptionStore, WriteOutcome,
-};
+use store::{Holder, NewSpace, Store, StoreMetrics, SubscriptionChange, WriteOutcome};
 use tokio::time::timeout;
 use worker::{Hosting, Stores, WorkerConfig};
 
@@ -43,7 +40,7 @@ pub(crate) fn config() -> WorkerConfig {
 /// A host with subscriptions.
 pub(crate) struct Fixture {
     pub(crate) host: TestWorker,
-    pub(crate) store: Arc<SqlStore>,
+    pub(crate) store: Arc<Store>,
     store_metrics: StoreMetrics,
 }
 
@@ -76,7 +73,7 @@ impl Fixture {
         let store_metrics = StoreMetrics::register(&instrumentation::Registry::new()).unwrap();
         let instrumented = store.with_middleware(Arc::new(store_metrics.clone()));
         let hosting = has_hosting.then(|| Hosting {
-            store: Arc::clone(&instrumented) as Arc<dyn HostingStore>,
+            store: Arc::clone(&instrumented) as Arc<Store>,
             policy: Policy::free(None),
             secret: Arc::new(BucketSecret::from_host_seed(&[0; 32])),
         });

@@ -8,7 +8,6 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::derive::SpaceKey;
 use minca_record::json::{Object, Value};
 use minca_sync::close::Close;
-use store::{SpaceStore, SubscriptionStore, VersionStore};
 
 use super::fixture::{Account, Fixture, new_record, seal};
 use testkit::accounts;

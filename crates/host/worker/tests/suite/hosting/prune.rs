@@ -8,7 +8,6 @@ use engine::rows::IngestMode;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use minca_record::record_key::owned_key;
-use store::{CompactionStore, SpaceRefStore, VersionStore};
 
 use super::fixture::{Account, Fixture, wait_until};
 use crate::support::objects;

@@ -6,7 +6,6 @@ use std::time::Duration;
 use minca_hosting::constants::CARRY_CLOSED;
 use minca_record::json::{Object, Value};
 use minca_sync::close::Close;
-use store::SpaceRefStore;
 use tokio::time::timeout;
 use worker::WorkerConfig;
 

@@ -8,7 +8,7 @@ use bucket::ObjectBackend;
 use engine::rows::RowQuery;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use store::{BackedUpSpace, ClusterStore, NewSpace, RestoreStore, Shard, Store};
+use store::{BackedUpSpace, NewSpace, Shard};
 use worker::WorkerConfig;
 
 use crate::support::{TestWorker, acquire_lease, files, objects, open};

@@ -18,7 +18,7 @@ use fixture::{
     start_restoring_with_bucket, wait_until_restored,
 };
 use minca_record::files::ChunkList;
-use store::{ClusterStore, Holder, RestoreStore, Shard, Store};
+use store::{Holder, Shard};
 use testkit::eventually;
 use testkit::flaky_bucket::FlakyBucket;
 use testkit::signer::{VersionSigner, key, space, version_id};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use testkit::signer;
 
-use ::store::{AcquireOutcome, Holder, Lease, NewSpace, Shard, SqlStore};
+use ::store::{AcquireOutcome, Holder, Lease, NewSpace, Shard, Store};
 use bucket::{Bucket, FolderStore, ObjectBackend};
 use bytes::Bytes;
 use instrumentation::Registry;
@@ -49,11 +49,7 @@ impl TestWorker {
     }
 
     /// Starts on a store that other workers may share.
-    pub async fn start_on(
-        config: WorkerConfig,
-        store: Arc<dyn ::store::Store>,
-        holder: Holder,
-    ) -> TestWorker {
+    pub async fn start_on(config: WorkerConfig, store: Arc<Store>, holder: Holder) -> TestWorker {
         let folder = tempfile::tempdir().unwrap();
         let objects = objects(&folder).await;
         TestWorker::start_in(folder, config, store, holder, objects).await
@@ -83,7 +79,7 @@ impl TestWorker {
     pub async fn start_in(
         folder: tempfile::TempDir,
         config: WorkerConfig,
-        store: Arc<dyn ::store::Store>,
+        store: Arc<Store>,
         holder: Holder,
         objects: Arc<dyn ObjectBackend>,
     ) -> TestWorker {
@@ -168,7 +164,7 @@ impl TestWorker {
 }
 
 /// Acquires the lease of a database that no worker has open.
-pub async fn acquire_lease(store: &dyn ::store::Store) -> Lease {
+pub async fn acquire_lease(store: &Store) -> Lease {
     let ttl = Duration::from_secs(3_600);
     let outcome = store.acquire_lease(Shard(0), Holder([9; 16]), ttl).await;
     let AcquireOutcome::Acquired(lease) = outcome.unwrap() else {
@@ -185,10 +181,10 @@ pub async fn objects(folder: &tempfile::TempDir) -> Arc<dyn ObjectBackend> {
 }
 
 /// A database in a folder.
-pub async fn open(folder: &tempfile::TempDir, database: &str) -> SqlStore {
+pub async fn open(folder: &tempfile::TempDir, database: &str) -> Store {
     let database = folder.path().join(database);
     std::fs::create_dir_all(&database).unwrap();
-    SqlStore::open_sqlite(&database).await.unwrap()
+    Store::open_sqlite(&database).await.unwrap()
 }
 
 pub fn files(folder: PathBuf) -> Vec<PathBuf> {

@@ -40,7 +40,7 @@ pub struct Faults {
 }
 
 impl Faults {
-    pub fn wrap(store: Arc<dyn Store>) -> FaultyStore {
+    pub fn wrap(store: Arc<Store>) -> FaultyStore {
         let middleware = Arc::new(Faults::new());
         let handle = store.with_middleware(middleware.clone());
         FaultyStore { handle, middleware }
@@ -116,14 +116,14 @@ const CRASH_POINTS: [&str; 9] = [
 
 /// A store handle, with the faults that are injected into it.
 pub struct FaultyStore {
-    pub handle: Arc<dyn Store>,
+    pub handle: Arc<Store>,
     pub middleware: Arc<Faults>,
 }
 
 impl Deref for FaultyStore {
-    type Target = dyn Store;
+    type Target = Store;
 
-    fn deref(&self) -> &dyn Store {
+    fn deref(&self) -> &Store {
         &*self.handle
     }
 }

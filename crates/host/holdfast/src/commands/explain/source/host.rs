@@ -48,7 +48,7 @@ impl HostSource {
 
     pub(super) async fn files(&self, limit: usize) -> Result<SpaceFiles> {
         let (space, store) = (&self.space, self.database.store());
-        let hosting = &**self.database.hosting();
+        let hosting = &**self.database.store();
         let state = hosting.hosting_states(&[*space]).await?.pop().flatten();
         Ok(SpaceFiles {
             to_fetch: store.files_to_fetch(space, None, limit).await?,

@@ -1,10 +1,6 @@
 //! The operator's search for subscriptions.
 
-use async_trait::async_trait;
-use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{State, Subscription, SubscriptionId};
-
-use crate::error::StoreResult;
 
 /// The criteria of a search, and the position of a page in its results.
 #[derive(Clone, Copy, Debug, Default)]
@@ -26,17 +22,4 @@ pub struct SubscriptionMatch {
     pub subscription: Subscription,
     /// The size of its spaces at its last review.
     pub bytes: u64,
-}
-
-/// Searches subscriptions by index.
-#[async_trait]
-pub trait SearchStore: Send + Sync {
-    /// At most `limit` matches, ordered by id. `now` is in seconds since 1970.
-    async fn search_subscriptions(
-        &self,
-        search: &SubscriptionSearch<'_>,
-        policy: &Policy,
-        now: u64,
-        limit: usize,
-    ) -> StoreResult<Vec<SubscriptionMatch>>;
 }
