@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::process::Output;
 
-use engine::rows::{OpenedSpace, StoredVersion};
 use futures::TryStreamExt;
 use holdfast::config::Config;
 use holdfast::storage::recovery;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
+use rows::{OpenedSpace, StoredVersion};
 use store::postgres::{PostgresOptions, migrate};
 use store::{PostgresReader, SpaceReader, SqliteReader};
 use testkit::postgres_server::Server;

@@ -17,7 +17,7 @@ use crate::ingest::Ingest;
 use crate::limits::CpuLimiter;
 use crate::outbox::Outbox;
 use crate::reads::StoreReads;
-use crate::rows::IngestPolicy;
+use rows::IngestPolicy;
 
 pub(crate) const PEER: PeerId = PeerId(1);
 

@@ -84,7 +84,6 @@ mod outbox;
 mod peers;
 mod reads;
 mod reconcile;
-pub mod rows;
 mod validator;
 
 pub use crate::access::{CorruptAccessError, Judge, PeerRank};

@@ -10,7 +10,7 @@ use minca_sync::shallow::Depth;
 use crate::config::EngineConfig;
 use crate::event::{Effect, JobId, Millis, PeerId, Principal, StoreFailure};
 use crate::outbox::Outbox;
-use crate::rows::RowQuery;
+use rows::RowQuery;
 
 /// The purpose of a read in flight, by which the engine routes its result.
 #[derive(Debug)]

@@ -6,10 +6,6 @@ use instrumentation::{GaugeGuard, OperationMetrics, Registry};
 use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use std::time::Duration;
 
-/// A response extension that sets the `route` label of `minca_host_http_requests_total`.
-#[derive(Clone, Copy, Debug)]
-pub struct RouteLabel(pub &'static str);
-
 /// The `result` and `fault` labels of a connection attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct HandshakeResult(pub(crate) &'static str, &'static str);

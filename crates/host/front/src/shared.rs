@@ -2,7 +2,7 @@
 
 use crate::config::{FrontConfig, HostIdentity, Limits, Timeouts};
 use crate::http::proxy::TrustedProxy;
-use crate::limits::address::{AddressHasher, AddressKey};
+use crate::limits::address::AddressHasher;
 use crate::limits::concurrency::{AddressLimiter, AddressPermit};
 use crate::limits::sockets::SocketRegistry;
 use crate::limits::suspended::SuspendedAddresses;
@@ -10,6 +10,7 @@ use crate::mailbox::Mailbox;
 use crate::metrics::FrontMetrics;
 use crate::routing::{Directory, Router};
 use instrumentation::gauge_value;
+use limits::AddressKey;
 use limits::Share;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -1,9 +1,9 @@
 //! Read-only access to whole spaces while a host may be running.
 
 use async_trait::async_trait;
-use engine::rows::StoredVersion;
 use futures::stream::BoxStream;
 use minca_record::content_id::ContentId;
+use rows::StoredVersion;
 
 use crate::error::StoreResult;
 use crate::model::SpaceStatus;

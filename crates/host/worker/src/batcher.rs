@@ -16,12 +16,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use engine::StoreFailure;
-use engine::rows::{Batch, RowQuery, RowSet, VersionRow};
 use futures::FutureExt;
 use instrumentation::{record_result, span};
 use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
 use prometheus::{Histogram, IntCounterVec};
+use rows::{Batch, RowQuery, RowSet, VersionRow};
 use store::{BatchError, Lease, Shard, SpaceBatch, Store, StoreError, StoreResult};
 use tokio::sync::{mpsc, oneshot};
 use tracing::{Instrument, Span};

@@ -55,6 +55,10 @@ pub fn gauge_value(value: impl TryInto<i64>) -> i64 {
     value.try_into().unwrap_or(i64::MAX)
 }
 
+/// A response extension that sets the `route` label of `minca_host_http_requests_total`.
+#[derive(Clone, Copy, Debug)]
+pub struct RouteLabel(pub &'static str);
+
 /// Adds one to a gauge until dropped.
 #[derive(Debug)]
 pub struct GaugeGuard(IntGauge);

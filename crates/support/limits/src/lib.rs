@@ -1,15 +1,17 @@
 //! Building blocks that bound the use of a resource: a rate limiter, a backoff, a cache, a fair
-//! scheduler and a share of a pool.
+//! scheduler, a share of a pool and the key of per-address limits.
 //!
 //! Nothing here reads a clock or does I/O. Time is an argument, so the engine can use these types
 //! and tests can drive them without waiting.
 
+mod address;
 mod backoff;
 mod cache;
 mod rate;
 mod scheduler;
 mod share;
 
+pub use address::AddressKey;
 pub use backoff::Backoff;
 pub use cache::Cache;
 pub use rate::{KeyedRateLimiter, Quota, RateLimiter};

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 
-use engine::rows::StoredVersion;
 use futures::{Stream, StreamExt};
 use minca_record::files::{FileRef, file_refs};
 use minca_record::json::{self, Object, Value};
 use minca_record::segment::SegmentName;
 use minca_record::version::Version;
+use rows::StoredVersion;
 use store::{HostedSpace, StoreError};
 use tar::{Builder, Header};
 

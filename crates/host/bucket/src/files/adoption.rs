@@ -2,10 +2,10 @@
 
 use std::collections::{HashMap, HashSet};
 
-use engine::rows::PendingFile;
 use futures::{StreamExt, TryStreamExt};
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileRef};
+use rows::PendingFile;
 use store::{Lease, Store, StoreError, StoredFile};
 
 use super::{FileLocation, ListedFile};

@@ -25,9 +25,9 @@ use crate::keys::{self, FileLocation, WriterId};
 
 pub use adoption::adopt_files;
 pub(crate) use adoption::{pending_file_ids, unrecorded_files, writers_with_files};
-pub use engine::rows::FILE_PART_BYTES;
 pub use gc::delete_dropped_files;
 pub(crate) use read::{MAX_CHUNK_LIST_BYTES, SCAN_RANGE_BYTES};
+pub use rows::FILE_PART_BYTES;
 
 /// A file found in a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 
-use engine::rows::{RowSet, StoredVersion, VersionMeta};
 use engine::{Judge, ValidatedVersion, Validator};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json;
 use minca_record::version::supersedes;
 use parking_lot::Mutex;
+use rows::{RowSet, StoredVersion, VersionMeta};
 
 use super::report::InconsistencyKind;
 use super::version_index::VersionDigest;

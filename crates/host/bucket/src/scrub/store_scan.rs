@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
-use engine::rows::{RowQuery, RowSet, StoredVersion};
 use minca_record::content_id::ContentId;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::{Depth, Sums};
 use minca_sync::sum::Sum;
+use rows::{RowQuery, RowSet, StoredVersion};
 use store::StoreError;
 use tokio::task::JoinHandle;
 

@@ -1,8 +1,8 @@
 //! Flushes versions from the store to the bucket as segments (05 §16.4 "Push").
 
-use engine::rows::StoredVersion;
 use minca_record::content_id::ContentId;
 use minca_record::segment::SegmentName;
+use rows::StoredVersion;
 use store::{Lease, SegmentKey, SegmentReplacement, SegmentRow, Store};
 
 use super::segmenter::{PackedSegment, Segmenter};

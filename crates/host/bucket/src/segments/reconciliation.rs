@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 
-use engine::rows::RowQuery;
 use minca_record::content_id::ContentId;
 use minca_record::segment::SegmentName;
+use rows::RowQuery;
 use store::{
     BackedUpSpace, Lease, NewSpace, SegmentKey, SegmentReplacement, SegmentRow, Store, StoreError,
 };

@@ -1,9 +1,9 @@
 //! Packs versions into segments (05 §16.3).
 
-use engine::rows::StoredVersion;
 use minca_record::content_id::ContentId;
 use minca_record::segment::SegmentWriter;
 use minca_record::version::join;
+use rows::StoredVersion;
 
 /// The JSON encoding of a stored version, as it appears in a segment.
 pub(crate) fn encode_version(version: &StoredVersion) -> Vec<u8> {

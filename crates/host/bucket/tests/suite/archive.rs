@@ -8,7 +8,6 @@ use bucket::{
     ArchiveError, ArchiveReader, ArchiveWriter, Bucket, ExportStats, FILE_PART_BYTES, FileLocation,
     FolderStore, ImportStats,
 };
-use engine::rows::StoredVersion;
 use futures::{StreamExt, TryStreamExt, stream};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -19,6 +18,7 @@ use minca_record::version::{Version, VersionParts};
 use object_store::ObjectStoreExt;
 use object_store::memory::InMemory;
 use object_store::path::Path;
+use rows::StoredVersion;
 use store::HostedSpace;
 use tar::{Builder, EntryType, Header};
 use testkit::flaky_bucket::FlakyBucket;

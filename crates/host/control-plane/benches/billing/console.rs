@@ -18,7 +18,7 @@ const TOKEN: &str = "token";
 pub(crate) async fn time_pages(store: Arc<Store>, service: SubscriptionService) {
     let admin = Admin {
         control: Control::new(store.clone()),
-        addresses: Arc::new(AddressList::load(store.clone()).await.unwrap()),
+        addresses: Arc::new(AddressList::load(store.clone(), drop).await.unwrap()),
         service: Some(Arc::new(service)),
         clock: now,
         store,

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use front::{AddressKey, SuspendedAddresses};
 use jobs::{Job, Runner};
+use limits::AddressKey;
 use store::{Listener, Store, StoreError, SuspensionTarget, Topic};
 use tokio::sync::Mutex;
 
@@ -14,32 +14,31 @@ use super::PAGE_SIZE;
 /// Polling interval, in case a notification is lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// This process's cache of the suspended addresses.
+/// Passes the suspended addresses to this process's front-end.
 pub struct AddressList {
     store: Arc<Store>,
-    front: SuspendedAddresses,
+    apply: Box<dyn Fn(Vec<AddressKey>) + Send + Sync>,
     /// Keeps an older result from overwriting a newer one.
     reload_lock: Mutex<()>,
 }
 
 impl AddressList {
-    /// Loads the suspended addresses from the database.
+    /// Loads the suspended addresses from the database. Calls `apply` with the whole list, now
+    /// and after every reload.
     ///
     /// # Errors
     /// If the query fails.
-    pub async fn load(store: Arc<Store>) -> Result<AddressList, StoreError> {
+    pub async fn load(
+        store: Arc<Store>,
+        apply: impl Fn(Vec<AddressKey>) + Send + Sync + 'static,
+    ) -> Result<AddressList, StoreError> {
         let list = AddressList {
             store,
-            front: SuspendedAddresses::default(),
+            apply: Box::new(apply),
             reload_lock: Mutex::new(()),
         };
         list.reload().await?;
         Ok(list)
-    }
-
-    /// The handle that the front-end reads.
-    pub fn front(&self) -> SuspendedAddresses {
-        self.front.clone()
     }
 
     /// Reloads the list, with immediate effect on the front-end.
@@ -52,7 +51,7 @@ impl AddressList {
             addresses.extend(page.iter().filter_map(as_address).map(AddressKey::of));
             after = page.last().copied();
             if page.len() < PAGE_SIZE {
-                self.front.set(addresses);
+                (self.apply)(addresses);
                 return Ok(());
             }
         }
@@ -97,8 +96,10 @@ mod tests {
     async fn polling_finds_changes_and_an_outage_keeps_the_list() {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Store::open_sqlite(dir.path()).await.unwrap());
-        let list = AddressList::load(Arc::clone(&store)).await.unwrap();
-        let front = list.front();
+        let front = front::SuspendedAddresses::default();
+        let shared = front.clone();
+        let list = AddressList::load(Arc::clone(&store), move |all| shared.set(all));
+        let list = list.await.unwrap();
         let client: IpAddr = [192, 0, 2, 1].into();
         // Fill the first page, so that the client's address is on the second.
         for number in 0..PAGE_SIZE as u32 {

@@ -17,7 +17,7 @@ use axum::extract::{Extension, Request, State};
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use axum::routing::{any, get};
-use front::AddressKey;
+use limits::AddressKey;
 use minca_hosting::constants::DESCRIPTION_PATH;
 use minca_record::signing::SigningKey;
 

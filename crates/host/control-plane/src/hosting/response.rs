@@ -6,7 +6,7 @@ use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
-use front::RouteLabel;
+use instrumentation::RouteLabel;
 use minca_hosting::attach::AttachError;
 use minca_hosting::call::RouteError;
 use minca_hosting::payment::PayError;

@@ -14,7 +14,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::map_response;
 use axum::response::Response;
 use axum::routing::{any, get};
-use front::RouteLabel;
+use instrumentation::RouteLabel;
 use minca_hosting::policy::Policy;
 
 use super::{FormatNumber, Notice, assets, page};
@@ -30,6 +30,8 @@ pub struct Site {
     pub has_checkout: bool,
     /// Whether this process terminates TLS.
     pub has_tls: bool,
+    /// Answers a request for `/` that does not ask for a page.
+    pub non_html_response: fn() -> Response,
 }
 
 #[derive(Template)]
@@ -65,7 +67,7 @@ async fn home(State(site): State<Arc<Site>>, method: Method, headers: HeaderMap)
         };
         page(StatusCode::OK, &home)
     } else {
-        front::upgrade_required().await
+        (site.non_html_response)()
     };
     let vary = HeaderValue::from_static("accept");
     response.headers_mut().insert(header::VARY, vary);

@@ -48,7 +48,7 @@ impl Cluster {
         let store = Arc::new(Store::open_postgres(&self.options).await.unwrap());
         let admin = Admin {
             control: Control::new(store.clone()),
-            addresses: Arc::new(AddressList::load(store.clone()).await.unwrap()),
+            addresses: Arc::new(AddressList::load(store.clone(), drop).await.unwrap()),
             service: Some(Arc::clone(&host.service)),
             clock: now,
             host_name: "Example".to_owned(),

@@ -11,8 +11,8 @@ use control_plane::hosting::{
     BillingMetrics, LeaderJobs, Mailer, SubscriptionService, restore, routes,
 };
 use control_plane::smtp::SmtpClient;
-use front::AddressKey;
 use jobs::JobMetrics;
+use limits::AddressKey;
 use minca_hosting::policy::{FreeTier, Policy, Pricing};
 use minca_hosting::request::Request;
 use minca_hosting::status::QuotaNotice;

@@ -18,8 +18,8 @@ use minca_record::rules::{BodyAccess, FirstVersion, check_final, check_rules};
 use minca_record::topics::TagKey;
 use minca_record::version::{VerifiedVersion, Version};
 
-use crate::rows::{StoredVersion, WaitingRow};
 use crate::validator::{ValidatedVersion, parse_definition};
+use rows::{StoredVersion, WaitingRow};
 
 // Withdrawal reason (02 §9.4 B 5): the line of the author's key forked.
 const LINE_FORKED: &str = "line-forked";

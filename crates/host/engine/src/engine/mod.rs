@@ -22,7 +22,7 @@ use crate::outbox::Outbox;
 use crate::peers::{IngestSlots, Peers};
 use crate::reads::StoreReads;
 use crate::reconcile::{ItemSets, MessageSizes};
-use crate::rows::{IngestPolicy, WaitingRow};
+use rows::{IngestPolicy, WaitingRow};
 
 /// The state machine of one open space. See the [crate documentation](crate).
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use minca_sync::run::Run;
 use super::Engine;
 use crate::event::{FileEvent, JobId, Millis, StoreFailure};
 use crate::reads::{Lookup, Read};
-use crate::rows::{RowSet, StoredVersion};
+use rows::{RowSet, StoredVersion};
 
 type StoreResult<T> = Result<T, StoreFailure>;
 

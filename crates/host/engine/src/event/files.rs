@@ -8,7 +8,7 @@ use minca_record::files::{ChunkList, FileRef};
 use minca_sync::message::{Part, WantFile};
 
 use super::{JobId, PeerId, Principal, StoreFailure};
-use crate::rows::{PendingFile, PendingFiles, StoredVersion};
+use rows::{PendingFile, PendingFiles, StoredVersion};
 
 /// A file operation for the driver to perform.
 #[derive(Debug)]

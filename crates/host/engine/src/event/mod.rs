@@ -17,8 +17,8 @@ use minca_sync::shallow::Depth;
 
 pub use files::{FileEffect, FileEvent, FileFrame, FileRead, UploadOutcome};
 
-use crate::rows::{Batch, RowQuery, RowSet, StoredVersion};
 use crate::validator::ValidatedVersion;
+use rows::{Batch, RowQuery, RowSet, StoredVersion};
 
 pub use limits::Millis;
 
@@ -217,7 +217,7 @@ pub enum Effect {
     },
     /// Read the total size of the stored versions, as [`VersionRow::stored_bytes`] counts it.
     ///
-    /// [`VersionRow::stored_bytes`]: crate::rows::VersionRow::stored_bytes
+    /// [`VersionRow::stored_bytes`]: rows::VersionRow::stored_bytes
     ReadUsage { job: JobId },
     /// Write the batch atomically.
     Commit { job: JobId, batch: Arc<Batch> },

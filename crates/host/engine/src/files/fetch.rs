@@ -9,7 +9,7 @@ use minca_sync::files::{FetchProgress, FileFetch};
 use minca_sync::message::{FileBytes, Part as FilePart, PartSelection, RequestId, WantFile};
 
 use crate::event::{FileEffect, JobId, Millis, PeerId};
-use crate::rows::{FILE_PART_BYTES, PendingFile, part_bytes};
+use rows::{FILE_PART_BYTES, PendingFile, part_bytes};
 
 /// Chunks per part. A part is buffered in memory and uploaded in one request.
 const PART_CHUNKS: u32 = (FILE_PART_BYTES / CHUNK_SIZE) as u32;

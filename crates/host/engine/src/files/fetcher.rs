@@ -22,7 +22,7 @@ use crate::event::{
 use crate::ingest::{Commit, IngestFilter};
 use crate::outbox::Outbox;
 use crate::reads::StoreReads;
-use crate::rows::PendingFiles;
+use rows::PendingFiles;
 
 /// The active fetches of a space, and their possible sources.
 #[derive(Debug)]
@@ -604,7 +604,7 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{Bench, PEER, effects};
-    use crate::rows::{IngestPolicy, PendingFile};
+    use rows::{IngestPolicy, PendingFile};
 
     fn poll(fetcher: &mut Fetcher, bench: &mut Bench) {
         let filter = IngestFilter::new(IngestPolicy::default());

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use minca_record::files::FileRef;
 
 use crate::event::JobId;
-use crate::rows::{PendingFile, PendingFiles};
+use rows::{PendingFile, PendingFiles};
 
 #[derive(Debug, Default)]
 enum State {

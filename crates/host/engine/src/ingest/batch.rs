@@ -6,7 +6,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::FileRef;
 
-use crate::rows::{Batch, RecordRow, VersionFiles, VersionRow, WaitingWrites};
+use rows::{Batch, RecordRow, VersionFiles, VersionRow, WaitingWrites};
 
 /// Builds a batch in which each version appears once, however often it changed.
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use crate::config::EngineConfig;
 use crate::event::{Effect, JobId, Metric, Millis, Principal, StoreFailure, Verdict};
 use crate::outbox::Outbox;
 use crate::reads::{Lookup, StoreReads};
-use crate::rows::Batch;
+use rows::Batch;
 
 /// How long the space counts as receiving live writes after the last push.
 const LIVE_WINDOW: Millis = 1_000;

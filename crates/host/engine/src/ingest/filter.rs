@@ -11,7 +11,7 @@ use minca_sync::message::{Holds, is_system};
 
 use crate::claims;
 use crate::outbox::Outbox;
-use crate::rows::{Batch, IngestMode, IngestPolicy, VersionRow};
+use rows::{Batch, IngestMode, IngestPolicy, VersionRow};
 
 /// Limit label: the space is not hosted for this data.
 const NOT_HOSTED: &str = "not_hosted";

@@ -12,7 +12,7 @@ use super::overlay::View;
 use super::round::Round;
 use crate::access::{Judge, JudgeInput, Standing};
 use crate::event::Verdict;
-use crate::rows::VersionMeta;
+use rows::VersionMeta;
 
 /// What to do with a candidate.
 pub(super) enum Decision {

@@ -15,7 +15,7 @@ use crate::event::{Effect, JobId, Metric, Millis, PeerId, Verdict};
 use crate::limits::CpuLimiter;
 use crate::outbox::Outbox;
 use crate::reads::{Read, StoreReads};
-use crate::rows::{RowSet, WaitingRow};
+use rows::{RowSet, WaitingRow};
 
 /// The result of [`Ingest::judge_next`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -65,8 +65,8 @@ use crate::limits::{CpuLimiter, Requester};
 use crate::memory::{self, MemoryEstimate};
 use crate::outbox::Outbox;
 use crate::reads::{Lookup, StoreReads};
-use crate::rows::{IngestPolicy, RowSet, StoredVersion, WaitingRow};
 use crate::validator::ValidatedVersion;
+use rows::{IngestPolicy, RowSet, StoredVersion, WaitingRow};
 
 /// Which messages of versions the pipeline can start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

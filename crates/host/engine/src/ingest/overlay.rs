@@ -10,8 +10,8 @@ use std::sync::Arc;
 use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 
-use crate::rows::{RecordRow, RowSet, VersionMeta};
 use crate::validator::ValidatedVersion;
+use rows::{RecordRow, RowSet, VersionMeta};
 
 /// Recently placed rows, each with the number of the group that writes it.
 #[derive(Debug, Default)]

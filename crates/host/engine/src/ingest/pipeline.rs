@@ -14,7 +14,7 @@ use super::candidates::{BatchId, Candidate, CandidateQueue};
 use super::overlay::{GroupNumber, Overlay, View};
 use super::round::Round;
 use crate::event::{JobId, PeerId, Principal};
-use crate::rows::{Batch, RecordRow, RowQuery, RowSet, VersionMeta, VersionRow};
+use rows::{Batch, RecordRow, RowQuery, RowSet, VersionMeta, VersionRow};
 
 #[derive(Debug, Default)]
 enum RoundState {

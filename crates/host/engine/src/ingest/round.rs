@@ -6,7 +6,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{self, Value};
 
 use super::candidates::Candidate;
-use crate::rows::RowSet;
+use rows::RowSet;
 
 /// The remaining candidates of a round, with their rows.
 #[derive(Debug)]

@@ -15,7 +15,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
 use super::candidates::Sender;
-use crate::rows::{IngestMode, WaitingRow, WaitingWrites};
+use rows::{IngestMode, WaitingRow, WaitingWrites};
 
 /// The reason that versions of a space's members cannot be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,8 +10,8 @@ use minca_record::did::DidCache;
 use crate::access::decode_stored;
 use crate::event::{FileEffect, JobId, Millis};
 use crate::outbox::Outbox;
-use crate::rows::StoredVersion;
 use crate::validator::ValidatedVersion;
+use rows::StoredVersion;
 
 /// Access changes within this window share one scan.
 const DEBOUNCE: Millis = 1_000;

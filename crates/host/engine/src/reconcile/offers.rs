@@ -15,7 +15,7 @@ use crate::connection::PeerIo;
 use crate::event::Millis;
 use crate::limits::CPU_LIMIT;
 use crate::reads::{Lookup, StoreReads};
-use crate::rows::{RowSet, StoredVersion};
+use rows::{RowSet, StoredVersion};
 
 /// Ids per record lookup. Versions are grouped only within one lookup.
 const IDS_PER_GROUPING: usize = 4_000;

@@ -14,7 +14,7 @@ use super::{ItemSets, MessageSizes, PeerSync};
 use crate::connection::PeerIo;
 use crate::ingest::Ingest;
 use crate::reads::{Lookup, StoreReads};
-use crate::rows::StoredVersion;
+use rows::StoredVersion;
 
 /// The first Negentropy message of a peer with no items: an empty id list up to infinity (05 §3.4).
 const NO_ITEMS: [u8; 5] = [0x61, 0, 0, 2, 0];

@@ -1,9 +1,9 @@
 //! A client never treats a write as stored if the host discarded it (05 §9).
 
 use engine::EngineConfig;
-use engine::rows::{IngestMode, IngestPolicy};
 use minca_record::json::Object;
 use minca_sync::message::Holds;
+use rows::{IngestMode, IngestPolicy};
 use testkit::signer::{Draft, VersionSigner, to_stub, version_id};
 
 use crate::support::client::Client;

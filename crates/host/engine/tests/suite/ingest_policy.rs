@@ -2,12 +2,12 @@
 
 use crate::support::files::{file_content, named_file, run_ready, write_with_files};
 use crate::support::host::Host;
-use engine::rows::{IngestMode, IngestPolicy};
 use engine::{EngineConfig, Event, Metric, PeerMessage};
 use minca_record::json::{Object, Value};
 use minca_record::note::sign_note;
 use minca_sync::message::{Hello, Holds, Message, Reconcile, ReconcileReply, RequestId};
 use minca_sync::shallow::Depth;
+use rows::{IngestMode, IngestPolicy};
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
 fn system_only(max_bytes: u64, used_bytes: u64) -> IngestPolicy {

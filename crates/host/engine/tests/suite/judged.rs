@@ -2,12 +2,12 @@
 //! versions, and checks the verdict and its reason.
 
 use crate::support::host::Host;
-use engine::rows::VersionRow;
 use engine::{EngineConfig, Metric, PeerMessage, Verdict};
 use minca_record::constitution::Constitution;
 use minca_record::did::DidCache;
 use minca_record::json::{self, Value};
 use minca_record::version::{VerifiedVersion, Version, VersionParts};
+use rows::VersionRow;
 use testkit::signer::key;
 
 fn vectors() -> Value {

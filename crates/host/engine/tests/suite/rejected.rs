@@ -1,12 +1,12 @@
 //! Re-checking stored versions against a space's replayed access history.
 
-use engine::rows::StoredVersion;
 use engine::{Judge, Validator};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Object;
 use minca_record::version::{Version, VersionParts};
+use rows::StoredVersion;
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
 fn stored_version(version: &Object) -> StoredVersion {

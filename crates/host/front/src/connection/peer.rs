@@ -407,8 +407,8 @@ async fn reserve<'link>(
 mod tests {
     use super::*;
     use crate::config::{FrontConfig, HostIdentity};
-    use crate::limits::address::AddressKey;
     use crate::metrics::FrontMetrics;
+    use limits::AddressKey;
     use minca_record::signing::SigningKey;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
     use tokio::time::sleep;

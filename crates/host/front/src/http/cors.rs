@@ -1,7 +1,6 @@
 //! CORS for the public port (08 §6.3). Any origin is allowed, because requests are authorized by
 //! signatures and never by cookies.
 
-use crate::metrics::RouteLabel;
 use axum::Extension;
 use axum::response::{IntoResponse, Response};
 use http::header::{
@@ -9,6 +8,7 @@ use http::header::{
     ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, CACHE_CONTROL,
 };
 use http::{HeaderMap, HeaderValue, StatusCode};
+use instrumentation::RouteLabel;
 
 /// The headers of [`allow_any_origin`], for responses written directly to a socket.
 pub(crate) const RAW_HEADERS: &str =

@@ -2,10 +2,9 @@
 
 use crate::http::cors;
 use crate::http::upgrade::{is_websocket_request, validate};
-use crate::limits::address::AddressKey;
 use crate::limits::sockets::{Rejection, SocketPermit};
 use crate::mailbox::Mailbox;
-use crate::metrics::{HandshakeResult, RouteLabel};
+use crate::metrics::HandshakeResult;
 use crate::shared::{Phase, Shared};
 use axum::Router;
 use axum::body::Body;
@@ -21,6 +20,8 @@ use hyper::ext::ReasonPhrase;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use instrumentation::RouteLabel;
+use limits::AddressKey;
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -87,7 +88,7 @@ struct Connection {
 pub(crate) fn routes(shared: &Arc<Shared>, extra: Option<Router>) -> Router {
     let built_in = Router::new()
         .route("/health", get(health))
-        .fallback(upgrade_required)
+        .fallback(async || upgrade_required())
         .with_state(Arc::clone(shared));
     match extra {
         Some(extra) => built_in.merge(extra),
@@ -110,7 +111,7 @@ async fn health(State(shared): State<Arc<Shared>>) -> Response<Body> {
 }
 
 /// The response to a plain request that matches no route: 426, naming the WebSocket endpoint.
-pub async fn upgrade_required() -> Response<Body> {
+pub fn upgrade_required() -> Response<Body> {
     let mut response = Response::new(Body::from(
         "This endpoint requires a WebSocket connection to /peer.\n",
     ));

@@ -1,6 +1,6 @@
 //! A per-address concurrency limit.
 
-use crate::limits::address::AddressKey;
+use limits::AddressKey;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;

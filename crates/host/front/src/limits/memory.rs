@@ -5,8 +5,8 @@
 
 use crate::config::Limits;
 use crate::inbox::{CloseCommand, Inbox};
-use crate::limits::address::AddressKey;
 use crate::metrics::FrontMetrics;
+use limits::AddressKey;
 use link::ConnectionId;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeSet, HashMap};

@@ -1,6 +1,6 @@
 //! The pending handshakes, ordered for eviction.
 
-use crate::limits::address::AddressKey;
+use limits::AddressKey;
 use link::ConnectionId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

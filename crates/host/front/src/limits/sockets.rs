@@ -5,12 +5,12 @@
 
 use crate::config::Limits;
 use crate::inbox::{CloseCommand, Inbox};
-use crate::limits::address::AddressKey;
 use crate::limits::memory::{MemoryBudget, MemoryShare};
 use crate::limits::pending::PendingHandshakes;
 use crate::limits::rate::{Rate, Throttle};
 use crate::limits::suspended::SuspendedAddresses;
 use crate::metrics::FrontMetrics;
+use limits::AddressKey;
 use limits::Share;
 use link::ConnectionId;
 use minca_sync::close::Close;

@@ -1,6 +1,6 @@
 //! Addresses suspended by the operator.
 
-use crate::limits::address::AddressKey;
+use limits::AddressKey;
 use std::collections::HashSet;
 use std::sync::Arc;
 use tokio::sync::watch;

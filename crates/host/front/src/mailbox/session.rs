@@ -5,12 +5,12 @@ use crate::connection::close;
 use crate::connection::peer::{Disconnect, Event, Peer};
 use crate::http::server::Upgrade;
 use crate::inbox::Inbox;
-use crate::limits::address::AddressKey;
 use crate::limits::sockets::SocketPermit;
 use crate::shared::{Phase, Shared};
 use crate::websocket::frame::{Decoder, Incoming};
 use clock::unix_seconds;
 use instrumentation::GaugeGuard;
+use limits::AddressKey;
 use minca_record::base64url;
 use minca_sync::close::Close;
 use minca_sync::relay::{

@@ -2,9 +2,9 @@
 
 use super::MailboxMetrics;
 use crate::inbox::{CloseCommand, Inbox};
-use crate::limits::address::AddressKey;
 use crate::limits::concurrency::{AddressLimiter, AddressPermit};
 use bytes::Bytes;
+use limits::AddressKey;
 use limits::Share;
 use minca_sync::relay::{Delivery, Reply};
 use parking_lot::Mutex;

@@ -3,7 +3,8 @@
 use crate::support::*;
 use axum::Router;
 use axum::routing::get;
-use front::{AddressKey, Rate, SuspendedAddresses, TrustedProxy};
+use front::{Rate, SuspendedAddresses, TrustedProxy};
+use limits::AddressKey;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

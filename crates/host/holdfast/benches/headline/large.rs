@@ -7,13 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::rows::{Batch, RecordRow, VersionRow};
 use futures::{StreamExt, stream};
 use minca_client::space::draft::Position;
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 use minca_record::record_key::owner_part;
 use minca_record::version::{Chain, VersionParts};
+use rows::{Batch, RecordRow, VersionRow};
 use store::postgres::PostgresOptions;
 use store::{Holder, Lease, SegmentRow, Shard, SpaceBatch, Store};
 

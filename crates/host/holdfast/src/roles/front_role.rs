@@ -60,13 +60,14 @@ impl FrontRole {
                 policy,
                 has_checkout: api.payments.is_some(),
                 has_tls: front.tls.is_some(),
+                non_html_response: front::upgrade_required,
             })
         });
         let front = Front::start(
             vec![front::tcp(listener)],
             FrontConfig {
                 extra_routes: extra_routes.into_iter().chain(pages).reduce(Router::merge),
-                suspended: services.addresses.front(),
+                suspended: services.suspended.clone(),
                 ..front
             },
             HostIdentity::new(services.key.clone()),

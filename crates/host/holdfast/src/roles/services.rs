@@ -10,6 +10,7 @@ use clock::unix_seconds;
 use control_plane::admin::{AddressList, Admin, AdminToken};
 use control_plane::hosting::{Mailer, SubscriptionService};
 use control_plane::smtp::SmtpClient;
+use front::SuspendedAddresses;
 use jobs::Runner;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;
@@ -33,7 +34,9 @@ pub(super) struct Services {
     pub(super) key_origin: KeyOrigin,
     pub(super) secret: Arc<BucketSecret>,
     pub(super) control: Control,
-    pub(super) addresses: Arc<AddressList>,
+    addresses: Arc<AddressList>,
+    /// Kept current by `addresses`.
+    pub(super) suspended: SuspendedAddresses,
     /// `policy` and `subscriptions` are `None` if hosting is disabled.
     pub(super) policy: Option<Policy>,
     pub(super) subscriptions: Option<Arc<SubscriptionService>>,
@@ -107,7 +110,10 @@ impl Services {
                 service.with_mailer(smtp.map(|smtp| Mailer::new(smtp, &config.hosting.api())));
             Arc::new(service.with_metrics(metrics.billing.clone()))
         });
-        let addresses = Arc::new(AddressList::load(Arc::clone(hosting)).await?);
+        let suspended = SuspendedAddresses::default();
+        let shared = suspended.clone();
+        let addresses = AddressList::load(Arc::clone(store), move |all| shared.set(all));
+        let addresses = Arc::new(addresses.await?);
         let jobs = Runner::new(metrics.jobs.clone());
         addresses.spawn_reload(&jobs, &**store);
         let mut mail = None;
@@ -126,6 +132,7 @@ impl Services {
             key_origin,
             secret: Arc::new(secret),
             addresses,
+            suspended,
             policy,
             subscriptions,
             jobs,

@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
-use engine::rows::IngestPolicy;
 use minca_hosting::references::Reference;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use rows::IngestPolicy;
 
 use super::NewSpace;
 

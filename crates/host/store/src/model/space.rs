@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use engine::rows::Batch;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use rows::Batch;
 
 /// A space to be hosted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct HostedSpace {
     pub read_key: Option<Did>,
     /// Incremented by every change that the metadata backup must reflect (08 §14.1).
     pub revision: u64,
-    /// The size of all stored versions, as counted by [`engine::rows::VersionRow::stored_bytes`].
+    /// The size of all stored versions, as counted by [`rows::VersionRow::stored_bytes`].
     pub bytes: u64,
     /// The number of stored versions, including stubs.
     pub versions: u64,
@@ -79,7 +79,7 @@ pub struct SpaceStatus {
 /// The counters of a space that a scrub verifies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpaceCounters {
-    /// The size of all stored versions, as counted by [`engine::rows::VersionRow::stored_bytes`].
+    /// The size of all stored versions, as counted by [`rows::VersionRow::stored_bytes`].
     pub bytes: u64,
     /// The number of stored versions, including stubs.
     pub versions: u64,

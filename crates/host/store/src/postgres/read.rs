@@ -3,11 +3,11 @@
 //! Postgres sends a whole result even if the client stops reading, so the statements for versions
 //! apply the size limit themselves, before they load any envelope or body.
 
-use engine::rows::StoredVersion;
 use minca_record::content_id::ContentId;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
+use rows::StoredVersion;
 
 use super::pool::{Pool, Traffic};
 use super::query;

@@ -1,10 +1,10 @@
 //! [`SpaceReader`] on Postgres.
 
 use async_trait::async_trait;
-use engine::rows::StoredVersion;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use minca_record::content_id::ContentId;
+use rows::StoredVersion;
 use sqlx::PgConnection;
 use tokio::time::timeout;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::rows::{Batch, VersionRow};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use rows::{Batch, VersionRow};
 use sqlx::SqlitePool;
 
 use crate::error::StoreError;

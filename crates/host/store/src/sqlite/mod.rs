@@ -20,11 +20,11 @@ mod transaction;
 use std::fs::File;
 
 use async_trait::async_trait;
-use engine::rows::StoredVersion;
 use minca_record::content_id::ContentId;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
+use rows::StoredVersion;
 use sqlx::SqlitePool;
 
 use crate::error::StoreResult;

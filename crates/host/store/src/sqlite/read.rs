@@ -5,12 +5,12 @@
 //! limit is reached.
 
 use data_encoding::HEXUPPER;
-use engine::rows::StoredVersion;
 use futures::{TryStream, TryStreamExt};
 use minca_record::content_id::ContentId;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
+use rows::StoredVersion;
 use sqlx::SqlitePool;
 use sqlx::sqlite::SqliteRow;
 

@@ -4,10 +4,10 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use async_trait::async_trait;
-use engine::rows::StoredVersion;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use minca_record::content_id::ContentId;
+use rows::StoredVersion;
 use sqlx::SqlitePool;
 use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
 

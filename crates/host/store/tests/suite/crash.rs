@@ -7,10 +7,10 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::rows::{Batch, VersionRow};
 use minca_record::content_id::ContentId;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rows::{Batch, VersionRow};
 use store::{SpaceBatch, Store, WriteOutcome};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};

@@ -13,7 +13,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use backon::Retryable;
-use engine::rows::{Batch, OpenedSpace, VersionRow};
 use jobs::Queue;
 use minca_hosting::constants::{LINK_KEY_PREFIX, PASSES};
 use minca_hosting::quota::Limits;
@@ -23,6 +22,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::requirement::is_access_collection;
 use prometheus::IntCounterVec;
+use rows::{Batch, OpenedSpace, VersionRow};
 use store::{ChangedPass, Control, Lease, NewSpace, PassTarget, Shard, Store, StoreError, Topic};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;

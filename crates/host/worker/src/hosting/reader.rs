@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use engine::Judge;
-use engine::rows::{OpenedSpace, StoredVersion};
 use minca_hosting::attach::open_carry;
 use minca_hosting::carry_space::{CarryEntry, CarrySpaceReader};
 use minca_hosting::constants::{LINK_KEY_PREFIX, PASSES};
@@ -12,6 +11,7 @@ use minca_hosting::pass::Pass;
 use minca_hosting::subscription::Carry;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use rows::{OpenedSpace, StoredVersion};
 
 use crate::database::parse_constitution;
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use clock::unix_seconds;
 use engine::Engine;
-use engine::rows::Batch;
 use jobs::{Error, Job, Next, Queue, Runner};
 use limits::Cache;
 use minca_hosting::document::BucketSecret;
@@ -19,6 +18,7 @@ use minca_hosting::policy::FreeTier;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use parking_lot::Mutex;
+use rows::Batch;
 use store::{Lease, Store, UserAction, UserEvent};
 
 use super::Hosting;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::{Bucket, BucketError, FILE_PART_BYTES, FileLocation, ListedFile};
-use engine::rows::{IngestMode, PendingFile, part_bytes};
 use engine::{StoreFailure, UploadOutcome};
 use jobs::{Error, Job, Next};
 use limits::Cache;
@@ -16,6 +15,7 @@ use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
 use parking_lot::Mutex;
 use prometheus::IntCounter;
+use rows::{IngestMode, PendingFile, part_bytes};
 use store::{FetchingSpace, Lease, Shard, Store, StoreError};
 
 use super::scan::{ScanResult, SpaceJob};

@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
-use engine::rows::OpenedSpace;
 use engine::{Effect, Event, Metric, Millis, PeerId, StoreFailure};
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use link::ToFront;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use rows::OpenedSpace;
 use store::Lease;
 
 use super::file_effects::FileEffects;

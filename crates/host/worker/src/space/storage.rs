@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use engine::rows::{Batch, OpenedSpace, RowQuery, RowSet, StoredVersion};
 use engine::{Judge, StoreFailure};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::close::Close;
+use rows::{Batch, OpenedSpace, RowQuery, RowSet, StoredVersion};
 use store::{Lease, Store, StoreError};
 use tokio::sync::Semaphore;
 use tracing::Span;

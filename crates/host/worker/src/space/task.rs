@@ -5,10 +5,10 @@
 
 use std::collections::VecDeque;
 
-use engine::rows::StoredVersion;
 use engine::{Effect, Engine, Event, Metric};
 use link::{ToFront, consume_budget_for};
 use minca_sync::close::Close;
+use rows::StoredVersion;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{Duration, Instant, sleep_until};
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use crate::support::{TestWorker, acquire_lease, files, objects, open};
 use bucket::{Bucket, SpaceMetadata};
-use engine::rows::{RowQuery, RowSet};
 use futures::TryStreamExt;
 use link::ToFront;
 use minca_record::constitution::Constitution;
@@ -14,6 +13,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rows::{RowQuery, RowSet};
 use store::{BackedUpSpace, NewSpace, Shard};
 use testkit::flaky_bucket::{FlakyBucket, SeedGuard};
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use engine::rows::FILE_PART_BYTES;
 use minca_record::hex;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{MultipartId, PutPayload, PutResult, Result};
+use rows::FILE_PART_BYTES;
 
 use super::directory::Directory;
 use super::names::TEMP_SUFFIX;

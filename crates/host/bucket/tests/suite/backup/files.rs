@@ -7,8 +7,8 @@ use bucket::{
     ScrubThrottle, adopt_files, delete_dropped_files, repair_files, scrub_space,
 };
 use bytes::Bytes;
-use engine::rows::{Batch, RecordRow, VersionFiles};
 use minca_record::files::{ChunkList, FileRef};
+use rows::{Batch, RecordRow, VersionFiles};
 use store::{SpaceBatch, StoredFile};
 
 use super::faults::FaultTiming;

@@ -9,13 +9,13 @@ use bucket::{
     BackupError, Bucket, Compaction, CompactionStats, FlushStats, ObjectBackend, back_up_metadata,
     delete_space, flush_space,
 };
-use engine::rows::{Batch, RecordRow, VersionRow};
 use futures::TryStreamExt;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hex;
 use minca_record::segment::segment_versions;
+use rows::{Batch, RecordRow, VersionRow};
 use store::{
     AcquireOutcome, Holder, HostedSpace, Lease, NewSpace, SegmentKey, SegmentRow, SpaceBatch,
     Store, StoreError,

@@ -8,13 +8,13 @@ use bucket::{
     ObjectBackend, delete_space, flush_space,
 };
 use bytes::Bytes;
-use engine::rows::{Batch, RecordRow, VersionRow};
 use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::{CHUNK_SIZE, ChunkList};
 use minca_record::hex;
 use minca_record::version::join;
+use rows::{Batch, RecordRow, VersionRow};
 use store::{
     AcquireOutcome, Holder, Lease, NewSpace, SegmentReplacement, SegmentRow, SpaceBatch, Store,
 };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use front::AddressKey;
+use limits::AddressKey;
 use minca_hosting::attach::{AttachContext, AttachError, Attachment, CarryInviteError, attach};
 use minca_hosting::call::Call;
 use minca_hosting::references::{EndReason, Reference};

@@ -8,7 +8,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
-use front::AddressKey;
+use limits::AddressKey;
 use limits::{KeyedRateLimiter, Millis, Quota};
 use minca_hosting::subscription::SubscriptionId;
 use parking_lot::Mutex;

@@ -7,11 +7,11 @@ mod self_funded;
 
 use std::sync::Arc;
 
+use ::limits::AddressKey;
 use axum::body::{self, Body, Bytes};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::Response;
-use front::AddressKey;
 use minca_hosting::call::{Call, RouteError};
 use minca_hosting::description::{Description, FundOffer};
 use minca_hosting::request::{self, RequestAuthError};

@@ -2,7 +2,7 @@
 
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
-use front::AddressKey;
+use limits::AddressKey;
 use minca_hosting::billing::{Entry, Event};
 use minca_hosting::call::RouteError;
 use minca_hosting::payment::{PayError, PayRequest};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::StatusCode;
-use front::AddressKey;
+use limits::AddressKey;
 use minca_hosting::call::SpaceCall;
 use minca_hosting::constants::SPACES_PATH;
 use minca_hosting::references::EndReason;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
-use front::AddressKey;
 use jobs::Error;
+use limits::AddressKey;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, EmailAddress};
 use minca_hosting::subscription::SubscriptionId;

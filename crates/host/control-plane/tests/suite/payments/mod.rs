@@ -20,8 +20,8 @@ use control_plane::hosting::{
     BillingMetrics, RestoreReport, Settings, SubscriptionService, restore, routes,
 };
 use control_plane::payments::{Stripe, StripeSettings};
-use front::AddressKey;
 use instrumentation::Registry;
+use limits::AddressKey;
 use minca_hosting::billing::Money;
 use minca_hosting::policy::{Policy, Pricing};
 use minca_hosting::subscription::SubscriptionId;

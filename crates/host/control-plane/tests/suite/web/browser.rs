@@ -142,6 +142,7 @@ async fn the_pages_work_in_chromium() {
         policy: with_free_tier(),
         has_checkout: true,
         has_tls: false,
+        non_html_response: front::upgrade_required,
     };
     let script = concat!(
         env!("CARGO_MANIFEST_DIR"),

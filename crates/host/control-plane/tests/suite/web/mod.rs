@@ -194,7 +194,7 @@ async fn serve_admin(host: &Host, name: &str, token: &str, clock: fn() -> u64) -
     let store = &host.store;
     let admin = Admin {
         control: Control::new(Arc::clone(store)),
-        addresses: Arc::new(AddressList::load(Arc::clone(store)).await.unwrap()),
+        addresses: Arc::new(AddressList::load(Arc::clone(store), drop).await.unwrap()),
         service: Some(Arc::clone(&host.service)),
         clock,
         store: Arc::clone(store),

@@ -14,6 +14,7 @@ fn site(policy: Policy) -> Site {
         policy,
         has_checkout: true,
         has_tls: false,
+        non_html_response: front::upgrade_required,
     }
 }
 

@@ -1,9 +1,9 @@
 //! Limits on file fetching: the space's storage quota and the memory budget for parts.
 
 use engine::EngineConfig;
-use engine::rows::{IngestMode, IngestPolicy};
 use minca_record::files::FileRef;
 use minca_sync::message::Part;
+use rows::{IngestMode, IngestPolicy};
 
 use super::{Fixture, intact, part_content};
 use crate::support::files::{file_content, named_file, write_with_files};

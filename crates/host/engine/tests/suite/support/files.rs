@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use engine::rows::{Batch, PendingFile, PendingFiles, part_bytes};
 use engine::{
     Event, FileEffect, FileEvent, FileRead, JobId, StoreFailure, UploadOutcome, file_frames,
 };
@@ -11,6 +10,7 @@ use minca_record::did::Did;
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, FileRef};
 use minca_record::json::{Object, Value};
 use minca_sync::message::{Part, WantFile};
+use rows::{Batch, PendingFile, PendingFiles, part_bytes};
 
 use super::host::Host;
 use testkit::signer::{Draft, VersionSigner};

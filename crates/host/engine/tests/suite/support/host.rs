@@ -6,7 +6,6 @@ mod faults;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use engine::rows::IngestPolicy;
 use engine::{
     Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, JobId, Lane, Metric, Millis,
     PeerId, PeerMessage, StoreFailure, Validator,
@@ -22,6 +21,7 @@ use minca_sync::shallow::Depth;
 use minca_sync::who::verify_who_note;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rows::IngestPolicy;
 
 use super::files::FakeFileStore;
 use super::rows::Rows;
@@ -378,7 +378,7 @@ impl Host {
         }
     }
 
-    fn commit(&mut self, job: JobId, batch: &Arc<engine::rows::Batch>) -> Event {
+    fn commit(&mut self, job: JobId, batch: &Arc<rows::Batch>) -> Event {
         self.commits += 1;
         self.largest_commit = self.largest_commit.max(batch.inserts.len());
         if batch
@@ -409,7 +409,7 @@ impl Host {
         }
     }
 
-    fn write(&mut self, batch: &engine::rows::Batch) {
+    fn write(&mut self, batch: &rows::Batch) {
         self.rows.commit(batch).expect("a consistent batch");
         self.files.commit(batch);
     }

@@ -2,10 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use engine::rows::{
-    Batch, IngestPolicy, RecordRow, RowQuery, RowSet, StoredVersion, VersionMeta, VersionRow,
-    WaitingRow,
-};
 use engine::{Engine, EngineConfig, Judge};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -15,6 +11,10 @@ use minca_record::requirement::is_access_collection;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::{Depth, Sums};
+use rows::{
+    Batch, IngestPolicy, RecordRow, RowQuery, RowSet, StoredVersion, VersionMeta, VersionRow,
+    WaitingRow,
+};
 
 /// The contents of a space's tables.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use engine::rows::Batch;
 use minca_record::content_id::ContentId;
 use minca_record::files::chunk_count;
 use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_sync::item::Item;
 use minca_sync::shallow::Sums;
+use rows::Batch;
 
 use super::runs::ItemSums;
 use crate::error::BatchError;

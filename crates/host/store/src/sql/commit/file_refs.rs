@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use engine::rows::Batch;
 use minca_record::files::FileRef;
+use rows::Batch;
 
 use super::files::{ChangedFiles, FileRow, Stage, TouchedFile};
 use super::lookup::StoredState;

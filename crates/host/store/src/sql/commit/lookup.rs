@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use engine::rows::{Batch, VersionFiles};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hash::sha256;
 use minca_sync::item::Item;
 use minca_sync::shallow::Sums;
+use rows::{Batch, VersionFiles};
 
 use super::files::TouchedFile;
 use super::runs::{CollectionNumber, StoredRun};

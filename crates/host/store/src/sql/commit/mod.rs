@@ -17,8 +17,8 @@ mod write;
 use std::collections::HashSet;
 use std::ops::Range;
 
-use engine::rows::Batch;
 use minca_record::content_id::ContentId;
+use rows::Batch;
 
 use super::Store;
 use super::backend::{Fence, LockPolicy, LockedSpace, LockedSpaces, TransactionKind, WriteError};

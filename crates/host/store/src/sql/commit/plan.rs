@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use engine::rows::{Batch, RecordRow, VersionRow, WaitingRow};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hash::sha256;
 use minca_sync::shallow::Sums;
+use rows::{Batch, RecordRow, VersionRow, WaitingRow};
 
 use super::batch::{
     CounterChanges, HEAD_NOT_STORED, NO_BODY_TO_DROP, NO_STUB_TO_FILL, changes_access,

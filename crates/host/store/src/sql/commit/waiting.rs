@@ -1,8 +1,8 @@
 //! The encoding of the `waiting.metadata` column.
 
-use engine::rows::WaitingRow;
 use minca_record::content_id::ContentId;
 use minca_record::did::DidCache;
+use rows::WaitingRow;
 use serde::Deserialize;
 
 use crate::error::{StoreResult, corrupt};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use engine::rows::StoredVersion;
 use minca_record::content_id::ContentId;
+use rows::StoredVersion;
 
 use super::spaces::select_spaces;
 use crate::codec;

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use engine::rows::{PendingFile, PendingFiles, part_bytes};
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileRef};
+use rows::{PendingFile, PendingFiles, part_bytes};
 
 use crate::codec;
 use crate::error::{StoreFuture, StoreResult, corrupt};

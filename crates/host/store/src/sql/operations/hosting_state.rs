@@ -8,9 +8,9 @@
 
 use std::collections::HashSet;
 
-use engine::rows::{IngestMode, IngestPolicy};
 use minca_hosting::references::MAX_CARRY_SPACE_BYTES;
 use minca_record::content_id::ContentId;
+use rows::{IngestMode, IngestPolicy};
 
 use super::outbox;
 use crate::error::StoreResult;

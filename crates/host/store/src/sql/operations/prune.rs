@@ -1,9 +1,9 @@
 //! Removes everything but `sys.*` from a space that is now hosted only as a carry space
 //! (05 §10.1 "Removing"). Each transaction removes one run.
 
-use engine::rows::Batch;
 use minca_record::content_id::ContentId;
 use minca_sync::shallow::Sums;
+use rows::Batch;
 
 use crate::codec;
 use crate::error::{StoreError, StoreResult};

@@ -82,7 +82,7 @@ const MARK_RESTORED: Sql = Sql::PerDatabase {
 impl Store {
     /// Hosts spaces of the lease's shard that were found in the bucket, and schedules them for
     /// restore, atomically. Until a space is restored, versions read from the bucket
-    /// ([`in_bucket`](engine::rows::Batch::in_bucket)) are not flushed. A space that already has a
+    /// ([`in_bucket`](rows::Batch::in_bucket)) are not flushed. A space that already has a
     /// row is left unchanged, unless it is hosted and `include_hosted` is set. Returns the number
     /// of spaces scheduled.
     pub fn schedule_restores<'a>(

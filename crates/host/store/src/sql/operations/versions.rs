@@ -3,9 +3,6 @@
 
 use std::collections::HashMap;
 
-use engine::rows::{
-    IngestMode, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion, VersionMeta,
-};
 use minca_record::content_id::ContentId;
 use minca_record::did::DidCache;
 use minca_record::requirement::ACCESS_COLLECTIONS;
@@ -13,6 +10,7 @@ use minca_sync::item::Item;
 use minca_sync::message::is_system;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
+use rows::{IngestMode, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion, VersionMeta};
 
 use super::hosting_state;
 use crate::codec;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::rows::Batch;
+use rows::Batch;
 use store::{BackupLag, SegmentReplacement, SegmentRow, Shard, Store};
 
 use super::files::{batch_with_files, drop_body_batch};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use engine::rows::{Batch, RecordRow, RowQuery, VersionRow};
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
+use rows::{Batch, RecordRow, RowQuery, VersionRow};
 use store::{BatchError, SpaceBatch, Store};
 
 use super::files_model::{file, version_files, with_wrong_size};

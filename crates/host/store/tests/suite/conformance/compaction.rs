@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use engine::rows::Batch;
 use minca_record::content_id::ContentId;
+use rows::Batch;
 use store::{SegmentKey, SegmentReplacement, SegmentRow, Store, StoreError};
 
 use super::model::{commit, insert_batch, version};

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use engine::rows::Batch;
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
+use rows::Batch;
 use store::{DroppedFile, FileUpload, Lease, Shard, SpaceBatch, Store, StoreError, StoredFile};
 
 use super::files_model::{file, version_files, with_wrong_size};

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::rows::{Batch, VersionFiles};
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileRef};
+use rows::{Batch, VersionFiles};
 use store::{DroppedFile, FileUpload, Store, StoredFile};
 
 /// Test file number `number`, one or a few chunks long.
@@ -233,7 +233,7 @@ impl FilesModel {
             }
             found.extend(page.files);
         }
-        let order = |file: &engine::rows::PendingFile| (file.wanted_since, file.file_ref);
+        let order = |file: &rows::PendingFile| (file.wanted_since, file.file_ref);
         assert!(
             found
                 .windows(2)

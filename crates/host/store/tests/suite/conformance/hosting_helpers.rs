@@ -1,10 +1,10 @@
 //! Helpers for attaching carry spaces and writing passes. Subscriptions and spaces are identified
 //! by small numbers.
 
-use engine::rows::VersionRow;
 use minca_hosting::subscription::{Carry, Subscription};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use rows::VersionRow;
 use store::{ChangedPass, Lease, NewSpace, PassTarget, Store, SubscriptionChange, WriteOutcome};
 
 use super::model::{did, version};

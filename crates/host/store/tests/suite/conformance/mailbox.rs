@@ -1,10 +1,10 @@
 //! The relay mailbox and hosted links.
 
-use engine::rows::VersionRow;
 use futures::future::join_all;
 use minca_hosting::link::HostedLink;
 use minca_record::hash::sha256;
 use minca_sync::relay::{Post, Refusal};
+use rows::VersionRow;
 use store::{ChangedPass, Lease, NewMail, Store, StoreResult, SuspensionTarget};
 
 use super::hosting_helpers::{DEFAULT_DELETE_AT, account_of, attach_and_lease, detach};

@@ -4,15 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, LazyLock};
 
-use engine::rows::{
-    Batch, RecordRow, RowQuery, StoredVersion, VersionRow, WaitingRow, WaitingWrites,
-};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::item::Item;
 use minca_sync::run::{MAX_RUN_ITEMS, Run, Span};
 use minca_sync::shallow::{Depth, Sums};
 use minca_sync::sum::Sum;
+use rows::{Batch, RecordRow, RowQuery, StoredVersion, VersionRow, WaitingRow, WaitingWrites};
 use store::{SpaceBatch, Store};
 
 use super::files_model::FilesModel;

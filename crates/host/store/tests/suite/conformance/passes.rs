@@ -1,6 +1,6 @@
 //! The queue of passes that were committed to carry spaces but not yet applied.
 
-use engine::rows::{Batch, VersionRow};
+use rows::{Batch, VersionRow};
 use store::{Lease, Store, StoreError};
 
 use super::hosting_helpers::{

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use engine::rows::{Batch, IngestMode, VersionRow};
 use minca_record::content_id::ContentId;
 use minca_sync::shallow::Depth;
+use rows::{Batch, IngestMode, VersionRow};
 use store::{Lease, SegmentReplacement, Store, SuspensionTarget};
 
 use super::files::batch_with_files;

@@ -1,10 +1,10 @@
 //! Storage usage of carry spaces and their passed spaces, and the effects of exceeding the quota.
 
-use engine::rows::IngestMode;
 use minca_hosting::policy::Policy;
 use minca_hosting::quota::{PassState, RequestedSpace};
 use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
+use rows::IngestMode;
 use store::{PassTarget, Store, SubscriptionChange, Usage, remaining_quota};
 
 use super::hosting_helpers::{add_pass, attach_and_lease, hosted_numbers, pass_target};

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use engine::rows::{Batch, RecordRow, VersionRow};
 use minca_record::content_id::ContentId;
 use minca_sync::run::MAX_RUN_ITEMS;
 use minca_sync::shallow::Depth;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use rows::{Batch, RecordRow, VersionRow};
 use store::{SpaceBatch, Store};
 
 use super::model::{Model, collection_runs, commit, did, insert_batch, version};

@@ -1,9 +1,9 @@
 //! Point and range reads within one space.
 
-use engine::rows::{RecordRow, RowQuery, RowSet, VersionRow};
 use minca_sync::item::Item;
 use minca_sync::run::Span;
 use minca_sync::shallow::Depth;
+use rows::{RecordRow, RowQuery, RowSet, VersionRow};
 use store::Store;
 
 use super::model::{collection_runs, commit, head, insert_batch, stored, stub, version};

@@ -1,10 +1,10 @@
 //! How references determine whether a space is hosted, how long it is retained, and its ingest
 //! policy.
 
-use engine::rows::{Batch, IngestMode, IngestPolicy, VersionRow};
 use minca_hosting::pass::pass_key;
 use minca_hosting::references::MAX_CARRY_SPACE_BYTES;
 use minca_hosting::subscription::{Carry, Subscription};
+use rows::{Batch, IngestMode, IngestPolicy, VersionRow};
 use store::{HostingState, Store, StoreError, SubscriptionChange};
 
 use super::hosting_helpers::{

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use engine::rows::{Batch, VersionRow};
 use minca_record::content_id::ContentId;
+use rows::{Batch, VersionRow};
 use store::{BackedUpSpace, Lease, NewSpace, SegmentRow, Store, StoreError};
 
 use super::model::{commit, insert_batch, version};

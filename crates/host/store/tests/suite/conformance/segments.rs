@@ -1,7 +1,7 @@
 //! Flush bookkeeping: recorded segments, unflushed versions and store writers.
 
-use engine::rows::Batch;
 use minca_record::content_id::ContentId;
+use rows::Batch;
 use store::{SegmentKey, SegmentRow, Store, StoreError};
 
 use super::model::{commit, insert_batch, stored, stub, version};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::rows::Batch;
+use rows::Batch;
 use store::{BackedUpSpace, Lease, SegmentKey, SegmentReplacement, SegmentRow, Store, StoreError};
 
 use super::cuts::CutHarness;

@@ -7,7 +7,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use engine::rows::{Batch, VersionRow};
+use rows::{Batch, VersionRow};
 use store::postgres::PostgresOptions;
 use store::{AcquireOutcome, Lease, NewSpace, SegmentRow, Store, StoreError};
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::rows::{Batch, VersionRow};
 use minca_record::content_id::ContentId;
+use rows::{Batch, VersionRow};
 use sqlx::{Connection, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
 use store::{BatchError, Lease, SpaceBatch, Store, StoreError};

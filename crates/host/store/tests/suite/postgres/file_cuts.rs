@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine::rows::Batch;
+use rows::Batch;
 use store::postgres::PostgresOptions;
 use store::{FileUpload, Lease, Store};
 

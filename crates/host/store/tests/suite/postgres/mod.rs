@@ -24,8 +24,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::conformance::AN_HOUR;
-use engine::rows::Batch;
 use minca_record::content_id::ContentId;
+use rows::Batch;
 use sqlx::{Connection, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
 use store::{SpaceBatch, Store};

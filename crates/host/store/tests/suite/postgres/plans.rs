@@ -4,7 +4,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use engine::rows::{Batch, RowQuery};
 use minca_hosting::policy::Policy;
 use minca_hosting::quota::PassState;
 use minca_hosting::review::PassChange;
@@ -16,6 +15,7 @@ use minca_record::files::{FileId, FileRef};
 use minca_sync::item::Item;
 use minca_sync::run::Span;
 use minca_sync::shallow::Depth;
+use rows::{Batch, RowQuery};
 use sqlx::Row;
 use store::postgres::{PostgresOptions, migrate};
 use store::{

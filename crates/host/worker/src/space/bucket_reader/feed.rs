@@ -5,11 +5,11 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use bucket::{Bucket, ListedSegment, SegmentEntry};
-use engine::rows::RowQuery;
 use jobs::Queue;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use prometheus::{IntCounter, IntCounterVec};
+use rows::RowQuery;
 use store::{Lease, SegmentRow, Store, StoreError};
 use tokio::sync::{mpsc, oneshot};
 

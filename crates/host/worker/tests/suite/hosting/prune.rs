@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::{Bucket, BucketError, ScrubProgress, ScrubThrottle, scrub_space};
-use engine::rows::IngestMode;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use minca_record::record_key::owned_key;
+use rows::IngestMode;
 
 use super::fixture::{Account, Fixture, wait_until};
 use crate::support::objects;

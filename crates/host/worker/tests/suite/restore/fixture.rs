@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::ObjectBackend;
-use engine::rows::RowQuery;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
+use rows::RowQuery;
 use store::{BackedUpSpace, NewSpace, Shard};
 use worker::WorkerConfig;
 

@@ -11,13 +11,13 @@ use std::time::Duration;
 use crate::support::store::Faults;
 use crate::support::{TestWorker, acquire_lease, objects, open, version_with_file};
 use bucket::{Bucket, FileLocation};
-use engine::rows::RowQuery;
 use fixture::{
     LostData, assert_restored, backed_up_space, bucket_text, config, schedule_restore, segments,
     simulate_database_loss, simulate_database_loss_with, start_restoring,
     start_restoring_with_bucket, wait_until_restored,
 };
 use minca_record::files::ChunkList;
+use rows::RowQuery;
 use store::{Holder, Shard};
 use testkit::eventually;
 use testkit::flaky_bucket::FlakyBucket;

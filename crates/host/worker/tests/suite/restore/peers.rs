@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use engine::rows::RowQuery;
 use link::{ConnectionId, ToFront};
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
+use rows::RowQuery;
 use store::Shard;
 use worker::WorkerConfig;
 

@@ -3,9 +3,9 @@
 use std::fmt;
 
 use bucket::FILE_PART_BYTES;
-use engine::rows::{IngestMode, PendingFiles};
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
+use rows::{IngestMode, PendingFiles};
 
 /// The database's view of a space's files.
 pub struct SpaceFiles {
@@ -194,8 +194,8 @@ impl fmt::Display for PendingReason {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::rows::PendingFile;
     use minca_record::files::FileId;
+    use rows::PendingFile;
 
     fn pending_file(size: u64, parts: Vec<u32>) -> PendingFile {
         let id = FileId::from_bytes([7; 32]);

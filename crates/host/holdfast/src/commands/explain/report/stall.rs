@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use engine::rows::WaitingRow;
 use minca_record::content_id::ContentId;
+use rows::WaitingRow;
 
 /// Maximum number of blockers to list.
 const MAX_LISTED: usize = 100;

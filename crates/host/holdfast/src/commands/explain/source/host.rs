@@ -1,12 +1,12 @@
 //! Reads a space from a host's database. The host may be running.
 
 use anyhow::{Context, Result, anyhow};
-use engine::rows::{RowQuery, StoredVersion, WaitingRow};
 use minca_hosting::policy::Policy;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::{self, Value};
 use minca_record::version::join;
+use rows::{RowQuery, StoredVersion, WaitingRow};
 use store::remaining_quota;
 
 use crate::commands::explain::report::files::SpaceFiles;

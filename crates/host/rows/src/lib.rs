@@ -68,7 +68,7 @@ impl VersionRow {
     }
 
     /// Joins its pieces into the wire format.
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         join(&self.envelope, self.proof.as_deref(), self.body.as_deref())
     }
 
@@ -382,7 +382,7 @@ pub struct StoredVersion {
 
 impl StoredVersion {
     /// Joins its pieces into the wire format.
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         join(&self.envelope, self.proof.as_deref(), self.body.as_deref())
     }
 
