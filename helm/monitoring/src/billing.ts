@@ -43,8 +43,8 @@ export default dashboard("holdfast-billing", "Holdfast / Billing", {
         by("plan", metric("accounts"), "max")),
       graph("Quota notices", "short", "Accounts with a notice for exceeding the free quota.",
         { accounts: max(metric("quota_notices")) }),
-      graph("Spaces over the free line", "short", "Shared spaces that have a notice, or are stopped until they pay for themselves.",
-        by("state", metric("free_line_spaces"), "max")),
+      graph("Spaces over the shared-space limit", "short", "Shared spaces that have a notice, or are stopped until they pay for themselves.",
+        by("state", metric("shared_spaces_over_limit"), "max")),
     ],
   ],
   Mail: [

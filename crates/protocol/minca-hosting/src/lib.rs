@@ -11,7 +11,7 @@
 //! - [`quota`] decides which of the requested spaces are hosted. [`references`] defines why a space
 //!   is hosted and how long it is retained afterwards.
 //! - [`review`] issues quota notices and withholds spaces once they end.
-//! - [`line`](mod@line) decides when a shared space on the free tier must pay for itself.
+//! - [`shared_space_limit`] decides when a shared space on the free tier must pay for itself.
 //! - [`description`] serializes the host's public description, and [`device`] parses it.
 //! - [`payment`] validates a request to pay into a balance.
 //! - [`sweep`] expires unpaid and idle subscriptions.
@@ -28,7 +28,6 @@ pub mod constants;
 pub mod description;
 pub mod device;
 mod json_writer;
-pub mod line;
 pub mod link;
 pub mod migration;
 pub mod pass;
@@ -36,6 +35,7 @@ pub mod payment;
 pub mod quota;
 pub mod reminder;
 pub mod review;
+pub mod shared_space_limit;
 pub mod subscription;
 
 pub use auth::{replay, request};

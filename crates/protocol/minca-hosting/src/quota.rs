@@ -39,7 +39,7 @@ pub struct RequestedSpace {
     pub bytes: u64,
     /// The pass's current effect.
     pub state: PassState,
-    /// Whether the free line has stopped the space.
+    /// Whether the shared-space limit has stopped the space.
     pub is_stopped: bool,
     /// The space pays for itself before this time, in Unix seconds. 0 if it never did, and in the
     /// usage of that subscription itself.
@@ -89,8 +89,8 @@ pub enum BlockingLimit {
     Bytes,
     /// The subscription already has [`Limits::max_spaces`] spaces.
     Spaces,
-    /// The free line has stopped the space.
-    FreeLine,
+    /// The shared-space limit has stopped the space.
+    SharedSpaceLimit,
 }
 
 impl Limits {
@@ -163,7 +163,7 @@ impl RequestedSpace {
 
 impl QuotaReport {
     /// Admits spaces until a limit is reached. `requested` must be in the order in which the passes
-    /// were first seen. Only the free line and the end of a notice remove an admitted space.
+    /// were first seen. Only the shared-space limit and the end of a notice remove an admitted space.
     pub fn evaluate(
         limits: &Limits,
         carry_space_bytes: u64,
@@ -185,7 +185,7 @@ impl QuotaReport {
         for space in requested {
             let is_new = space.state == PassState::Waiting;
             let limit = if limits.is_stopped(space) {
-                Some(BlockingLimit::FreeLine)
+                Some(BlockingLimit::SharedSpaceLimit)
             } else if !is_new {
                 excess
                     .contains(&space.space)

@@ -15,7 +15,7 @@ use crate::subscription::{Plan, State, Subscription};
 /// How long a confirmation link is valid.
 pub const CONFIRMATION_TTL_SECONDS: u64 = 2 * DAY;
 
-/// How long an address is kept before the first payment. It outlasts a notice about the free line.
+/// How long an address is kept before the first payment. It outlasts a notice about the shared-space limit.
 const UNPAID_RETENTION_SECONDS: u64 = 90 * DAY;
 
 /// How long an address outlives its subscription while the final mail cannot be delivered.

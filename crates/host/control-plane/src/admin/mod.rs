@@ -37,7 +37,7 @@ pub use addresses::AddressList;
 pub use audit::AuditView;
 pub use cluster::{ClusterView, LeaseView, WorkerView};
 pub use ledger::{CreditRequest, LedgerEntryView, StatementView};
-pub use spaces::{CarriedView, CarryRequest, LineView, ReferenceView, SpaceView};
+pub use spaces::{CarriedView, CarryRequest, ReferenceView, SharedSpaceView, SpaceView};
 pub use subscription_views::{
     QuotaNoticeView, QuotaState, SpaceUsageView, SubscriptionDetails, SubscriptionView, UsageView,
 };

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use minca_hosting::references::Reference;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
-use store::{HostedSpace, LineStatus, NewSpace, SpaceReferences, referencing_subscription};
+use store::{HostedSpace, NewSpace, SharedSpaceStatus, SpaceReferences, referencing_subscription};
 use utoipa::{IntoParams, ToSchema};
 
 use super::audit_writer::AuditEvent;
@@ -81,39 +81,39 @@ pub struct SpaceView {
     /// When its data may be deleted if it stays unreferenced, in seconds since 1970. Null if no
     /// deletion is scheduled.
     pub delete_at: Option<u64>,
-    /// Its position relative to the free line. Null if the host has no free tier.
-    pub line: Option<LineView>,
+    /// Its position relative to the shared-space limit. Null if the host has no free tier.
+    pub shared_space_limit: Option<SharedSpaceView>,
 }
 
 /// A space's usage over the free tier's window, and its notice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct LineView {
+pub struct SharedSpaceView {
     /// Distinct members that wrote.
     pub writers: u64,
     /// Distinct sessions that connected.
     pub readers: u64,
     /// The size of its versions and files, in bytes.
     pub bytes: u64,
-    /// The limits that it exceeds: `writers`, `bytes` or both. Empty if it is under the line.
+    /// The limits that it exceeds: `writers`, `bytes` or both. Empty if it is under the limit.
     pub reasons: Vec<String>,
     /// When accounts' passes stop, or stopped, hosting it, in seconds since 1970. Null if it is
-    /// under the line.
+    /// under the limit.
     pub until: Option<u64>,
     /// Whether accounts' passes no longer host it.
     pub is_stopped: bool,
 }
 
-impl From<LineStatus> for LineView {
-    fn from(status: LineStatus) -> LineView {
-        let over = status.line.and_then(|line| line.report(status.space));
+impl From<SharedSpaceStatus> for SharedSpaceView {
+    fn from(status: SharedSpaceStatus) -> SharedSpaceView {
+        let over = status.limit.and_then(|limit| limit.report(status.space));
         let reasons = over.iter().flat_map(|over| over.reasons.names());
-        LineView {
+        SharedSpaceView {
             writers: status.activity.writers,
             readers: status.activity.readers,
             bytes: status.activity.bytes,
             reasons: reasons.map(str::to_owned).collect(),
             until: over.map(|over| over.until),
-            is_stopped: status.line.is_some_and(|line| line.is_stopped()),
+            is_stopped: status.limit.is_some_and(|limit| limit.is_stopped()),
         }
     }
 }
@@ -130,7 +130,11 @@ pub struct ReferenceView {
 }
 
 impl SpaceView {
-    fn new(space: &ContentId, state: SpaceReferences, line: Option<LineStatus>) -> SpaceView {
+    fn new(
+        space: &ContentId,
+        state: SpaceReferences,
+        limit: Option<SharedSpaceStatus>,
+    ) -> SpaceView {
         let references = state
             .by_subscriptions
             .iter()
@@ -149,7 +153,7 @@ impl SpaceView {
             is_suspended: state.is_suspended,
             files_paused: state.are_files_paused,
             delete_at: state.delete_at,
-            line: line.map(LineView::from),
+            shared_space_limit: limit.map(SharedSpaceView::from),
         }
     }
 }
@@ -200,11 +204,11 @@ pub(super) async fn get_space(
     let state = admin.store.references(&id).await?;
     let state =
         state.ok_or_else(|| AdminError::not_found("this host has no record of the space"))?;
-    let line = match &admin.service {
-        Some(service) => service.line_status(id).await?,
+    let limit = match &admin.service {
+        Some(service) => service.shared_space_status(id).await?,
         None => None,
     };
-    Ok(Json(SpaceView::new(&id, state, line)))
+    Ok(Json(SpaceView::new(&id, state, limit)))
 }
 
 /// Hosts a space, or changes its read key.

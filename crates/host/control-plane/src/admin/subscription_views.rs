@@ -125,8 +125,8 @@ pub enum QuotaState {
     Hosted,
     /// No longer hosted, because the account is over its quota and its notice has ended.
     Withheld,
-    /// Not hosted for this account, because the free line has stopped the space.
-    OverFreeLine,
+    /// Not hosted for this account, because the shared-space limit has stopped the space.
+    OverSharedSpaceLimit,
     /// Not hosted yet, because the byte quota is used up.
     QuotaReached,
     /// Not hosted yet, because the limit on the number of spaces is reached.
@@ -139,7 +139,7 @@ impl UsageView {
             let is_match = |(blocked, _): &&(_, BlockingLimit)| *blocked == space;
             let withheld = report.withheld.iter().find(is_match);
             match withheld.or(report.waiting.iter().find(is_match)) {
-                Some((_, BlockingLimit::FreeLine)) => QuotaState::OverFreeLine,
+                Some((_, BlockingLimit::SharedSpaceLimit)) => QuotaState::OverSharedSpaceLimit,
                 Some(_) if withheld.is_some() => QuotaState::Withheld,
                 Some((_, BlockingLimit::Bytes)) => QuotaState::QuotaReached,
                 Some((_, BlockingLimit::Spaces)) => QuotaState::SpaceLimitReached,

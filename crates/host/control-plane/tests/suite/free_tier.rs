@@ -358,7 +358,7 @@ async fn a_stopped_space_is_hosted_only_while_it_pays_for_itself() {
         let columns = "(space, stage, since, until, over_writers, over_bytes)";
         fixture
             .execute(format!(
-                "INSERT INTO space_lines {columns} VALUES (x'{id}', 1, 0, 0, 1, 0)"
+                "INSERT INTO shared_space_limits {columns} VALUES (x'{id}', 1, 0, 0, 1, 0)"
             ))
             .await;
         fixture

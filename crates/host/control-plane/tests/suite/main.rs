@@ -6,10 +6,10 @@ mod attach;
 mod cluster;
 mod free_tier;
 mod job_isolation;
-mod line;
 mod mail;
 mod payments;
 mod restore;
+mod shared_space_limit;
 mod space;
 mod web;
 

@@ -27,7 +27,7 @@ pub(super) struct TotalsMetrics {
     ledger_backlog: IntGaugeVec,
     spaces: IntGaugeVec,
     bytes: IntGaugeVec,
-    lines: IntGaugeVec,
+    shared_spaces: IntGaugeVec,
 }
 
 impl TotalsMetrics {
@@ -68,9 +68,9 @@ impl TotalsMetrics {
                 "Logical size of all spaces by kind: records or files. Leader only.",
                 &[("kind", &[])],
             )?,
-            lines: registry.gauges(
-                "minca_host_free_line_spaces",
-                "Shared spaces over the free line by state: notice or stopped. Leader only, with a \
+            shared_spaces: registry.gauges(
+                "minca_host_shared_spaces_over_limit",
+                "Shared spaces over their limit by state: notice or stopped. Leader only, with a \
                  free tier.",
                 &[("state", &[])],
             )?,
@@ -88,7 +88,7 @@ impl TotalsMetrics {
             &self.ledger_backlog,
             &self.spaces,
             &self.bytes,
-            &self.lines,
+            &self.shared_spaces,
         ] {
             gauges.reset();
         }
@@ -143,8 +143,16 @@ impl TotalsJob {
             set(&metrics.plans, &["free"], totals.free_plan);
             set(&metrics.plans, &["paid"], totals.paid_plan);
             set(&metrics.quota_notices, NO_LABELS, totals.quota_notices);
-            set(&metrics.lines, &["notice"], totals.over_line);
-            set(&metrics.lines, &["stopped"], totals.stopped_by_line);
+            set(
+                &metrics.shared_spaces,
+                &["notice"],
+                totals.over_shared_space_limit,
+            );
+            set(
+                &metrics.shared_spaces,
+                &["stopped"],
+                totals.stopped_shared_spaces,
+            );
         }
         set(&metrics.bytes, &["records"], totals.record_bytes);
         set(&metrics.bytes, &["files"], totals.file_bytes);

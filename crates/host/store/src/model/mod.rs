@@ -7,7 +7,6 @@ mod cluster;
 mod control;
 mod file;
 mod lease;
-mod line;
 mod mailbox;
 mod notification;
 mod rate_limit;
@@ -15,6 +14,7 @@ mod recipient;
 mod recovery;
 mod reference;
 mod search;
+mod shared_space_limit;
 mod space;
 mod subscription;
 
@@ -28,7 +28,6 @@ pub use cluster::{ClusterSnapshot, LeaseStatus, WorkerInfo, WorkerLoad, WorkerSt
 pub use control::{ChangeKind, FlushStatus, PauseState, Scope, SpaceChange};
 pub use file::{DroppedFile, FetchingSpace, FileUpload, StoredFile};
 pub use lease::{AcquireOutcome, Holder, LeaderLease, Lease, Shard};
-pub use line::{LineStatus, UserAction, UserEvent};
 pub use mailbox::{MailboxUsage, NewMail};
 pub use minca_hosting::review::Usage;
 pub use notification::{Listener, Topic};
@@ -40,6 +39,7 @@ pub use reference::{
     referencing_subscription,
 };
 pub use search::{SubscriptionMatch, SubscriptionSearch};
+pub use shared_space_limit::{SharedSpaceStatus, UserAction, UserEvent};
 pub use space::{
     HostedSpace, NewSpace, ReadPolicy, SpaceBatch, SpaceCounters, SpaceStatus, Totals,
 };

@@ -28,7 +28,7 @@ pub struct PassTarget {
     pub space: NewSpace,
     /// Whether the pass must wait for free quota. Ignored if the pass is already active or
     /// withheld, or if the space was restored and is still unclaimed. A new pass for a space that
-    /// the free line has stopped always waits.
+    /// the shared-space limit has stopped always waits.
     pub is_waiting: bool,
 }
 

@@ -112,8 +112,8 @@ pub struct Totals {
     pub due_reviews: u64,
     /// Ledger entries that are not backed up.
     pub ledger_backlog: u64,
-    /// Spaces that are over the free line and not stopped yet.
-    pub over_line: u64,
-    /// Spaces that accounts' passes no longer host because of the free line.
-    pub stopped_by_line: u64,
+    /// Spaces that are over the shared-space limit and not stopped yet.
+    pub over_shared_space_limit: u64,
+    /// Spaces that accounts' passes no longer host because of the shared-space limit.
+    pub stopped_shared_spaces: u64,
 }

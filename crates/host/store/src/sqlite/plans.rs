@@ -7,9 +7,9 @@ use super::{SqliteBackend, list, read, transaction};
 use crate::sql::commit;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::{
-    attachments, audit, backup, compaction, files, hosting_state, ledger, line, mailbox, passes,
-    prune, quota, recipients, references, restore, reviews, scrub, search, spaces, subscriptions,
-    suspensions, versions,
+    attachments, audit, backup, compaction, files, hosting_state, ledger, mailbox, passes, prune,
+    quota, recipients, references, restore, reviews, scrub, search, shared_space_limit, spaces,
+    subscriptions, suspensions, versions,
 };
 
 /// The plan steps of every statement in `sql`.
@@ -99,10 +99,10 @@ async fn statements_read_only_the_requested_rows() {
         ledger::ENTRIES_TO_BACK_UP,
         ledger::HAS_KEY,
         ledger::LEDGERS_TO_BACK_UP,
-        line::BY_CARRY_SPACE,
-        line::RECORD_USER,
-        line::REMOVE_WRITER,
-        line::STATUSES,
+        shared_space_limit::BY_CARRY_SPACE,
+        shared_space_limit::RECORD_USER,
+        shared_space_limit::REMOVE_WRITER,
+        shared_space_limit::STATUSES,
         mailbox::AFTER,
         mailbox::EXPIRE,
         mailbox::FETCH,

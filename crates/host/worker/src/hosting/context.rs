@@ -18,7 +18,7 @@ pub struct Hosting {
     pub store: Arc<Store>,
     /// Requirements and quotas for carry spaces.
     pub policy: Policy,
-    /// The key for the hashes by which the free line counts writers and readers.
+    /// The key for the hashes by which the shared-space limit counts writers and readers.
     pub secret: Arc<BucketSecret>,
 }
 

@@ -1,4 +1,4 @@
-//! Records the writers and readers of spaces for the free line (08 §17).
+//! Records the writers and readers of spaces for the shared-space limit (08 §17).
 //!
 //! Open spaces queue their events in memory, and a job writes them in batches, so commits never wait.
 //! The writes are neither fenced nor durable. A lost write undercounts, and a lost removal is
@@ -13,8 +13,8 @@ use engine::Engine;
 use jobs::{Error, Job, Next, Queue, Runner};
 use limits::Cache;
 use minca_hosting::document::BucketSecret;
-use minca_hosting::line::{day_of, first_day};
 use minca_hosting::policy::FreeTier;
+use minca_hosting::shared_space_limit::{day_of, first_day};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use parking_lot::Mutex;

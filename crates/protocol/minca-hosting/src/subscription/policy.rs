@@ -53,15 +53,15 @@ pub struct Pricing {
 pub struct FreeTier {
     /// The storage quota of an account that does not pay.
     pub account_bytes: u64,
-    /// A shared space with more writers than this is over the free line.
+    /// A shared space with more writers than this is over the shared-space limit.
     pub space_writers: u64,
-    /// A space with several writers and more bytes than this is over the free line.
+    /// A space with several writers and more bytes than this is over the shared-space limit.
     pub space_bytes: u64,
     /// The period over which writers are counted, and after which a notice clears. At least 1.
     pub window_days: u64,
     /// The time between a notice and its enforcement.
     pub grace_days: u64,
-    /// How long a space is retained after the quota or the line stopped its hosting.
+    /// How long a space is retained after the quota or the shared-space limit stopped its hosting.
     pub keep_days: u64,
     /// A free subscription is deleted after this long without a signed request. `None` keeps it.
     pub idle_days: Option<u64>,

@@ -12,8 +12,8 @@ use super::policy::Policy;
 use super::{Plan, State, Subscription, SubscriptionId};
 use crate::constants::STATUS_LABEL;
 use crate::json_writer::{ObjectWriter, canonical_string};
-use crate::line::Reasons;
 use crate::quota::QuotaReport;
+use crate::shared_space_limit::Reasons;
 
 /// A subscription's status, as reported by the host.
 #[derive(Clone, Debug, PartialEq)]
@@ -47,7 +47,7 @@ pub struct Status {
     pub fund: Option<Fund>,
     /// An account's plan, if the host has a free tier.
     pub plan: Option<Plan>,
-    /// The subscription's spaces that are over the free line, or stopped by it.
+    /// The subscription's spaces that are over the shared-space limit, or stopped by it.
     pub over: Vec<OverSpace>,
     /// The usage of the space, in a space's status on a host with a free tier.
     pub usage: Option<SpaceUsage>,
@@ -58,7 +58,7 @@ pub struct Status {
 pub struct OverSpace {
     /// The space's id.
     pub space: ContentId,
-    /// When it went over the line.
+    /// When it went over the limit.
     pub since: u64,
     /// When accounts' passes stop, or stopped, hosting it.
     pub until: u64,

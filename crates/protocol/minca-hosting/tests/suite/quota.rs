@@ -123,7 +123,10 @@ fn self_funded_and_stopped_spaces_do_not_count() {
     let spaces = [space(1, true, 11), space(2, true, 10), space(3, false, 10)];
     let report = QuotaReport::evaluate(&after_notice(), 10, &spaces);
     assert_eq!((report.bytes, report.needs_notice), (100, false));
-    assert_eq!(report.withheld, [(dummy_id(2), BlockingLimit::FreeLine)]);
+    assert_eq!(
+        report.withheld,
+        [(dummy_id(2), BlockingLimit::SharedSpaceLimit)]
+    );
     // The carry space alone is over the quota.
     let report = QuotaReport::evaluate(&after_notice(), 101, &spaces);
     assert_eq!(

@@ -76,7 +76,7 @@ impl Handler {
         Err(ApiError::unavailable())
     }
 
-    /// On the free tier, a shared space must not escape the free line as a carry space. One that is
+    /// On the free tier, a shared space must not escape the shared-space limit as a carry space. One that is
     /// already attached stays valid, so that a stranger's pass cannot lock its account out.
     async fn check_not_ordinary(&self, space: &ContentId) -> Result<(), ApiError> {
         if self.service.policy.free_tier.is_none() {

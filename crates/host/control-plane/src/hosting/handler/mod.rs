@@ -234,7 +234,9 @@ impl Handler {
                 until: since.saturating_add(policy.grace_seconds),
             });
         }
-        service.report_line(&mut status, found.as_ref()).await?;
+        service
+            .report_shared_space_limits(&mut status, found.as_ref())
+            .await?;
         // If a paid host reports no subscription, or a lapsed one, and no carry space, the client
         // closes its carry space permanently (06 §4). Such a status must first be confirmed against
         // the backup.

@@ -5,9 +5,9 @@
 
 mod backup;
 mod idle;
-mod line;
 mod outage;
 mod review;
+mod shared_space_limit;
 mod sweep;
 
 use std::sync::Arc;
@@ -26,8 +26,8 @@ pub use sweep::SweepReport;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 
-/// The free line is reviewed less often than usage, because that scans all recent writers.
-const ROUNDS_PER_LINE_REVIEW: u32 = 5;
+/// The shared-space limit is reviewed less often than usage, because that scans all recent writers.
+const ROUNDS_PER_SHARED_SPACE_REVIEW: u32 = 5;
 
 /// The retry delay of a sweep that a safety check blocked.
 const BLOCKED_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -91,10 +91,10 @@ async fn run_term(service: &SubscriptionService, lease: Option<LeaderLease>, run
     runner.spawn(job("sweep"), &sweeps, Arc::clone(&service), run_sweep);
     let reviews = review::spawn(runner, Arc::clone(&service));
     runner.spawn_periodic(
-        job("free_line"),
-        service.review_interval * ROUNDS_PER_LINE_REVIEW,
+        job("shared_space_limit"),
+        service.review_interval * ROUNDS_PER_SHARED_SPACE_REVIEW,
         Arc::clone(&service),
-        |service| async move { Ok(service.review_lines().await?) },
+        |service| async move { Ok(service.review_shared_spaces().await?) },
     );
     runner.spawn_periodic(
         job("prune_rate_limits"),

@@ -4,8 +4,8 @@
 
 mod backup;
 mod ledger;
-mod line;
 mod restore;
+mod shared_space_limit;
 
 use std::sync::Arc;
 use std::time::Duration;

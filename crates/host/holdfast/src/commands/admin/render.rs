@@ -124,7 +124,7 @@ fn space_line(space: &SpaceUsageView) -> String {
     let state = match space.state {
         QuotaState::Hosted => "hosted",
         QuotaState::Withheld => "withheld: the account is over its quota",
-        QuotaState::OverFreeLine => "withheld: the space is over the free line",
+        QuotaState::OverSharedSpaceLimit => "withheld: the space is over the shared-space limit",
         QuotaState::QuotaReached => "waiting: the storage quota is used up",
         QuotaState::SpaceLimitReached => "waiting: the limit on spaces is reached",
     };
@@ -167,18 +167,18 @@ impl Render for SpaceView {
         if self.files_paused {
             out += "\n  File uploads are paused: every referencing subscription is at its quota.";
         }
-        if let Some(line) = &self.line {
-            let (writers, readers, size) = (line.writers, line.readers, HumanBytes(line.bytes));
+        if let Some(limit) = &self.shared_space_limit {
+            let (writers, readers, size) = (limit.writers, limit.readers, HumanBytes(limit.bytes));
             let _ = write!(
                 out,
                 "\n  Writers: {writers}. Readers: {readers}. Size: {size}."
             );
-            if let Some(until) = line.until {
-                let verb = if line.is_stopped { "stopped" } else { "stops" };
-                let (reasons, until) = (line.reasons.join(", "), format_time(until));
+            if let Some(until) = limit.until {
+                let verb = if limit.is_stopped { "stopped" } else { "stops" };
+                let (reasons, until) = (limit.reasons.join(", "), format_time(until));
                 let _ = write!(
                     out,
-                    "\n  Over the free line ({reasons}): hosting for accounts {verb} at {until}."
+                    "\n  Over the shared-space limit ({reasons}): hosting for accounts {verb} at {until}."
                 );
             }
         }

@@ -59,9 +59,9 @@ const TOTALS: &str = "SELECT s.*, u.*,
             ) terms
         ) states
     ) u, (
-        SELECT count(*) FILTER (WHERE NOT is_stopped AND under_since IS NULL) AS over_line,
+        SELECT count(*) FILTER (WHERE NOT is_stopped AND under_since IS NULL) AS over_shared_space_limit,
             count(*) FILTER (WHERE is_stopped) AS stopped
-        FROM space_lines
+        FROM shared_space_limits
     ) l";
 
 impl Store {
@@ -119,7 +119,7 @@ impl Store {
     /// `mark_subscription_backup_deleted`, `append_to_ledger`, `merge_into_ledger`,
     /// `set_quota_state`, `change_passes`, `renew_quota_notice`, `request_all_reviews`,
     /// `record_usage`, `finish_review`, `prune_reviews`, `orphan_unclaimed_spaces`,
-    /// `write_line`, `set_billing_heartbeat`, `track_pass_backlog` and `prune_rate_limits`.
+    /// `write_shared_space_limit`, `set_billing_heartbeat`, `track_pass_backlog` and `prune_rate_limits`.
     pub fn fenced(&self, leader: LeaderLease) -> Arc<Store> {
         Arc::new(Store {
             leader: Some(leader),
@@ -177,8 +177,8 @@ impl FromRow for Totals {
             quota_notices: row.get(8)?,
             due_reviews: row.get(9)?,
             ledger_backlog: row.get(10)?,
-            over_line: row.get(11)?,
-            stopped_by_line: row.get(12)?,
+            over_shared_space_limit: row.get(11)?,
+            stopped_shared_spaces: row.get(12)?,
         })
     }
 }

@@ -109,7 +109,7 @@ pub(super) const RETAIN_SPACE: &str = "UPDATE spaces
 const UPSERT_PASS: &str = "INSERT INTO passes AS p
         (carry_space, key, space, is_waiting, read_key, constitution)
     VALUES ($1, $2, $3,
-        ($4 OR ($2 <> 'own' AND EXISTS (SELECT 1 FROM space_lines WHERE space = $3 AND is_stopped)))
+        ($4 OR ($2 <> 'own' AND EXISTS (SELECT 1 FROM shared_space_limits WHERE space = $3 AND is_stopped)))
             AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $3 AND is_unclaimed),
         $5, $6)
     ON CONFLICT (carry_space, key) DO UPDATE

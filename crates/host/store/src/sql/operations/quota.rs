@@ -26,7 +26,7 @@ pub(crate) const PASSED: &str = "SELECT p.pass, p.space,
             CASE WHEN s.is_hosted THEN 0 ELSE coalesce(p.withheld_bytes, 0) END
         ),
         p.is_waiting, p.withheld_bytes IS NOT NULL, p.keep_until,
-        coalesce((SELECT is_stopped FROM space_lines WHERE space = p.space), false),
+        coalesce((SELECT is_stopped FROM shared_space_limits WHERE space = p.space), false),
         coalesce((
             SELECT greatest(u.paid_until + 1, u.depleted_at)
             FROM passes o /*sqlite INDEXED BY passes_self_funded*/

@@ -194,14 +194,14 @@ impl Store {
         })
     }
 
-    /// Clears the reviewed policy, all quota notices and all lines. After a rollback their dates, and
+    /// Clears the reviewed policy, all quota notices and all shared-space limits. After a rollback their dates, and
     /// the idle deadlines, may be earlier than those that users were given.
     pub fn reset_reviews(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("reset_reviews", "maintenance");
         self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             tx.execute("DELETE FROM quota_notices", &[]).await?;
-            tx.execute("DELETE FROM space_lines", &[]).await?;
+            tx.execute("DELETE FROM shared_space_limits", &[]).await?;
             let sql = "DELETE FROM host_properties WHERE name = 'reviewed_policy'";
             tx.execute_and_commit(sql, &[]).await.map(drop)
         })

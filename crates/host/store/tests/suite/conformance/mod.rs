@@ -14,7 +14,6 @@ pub(crate) mod hosting_helpers;
 pub(crate) mod leases;
 pub(crate) mod ledger;
 pub(crate) mod ledger_listing;
-pub(crate) mod line;
 pub(crate) mod mailbox;
 pub(crate) mod maintenance;
 pub(crate) mod metadata_backup;
@@ -33,6 +32,7 @@ pub(crate) mod reviews;
 pub(crate) mod scrub;
 pub(crate) mod search;
 pub(crate) mod segments;
+pub(crate) mod shared_space_limit;
 pub(crate) mod snapshot_reader;
 pub(crate) mod space_subscriptions;
 pub(crate) mod spaces;
@@ -64,10 +64,10 @@ macro_rules! conformance_tests {
             cluster::cluster_changes_notify_but_renewals_and_commits_do_not,
             leases::writes_under_an_old_term_are_fenced,
             leases::writes_under_a_released_lease_are_fenced,
-            line::users_are_distinct_bounded_and_expire,
-            line::history_is_ignored_only_during_the_first_catch_up,
-            line::lines_round_trip_and_are_listed_with_shared_spaces,
-            line::a_restore_discards_lines,
+            shared_space_limit::users_are_distinct_bounded_and_expire,
+            shared_space_limit::history_is_ignored_only_during_the_first_catch_up,
+            shared_space_limit::limits_round_trip_and_are_listed_with_shared_spaces,
+            shared_space_limit::a_restore_discards_limits,
             recipients::a_recipient_is_listed_with_its_accounts_quota_notice,
             recipients::concurrent_recipients_respect_the_limits,
             recipients::a_recipient_is_claimed_updated_restored_and_removed,

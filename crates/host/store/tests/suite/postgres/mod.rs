@@ -9,7 +9,6 @@ mod cuts;
 mod failures;
 mod fencing;
 mod file_cuts;
-mod line_cuts;
 mod mailbox_cuts;
 mod plans;
 mod processes;
@@ -17,6 +16,7 @@ mod recipient_cuts;
 mod reference_cuts;
 mod reference_races;
 mod shards;
+mod shared_space_limit_cuts;
 mod startup;
 mod subscription_cuts;
 

@@ -405,7 +405,7 @@ async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
         store.finish_review(&due[0], next_at).await.unwrap();
     }
     store.prune_reviews(3).await.unwrap();
-    store.line_statuses(&[passed], 0).await.unwrap();
+    store.shared_space_statuses(&[passed], 0).await.unwrap();
 }
 
 /// Runs every statement on references, using carry space number `from` with passes for the next

@@ -1,11 +1,11 @@
-//! Counting the writers and readers of a space for the free line.
+//! Counting the writers and readers of a space for the shared-space limit.
 
 use std::sync::Arc;
 
 use clock::unix_seconds;
 use minca_hosting::document::BucketSecret;
-use minca_hosting::line::day_of;
 use minca_hosting::policy::{FreeTier, Policy};
+use minca_hosting::shared_space_limit::day_of;
 use minca_record::constitution::Constitution;
 use minca_record::json::Object;
 use store::Holder;
@@ -56,7 +56,11 @@ async fn restart(host: TestWorker, window_days: Option<u64>) -> TestWorker {
 
 /// The numbers of writers and readers.
 async fn counts(host: &TestWorker, space: &Constitution) -> (u64, u64) {
-    let statuses = host.store.line_statuses(&[space.id()], 0).await.unwrap();
+    let statuses = host
+        .store
+        .shared_space_statuses(&[space.id()], 0)
+        .await
+        .unwrap();
     (statuses[0].activity.writers, statuses[0].activity.readers)
 }
 

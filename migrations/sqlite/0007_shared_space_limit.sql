@@ -1,4 +1,4 @@
--- The free line for shared spaces. See ../postgres/0007_free_line.sql for the meaning of each column.
+-- The shared-space limit for shared spaces. See ../postgres/0007_shared_space_limit.sql for the meaning of each column.
 
 CREATE TABLE space_users (
     is_writer INTEGER NOT NULL,
@@ -10,7 +10,7 @@ CREATE TABLE space_users (
 
 CREATE INDEX space_users_by_day ON space_users (day);
 
-CREATE TABLE space_lines (
+CREATE TABLE shared_space_limits (
     space          BLOB    NOT NULL PRIMARY KEY CHECK (length(space) = 32),
     stage          INTEGER NOT NULL CHECK (stage BETWEEN 0 AND 3),
     since          INTEGER NOT NULL,

@@ -1,4 +1,4 @@
--- The free line for shared spaces (08 §17). Neither table is backed up.
+-- The shared-space limit for shared spaces (08 §17). Neither table is backed up.
 
 -- The writers and readers of each space within the window.
 CREATE TABLE space_users (
@@ -13,9 +13,9 @@ CREATE TABLE space_users (
 
 CREATE INDEX space_users_by_day ON space_users (day);
 
--- The spaces that are or recently were over the line. The columns are the fields of
--- `hosting::line::Line`, with times in seconds since 1970.
-CREATE TABLE space_lines (
+-- The spaces that are or recently were over the limit. The columns are the fields of
+-- `hosting::shared_space_limit::SharedSpaceLimit`, with times in seconds since 1970.
+CREATE TABLE shared_space_limits (
     since          bigint   NOT NULL,
     until          bigint   NOT NULL,
     under_since    bigint,

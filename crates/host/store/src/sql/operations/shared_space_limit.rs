@@ -1,20 +1,22 @@
-//! The writers and readers of spaces, and their lines.
+//! The writers and readers of spaces, and their limits.
 
 use std::ops::RangeInclusive;
 
-use minca_hosting::line::{Activity, CATCH_UP_SECONDS, Line, Reasons, Stage, day_of};
+use minca_hosting::shared_space_limit::{
+    Activity, CATCH_UP_SECONDS, Reasons, SharedSpaceLimit, Stage, day_of,
+};
 use minca_record::content_id::ContentId;
 
 use super::reviews::REQUEST_FOR_SPACE;
 use crate::error::{StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
-use crate::model::{LineStatus, UserAction, UserEvent};
+use crate::model::{SharedSpaceStatus, UserAction, UserEvent};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::param::{Params, id_cursor};
 use crate::sql::row::{FromRow, Row};
 
-/// Indexed by `space_lines.stage`.
+/// Indexed by `shared_space_limits.stage`.
 const STAGES: [Stage; 4] = [
     Stage::Notice,
     Stage::Stopped,
@@ -49,7 +51,7 @@ const CANDIDATES: &str = "SELECT space FROM (
     ) AS shared
     UNION
     SELECT space FROM (
-        SELECT space FROM space_lines WHERE space > $1 ORDER BY space LIMIT $2
+        SELECT space FROM shared_space_limits WHERE space > $1 ORDER BY space LIMIT $2
     ) AS noticed
     ORDER BY space LIMIT $2";
 
@@ -62,17 +64,18 @@ pub(crate) const STATUSES: &str = "SELECT requested.id, l.stage, l.since, l.unti
         coalesce(s.by_operator, false)
     FROM unnest($1::bytea[]) AS requested (id)
     LEFT JOIN spaces s ON s.id = requested.id
-    LEFT JOIN space_lines l ON l.space = requested.id";
+    LEFT JOIN shared_space_limits l ON l.space = requested.id";
 
 pub(crate) const BY_CARRY_SPACE: &str = "SELECT l.space, l.stage, l.since, l.until, l.over_writers,
         l.over_bytes, l.under_since, l.clearing_since, l.unserved_since
-    FROM passes p INNER JOIN space_lines l ON l.space = p.space WHERE p.carry_space = $1";
+    FROM passes p INNER JOIN shared_space_limits l ON l.space = p.space WHERE p.carry_space = $1";
 
-const INSERT_LINE: &str = "INSERT INTO space_lines (space, stage, since, until, over_writers,
+const INSERT_LIMIT: &str =
+    "INSERT INTO shared_space_limits (space, stage, since, until, over_writers,
         over_bytes, under_since, clearing_since, unserved_since)
     VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9)";
 
-/// The writers and readers of spaces, and the lines of those that exceed the free limits.
+/// The writers and readers of spaces, and the state of those that are over the shared-space limit.
 impl Store {
     /// Applies `events` in order, at `now` in seconds since 1970. A space keeps at most `max_users`
     /// writers and as many readers; further ones are ignored. Idempotent.
@@ -112,13 +115,13 @@ impl Store {
         })
     }
 
-    /// A page of the spaces that have a line or several writers, ordered by the bytes of their ids.
-    pub fn line_candidates<'a>(
+    /// A page of the spaces that have a limit or several writers, ordered by the bytes of their ids.
+    pub fn shared_space_candidates<'a>(
         &'a self,
         after: Option<&'a ContentId>,
         limit: usize,
     ) -> StoreFuture<'a, Vec<ContentId>> {
-        let op = Operation::new("line_candidates", "subscriptions");
+        let op = Operation::new("shared_space_candidates", "subscriptions");
         self.run(op, async move {
             let params: Params = &[&id_cursor(after), &limit];
             self.read_all(CANDIDATES, params).await
@@ -126,61 +129,61 @@ impl Store {
     }
 
     /// The status of each of `spaces`, in no particular order, counting from `first_day`.
-    pub fn line_statuses<'a>(
+    pub fn shared_space_statuses<'a>(
         &'a self,
         spaces: &'a [ContentId],
         first_day: u64,
-    ) -> StoreFuture<'a, Vec<LineStatus>> {
-        let op = Operation::new("line_statuses", "subscriptions");
+    ) -> StoreFuture<'a, Vec<SharedSpaceStatus>> {
+        let op = Operation::new("shared_space_statuses", "subscriptions");
         self.run(op, async move {
             self.read_all(STATUSES, &[&spaces, &first_day]).await
         })
     }
 
-    /// The lines of the spaces that a carry space has passes for.
-    pub fn lines_for<'a>(
+    /// The limits of the spaces that a carry space has passes for.
+    pub fn shared_space_limits_for<'a>(
         &'a self,
         carry_space: &'a ContentId,
-    ) -> StoreFuture<'a, Vec<(ContentId, Line)>> {
-        let op = Operation::new("lines_for", "subscriptions");
+    ) -> StoreFuture<'a, Vec<(ContentId, SharedSpaceLimit)>> {
+        let op = Operation::new("shared_space_limits_for", "subscriptions");
         self.run(op, async move {
             let rows: Vec<Row> = self.read_all(BY_CARRY_SPACE, &[carry_space]).await?;
-            let decode = |row: &Row| Ok((row.get(0)?, decode_line(row)?));
+            let decode = |row: &Row| Ok((row.get(0)?, decode_limit(row)?));
             rows.iter().map(decode).collect()
         })
     }
 
-    /// Replaces or deletes a space's line. A forgotten line also resets its writers. Stopping or
+    /// Replaces or deletes a space's limit. A forgotten limit also resets its writers. Stopping or
     /// resuming a space requests reviews of the accounts with a pass for it, which apply the change.
-    pub fn write_line<'a>(
+    pub fn write_shared_space_limit<'a>(
         &'a self,
         space: &'a ContentId,
-        line: Option<&'a Line>,
+        limit: Option<&'a SharedSpaceLimit>,
     ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("write_line", "subscriptions");
+        let op = Operation::new("write_shared_space_limit", "subscriptions");
         self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
-            let sql = "DELETE FROM space_lines WHERE space = $1 RETURNING is_stopped";
+            let sql = "DELETE FROM shared_space_limits WHERE space = $1 RETURNING is_stopped";
             let was_stopped = tx.fetch_optional(sql, &[space]).await? == Some(true);
-            if let Some(line) = line {
+            if let Some(limit) = limit {
                 let params: Params = &[
                     space,
-                    &STAGES.iter().position(|stage| *stage == line.stage),
-                    &line.since,
-                    &line.until,
-                    &line.reasons.writers,
-                    &line.reasons.bytes,
-                    &line.under_since,
-                    &line.clearing_since,
-                    &line.unserved_since,
+                    &STAGES.iter().position(|stage| *stage == limit.stage),
+                    &limit.since,
+                    &limit.until,
+                    &limit.reasons.writers,
+                    &limit.reasons.bytes,
+                    &limit.under_since,
+                    &limit.clearing_since,
+                    &limit.unserved_since,
                 ];
-                tx.execute(INSERT_LINE, params).await?;
-                if line.stage == Stage::Forgotten {
+                tx.execute(INSERT_LIMIT, params).await?;
+                if limit.stage == Stage::Forgotten {
                     let sql = "DELETE FROM space_users WHERE is_writer = true AND space = $1";
                     tx.execute(sql, &[space]).await?;
                 }
             }
-            if was_stopped != line.is_some_and(Line::is_stopped) {
+            if was_stopped != limit.is_some_and(SharedSpaceLimit::is_stopped) {
                 tx.execute(REQUEST_FOR_SPACE, &[space]).await?;
             }
             tx.commit().await
@@ -189,10 +192,10 @@ impl Store {
 }
 
 /// Decodes columns 1 to 8.
-fn decode_line(row: &Row) -> StoreResult<Line> {
+fn decode_limit(row: &Row) -> StoreResult<SharedSpaceLimit> {
     let stage = STAGES.get(row.get::<u32>(1)? as usize);
-    Ok(Line {
-        stage: *stage.ok_or_else(|| corrupt("a line has an unknown stage"))?,
+    Ok(SharedSpaceLimit {
+        stage: *stage.ok_or_else(|| corrupt("a limit has an unknown stage"))?,
         since: row.get(2)?,
         until: row.get(3)?,
         reasons: Reasons {
@@ -205,11 +208,11 @@ fn decode_line(row: &Row) -> StoreResult<Line> {
     })
 }
 
-impl FromRow for LineStatus {
-    fn from_row(row: Row) -> StoreResult<LineStatus> {
-        Ok(LineStatus {
+impl FromRow for SharedSpaceStatus {
+    fn from_row(row: Row) -> StoreResult<SharedSpaceStatus> {
+        Ok(SharedSpaceStatus {
             space: row.get(0)?,
-            line: (!row.is_null(1)?).then(|| decode_line(&row)).transpose()?,
+            limit: (!row.is_null(1)?).then(|| decode_limit(&row)).transpose()?,
             activity: Activity {
                 writers: row.get(9)?,
                 readers: row.get(10)?,

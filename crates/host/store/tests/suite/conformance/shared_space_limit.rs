@@ -1,9 +1,11 @@
-//! The counts and lines of the free line.
+//! The counts and limits of the shared-space limit.
 
-use minca_hosting::line::{Activity, CATCH_UP_SECONDS, Line, Reasons, Stage};
 use minca_hosting::policy::Policy;
+use minca_hosting::shared_space_limit::{
+    Activity, CATCH_UP_SECONDS, Reasons, SharedSpaceLimit, Stage,
+};
 use store::UserAction::{self, Read, Remove, Write, WriteHistory};
-use store::{LineStatus, Store, UserEvent};
+use store::{SharedSpaceStatus, Store, UserEvent};
 
 use super::hosting_helpers::{add_pass, attach_and_lease, pass_target};
 use super::{host_space, space};
@@ -19,8 +21,8 @@ pub(crate) fn events(number: u32, action: UserAction, users: &[u8]) -> Vec<UserE
     users.iter().map(event).collect()
 }
 
-pub(crate) fn line(stage: Stage) -> Line {
-    Line {
+pub(crate) fn limit(stage: Stage) -> SharedSpaceLimit {
+    SharedSpaceLimit {
         stage,
         since: 1,
         until: 2,
@@ -34,8 +36,10 @@ pub(crate) fn line(stage: Stage) -> Line {
     }
 }
 
-pub(crate) async fn status(store: &Store, number: u32, first_day: u64) -> LineStatus {
-    let statuses = store.line_statuses(&[space(number)], first_day).await;
+pub(crate) async fn status(store: &Store, number: u32, first_day: u64) -> SharedSpaceStatus {
+    let statuses = store
+        .shared_space_statuses(&[space(number)], first_day)
+        .await;
     statuses.unwrap()[0]
 }
 
@@ -77,7 +81,7 @@ pub(crate) async fn history_is_ignored_only_during_the_first_catch_up(store: &St
     assert_eq!(status(store, 1, 0).await.activity.writers, 1);
 }
 
-pub(crate) async fn lines_round_trip_and_are_listed_with_shared_spaces(store: &Store) {
+pub(crate) async fn limits_round_trip_and_are_listed_with_shared_spaces(store: &Store) {
     let lease = attach_and_lease(store, 1, 9).await;
     add_pass(store, &lease, 9, &pass_target(1)).await;
     let activity = status(store, 1, 0).await.activity;
@@ -88,8 +92,11 @@ pub(crate) async fn lines_round_trip_and_are_listed_with_shared_spaces(store: &S
         record(store, number, Write, writers, DAY).await;
         record(store, number, Read, &[3, 4], DAY).await;
     }
-    let stopped = line(Stage::Stopped);
-    store.write_line(&space(4), Some(&stopped)).await.unwrap();
+    let stopped = limit(Stage::Stopped);
+    store
+        .write_shared_space_limit(&space(4), Some(&stopped))
+        .await
+        .unwrap();
     let take_reviews = async || {
         let due = store.due_reviews(DAY, 9).await.unwrap();
         for review in &due {
@@ -99,32 +106,50 @@ pub(crate) async fn lines_round_trip_and_are_listed_with_shared_spaces(store: &S
     };
     take_reviews().await;
     for (stage, reviews) in [(Stage::Stopped, 1), (Stage::Spent, 1), (Stage::Notice, 0)] {
-        let line = line(stage);
-        store.write_line(&space(1), Some(&line)).await.unwrap();
+        let limit = limit(stage);
+        store
+            .write_shared_space_limit(&space(1), Some(&limit))
+            .await
+            .unwrap();
         assert_eq!(take_reviews().await, reviews);
-        assert_eq!(status(store, 1, 0).await.line, Some(line));
-        let lines = store.lines_for(&space(9)).await.unwrap();
-        assert_eq!(lines, [(space(1), line)]);
+        assert_eq!(status(store, 1, 0).await.limit, Some(limit));
+        let limits = store.shared_space_limits_for(&space(9)).await.unwrap();
+        assert_eq!(limits, [(space(1), limit)]);
     }
     let totals = store.totals(&Policy::paid(), 0).await.unwrap();
-    assert_eq!((totals.over_line, totals.stopped_by_line), (1, 1));
+    assert_eq!(
+        (totals.over_shared_space_limit, totals.stopped_shared_spaces),
+        (1, 1)
+    );
 
     let mut expected = [1, 2, 4].map(space);
     expected.sort_by_key(|id| *id.digest());
-    assert_eq!(store.line_candidates(None, 2).await.unwrap(), expected[..2]);
-    let rest = store.line_candidates(Some(&expected[1]), 2).await;
+    assert_eq!(
+        store.shared_space_candidates(None, 2).await.unwrap(),
+        expected[..2]
+    );
+    let rest = store.shared_space_candidates(Some(&expected[1]), 2).await;
     assert_eq!(rest.unwrap(), expected[2..]);
 
-    let forgotten = line(Stage::Forgotten);
-    store.write_line(&space(1), Some(&forgotten)).await.unwrap();
+    let forgotten = limit(Stage::Forgotten);
+    store
+        .write_shared_space_limit(&space(1), Some(&forgotten))
+        .await
+        .unwrap();
     assert_eq!(status(store, 1, 0).await.activity.writers, 0);
-    store.write_line(&space(1), None).await.unwrap();
-    assert_eq!(store.lines_for(&space(9)).await.unwrap(), []);
+    store
+        .write_shared_space_limit(&space(1), None)
+        .await
+        .unwrap();
+    assert_eq!(store.shared_space_limits_for(&space(9)).await.unwrap(), []);
 }
 
-pub(crate) async fn a_restore_discards_lines(store: &Store) {
-    let stopped = line(Stage::Stopped);
-    store.write_line(&space(2), Some(&stopped)).await.unwrap();
+pub(crate) async fn a_restore_discards_limits(store: &Store) {
+    let stopped = limit(Stage::Stopped);
+    store
+        .write_shared_space_limit(&space(2), Some(&stopped))
+        .await
+        .unwrap();
     store.reset_reviews().await.unwrap();
-    assert_eq!(store.line_candidates(None, 9).await.unwrap(), []);
+    assert_eq!(store.shared_space_candidates(None, 9).await.unwrap(), []);
 }

@@ -1,28 +1,32 @@
-//! Reports the free line in statuses (08 §17).
+//! Reports the shared-space limit in statuses (08 §17).
 
-use minca_hosting::line::first_day;
+use minca_hosting::shared_space_limit::first_day;
 use minca_hosting::status::{SpaceUsage, Status};
 use minca_hosting::subscription::{State, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
-use store::{LineStatus, StoreError};
+use store::{SharedSpaceStatus, StoreError};
 
 use super::SubscriptionService;
 
 impl SubscriptionService {
-    /// A space's usage and line; `None` if the host has no free tier.
-    pub(crate) async fn line_status(
+    /// A space's usage and limit; `None` if the host has no free tier.
+    pub(crate) async fn shared_space_status(
         &self,
         space: ContentId,
-    ) -> Result<Option<LineStatus>, StoreError> {
+    ) -> Result<Option<SharedSpaceStatus>, StoreError> {
         let Some(tier) = &self.policy.free_tier else {
             return Ok(None);
         };
         let first_day = first_day(tier, (self.clock)());
-        Ok(self.store.line_statuses(&[space], first_day).await?.pop())
+        Ok(self
+            .store
+            .shared_space_statuses(&[space], first_day)
+            .await?
+            .pop())
     }
 
     /// Sets `over` and `usage` in the status of `subscription`, which may not exist.
-    pub(crate) async fn report_line(
+    pub(crate) async fn report_shared_space_limits(
         &self,
         status: &mut Status,
         subscription: Option<&Subscription>,
@@ -31,9 +35,13 @@ impl SubscriptionService {
             return Ok(());
         };
         if let SubscriptionId::Space(space) = status.subscription
-            && let Some(LineStatus { activity, line, .. }) = self.line_status(space).await?
+            && let Some(SharedSpaceStatus {
+                activity, limit, ..
+            }) = self.shared_space_status(space).await?
         {
-            status.over.extend(line.and_then(|line| line.report(space)));
+            status
+                .over
+                .extend(limit.and_then(|limit| limit.report(space)));
             status.usage = Some(SpaceUsage {
                 writers: activity.writers,
                 readers: activity.readers,
@@ -48,8 +56,8 @@ impl SubscriptionService {
         let is_funded = |own: Subscription| {
             own.pass.is_some() && own.state(&self.policy, status.at) == State::Active
         };
-        for (space, line) in self.store.lines_for(&carry.space).await? {
-            if let Some(entry) = line.report(space) {
+        for (space, limit) in self.store.shared_space_limits_for(&carry.space).await? {
+            if let Some(entry) = limit.report(space) {
                 let own = self.store.subscription(&SubscriptionId::Space(space)).await;
                 if !own?.is_some_and(is_funded) {
                     status.over.push(entry);

@@ -1,6 +1,6 @@
-//! The counts and state of the free line (08 §17).
+//! The counts and state of the shared-space limit (08 §17).
 
-use minca_hosting::line::{Activity, Line};
+use minca_hosting::shared_space_limit::{Activity, SharedSpaceLimit};
 use minca_record::content_id::ContentId;
 
 /// A change to the writers or readers of a space.
@@ -28,13 +28,13 @@ pub enum UserAction {
     Remove,
 }
 
-/// A space's usage and line.
+/// A space's usage and limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LineStatus {
+pub struct SharedSpaceStatus {
     /// The space's id.
     pub space: ContentId,
     /// Its usage; all zero for an unknown space.
     pub activity: Activity,
-    /// Its line, if it is or recently was over the limits.
-    pub line: Option<Line>,
+    /// Its limit, if it is or recently was over the limits.
+    pub limit: Option<SharedSpaceLimit>,
 }

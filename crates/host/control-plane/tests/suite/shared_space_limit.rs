@@ -1,4 +1,4 @@
-//! The free line, from the notice to the space's own subscription.
+//! The shared-space limit, from the notice to the space's own subscription.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -75,13 +75,13 @@ async fn host_shared_space(host: &Host, club: &Constitution) {
 }
 
 #[tokio::test]
-async fn a_space_over_the_line_is_stopped_after_its_notice_until_it_pays() {
+async fn a_space_over_the_limit_is_stopped_after_its_notice_until_it_pays() {
     static CLOCK: AtomicU64 = AtomicU64::new(NOW);
     let clock = || CLOCK.load(Relaxed);
     let host = start(clock).await;
     let (club, subscriber) = (space("public"), key("subscription"));
     let review = async || {
-        host.service.review_lines().await.unwrap();
+        host.service.review_shared_spaces().await.unwrap();
         assert!(host.service.billing_round().await.unwrap());
         status(&host.status(&subscriber, &subscriber, clock()).await)
     };
@@ -120,17 +120,20 @@ async fn a_space_over_the_line_is_stopped_after_its_notice_until_it_pays() {
 }
 
 #[tokio::test]
-async fn a_host_that_ends_its_free_tier_deletes_its_counts_and_lines() {
+async fn a_host_that_ends_its_free_tier_deletes_its_counts_and_limits() {
     let (host, club) = (start(|| NOW).await, space("public"));
     host_shared_space(&host, &club).await;
     host.become_leader().await;
-    testkit::eventually!(host.metrics.runs("free_line", "ok") > 0);
+    testkit::eventually!(host.metrics.runs("shared_space_limit", "ok") > 0);
     assert!(host.space_status(&club).await["over"].is_array());
     host.jobs.stop().await;
 
     let (store, folder) = (Arc::clone(&host.store), Arc::clone(&host.folder));
     let paid = Host::start_follower(store, folder, &settings(), Policy::paid(), || NOW).await;
     assert_eq!(paid.space_status(&club).await["usage"], Value::Null);
-    paid.service.review_lines().await.unwrap();
-    assert_eq!(paid.store.line_candidates(None, 9).await.unwrap(), []);
+    paid.service.review_shared_spaces().await.unwrap();
+    assert_eq!(
+        paid.store.shared_space_candidates(None, 9).await.unwrap(),
+        []
+    );
 }

@@ -1,8 +1,8 @@
-//! The free line's state machine, and its members of a status.
+//! The shared-space limit's state machine, and its members of a status.
 
 use minca_hosting::constants::STATUS_LABEL;
-use minca_hosting::line::{Activity, Line, Stage, evaluate};
 use minca_hosting::policy::FreeTier;
+use minca_hosting::shared_space_limit::{Activity, SharedSpaceLimit, Stage, evaluate};
 use minca_hosting::status::SignedStatus;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
@@ -35,17 +35,18 @@ fn activity(writers: u64, bytes: u64, is_served: bool) -> Activity {
 /// Evaluates once a day for each `(days, writers, is_funded)`. Returns the day, stage and deadline
 /// of each change.
 fn timeline(periods: &[(u64, u64, bool)]) -> Vec<(u64, Option<(Stage, u64)>)> {
-    let (mut line, mut day, mut changes) = (None::<Line>, 0, Vec::new());
-    let summary = |line: Option<Line>| line.map(|line| (line.stage, line.until / DAY));
+    let (mut limit, mut day, mut changes) = (None::<SharedSpaceLimit>, 0, Vec::new());
+    let summary =
+        |limit: Option<SharedSpaceLimit>| limit.map(|limit| (limit.stage, limit.until / DAY));
     for &(days, writers, is_funded) in periods {
         for _ in 0..days {
-            let is_served = is_funded || !line.is_some_and(|line| line.is_stopped());
+            let is_served = is_funded || !limit.is_some_and(|limit| limit.is_stopped());
             let activity = activity(writers, 0, is_served);
-            let next = evaluate(line, &activity, &TIER, day * DAY, day * DAY);
-            if summary(next) != summary(line) {
+            let next = evaluate(limit, &activity, &TIER, day * DAY, day * DAY);
+            if summary(next) != summary(limit) {
                 changes.push((day, summary(next)));
             }
-            (line, day) = (next, day + 1);
+            (limit, day) = (next, day + 1);
         }
     }
     changes
@@ -54,8 +55,8 @@ fn timeline(periods: &[(u64, u64, bool)]) -> Vec<(u64, Option<(Stage, u64)>)> {
 #[test]
 fn only_a_served_space_with_several_writers_goes_over() {
     let reasons = |activity: Activity| {
-        let line = evaluate(None, &activity, &TIER, 0, 0);
-        Vec::from_iter(line.iter().flat_map(|line| line.reasons.names())).join(",")
+        let limit = evaluate(None, &activity, &TIER, 0, 0);
+        Vec::from_iter(limit.iter().flat_map(|limit| limit.reasons.names())).join(",")
     };
     assert_eq!(reasons(activity(10, 1_000, true)), "");
     assert_eq!(reasons(activity(11, 1_000, true)), "writers");
@@ -97,7 +98,7 @@ fn a_stopped_space_is_forgotten_and_regains_its_grace_a_window_later() {
 }
 
 #[test]
-fn a_fund_postpones_forgetting_and_lets_a_space_return_under_the_line() {
+fn a_fund_postpones_forgetting_and_lets_a_space_return_under_the_limit() {
     let lapses = timeline(&[(100, 11, true), (21, 11, false)]);
     let stopped = (30, Some((Stage::Stopped, 30)));
     assert_eq!(lapses[1..], [stopped, (120, Some((Stage::Forgotten, 30)))]);
@@ -115,38 +116,38 @@ proptest! {
             1..150,
         ),
     ) {
-        let (mut line, mut now) = (None::<Line>, 1_000 * DAY);
-        // When the space was first seen under the line, and unserved, in the current streaks.
+        let (mut limit, mut now) = (None::<SharedSpaceLimit>, 1_000 * DAY);
+        // When the space was first seen under the limit, and unserved, in the current streaks.
         let (mut under_since, mut unserved_since) = (None, None);
         for (hours, lag, writers, bytes, is_funded) in steps {
             now += hours * 3_600;
             let trusted = now - lag * 3_600;
-            let was_stopped = line.is_some_and(|line| line.is_stopped());
+            let was_stopped = limit.is_some_and(|limit| limit.is_stopped());
             let is_served = is_funded || !was_stopped;
             let is_over = writers > 10 || (writers > 1 && bytes > 1_000);
             let activity = activity(writers, bytes, is_served);
-            let next = evaluate(line, &activity, &TIER, now, trusted);
-            let is_stopped = next.is_some_and(|line| line.is_stopped());
+            let next = evaluate(limit, &activity, &TIER, now, trusted);
+            let is_stopped = next.is_some_and(|limit| limit.is_stopped());
             unserved_since = (!is_served).then(|| unserved_since.unwrap_or(now));
 
             if is_over && is_served {
                 prop_assert!(next.unwrap().report(ContentId::of(b"")).is_some());
             }
             if is_stopped && !was_stopped {
-                let until = line.unwrap().until;
+                let until = limit.unwrap().until;
                 prop_assert!(until <= trusted);
                 prop_assert!(under_since.is_none_or(|since| since + 7 * DAY > until));
             }
             if let Some(since) = unserved_since {
                 prop_assert_eq!(is_stopped, trusted < since + 20 * DAY);
             }
-            if let Some(next) = next && line.map(|line| line.until) != Some(next.until) {
-                let days = if line.is_none() { 30 } else { 7 };
-                prop_assert!(is_over && line.is_none_or(|line| line.until <= now));
+            if let Some(next) = next && limit.map(|limit| limit.until) != Some(next.until) {
+                let days = if limit.is_none() { 30 } else { 7 };
+                prop_assert!(is_over && limit.is_none_or(|limit| limit.until <= now));
                 prop_assert_eq!((next.since, next.until), (now, now + days * DAY));
             }
             under_since = (!is_over).then(|| under_since.unwrap_or(now));
-            line = next;
+            limit = next;
         }
     }
 }

@@ -1,7 +1,7 @@
-//! The free line: the limits beyond which a shared space must pay for itself (08 §17).
+//! The shared-space limit: the limits beyond which a shared space must pay for itself (08 §17).
 //!
 //! The leader periodically passes each affected space's [`Activity`] to [`evaluate`], and stores the
-//! resulting [`Line`]. Times are in Unix seconds.
+//! resulting [`SharedSpaceLimit`]. Times are in Unix seconds.
 
 use minca_record::content_id::ContentId;
 
@@ -12,13 +12,13 @@ use crate::status::OverSpace;
 /// For this long after a space is first hosted, versions dated before the window are not counted.
 pub const CATCH_UP_SECONDS: u64 = DAY;
 
-/// A space must be under the line for this long before its deadline to avoid the stop.
+/// A space must be under the limit for this long before its deadline to avoid the stop.
 const LOOK_BACK_SECONDS: u64 = 7 * DAY;
 
 /// The notice for a space that has used its grace.
 const SHORT_NOTICE_DAYS: u64 = 7;
 
-/// Usage must stay within this percentage of each limit for a whole window to clear a line.
+/// Usage must stay within this percentage of each limit for a whole window to clear a limit.
 const CLEAR_PERCENT: u64 = 80;
 
 /// The number of the UTC day that contains `time`. Writers and readers are recorded by day.
@@ -42,7 +42,7 @@ pub struct Activity {
     pub bytes: u64,
     /// Whether it is hosted, other than just as a carry space.
     pub is_served: bool,
-    /// Whether the operator added it, which exempts it from the line.
+    /// Whether the operator added it, which exempts it from the limit.
     pub is_exempt: bool,
 }
 
@@ -76,46 +76,46 @@ impl Reasons {
     }
 }
 
-/// The stage of a [`Line`].
+/// The stage of a [`SharedSpaceLimit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// The deadline is pending.
     Notice,
     /// Accounts' passes no longer host the space.
     Stopped,
-    /// The deadline has passed with the space under the line. Its next notice is short.
+    /// The deadline has passed with the space under the limit. Its next notice is short.
     Spent,
     /// The space was stopped and its retention has ended, so passes host it again and counting
     /// restarts. For one window its next notice is short.
     Forgotten,
 }
 
-/// The state of a space that is or recently was over the line.
+/// The state of a space that is or recently was over the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Line {
+pub struct SharedSpaceLimit {
     /// The current stage.
     pub stage: Stage,
     /// When the notice was given.
     pub since: u64,
     /// The deadline that the notice states.
     pub until: u64,
-    /// The limits exceeded when the space was last over the line.
+    /// The limits exceeded when the space was last over the limit.
     pub reasons: Reasons,
-    /// Since when it has been under the line.
+    /// Since when it has been under the limit.
     pub under_since: Option<u64>,
-    /// The start of the window after which the line clears.
+    /// The start of the window after which the limit clears.
     pub clearing_since: Option<u64>,
     /// Since when a stopped space has not been served.
     pub unserved_since: Option<u64>,
 }
 
-impl Line {
+impl SharedSpaceLimit {
     /// Whether accounts' passes no longer host the space.
     pub fn is_stopped(&self) -> bool {
         self.stage == Stage::Stopped
     }
 
-    /// The entry for a status's `over`; `None` if the space is back under the line and not stopped.
+    /// The entry for a status's `over`; `None` if the space is back under the limit and not stopped.
     pub fn report(&self, space: ContentId) -> Option<OverSpace> {
         (self.is_stopped() || self.under_since.is_none()).then_some(OverSpace {
             space,
@@ -125,8 +125,8 @@ impl Line {
         })
     }
 
-    fn notice(reasons: Reasons, days: u64, now: u64) -> Line {
-        Line {
+    fn notice(reasons: Reasons, days: u64, now: u64) -> SharedSpaceLimit {
+        SharedSpaceLimit {
             stage: Stage::Notice,
             since: now,
             until: after_days(now, days),
@@ -137,83 +137,88 @@ impl Line {
         }
     }
 
-    /// Whether the space was under the line throughout the look-back period that ends at `end`.
+    /// Whether the space was under the limit throughout the look-back period that ends at `end`.
     fn was_under_before(&self, end: u64) -> bool {
         let since = self.under_since;
         since.is_some_and(|since| since.saturating_add(LOOK_BACK_SECONDS) <= end)
     }
 }
 
-/// Returns a space's next line, or `None` if it needs none.
+/// Returns a space's next limit, or `None` if it needs none.
 ///
 /// `now` dates new events. `trusted` is the retention clock, which may lag: it decides when hosting
 /// stops and when retention ends.
 pub fn evaluate(
-    line: Option<Line>,
+    limit: Option<SharedSpaceLimit>,
     activity: &Activity,
     tier: &FreeTier,
     now: u64,
     trusted: u64,
-) -> Option<Line> {
+) -> Option<SharedSpaceLimit> {
     if activity.is_exempt {
         return None;
     }
     let over = activity.exceeded(tier, 100);
     let new_notice = |days| {
         let reasons = over.filter(|_| activity.is_served)?;
-        Some(Line::notice(reasons, days, now))
+        Some(SharedSpaceLimit::notice(reasons, days, now))
     };
-    let Some(mut line) = line else {
+    let Some(mut limit) = limit else {
         return new_notice(tier.grace_days);
     };
-    if line.is_stopped() && !activity.is_served {
-        return Some(retain(line, tier, now, trusted));
+    if limit.is_stopped() && !activity.is_served {
+        return Some(retain(limit, tier, now, trusted));
     }
-    if line.stage == Stage::Notice && now >= line.until && line.was_under_before(line.until) {
-        line.stage = Stage::Spent;
+    if limit.stage == Stage::Notice && now >= limit.until && limit.was_under_before(limit.until) {
+        limit.stage = Stage::Spent;
     }
-    if matches!(line.stage, Stage::Spent | Stage::Forgotten) {
+    if matches!(limit.stage, Stage::Spent | Stage::Forgotten) {
         if let Some(notice) = new_notice(tier.grace_days.min(SHORT_NOTICE_DAYS)) {
             return Some(notice);
         }
     } else {
-        line.reasons = over.unwrap_or(line.reasons);
-        line.under_since = over.is_none().then(|| line.under_since.unwrap_or(now));
-        line.unserved_since = None;
+        limit.reasons = over.unwrap_or(limit.reasons);
+        limit.under_since = over.is_none().then(|| limit.under_since.unwrap_or(now));
+        limit.unserved_since = None;
     }
-    if line.stage != Stage::Forgotten {
+    if limit.stage != Stage::Forgotten {
         let is_low = activity.exceeded(tier, CLEAR_PERCENT).is_none();
-        line.clearing_since = is_low.then(|| line.clearing_since.unwrap_or(now));
+        limit.clearing_since = is_low.then(|| limit.clearing_since.unwrap_or(now));
     }
     let clears_at = |since| after_days(since, tier.window_days);
-    if line
+    if limit
         .clearing_since
         .map(clears_at)
         .is_some_and(|at| at <= now)
     {
         return None;
     }
-    match line.stage {
-        Stage::Notice if trusted >= line.until => {
-            (line.stage, line.under_since) = (Stage::Stopped, None);
+    match limit.stage {
+        Stage::Notice if trusted >= limit.until => {
+            (limit.stage, limit.under_since) = (Stage::Stopped, None);
         }
         // Its own subscription has served it, so its counts are real.
-        Stage::Stopped if line.was_under_before(now) => line.stage = Stage::Spent,
+        Stage::Stopped if limit.was_under_before(now) => limit.stage = Stage::Spent,
         _ => {}
     }
-    Some(line)
+    Some(limit)
 }
 
 /// Advances a stopped space that is not served. It can receive no writes, so its counts are ignored.
-fn retain(mut line: Line, tier: &FreeTier, now: u64, trusted: u64) -> Line {
-    let since = *line.unserved_since.get_or_insert(now);
+fn retain(
+    mut limit: SharedSpaceLimit,
+    tier: &FreeTier,
+    now: u64,
+    trusted: u64,
+) -> SharedSpaceLimit {
+    let since = *limit.unserved_since.get_or_insert(now);
     let is_forgotten = trusted >= after_days(since, tier.keep_days);
-    line.under_since = is_forgotten.then_some(now);
-    line.clearing_since = line.under_since;
+    limit.under_since = is_forgotten.then_some(now);
+    limit.clearing_since = limit.under_since;
     if is_forgotten {
-        (line.stage, line.unserved_since) = (Stage::Forgotten, None);
+        (limit.stage, limit.unserved_since) = (Stage::Forgotten, None);
     }
-    line
+    limit
 }
 
 fn after_days(time: u64, days: u64) -> u64 {

@@ -1,0 +1,46 @@
+//! Evaluates the shared-space limit for shared spaces (08 §17).
+
+use minca_hosting::shared_space_limit::{day_of, evaluate, first_day};
+use store::StoreError;
+
+use super::DeferredError;
+use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
+
+impl SubscriptionService {
+    /// Expires old counts, and updates the limit of every space that has one or has several writers.
+    /// Without a free tier it deletes all counts and limits.
+    ///
+    /// # Errors
+    /// If a database operation fails. The next run repeats the unfinished work.
+    pub async fn review_shared_spaces(&self) -> Result<(), StoreError> {
+        let (store, tier) = (&self.store, self.policy.free_tier);
+        let clock = self.retention.read().await?;
+        let (now, trusted) = (clock.latest(), clock.trusted());
+        // A later day was recorded by a wrong clock.
+        let last_day = day_of(now) + 1;
+        let first_day = tier.map_or(last_day + 1, |tier| first_day(&tier, now));
+        while store.expire_users(first_day..=last_day, PAGE_SIZE).await? > 0 {}
+
+        let (mut after, mut deferred) = (None, DeferredError::default());
+        loop {
+            let page = store
+                .shared_space_candidates(after.as_ref(), PAGE_SIZE)
+                .await?;
+            for status in store.shared_space_statuses(&page, first_day).await? {
+                let (limit, activity) = (status.limit, &status.activity);
+                let next = tier.and_then(|tier| evaluate(limit, activity, &tier, now, trusted));
+                if next != limit {
+                    deferred.defer(
+                        store
+                            .write_shared_space_limit(&status.space, next.as_ref())
+                            .await,
+                    )?;
+                }
+            }
+            if page.len() < PAGE_SIZE {
+                return deferred.into_result();
+            }
+            after = page.last().copied();
+        }
+    }
+}
