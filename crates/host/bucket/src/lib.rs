@@ -9,10 +9,10 @@
 //! - `files` uploads, reads and garbage-collects files.
 //! - `segments` backs up versions ([`flush_space`]) and compacts the backup ([`Compaction`]).
 //! - `delete` removes a space ([`delete_space`]).
+//! - `restore` rebuilds the database from the bucket ([`Restore`]), also from a reference host's.
 //! - `scrub` compares the store with the bucket ([`scrub_space`]) and repairs both
 //!   ([`repair_space`]).
 //! - `archive` exports spaces ([`ArchiveWriter`]) and imports them ([`ArchiveReader`]).
-//! - `migration` converts a reference host's bucket ([`Migration`]).
 //! - `checks` tests a provider ([`Bucket::probe`], [`Bucket::check`]).
 
 mod archive;
@@ -24,7 +24,7 @@ mod error;
 mod files;
 mod keys;
 mod metadata;
-mod migration;
+mod restore;
 mod scrub;
 mod segments;
 
@@ -38,13 +38,17 @@ pub use checks::{Check, CheckError, ProbeError, ProbeStep};
 pub use client::{Bucket, CheckpointStatus, DeletionKind, DeletionLog};
 pub use delete::delete_space;
 pub use error::{BackupError, BucketError};
-pub use files::{FILE_PART_BYTES, ListedFile, adopt_files, delete_dropped_files};
+pub use files::{FILE_PART_BYTES, ListedFile, delete_dropped_files};
 pub use keys::{FileLocation, OWNER_KEY, WriterId};
 pub use metadata::{
-    LedgerBackup, RecipientBackup, SpaceMetadata, SubscriptionBackup, back_up_metadata,
-    back_up_subscription, delete_subscription_backup, own_writers, store_writer,
+    LedgerBackup, Recipient, RecipientBackup, SpaceMetadata, SubscriptionBackup, back_up_metadata,
+    back_up_subscription, delete_subscription_backup, encrypt_document, own_writers, store_writer,
 };
-pub use migration::{Migration, MigrationReport, ReferenceBilling};
+pub use restore::{
+    Migration, MigrationReport, ReferenceBilling, Restore, RestoreError, RestoreSummary,
+    RestoredSubscriptions, SecretError, adopt_files, forget_missing_segments, merge_backup,
+    merge_ledger, restore_subscriptions, schedule_restore,
+};
 pub use scrub::{
     FileFault, Inconsistency, InconsistencyKind, RepairReport, RepairSource, ScrubProgress,
     ScrubReport, ScrubThrottle, SegmentFault, repair_files, repair_space, scrub_files_only,
@@ -52,6 +56,6 @@ pub use scrub::{
 };
 pub use segments::{
     Compaction, CompactionStats, FlushBacklog, FlushPolicy, FlushStats, ListedSegment,
-    MAX_SEGMENT_BYTES, SegmentEntry, UnrecordedSegments, flush_space, forget_missing_segments,
-    parse_segment, schedule_restore, unrecorded_segments,
+    MAX_SEGMENT_BYTES, SegmentEntry, UnrecordedSegments, flush_space, parse_segment,
+    unrecorded_segments,
 };

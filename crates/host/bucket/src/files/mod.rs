@@ -4,9 +4,9 @@
 //! A single-part file is written with one request. Larger files use a multipart upload, whose parts
 //! are durable once written, so that any process can resume it.
 
-mod adoption;
 mod gc;
 mod read;
+mod unrecorded;
 mod upload;
 
 use std::collections::BTreeMap;
@@ -23,11 +23,10 @@ use crate::client::{Bucket, DeletionKind};
 use crate::error::BucketError;
 use crate::keys::{self, FileLocation, WriterId};
 
-pub use adoption::adopt_files;
-pub(crate) use adoption::{pending_file_ids, unrecorded_files, writers_with_files};
 pub use gc::delete_dropped_files;
 pub(crate) use read::{MAX_CHUNK_LIST_BYTES, SCAN_RANGE_BYTES};
 pub use rows::FILE_PART_BYTES;
+pub(crate) use unrecorded::{pending_file_ids, unrecorded_files, writers_with_files};
 
 /// A file found in a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

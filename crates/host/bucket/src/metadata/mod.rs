@@ -4,6 +4,7 @@
 mod ledger;
 mod owner;
 mod purge;
+mod recipient_document;
 mod recipients;
 mod spaces;
 mod subscriptions;
@@ -19,6 +20,8 @@ use crate::error::BucketError;
 use crate::keys;
 
 pub use ledger::LedgerBackup;
+pub(crate) use recipient_document::ReferenceRequest;
+pub use recipient_document::{Recipient, encrypt_document};
 pub use recipients::RecipientBackup;
 pub use spaces::{SpaceMetadata, back_up_metadata};
 pub(crate) use subscriptions::parse_document_id;

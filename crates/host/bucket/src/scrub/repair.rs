@@ -11,7 +11,8 @@ use crate::client::Bucket;
 use crate::error::BackupError;
 use crate::keys::{FileLocation, WriterId};
 use crate::metadata::{SpaceMetadata, own_writers};
-use crate::segments::{flush_space, schedule_restore};
+use crate::restore::schedule_restore;
+use crate::segments::flush_space;
 
 /// Versions queued for flushing per store call.
 const REQUEUE_BATCH_SIZE: usize = 10_000;

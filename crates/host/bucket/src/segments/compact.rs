@@ -12,8 +12,8 @@ use store::{Lease, SegmentKey, SegmentReplacement, SegmentRow, Store, StoreError
 
 use super::READ_BATCH_SIZE;
 use super::flush::upload_segment;
-use super::reconciliation::{UnrecordedSegment, classify_unrecorded};
 use super::segmenter::{PackedSegment, Segmenter};
+use super::unrecorded::{UnrecordedSegment, classify_unrecorded};
 use crate::client::Bucket;
 use crate::error::BackupError;
 use crate::files::writers_with_files;

@@ -1,14 +1,14 @@
 //! Segments, the immutable objects that back up a space's versions (05 §16.3, §16.4).
 //!
-//! A flush writes new segments, compaction rewrites them, and reconciliation compares them with the
-//! segment rows in the store. This file has the operations on single segments.
+//! A flush writes new segments, and compaction rewrites them. This file has the
+//! operations on single segments.
 
 mod compact;
 mod entry;
 mod flush;
 mod flush_policy;
-mod reconciliation;
 mod segmenter;
+mod unrecorded;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -25,10 +25,8 @@ pub use compact::{Compaction, CompactionStats};
 pub use entry::{SegmentEntry, parse_segment};
 pub use flush::{FlushStats, flush_space};
 pub use flush_policy::{FlushBacklog, FlushPolicy};
-pub use reconciliation::{
-    UnrecordedSegments, forget_missing_segments, schedule_restore, unrecorded_segments,
-};
 pub(crate) use segmenter::{PackedSegment, Segmenter, encode_version};
+pub use unrecorded::{UnrecordedSegments, unrecorded_segments};
 
 /// Larger objects are never valid segments and are not read into memory.
 pub const MAX_SEGMENT_BYTES: u64 = MAX_OBJECT_BYTES;

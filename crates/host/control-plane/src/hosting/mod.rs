@@ -29,7 +29,7 @@ pub use self::jobs::{LeaderJobs, SweepReport};
 pub use local_only::local_only;
 pub use metrics::BillingMetrics;
 pub use reminders::Mailer;
-pub use service::{RestoreError, RestoreReport, SubscriptionService, restore};
+pub use service::SubscriptionService;
 
 /// The host's public description and rate limits.
 #[derive(Clone, Debug)]

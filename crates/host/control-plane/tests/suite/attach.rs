@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use bucket::restore_subscriptions;
 use bucket::{Bucket, FolderStore, back_up_subscription};
-use control_plane::hosting::restore;
 use minca_access::{InvitationDraft, encode_invite};
 use minca_hosting::document::{BucketSecret, decode, document_name};
 use minca_hosting::policy::Policy;
@@ -277,7 +277,7 @@ async fn restore_updates_an_outdated_database() {
     );
     let restore = async || {
         let (bucket, secret) = (host.bucket().await, secret());
-        restore(&copy, &bucket, &secret, &Policy::paid(), NOW)
+        restore_subscriptions(&copy, &bucket, &secret, &Policy::paid(), NOW)
             .await
             .unwrap()
     };
@@ -309,7 +309,7 @@ async fn a_free_subscription_keeps_its_grace_period_after_a_restore() {
     assert_eq!(status(&attach.send(&host).await)["carrying"], true);
     let folder = tempfile::tempdir().unwrap();
     let empty_store = Store::open_sqlite(folder.path()).await.unwrap();
-    let restored = restore(
+    let restored = restore_subscriptions(
         &empty_store,
         &host.bucket().await,
         &secret(),
@@ -367,7 +367,7 @@ async fn none_and_lapsed_are_not_signed_while_the_bucket_is_ahead() {
     let rolled_back = SubscriptionChange::new(&unpaid, None);
     host.store.write_subscription(&rolled_back).await.unwrap();
     assert_error(&host.status(&subscriber, &subscriber, NOW).await, 503);
-    restore(
+    restore_subscriptions(
         &*host.store,
         &host.bucket().await,
         &secret(),
@@ -408,7 +408,7 @@ async fn a_revision_reused_after_a_rollback_keeps_both_changes() {
     assert!(!backup.await.unwrap());
     for changed in [1, 0] {
         assert_eq!(
-            restore(&rolled_back, &bucket, &secret, &Policy::paid(), NOW)
+            restore_subscriptions(&rolled_back, &bucket, &secret, &Policy::paid(), NOW)
                 .await
                 .unwrap()
                 .restored,

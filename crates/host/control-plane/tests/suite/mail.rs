@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use axum::Extension;
+use bucket::restore_subscriptions;
 use bucket::{Bucket, FolderStore};
-use control_plane::hosting::{
-    BillingMetrics, LeaderJobs, Mailer, SubscriptionService, restore, routes,
-};
+use control_plane::hosting::{BillingMetrics, LeaderJobs, Mailer, SubscriptionService, routes};
 use control_plane::smtp::SmtpClient;
 use jobs::JobMetrics;
 use limits::AddressKey;
@@ -126,7 +125,8 @@ impl World {
     }
 
     async fn restore(&self, node: &Node) {
-        let report = restore(&*node.store, &self.bucket, &secret(), &self.policy, now()).await;
+        let report =
+            restore_subscriptions(&*node.store, &self.bucket, &secret(), &self.policy, now()).await;
         assert_eq!(report.unwrap().unreadable, 0);
     }
 

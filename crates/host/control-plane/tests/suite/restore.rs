@@ -1,7 +1,7 @@
 //! A restore infers from the backups whether the host used to be free.
 
 use bucket::Bucket;
-use control_plane::hosting::restore;
+use bucket::restore_subscriptions;
 use minca_hosting::migration::spent_payment;
 use minca_hosting::policy::{FreeTier, Policy};
 use minca_hosting::subscription::SubscriptionId;
@@ -14,7 +14,7 @@ use super::{Host, NOW, key, settings};
 async fn starts_grace(bucket: &Bucket, policy: &Policy) -> bool {
     let folder = tempfile::tempdir().unwrap();
     let store = Store::open_sqlite(folder.path()).await.unwrap();
-    let restored = restore(&store, bucket, &secret(), policy, NOW).await;
+    let restored = restore_subscriptions(&store, bucket, &secret(), policy, NOW).await;
     assert_eq!(restored.unwrap().restored, 1);
     store.record_billing_mode(false, NOW).await.unwrap() > 0
 }

@@ -75,7 +75,7 @@ impl ProcessState {
         database: &Database,
         bucket: Bucket,
     ) -> Result<Bucket, StorageError> {
-        let recovered = Box::pin(recovery::recover(config, database, &bucket)).await;
+        let recovered = recovery::recover(config, database, &bucket).await;
         if let Some(restored) = recovered.map_err(StorageError::Recovery)? {
             self.rollbacks.inc_by(u64::from(self.start == Start::First));
             tracing::warn!(

@@ -1,6 +1,6 @@
 //! Errors from opening a host's storage, classified as temporary or permanent.
 
-use bucket::{BackupError, BucketError, OWNER_KEY, ProbeError};
+use bucket::{BucketError, OWNER_KEY, ProbeError, RestoreError};
 use store::StoreError;
 
 use super::bucket::OpenBucketError;
@@ -89,12 +89,9 @@ impl StorageError {
             // Every attempt starts with the probe, which detects a misconfiguration.
             StorageError::Probe(error) => error.is_transient,
             StorageError::Recovery(error) => match error.downcast_ref() {
-                Some(BackupError::Store(error)) => is_store_outage(error),
-                Some(BackupError::Bucket(error)) => is_bucket_outage(error),
-                _ => {
-                    error.downcast_ref().is_some_and(is_store_outage)
-                        || error.downcast_ref().is_some_and(is_bucket_outage)
-                }
+                Some(RestoreError::Store(error)) => is_store_outage(error),
+                Some(RestoreError::Bucket(error)) => is_bucket_outage(error),
+                _ => false,
             },
             _ => false,
         }

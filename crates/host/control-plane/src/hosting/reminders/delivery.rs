@@ -16,9 +16,9 @@ use store::{ListedRecipient, quota_usage};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::mailer::{Mailer, kind};
-use super::recipient::Recipient;
 use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
 use crate::smtp::SmtpError;
+use bucket::Recipient;
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -19,11 +19,11 @@ use serde::Deserialize;
 use store::{Enrollment, RateLimit, RecipientLimits, StoreError};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::recipient::{Recipient, encrypt};
 use crate::hosting::SubscriptionService;
 use crate::hosting::response::ApiError;
 use crate::smtp::SmtpError;
 use crate::web::{Notice, page};
+use bucket::{Recipient, encrypt_document};
 
 /// The reference host has the same paths, so its unsubscribe links survive a migration.
 pub(in crate::hosting) const CONFIRM_PATH: &str = "/host/remind/confirm";
@@ -163,7 +163,7 @@ fn seal_request(
         ..
     } = recipient;
     let text = format!("{expires_at} {source} {subscription} {}", address.as_str());
-    Ok(base64url::encode(&encrypt(
+    Ok(base64url::encode(&encrypt_document(
         secret,
         TOKEN_LABEL,
         text.as_bytes(),

@@ -9,9 +9,9 @@ use minca_record::content_id::ContentId;
 use tokio::sync::Semaphore;
 
 use super::enrollment::{CONFIRM_PATH, STOP_PATH};
-use super::recipient::Recipient;
 use crate::hosting::{Settings, SubscriptionService};
 use crate::smtp::{Email, SmtpClient, SmtpError};
+use bucket::Recipient;
 
 /// The values of the `kind` label.
 pub(in crate::hosting) const MAIL_KINDS: &[&str] =

@@ -1,17 +1,16 @@
 //! Email reminders (08 §20).
 //!
 //! - `enrollment` handles the request, the confirmation and unsubscribing.
-//! - `recipient` encrypts, backs up and restores confirmed addresses.
+//! - `backup` writes confirmed addresses to the bucket.
 //! - `delivery` is the leader's job, which sends the reminders.
 //! - `mailer` writes the mails.
 
+mod backup;
 mod delivery;
 mod enrollment;
 mod mailer;
-mod recipient;
 
 pub(super) use delivery::spawn_delivery;
 pub(super) use enrollment::{CONFIRM_PATH, STOP_PATH, request, serve_page};
 pub use mailer::Mailer;
 pub(super) use mailer::{MAIL_KINDS, MAIL_OUTCOMES};
-pub(super) use recipient::restore_recipients;

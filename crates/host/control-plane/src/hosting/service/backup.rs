@@ -3,14 +3,13 @@
 //! Any process may do so without a lock: each revision has its own key and a sweep leaves a
 //! tombstone, so a late write only adds a superseded object.
 
-use bucket::{SubscriptionBackup, back_up_subscription};
+use bucket::{SubscriptionBackup, back_up_subscription, merge_backup, merge_ledger};
 use futures::future::{join_all, try_join_all};
 use jobs::Error;
 use minca_hosting::subscription::SubscriptionId;
 use store::Topic;
 use tokio::time::timeout;
 
-use super::restore::{merge_backup, merge_ledger};
 use super::{MAX_ATTEMPTS, SubscriptionService, WAIT_TIMEOUT};
 
 /// Subscriptions that a flush backs up concurrently.

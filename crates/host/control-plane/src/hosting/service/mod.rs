@@ -4,7 +4,6 @@
 
 mod backup;
 mod ledger;
-mod restore;
 mod shared_space_limit;
 
 use std::sync::Arc;
@@ -23,8 +22,6 @@ use store::{
 use tokio::time::timeout;
 
 use super::{BillingMetrics, Mailer};
-
-pub use restore::{RestoreError, RestoreReport, restore};
 
 /// Bounds the retries of a write that conflicts with concurrent changes.
 pub(super) const MAX_ATTEMPTS: u32 = 8;

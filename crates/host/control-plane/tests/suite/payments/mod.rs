@@ -16,9 +16,8 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use bucket::Bucket;
-use control_plane::hosting::{
-    BillingMetrics, RestoreReport, Settings, SubscriptionService, restore, routes,
-};
+use bucket::restore_subscriptions;
+use control_plane::hosting::{BillingMetrics, Settings, SubscriptionService, routes};
 use control_plane::payments::{Stripe, StripeSettings};
 use instrumentation::Registry;
 use limits::AddressKey;
@@ -183,12 +182,13 @@ impl Host {
     }
 
     /// Replaces the database with the one in `folder`, if any, and restores from the bucket.
-    async fn recover(&mut self, folder: TempDir) -> RestoreReport {
+    async fn recover(&mut self, folder: TempDir) -> bucket::RestoredSubscriptions {
         self.store.close().await;
         self.store = open_store(folder.path(), &self.fault).await;
         self.folder = folder;
         self.restart();
-        let restored = restore(&*self.store, &self.bucket, &secret(), &self.policy, now()).await;
+        let restored =
+            restore_subscriptions(&*self.store, &self.bucket, &secret(), &self.policy, now()).await;
         restored.unwrap()
     }
 

@@ -1,7 +1,6 @@
 //! Merges the bucket's subscriptions and ledgers into a database that was lost or rolled back
 //! (08 §15, step 1).
 
-use bucket::{Bucket, BucketError, LedgerBackup, SubscriptionBackup};
 use futures::{StreamExt, TryStreamExt, stream};
 use minca_hosting::attach::open_carry;
 use minca_hosting::document::BucketSecret;
@@ -11,26 +10,21 @@ use minca_hosting::references::EndReason;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::{NewSpace, Store, StoreError, SubscriptionChange, WriteOutcome};
 
-use super::{MAX_ATTEMPTS, PAGE_SIZE};
-use crate::hosting::reminders::restore_recipients;
+use super::PAGE_SIZE;
+use super::recipients::restore_recipients;
+use crate::client::Bucket;
+use crate::error::{BackupError, BucketError};
+use crate::metadata::{LedgerBackup, SubscriptionBackup};
+
+/// Bounds the retries of a write that conflicts with concurrent changes.
+const MAX_ATTEMPTS: u32 = 8;
 
 /// Ledgers that a restore merges concurrently.
 const CONCURRENT_LEDGERS: usize = 4;
 
-/// Why a restore stopped. Running it again is safe.
-#[derive(Debug, thiserror::Error)]
-pub enum RestoreError {
-    /// The database failed.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// The bucket failed.
-    #[error(transparent)]
-    Bucket(#[from] BucketError),
-}
-
-/// The outcome of a restore.
+/// The outcome of [`restore_subscriptions`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RestoreReport {
+pub struct RestoredSubscriptions {
     /// Subscriptions found in the bucket.
     pub listed: u64,
     /// Subscriptions that were missing or outdated in the database.
@@ -46,14 +40,14 @@ pub struct RestoreReport {
 ///
 /// # Errors
 /// If a database or bucket operation fails.
-pub async fn restore(
+pub async fn restore_subscriptions(
     store: &Store,
     bucket: &Bucket,
     secret: &BucketSecret,
     policy: &Policy,
     now: u64,
-) -> Result<RestoreReport, RestoreError> {
-    let mut report = RestoreReport::default();
+) -> Result<RestoredSubscriptions, BackupError> {
+    let mut report = RestoredSubscriptions::default();
     if policy.free_tier.is_some() {
         // The restored accounts get a grace period if the host next starts without the free tier.
         store.record_free_tier(true, now).await?;
@@ -106,12 +100,12 @@ pub async fn restore(
 }
 
 /// Adds the entries that only the bucket has to a subscription's ledger.
-pub(super) async fn merge_ledger(
+pub async fn merge_ledger(
     store: &Store,
     bucket: &Bucket,
     secret: &BucketSecret,
     id: &SubscriptionId,
-) -> Result<LedgerBackup, RestoreError> {
+) -> Result<LedgerBackup, BackupError> {
     let known = store.ledger_entries(id).await?;
     let is_known = !known.is_empty();
     let backup = bucket.ledger_backup(id, known, secret).await?;
@@ -141,7 +135,7 @@ async fn merge_page(
 }
 
 /// Merges a backup into the subscription's row, if there is one. Returns whether the row changed.
-pub(super) async fn merge_backup(
+pub async fn merge_backup(
     store: &Store,
     id: &SubscriptionId,
     backup: &SubscriptionBackup,

@@ -1,0 +1,127 @@
+//! A confirmed reminder address. The database and the bucket hold the same encrypted document.
+
+use minca_hosting::document::BucketSecret;
+use minca_hosting::reminder::{EmailAddress, Progress, Stage};
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::base64url;
+use minca_record::content_id::ContentId;
+use serde::{Deserialize, Serialize};
+use store::RecipientRow;
+
+/// The system random number generator or the encoding failed.
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// One address of one subscription.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Recipient {
+    #[serde(with = "subscription_id")]
+    pub subscription: SubscriptionId,
+    pub address: EmailAddress,
+    /// See [`RecipientRow::source`].
+    pub source: String,
+    pub revision: u64,
+    pub progress: Progress,
+}
+
+/// The reference host's document.
+#[derive(Deserialize)]
+pub(crate) struct ReferenceRequest {
+    #[serde(with = "subscription_id")]
+    subscription: SubscriptionId,
+    email: String,
+    confirmed: bool,
+    /// The mails sent, oldest first, each as `<stage>:<paidUntil>`.
+    sent: Vec<String>,
+}
+
+impl Recipient {
+    /// A recipient that has received no reminder.
+    pub fn new(subscription: SubscriptionId, address: EmailAddress, source: String) -> Recipient {
+        Recipient {
+            subscription,
+            address,
+            source,
+            revision: 0,
+            progress: Progress::default(),
+        }
+    }
+
+    /// Decrypts the document of recipient `id`.
+    pub fn open(id: &ContentId, sealed: &[u8], secret: &BucketSecret) -> Option<Recipient> {
+        serde_json::from_slice(&secret.decrypt(&label(id), sealed)?).ok()
+    }
+
+    /// Encrypts the document for recipient `id`.
+    pub fn seal(&self, id: &ContentId, secret: &BucketSecret) -> Result<Vec<u8>, Error> {
+        encrypt_document(secret, &label(id), &serde_json::to_vec(self)?)
+    }
+
+    /// The same for every confirmation of this address, so that the links in old mails keep working.
+    pub fn unsubscribe_token(&self, secret: &BucketSecret) -> String {
+        let name = format!(
+            "unsubscribe {} {}",
+            self.subscription,
+            self.address.as_str()
+        );
+        base64url::encode(&secret.keyed_hash(&name)[..18])
+    }
+
+    /// A row that is not backed up.
+    pub fn to_row(&self, id: ContentId, sealed: Vec<u8>, secret: &BucketSecret) -> RecipientRow {
+        RecipientRow {
+            id,
+            unsubscribe_key: ContentId::of(self.unsubscribe_token(secret).as_bytes()),
+            subscription: self.subscription,
+            source: self.source.clone(),
+            revision: self.revision,
+            is_backed_up: false,
+            sealed: Some(sealed),
+        }
+    }
+}
+
+impl ReferenceRequest {
+    /// `None` if the address is unconfirmed or unsupported.
+    pub(crate) fn into_recipient(self) -> Option<Recipient> {
+        let address = self.email.try_into().ok().filter(|_| self.confirmed)?;
+        let mut recipient = Recipient::new(self.subscription, address, String::new());
+        recipient.progress.stage = match self.sent.last().and_then(|sent| sent.split_once(':')) {
+            Some(("14", _)) => Stage::FirstWarning,
+            Some(("3", _)) => Stage::LastWarning,
+            Some(("grace", _)) => Stage::RanOut,
+            _ => Stage::New,
+        };
+        Some(recipient)
+    }
+}
+
+fn label(id: &ContentId) -> String {
+    format!("recipient {id}")
+}
+
+/// Encrypts `plaintext` with a random nonce.
+pub fn encrypt_document(
+    secret: &BucketSecret,
+    label: &str,
+    plaintext: &[u8],
+) -> Result<Vec<u8>, Error> {
+    let mut nonce = [0; 12];
+    getrandom::fill(&mut nonce)?;
+    Ok(secret.encrypt(label, plaintext, nonce)?)
+}
+
+mod subscription_id {
+    use minca_hosting::subscription::SubscriptionId;
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(id: &SubscriptionId, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(id)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<SubscriptionId, D::Error> {
+        SubscriptionId::parse(&String::deserialize(from)?).map_err(Error::custom)
+    }
+}
