@@ -205,7 +205,7 @@ impl PeerSync {
             } else {
                 self.hellos.next_full_comparison = now + self.config.hello_interval;
             }
-            self.sessions.replace_queue(differing);
+            self.sessions.replace_queue(differing, sets);
         }
         if replies_now {
             self.send_hello(true, io, sets, ingest);

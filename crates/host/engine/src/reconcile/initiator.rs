@@ -9,6 +9,7 @@ use minca_sync::message::{ReconcileReply, Reconciled, is_system, write_reconcile
 use minca_sync::negentropy::{FrameLimit, Initiator};
 use minca_sync::shallow::Depth;
 
+use super::priority::Priority;
 use super::session::{Session, Step};
 use super::{ItemSets, PeerSync};
 use crate::connection::PeerIo;
@@ -19,7 +20,8 @@ use crate::ingest::Ingest;
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     active: Vec<Session>,
-    queued: BTreeSet<String>,
+    /// In starting order.
+    queued: BTreeSet<(Priority, String)>,
 }
 
 impl Sessions {
@@ -36,15 +38,20 @@ impl Sessions {
     }
 
     pub(super) fn queued(&self) -> impl Iterator<Item = &str> {
-        self.queued.iter().map(String::as_str)
+        self.queued.iter().map(|(_, name)| name.as_str())
     }
 
-    pub(super) fn enqueue(&mut self, collection: String) {
-        self.queued.insert(collection);
+    pub(super) fn enqueue(&mut self, collection: String, sets: &ItemSets) {
+        if !self.queued().any(|name| name == collection) {
+            self.queued.insert((sets.priority(&collection), collection));
+        }
     }
 
-    pub(super) fn replace_queue(&mut self, collections: Vec<String>) {
-        self.queued = collections.into_iter().collect();
+    pub(super) fn replace_queue(&mut self, collections: Vec<String>, sets: &ItemSets) {
+        let queued = collections
+            .into_iter()
+            .map(|name| (sets.priority(&name), name));
+        self.queued = queued.collect();
     }
 
     /// The start of each running reply timeout.
@@ -67,9 +74,9 @@ impl Sessions {
 }
 
 impl PeerSync {
-    /// Starts queued sessions. A collection waits while its previous differences are in transit,
-    /// because a new session would find them again. It also waits for the `sys.*` collections that
-    /// it depends on.
+    /// Starts queued sessions, smallest collection first. A collection waits while its previous
+    /// differences are in transit, because a new session would find them again. It also waits for
+    /// the `sys.*` collections that it depends on.
     pub(super) fn start_sessions(
         &mut self,
         io: &mut PeerIo<'_>,
@@ -86,15 +93,16 @@ impl PeerSync {
         let is_system_pending = active.iter().any(|it| is_system(it.collection()))
             || queued
                 .iter()
-                .any(|name| is_system(name) && !offered.includes(name))
+                .any(|(_, name)| is_system(name) && !offered.includes(name))
             || wanted.collections().any(is_system);
-        let startable = queued.iter().filter(|name| {
+        let startable = queued.iter().filter(|(_, name)| {
             (!is_system_pending || is_system(name))
                 && !wanted.includes(name)
                 && !offered.includes(name)
         });
-        for name in startable.take(slots).cloned().collect::<Vec<_>>() {
-            self.sessions.queued.remove(&name);
+        for entry in startable.take(slots).cloned().collect::<Vec<_>>() {
+            self.sessions.queued.remove(&entry);
+            let (_, name) = entry;
             let session = Session::new(io.out().next_request(), (name, self.hellos.depth()));
             self.step_session(session, io, sets, ingest);
         }
@@ -168,7 +176,7 @@ impl PeerSync {
                 // The next session starts once these ids have arrived, or else after a hello.
                 self.hello_by(now + self.config.response_timeout);
                 if self.wants.ids().includes(&collection) {
-                    self.sessions.enqueue(collection);
+                    self.sessions.enqueue(collection, sets);
                 }
                 return;
             }
@@ -191,12 +199,13 @@ impl PeerSync {
         if ingest.filter().may_discard(&collection) {
             need.retain(|id| !self.unconfirmed.includes(id));
         }
+        let priority = Priority::of(&collection, need.len() as u64);
         for id in need {
             // Versions that are waiting or about to be committed need no request.
             let placed = ingest.pipeline().placed(&id);
             let is_placed = placed.is_some_and(|placed| placed.whole || depth == Depth::Full);
             if !is_placed && !ingest.waiting().contains(&id) && !ingest.was_refused(io.did(), id) {
-                self.wants.push(id, &collection);
+                self.wants.push(id, &collection, priority);
             }
         }
         self.offers.add(have.into_iter().rev(), &collection);

@@ -15,6 +15,7 @@ use minca_sync::shallow::{Depth, Sums};
 
 use super::collections::Collections;
 use super::item_cache::{ItemCache, SetKey};
+use super::priority::Priority;
 use crate::config::EngineConfig;
 use crate::event::{Effect, JobId, Millis, PeerId};
 use crate::ingest::{Commit, Pipeline};
@@ -30,7 +31,7 @@ const RESUMES_PER_EVENT: usize = 32;
 
 /// Whether a commit or a read of runs goes next when both are pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Priority {
+enum Precedence {
     Commit,
     Runs,
     /// A read of runs is in flight.
@@ -44,7 +45,7 @@ pub(crate) struct ItemSets {
     collections: Collections,
     cache: ItemCache,
     cache_limit: usize,
-    priority: Priority,
+    precedence: Precedence,
     /// Peers whose items have been loaded.
     resumable: VecDeque<(PeerId, SetKey)>,
 }
@@ -55,7 +56,7 @@ impl ItemSets {
             collections: Collections::new(sums),
             cache: ItemCache::default(),
             cache_limit: config.item_cache_bytes,
-            priority: Priority::Commit,
+            precedence: Precedence::Commit,
             resumable: VecDeque::new(),
             config,
         }
@@ -68,6 +69,12 @@ impl ItemSets {
 
     pub(super) fn collections(&mut self) -> &mut Collections {
         &mut self.collections
+    }
+
+    /// The priority of a collection, by the number of versions that the host has.
+    pub(super) fn priority(&self, collection: &str) -> Priority {
+        let sum = self.collections.sum(collection, Depth::Full);
+        Priority::of(collection, sum.map_or(0, |sum| sum.count()))
     }
 
     /// The items of a collection; `None` until its runs are read.
@@ -94,12 +101,12 @@ impl ItemSets {
                 depth: key.1,
             });
         }
-        if self.priority != Priority::ReadingRuns
+        if self.precedence != Precedence::ReadingRuns
             && pipeline.in_flight().is_none()
             && !pipeline.has_rows_in_doubt()
             && let Some((collections, depth)) = self.cache.next_to_open(COLLECTIONS_PER_READ)
         {
-            self.priority = Priority::ReadingRuns;
+            self.precedence = Precedence::ReadingRuns;
             let job = reads.track(Read::Runs(collections.clone(), depth), out);
             out.push(Effect::ReadRuns {
                 job,
@@ -117,7 +124,7 @@ impl ItemSets {
         runs: Option<Vec<Vec<Run>>>,
         mut charge: impl FnMut(PeerId, u64),
     ) {
-        self.priority = Priority::Commit;
+        self.precedence = Precedence::Commit;
         let keys = collections.into_iter().map(|name| (name, depth));
         let Some(runs) = runs else {
             return keys.for_each(|key| self.cache.open_failed(key));
@@ -186,17 +193,17 @@ impl ItemSets {
 
     /// Whether the next commit must wait for runs to be read.
     pub(crate) fn blocks_commit(&self, pipeline: &Pipeline, reads: &StoreReads) -> bool {
-        match self.priority {
-            Priority::Commit => false,
-            Priority::Runs => {
+        match self.precedence {
+            Precedence::Commit => false,
+            Precedence::Runs => {
                 self.cache.has_sets_to_open() && reads.is_ready() && !pipeline.has_rows_in_doubt()
             }
-            Priority::ReadingRuns => true,
+            Precedence::ReadingRuns => true,
         }
     }
 
     pub(crate) fn on_commit_started(&mut self) {
-        self.priority = Priority::Runs;
+        self.precedence = Precedence::Runs;
     }
 
     /// Evicts the shallow sets, which a commit with an unknown outcome may have changed.

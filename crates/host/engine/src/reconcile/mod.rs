@@ -30,6 +30,7 @@ mod initiator;
 mod item_cache;
 mod item_sets;
 mod offers;
+mod priority;
 mod responder;
 mod session;
 mod wants;

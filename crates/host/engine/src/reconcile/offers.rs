@@ -1,15 +1,16 @@
 //! Sends a peer the versions that a session found it lacks (05 §6.3).
 //!
-//! Versions go newest first. Those of one record share a message, so the receiver never has to wait
-//! for a first version.
+//! Collections go in order of [`Priority`], and their versions newest first. The versions of one
+//! record share a message, so the receiver never has to wait for a first version.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use minca_record::content_id::ContentId;
 use minca_sync::message::write_versions;
 
 use super::PeerSync;
 use super::id_set::IdSet;
+use super::priority::Priority;
 use crate::config::EngineConfig;
 use crate::connection::PeerIo;
 use crate::event::Millis;
@@ -25,15 +26,22 @@ const IDS_PER_GROUPING: usize = 4_000;
 pub(super) struct Offers {
     /// All ids that have not been sent yet.
     ids: IdSet,
-    /// Ids whose records are not known yet, newest first.
-    ungrouped: VecDeque<ContentId>,
-    /// Ids in sending order, one list per record.
-    grouped: VecDeque<Vec<ContentId>>,
-    is_reading: bool,
+    queues: BTreeMap<Priority, Queue>,
+    /// The queue that the read in flight was taken from.
+    reading: Option<Priority>,
     /// Backlog bytes up to the end of the last offer.
     backlog: usize,
     /// Reads are paused until then by the CPU limit.
     throttled_until: Option<Millis>,
+}
+
+/// The unsent ids of one priority.
+#[derive(Debug, Default)]
+struct Queue {
+    /// Ids whose records are not known yet, newest first.
+    ungrouped: VecDeque<ContentId>,
+    /// Ids in sending order, one list per record.
+    grouped: VecDeque<Vec<ContentId>>,
 }
 
 impl Offers {
@@ -42,9 +50,16 @@ impl Offers {
     }
 
     /// Appends ids, skipping those already queued.
-    pub(super) fn add(&mut self, ids: impl Iterator<Item = ContentId>, collection: &str) {
-        self.ungrouped
-            .extend(ids.filter(|id| self.ids.insert(*id, collection)));
+    pub(super) fn add(&mut self, ids: impl ExactSizeIterator<Item = ContentId>, collection: &str) {
+        let priority = Priority::of(collection, ids.len() as u64);
+        let mut new = ids.filter(|id| self.ids.insert(*id, collection)).peekable();
+        if new.peek().is_some() {
+            self.queues
+                .entry(priority)
+                .or_default()
+                .ungrouped
+                .extend(new);
+        }
     }
 
     pub(super) fn on_credit(&mut self, bytes: usize) {
@@ -80,19 +95,33 @@ impl Offers {
             0 => config.max_backlog_bytes,
             _ => config.offer_bytes,
         };
-        if self.is_reading || io.backlog() > max_backlog {
+        if self.reading.is_some() || io.backlog() > max_backlog {
             return;
         }
-        let lookup = if !self.grouped.is_empty() {
-            Lookup::Offer(io.id(), self.next_message(config.ids_per_request))
-        } else if !self.ungrouped.is_empty() {
-            let count = self.ungrouped.len().min(IDS_PER_GROUPING);
-            Lookup::Grouping(io.id(), self.ungrouped.drain(..count).collect())
-        } else {
+        self.queues.retain(|_, queue| !queue.is_empty());
+        let Some((priority, queue)) = self.queues.iter_mut().next() else {
             return;
         };
-        self.is_reading = true;
+        let lookup = if queue.grouped.is_empty() {
+            let count = queue.ungrouped.len().min(IDS_PER_GROUPING);
+            Lookup::Grouping(io.id(), queue.ungrouped.drain(..count).collect())
+        } else {
+            Lookup::Offer(io.id(), queue.next_message(config.ids_per_request))
+        };
+        self.reading = Some(*priority);
         reads.start(lookup, io.principal(), io.out());
+    }
+
+    /// Ends the read in flight, and returns the queue that it was taken from.
+    fn finish_read(&mut self) -> &mut Queue {
+        let priority = self.reading.take().unwrap_or(Priority::HIGHEST);
+        self.queues.entry(priority).or_default()
+    }
+}
+
+impl Queue {
+    fn is_empty(&self) -> bool {
+        self.grouped.is_empty() && self.ungrouped.is_empty()
     }
 
     /// Takes up to `max` ids. A record is split only if it has more than `max` versions.
@@ -118,6 +147,7 @@ impl PeerSync {
         io: &mut PeerIo<'_>,
     ) {
         let offers = &mut self.offers;
+        let mut grouped: Vec<Vec<ContentId>> = Vec::new();
         let mut positions: HashMap<&str, usize> = HashMap::new();
         for id in ids {
             let Some(version) = rows.versions.get(&id) else {
@@ -125,12 +155,12 @@ impl PeerSync {
                 continue;
             };
             let position = *positions.entry(&version.key).or_insert_with(|| {
-                offers.grouped.push_back(Vec::new());
-                offers.grouped.len() - 1
+                grouped.push(Vec::new());
+                grouped.len() - 1
             });
-            offers.grouped[position].push(id);
+            grouped[position].push(id);
         }
-        offers.is_reading = false;
+        offers.finish_read().grouped.extend(grouped);
         io.charge(self.config.costs.serving(rows.versions.len(), 0));
         io.wake();
     }
@@ -143,7 +173,7 @@ impl PeerSync {
         io: &mut PeerIo<'_>,
     ) {
         let offers = &mut self.offers;
-        offers.is_reading = false;
+        let queue = offers.finish_read();
         io.wake();
         if let Some(last) = versions.last() {
             let sent = ids
@@ -151,7 +181,7 @@ impl PeerSync {
                 .position(|id| *id == last.id)
                 .map_or(0, |at| at + 1);
             if sent < ids.len() {
-                offers.grouped.push_front(ids.split_off(sent));
+                queue.grouped.push_front(ids.split_off(sent));
             }
             let encoded: Vec<_> = versions.iter().map(StoredVersion::encode).collect();
             let bytes = encoded.iter().map(Vec::len).sum();
@@ -172,11 +202,11 @@ mod tests {
     #[test]
     fn a_record_is_split_only_if_it_exceeds_a_message() {
         let record = |versions| vec![ContentId::from_digest([0; 32]); versions];
-        let mut offers = Offers {
+        let mut queue = Queue {
             grouped: [2, 1, 2, 5].map(record).into(),
-            ..Offers::default()
+            ..Queue::default()
         };
-        let sizes = [(); 5].map(|()| offers.next_message(4).len());
+        let sizes = [(); 5].map(|()| queue.next_message(4).len());
         assert_eq!(sizes, [3, 2, 4, 1, 0]);
     }
 }

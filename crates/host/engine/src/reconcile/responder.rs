@@ -133,7 +133,7 @@ impl PeerSync {
             if self.unconfirmed.defer(Request::Reconcile(id), &collection)
                 && !self.sessions.is_active(&collection)
             {
-                self.sessions.enqueue(collection);
+                self.sessions.enqueue(collection, sets);
                 self.count_names();
             }
             return;

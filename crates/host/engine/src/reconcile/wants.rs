@@ -11,6 +11,7 @@ use minca_sync::message::{MAX_IDS, RequestId, Versions, write_want};
 
 use super::PeerSync;
 use super::id_set::IdSet;
+use super::priority::Priority;
 use crate::claims;
 use crate::config::EngineConfig;
 use crate::connection::PeerIo;
@@ -78,12 +79,15 @@ fn reduced_batch_size(failed: usize) -> usize {
     (failed / 8).max(1)
 }
 
+/// A place in the queue: by priority, then in order of arrival.
+type Position = (Priority, u64);
+
 #[derive(Debug)]
 struct Want {
     id: RequestId,
     collection: Arc<str>,
     /// The requested ids, with their positions in the queue.
-    ids: Vec<(u64, ContentId)>,
+    ids: Vec<(Position, ContentId)>,
     /// The timeout runs from this time.
     since: Millis,
 }
@@ -92,7 +96,7 @@ struct Want {
 #[derive(Debug)]
 pub(super) struct WantQueue {
     /// Ids by position, so that the remainder of a partial answer keeps its place.
-    queue: BTreeMap<u64, ContentId>,
+    queue: BTreeMap<Position, ContentId>,
     next_position: u64,
     in_flight: Vec<Want>,
     expired: VecDeque<Want>,
@@ -126,9 +130,9 @@ impl WantQueue {
     }
 
     /// Queues an id unless it is queued or in flight.
-    pub(super) fn push(&mut self, id: ContentId, collection: &str) {
+    pub(super) fn push(&mut self, id: ContentId, collection: &str, priority: Priority) {
         if self.ids.insert(id, collection) {
-            self.queue.insert(self.next_position, id);
+            self.queue.insert((priority, self.next_position), id);
             self.next_position += 1;
         }
     }
@@ -147,7 +151,7 @@ impl WantQueue {
         {
             if is_needed(dependency) {
                 // The collection of an id in `seen` is unknown, and a `want` does not name one.
-                self.push(dependency, "");
+                self.push(dependency, "", Priority::HIGHEST);
             }
         }
     }

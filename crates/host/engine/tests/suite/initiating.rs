@@ -311,3 +311,29 @@ fn wants_fill_the_in_flight_limit_without_exceeding_it() {
     );
     assert_eq!(next.count(), 1);
 }
+
+#[test]
+fn a_small_collection_does_not_wait_for_a_large_one() {
+    let (mut host, mut signer) = host_and_signer(EngineConfig {
+        ids_per_request: 10,
+        offer_bytes: 10,
+        ..EngineConfig::default()
+    });
+    host.receive_versions(1, &records(&mut signer, "r", 100));
+    // Its name sorts after `app.note`.
+    let setting = signer.write(&Draft {
+        collection: "app.setting",
+        ..Draft::first("theme", "dark")
+    });
+    host.push(1, &setting);
+    host.settle();
+    let mut peer = SlowPeer::join(&mut host);
+    host.receive_sync(2, hello(&[], false));
+    while host.step() {}
+    while !peer.sent.contains_key(&version_id(&setting)) {
+        assert!(peer.read_next(&mut host));
+    }
+    assert!(peer.sent.len() <= 11, "{} came first", peer.sent.len() - 1);
+    while peer.read_next(&mut host) {}
+    assert_eq!(peer.sent.len(), 101);
+}
