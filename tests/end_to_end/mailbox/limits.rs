@@ -285,3 +285,15 @@ async fn a_fast_sender_is_throttled_but_stays_connected() {
     drop(client);
     kit.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dropping_the_same_links_again_does_not_use_up_the_write_rate() {
+    let kit = Kit::start_with(&[]).await;
+    let mut client = Client::connect(kit.host(), 1).await;
+    // The write rate allows 87 new blobs of this size at once.
+    for link in (0..10).cycle().take(200).chain([10]) {
+        let reply = client.drop(&topic(link), &blob(link, 2_000)).await;
+        assert_eq!(reply["type"], "dropped", "{reply}");
+    }
+    kit.finish().await;
+}

@@ -40,6 +40,9 @@ pub trait MailStore: Debug + Send + Sync {
     /// Stores a blob for `ttl` seconds, and charges it to `source`, a keyed hash of a network.
     async fn store(&self, post: Post, source: i64, ttl: u64) -> Result<(), Refusal>;
 
+    /// Whether the topic has an unexpired blob with this SHA-256 hash.
+    async fn contains(&self, topic: String, id: [u8; 32]) -> Result<bool, Refusal>;
+
     /// Passes a blob to all front-ends. Only called if the mailbox [is
     /// shared](MailboxConfig::is_shared).
     async fn publish(&self, post: Post) -> Result<(), Refusal>;

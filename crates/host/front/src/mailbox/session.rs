@@ -12,6 +12,7 @@ use clock::unix_seconds;
 use instrumentation::GaugeGuard;
 use limits::AddressKey;
 use minca_record::base64url;
+use minca_record::hash::sha256;
 use minca_sync::close::Close;
 use minca_sync::relay::{
     Delivery, Item, MAX_MESSAGE_BYTES, MAX_PAGE_ITEMS, Post, Purge, Refusal, Reply, Request,
@@ -192,12 +193,19 @@ impl Session {
     }
 
     async fn store(&mut self, topic: &str, blob: String, ttl: u64) -> Result<(), Refusal> {
-        let write = Write::Drop(blob.len());
-        self.mailbox.charge_write(self.source, write)?;
         let id = &mail_id(&blob);
-        let post = self.post(topic, blob);
-        let store = &self.mailbox.config.store;
-        store.store(post, self.source.cast_signed(), ttl).await?;
+        let store = Arc::clone(&self.mailbox.config.store);
+        // Clients drop all their links again every hour. That writes nothing, so like a fetch it
+        // costs only traffic.
+        if !store
+            .contains(topic.to_owned(), sha256(blob.as_bytes()))
+            .await?
+        {
+            self.mailbox
+                .charge_write(self.source, Write::Drop(blob.len()))?;
+            let post = self.post(topic, blob);
+            store.store(post, self.source.cast_signed(), ttl).await?;
+        }
         self.send(Reply::Dropped { topic, id }.write());
         Ok(())
     }

@@ -114,6 +114,13 @@ impl MailStore for DatabaseMailStore {
         stored.await.map_err(unavailable)?
     }
 
+    async fn contains(&self, topic: String, id: [u8; 32]) -> Result<bool, Refusal> {
+        let found = self.run(&self.reads, |store| async move {
+            store.has_mail(&topic, &id, unix_seconds()).await
+        });
+        found.await.map_err(unavailable)
+    }
+
     async fn publish(&self, post: Post) -> Result<(), Refusal> {
         let published = self.run(&self.writes, |store| async move {
             store.publish_mail(&post, unix_seconds()).await?;

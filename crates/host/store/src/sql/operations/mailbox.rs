@@ -104,6 +104,21 @@ impl Store {
         })
     }
 
+    /// Whether a topic has a blob with this SHA-256 hash. Takes no lock.
+    pub fn has_mail<'a>(
+        &'a self,
+        topic: &'a str,
+        id: &'a [u8; 32],
+        now: u64,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("has_mail", "mailbox");
+        self.run(op, async move {
+            let params: Params = &[&topic, id, &0_i64, &now];
+            let blobs: Vec<(bool, bool)> = self.read_all(TOPIC_BLOBS, params).await?;
+            Ok(blobs.iter().any(|(is_same, _)| *is_same))
+        })
+    }
+
     /// Adds a blob that only [`Self::mail_after`] returns. It expires after a few seconds, and only
     /// a fixed number of the newest are kept.
     pub fn publish_mail<'a>(&'a self, post: &'a Post, now: u64) -> StoreFuture<'a, ()> {
