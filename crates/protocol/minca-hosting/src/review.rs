@@ -143,11 +143,15 @@ impl Review {
             true => at,
             false => limits.now.saturating_add(HOUR),
         };
+        // A notice without grace has ended before it is stored. The next review applies it.
+        let is_new_and_ended =
+            |(notice, _): (QuotaNotice, u64)| usage.notice.is_none() && notice.until <= time.latest;
+        let at_once = notice.is_some_and(is_new_and_ended).then_some(limits.now);
         Review {
             report,
             notice,
             changes,
-            next_at: deadlines.into_iter().map(schedule).min(),
+            next_at: deadlines.into_iter().map(schedule).chain(at_once).min(),
         }
     }
 }

@@ -165,6 +165,33 @@ fn a_free_account_stores_files_up_to_the_larger_of_its_quota_and_the_default() {
 }
 
 #[test]
+fn a_notice_without_grace_is_applied_by_an_immediate_second_review() {
+    let tier = FreeTier {
+        grace_days: 0,
+        ..TIER
+    };
+    let time = ReviewTime {
+        trusted: 10,
+        latest: 10,
+    };
+    let decide =
+        |usage: &Usage| Review::decide(usage, &after_notice(), Some(tier), &BTreeMap::new(), time);
+    let mut usage = Usage {
+        passed: vec![requested(1, 200, Hosted)],
+        ..Usage::default()
+    };
+    let first = decide(&usage);
+    assert_eq!((first.next_at, first.changes.len()), (Some(10), 0));
+    usage.notice = first.notice.map(|(notice, _)| notice);
+    let second = decide(&usage);
+    assert!(matches!(
+        second.changes[..],
+        [(_, PassChange::Withhold { .. })]
+    ));
+    assert!(second.next_at > Some(10));
+}
+
+#[test]
 fn retention_starts_when_the_own_subscription_stops_serving() {
     let changes = |state, served_until| {
         let space = RequestedSpace {
