@@ -38,7 +38,7 @@ pub struct Settings {
     pub name: String,
     /// The host's public origin without a trailing slash, for links; empty if it is not configured.
     pub url: String,
-    /// The advertised price; empty to omit it.
+    /// The advertised price. If empty, the price per GB is advertised, if there is one.
     pub price: String,
     /// The URL of the terms of service; empty to omit it.
     pub terms: String,

@@ -14,6 +14,7 @@ use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::Response;
 use minca_hosting::call::{Call, RouteError};
 use minca_hosting::description::{Description, FundOffer};
+use minca_hosting::policy::Pricing;
 use minca_hosting::request::{self, RequestAuthError};
 use minca_hosting::status::{QuotaNotice, Status};
 use minca_hosting::subscription::{State, SubscriptionId};
@@ -52,12 +53,13 @@ impl Handler {
         settings: &Settings,
     ) -> Handler {
         let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+        let advertise = |pricing: Pricing| format!("${} per GB per month", pricing.per_gb);
         let provider = settings.payments.as_ref();
         let description = Description {
             did: key.did(),
             name: settings.name.clone(),
             is_free: service.policy.is_free,
-            price: non_empty(&settings.price),
+            price: non_empty(&settings.price).or(service.policy.pricing.map(advertise)),
             terms: non_empty(&settings.terms),
             sends_reminders: service.mailer.is_some(),
             fund: service.policy.pricing.map(|pricing| FundOffer {

@@ -20,6 +20,17 @@ use super::{Host, account, key, new_folder, now, provider, space, text, upstream
 const NO_HEADER: (&str, &str) = ("accept", "*/*");
 
 #[tokio::test]
+async fn the_advertised_price_defaults_to_the_rate() {
+    let mut host = Host::start().await;
+    for (setting, advertised) in [("", "$0.30 per GB per month"), ("Cheap", "Cheap")] {
+        host.settings.price = setting.to_owned();
+        host.restart();
+        let description = host.request("GET", "/.well-known/minca-host", NO_HEADER, String::new());
+        assert_eq!(description.await.1["price"], advertised);
+    }
+}
+
+#[tokio::test]
 async fn upstreams_pay_examples_pass() {
     let cases = upstream_cases("accountPayCall");
     assert_eq!(cases.len(), 3);

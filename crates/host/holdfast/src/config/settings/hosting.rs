@@ -51,7 +51,8 @@ pub struct HostingConfig {
     )]
     pub url: Option<String>,
 
-    /// The price that apps show before subscribing, such as "$4 a month" [default: none]
+    /// The price that apps show before subscribing, such as "$4 a month" [default:
+    /// `billing.price-per-gb` in words, if that is set]
     #[arg(
         id = "hosting.price",
         long = "hosting-price",
