@@ -463,6 +463,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="HoldfastVersionsDropped", severity="warning", job="holdfast"}', value: 1}
 
+  - name: devices use another sync version for an hour
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_sync_limit_hits_total{job="holdfast", instance="a", limit="unknown_version"}', values: 0+2x60 120x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 25m, exp_samples: []}
+      - expr: *firing
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="HoldfastUnknownSyncVersion", severity="warning", job="holdfast"}', value: 1}
+      - {expr: *firing, eval_time: 80m, exp_samples: []}
+
   - name: the bucket refuses writes only
     interval: 1m
     input_series:

@@ -290,6 +290,17 @@ groups:
           description: "{{ $labels.job }} dropped valid versions in the last 6 hours. This is a bug."
           runbook_url: docs/operations/runbooks.md#holdfastversionsdropped
 
+      - alert: HoldfastUnknownSyncVersion
+        expr: |
+          sum by (job) (rate(minca_host_sync_limit_hits_total{job=~"holdfast.*", limit="unknown_version"}[10m])) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Devices use an unsupported version of the sync protocol
+          description: "{{ $labels.job }} has been dropping sync messages of another protocol version for 30 minutes."
+          runbook_url: docs/operations/runbooks.md#holdfastunknownsyncversion
+
       - alert: HoldfastBucketErrors
         expr: |
           sum by (job, operation) (rate(minca_host_bucket_operations_total{job=~"holdfast.*", result="error"}[5m]))

@@ -32,6 +32,7 @@ const LIMITS: &[&str] = &[
     "send_backlog",
     "session",
     "stored_ids",
+    "unknown_version",
     "versions",
     "waiting",
     "want_ids",

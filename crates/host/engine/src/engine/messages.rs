@@ -95,6 +95,7 @@ impl Engine {
             }
             PeerMessage::Live => out.record_limit("live"),
             PeerMessage::Ignored => out.record_limit("ignored"),
+            PeerMessage::UnknownVersion(_) => out.record_limit("unknown_version"),
             PeerMessage::Sync(_) if peer.connection.presence().drops_messages() => {
                 out.record_limit("ignored")
             }

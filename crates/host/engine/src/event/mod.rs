@@ -150,6 +150,8 @@ pub enum PeerMessage {
     Live,
     /// A well-formed message that is irrelevant to a host.
     Ignored,
+    /// A sync message whose `v` is this number instead of ours. It gets no answer (05 §4).
+    UnknownVersion(u64),
     /// A malformed message, which is dropped and counted (04 §7.2).
     Malformed,
     /// A message over the size limit. The socket is being closed.

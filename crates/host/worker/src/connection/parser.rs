@@ -5,6 +5,7 @@
 
 use std::panic::catch_unwind;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use engine::PeerMessage;
@@ -12,7 +13,7 @@ use link::consume_budget_for;
 use minca_record::json::{Value, count_values};
 use minca_sync::envelope::{Envelope, Kind};
 use minca_sync::frame::Frame;
-use minca_sync::message::{Message, exceeded_limit};
+use minca_sync::message::{Message, MessageError, SYNC_VERSION, exceeded_limit};
 use prometheus::IntCounterVec;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -33,6 +34,8 @@ const BYTES_PER_VALUE: usize = 8;
 /// Excess bytes that a connection may hold without a reservation, so that small messages never
 /// wait for another peer.
 pub(crate) const UNRESERVED_BYTES: usize = 128 << 10;
+/// Any peer can send an unknown version, so the warning is rate limited.
+const VERSION_WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 pub(crate) struct Parser {
     pool: Arc<CpuPool>,
@@ -43,6 +46,7 @@ pub(crate) struct Parser {
     /// Orders the waiters for `memory` fairly.
     memory_queue: FairSemaphore,
     limit_hits: IntCounterVec,
+    version_logged_at: parking_lot::Mutex<Option<Instant>>,
 }
 
 pub(crate) struct Parsed {
@@ -76,6 +80,7 @@ impl Parser {
             memory_limit,
             memory_queue: FairSemaphore::new(1),
             limit_hits: metrics.limit_hits.clone(),
+            version_logged_at: parking_lot::Mutex::default(),
         }
     }
 
@@ -123,6 +128,9 @@ impl Parser {
         if let Some(limit) = limit {
             self.count_limit_hit(limit);
         }
+        if let PeerMessage::UnknownVersion(version) = message {
+            self.warn_about_version(version);
+        }
         Ok(Parsed {
             message,
             excess,
@@ -149,6 +157,19 @@ impl Parser {
             .acquire_many_owned(permits)
             .await
             .ok())
+    }
+
+    fn warn_about_version(&self, version: u64) {
+        let mut logged_at = self.version_logged_at.lock();
+        if logged_at.is_none_or(|at| at.elapsed() >= VERSION_WARNING_INTERVAL) {
+            *logged_at = Some(Instant::now());
+            tracing::warn!(
+                version,
+                supported = SYNC_VERSION,
+                "a device uses another version of the sync protocol, so it cannot sync; upgrade \
+                 Holdfast if that version is newer, or else the app"
+            );
+        }
     }
 
     fn count_limit_hit(&self, limit: &str) {
@@ -190,6 +211,9 @@ fn parse_sync(payload: Value) -> PeerMessage {
             PeerMessage::Sync(Message::Versions(message))
         }
         Ok(message) => PeerMessage::Sync(message),
+        Err(MessageError::UnsupportedVersion(Some(version))) => {
+            PeerMessage::UnknownVersion(version)
+        }
         Err(_) => PeerMessage::Ignored,
     }
 }
@@ -198,6 +222,18 @@ fn parse_sync(payload: Value) -> PeerMessage {
 mod tests {
     use super::*;
     use minca_record::content_id::ContentId;
+
+    #[test]
+    fn another_sync_version_is_told_apart_from_other_ignored_messages() {
+        let parse = |payload: &str| {
+            parse_message(format!(r#"{{"type":"sync","payload":{payload}}}"#).as_bytes()).0
+        };
+        let newer = parse(r#"{"v":9,"type":"hello","sums":{}}"#);
+        assert!(matches!(newer, PeerMessage::UnknownVersion(9)));
+        for other in [r#"{"type":"hello"}"#, r#"{"v":8,"type":"new"}"#] {
+            assert!(matches!(parse(other), PeerMessage::Ignored));
+        }
+    }
 
     #[tokio::test]
     async fn only_large_messages_wait_for_a_thread_and_only_while_connected() {

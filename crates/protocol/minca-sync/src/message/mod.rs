@@ -64,9 +64,9 @@ pub enum MessageError {
     /// The payload is not a JSON object.
     #[error("expected an object")]
     NotAnObject,
-    /// `v` is not [`SYNC_VERSION`].
+    /// `v` is not [`SYNC_VERSION`]. Has its value, if that is a non-negative integer.
     #[error("unsupported sync version; expected `v` 8")]
-    UnsupportedVersion,
+    UnsupportedVersion(Option<u64>),
     /// `type` is missing or not a string.
     #[error("`type` must be a string")]
     MissingType,
@@ -113,8 +113,9 @@ impl Message {
     /// Returns [`MessageError`] if the message must be dropped without a reply.
     pub fn from_json(payload: Value) -> Result<Self, MessageError> {
         let mut object = payload.into_object().ok_or(MessageError::NotAnObject)?;
-        if object.get("v").and_then(Value::as_u64) != Some(SYNC_VERSION) {
-            return Err(MessageError::UnsupportedVersion);
+        let version = object.get("v").and_then(Value::as_u64);
+        if version != Some(SYNC_VERSION) {
+            return Err(MessageError::UnsupportedVersion(version));
         }
         let kind = object.get("type").and_then(Value::as_text);
         let kind = kind
