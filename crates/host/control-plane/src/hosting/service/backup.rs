@@ -4,7 +4,7 @@
 //! tombstone, so a late write only adds a superseded object.
 
 use bucket::{SubscriptionBackup, back_up_subscription, merge_backup, merge_ledger};
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use jobs::Error;
 use minca_hosting::subscription::SubscriptionId;
 use store::Topic;
@@ -45,16 +45,8 @@ impl SubscriptionService {
                 .store
                 .subscriptions_to_back_up(last.as_ref(), FLUSH_BATCH_SIZE);
             let mut batch = batch.await?;
-            let results = join_all(
-                batch
-                    .iter()
-                    .map(|subscription| self.back_up(&subscription.id)),
-            )
-            .await;
-            // If the whole bucket is down, do not wait for each batch to fail in turn.
-            let is_last = batch.len() < FLUSH_BATCH_SIZE || results.iter().all(Result::is_err);
-            outcome = results.into_iter().fold(outcome, Result::and);
-            if is_last {
+            let ids: Vec<_> = batch.iter().map(|subscription| subscription.id).collect();
+            if !self.back_up_batch(&ids, &mut outcome).await {
                 return outcome;
             }
             last = batch.pop();
@@ -62,18 +54,32 @@ impl SubscriptionService {
     }
 
     async fn back_up_pending_ledgers(&self) -> Result<(), Error> {
-        let mut last = None;
+        let (mut last, mut outcome) = (None, Ok(()));
         loop {
             let batch = self
                 .store
                 .ledgers_to_back_up(last.as_ref(), FLUSH_BATCH_SIZE);
             let mut batch = batch.await?;
-            try_join_all(batch.iter().map(|id| self.back_up(id))).await?;
-            if batch.len() < FLUSH_BATCH_SIZE {
-                return Ok(());
+            if !self.back_up_batch(&batch, &mut outcome).await {
+                return outcome;
             }
             last = batch.pop();
         }
+    }
+
+    /// Keeps the first failure in `outcome`. Returns whether to continue with another batch.
+    async fn back_up_batch(&self, ids: &[SubscriptionId], outcome: &mut Result<(), Error>) -> bool {
+        let results = join_all(ids.iter().map(|id| self.back_up(id))).await;
+        let has_any_succeeded = results.iter().any(Result::is_ok);
+        if outcome.is_ok() {
+            *outcome = results.into_iter().collect();
+        }
+        // If the whole bucket is down, do not wait for each batch to fail in turn.
+        ids.len() == FLUSH_BATCH_SIZE && (has_any_succeeded || self.is_bucket_working().await)
+    }
+
+    async fn is_bucket_working(&self) -> bool {
+        matches!(timeout(WAIT_TIMEOUT, self.bucket.probe()).await, Ok(Ok(())))
     }
 
     /// [`Self::write_backup`] with a request's timeout. The leader retries a failed backup.

@@ -97,6 +97,27 @@ async fn a_webhook_fails_until_it_is_backed_up_and_the_leader_completes_the_back
 }
 
 #[tokio::test]
+async fn ledgers_that_cannot_be_backed_up_do_not_stop_the_flush_of_the_others() {
+    let host = Host::start().await;
+    host.objects.break_puts("ledger", PutFault::Error);
+    for number in 0..20 {
+        let event = &host.charge(space(number), 1_000, false).events[0];
+        assert_eq!(host.deliver(event).await, 503);
+    }
+    host.objects.release();
+    let pending = async || host.store.ledgers_to_back_up(None, 99).await.unwrap();
+    // More than a whole batch is damaged.
+    let mut damaged = pending().await;
+    damaged.truncate(9);
+    for id in &damaged {
+        let space = id.to_string().replace("space:", "");
+        host.objects.break_puts(&space, PutFault::Error);
+    }
+    assert!(!host.service().flush_if_last().await);
+    assert_eq!(pending().await, damaged);
+}
+
+#[tokio::test]
 async fn a_gap_of_over_an_hour_between_heartbeats_is_not_charged() {
     let mut host = Host::start().await;
     let payment = host.charge(space(1), 1_000, false);
