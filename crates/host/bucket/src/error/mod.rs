@@ -36,6 +36,9 @@ pub enum BucketError {
     /// The database could not record the checkpoint that precedes a change. Worth retrying.
     #[error("the bucket was not changed because {0}")]
     Checkpoint(String),
+    /// A thread that compares data panicked or was cancelled. It says nothing about the data.
+    #[error("the check was interrupted by a bug or a shutdown, and its result is unknown")]
+    CheckInterrupted,
 }
 
 /// The failure of an operation that uses both the store and the bucket. Completed writes remain,

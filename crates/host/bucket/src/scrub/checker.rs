@@ -12,6 +12,7 @@ use rows::{RowSet, StoredVersion, VersionMeta};
 
 use super::report::InconsistencyKind;
 use super::version_index::VersionDigest;
+use crate::error::BucketError;
 use crate::segments::encode_version;
 
 /// Validates the versions of one space. Shared between threads.
@@ -169,4 +170,24 @@ fn check_access(
         version: version.id(),
         reason,
     })
+}
+
+/// Waits for a check on a blocking thread. One that does not finish must fail the scrub: reporting
+/// it as damage would start repairs of intact data.
+pub(super) async fn join_check<T>(check: tokio::task::JoinHandle<T>) -> Result<T, BucketError> {
+    check.await.map_err(|_| BucketError::CheckInterrupted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_panic_is_not_reported_as_damage() {
+        let check = tokio::task::spawn_blocking(|| panic!("a bug"));
+        assert!(matches!(
+            join_check::<()>(check).await,
+            Err(BucketError::CheckInterrupted)
+        ));
+    }
 }

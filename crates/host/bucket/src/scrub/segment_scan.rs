@@ -10,7 +10,7 @@ use minca_record::segment::SegmentName;
 use store::SegmentRow;
 
 use super::Scrubber;
-use super::checker::VersionChecker;
+use super::checker::{VersionChecker, join_check};
 use super::report::{InconsistencyKind, SegmentFault};
 use super::version_index::VersionIndex;
 use crate::client::Bucket;
@@ -77,7 +77,7 @@ async fn compare(
         (owned_index, versions, has_all)
     });
     let has_all;
-    (*index, row.versions, has_all) = comparison.await.map_err(|_| BucketError::CorruptSegment)?;
+    (*index, row.versions, has_all) = join_check(comparison).await?;
     Ok(match has_all {
         false => Some(SegmentFault::Versions),
         true => (!length_matches).then_some(SegmentFault::Length),

@@ -14,9 +14,10 @@ use store::StoreError;
 use tokio::task::JoinHandle;
 
 use super::Scrubber;
-use super::checker::{VersionChecker, VersionOutcome, VersionPage};
+use super::checker::{VersionChecker, VersionOutcome, VersionPage, join_check};
 use super::report::InconsistencyKind;
 use super::version_index::VersionIndex;
+use crate::error::BackupError;
 
 const RUNS_PER_QUERY: usize = 8;
 
@@ -37,7 +38,7 @@ pub(super) async fn scan_store(
     scrubber: Scrubber<'_>,
     checker: &Arc<VersionChecker>,
     sums: &[(String, Sums)],
-) -> Result<StoreSummary, StoreError> {
+) -> Result<StoreSummary, BackupError> {
     let scan = StoreScan {
         scrubber,
         checker,
@@ -55,7 +56,7 @@ struct StoreScan<'a> {
 }
 
 impl StoreScan<'_> {
-    async fn run(mut self, sums: &[(String, Sums)]) -> Result<StoreSummary, StoreError> {
+    async fn run(mut self, sums: &[(String, Sums)]) -> Result<StoreSummary, BackupError> {
         let (store, space) = (self.scrubber.store, self.scrubber.space);
         for (collection, sums) in sums {
             let mut is_consistent = true;
@@ -73,7 +74,7 @@ impl StoreScan<'_> {
             }
         }
         while !self.in_flight.is_empty() {
-            self.join_oldest().await;
+            self.join_oldest().await?;
         }
         Ok(self.summary)
     }
@@ -84,7 +85,7 @@ impl StoreScan<'_> {
         collection: &str,
         depth: Depth,
         runs: &[Run],
-    ) -> Result<(bool, Sum), StoreError> {
+    ) -> Result<(bool, Sum), BackupError> {
         let (store, space) = (self.scrubber.store, self.scrubber.space);
         let spans = covering_spans(runs);
         let (mut is_consistent, mut total) = (!runs.is_empty(), Sum::EMPTY);
@@ -106,7 +107,7 @@ impl StoreScan<'_> {
     }
 
     /// Loads the versions of `items` and spawns tasks to check them.
-    async fn check_items(&mut self, items: &[Item]) -> Result<(), StoreError> {
+    async fn check_items(&mut self, items: &[Item]) -> Result<(), BackupError> {
         let (store, space) = (self.scrubber.store, self.scrubber.space);
         let ids = items.iter().map(|item| ContentId::from_digest(item.id));
         let ids: Vec<ContentId> = ids.collect();
@@ -128,7 +129,7 @@ impl StoreScan<'_> {
             };
             remaining = &remaining[end..];
             while self.in_flight.len() >= self.scrubber.throttle.threads.max(1) {
-                self.join_oldest().await;
+                self.join_oldest().await?;
             }
             let checker = Arc::clone(self.checker);
             let task = tokio::task::spawn_blocking(move || checker.check(&page));
@@ -184,18 +185,18 @@ impl StoreScan<'_> {
         Ok(found)
     }
 
-    async fn join_oldest(&mut self) {
+    async fn join_oldest(&mut self) -> Result<(), BackupError> {
         let Some(task) = self.in_flight.pop_front() else {
-            return;
+            return Ok(());
         };
-        // If the task panicked, its versions count as missing.
-        for outcome in task.await.unwrap_or_default() {
+        for outcome in join_check(task).await? {
             self.summary.versions += 1;
             self.summary.bytes += outcome.bytes;
             self.summary.index.insert(outcome.id, outcome.digest);
             self.summary.inconsistencies.extend(outcome.inconsistency);
             self.scrubber.progress.add_version();
         }
+        Ok(())
     }
 }
 

@@ -11,7 +11,7 @@ use minca_record::json::{self, Value};
 use store::{SegmentRow, SpaceCounters, Store, StoreError};
 
 use super::Scrubber;
-use super::checker::VersionChecker;
+use super::checker::{VersionChecker, join_check};
 use super::report::{InconsistencyKind, RepairSource, ScrubReport};
 use super::segment_scan::scan_segments;
 use super::store_scan::scan_store;
@@ -64,9 +64,7 @@ impl Scrubber<'_> {
             return Ok(Some((report, false)));
         };
         let replay = move || Arc::new(VersionChecker::new(constitution, &opened.access));
-        let checker = tokio::task::spawn_blocking(replay).await.map_err(|_| {
-            StoreError::Corrupt("a space's history could not be replayed".to_owned())
-        })?;
+        let checker = join_check(tokio::task::spawn_blocking(replay)).await?;
 
         let stored = scan_store(self, &checker, &opened.sums).await?;
         let (mut index, mut kinds) = (stored.index, stored.inconsistencies);
