@@ -83,8 +83,15 @@ pub fn member_key(account_key: &[u8; 32], space: &str) -> AgreementKey {
 
 /// The master secret of a private space. It is used only to derive other keys (01 §5). Zeroized on
 /// drop.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Eq)]
 pub struct SpaceKey([u8; 32]);
+
+/// Takes constant time.
+impl PartialEq for SpaceKey {
+    fn eq(&self, other: &SpaceKey) -> bool {
+        aws_lc_rs::constant_time::verify_slices_are_equal(&self.0, &other.0).is_ok()
+    }
+}
 
 impl SpaceKey {
     /// Wraps raw key bytes.
