@@ -127,7 +127,7 @@ async fn a_running_host_a_stopped_host_and_the_bucket_give_the_same_explanation(
     let output = explain(&[&bundle[..], &record_args].concat()).await;
     let stdout = String::from_utf8(output.stdout).unwrap();
     assert!(
-        stdout.contains("withdrawn (access-removed), by 03 §5.1.4"),
+        stdout.contains("withdrawn (author-reduced), by 03 §5.1.4"),
         "{stdout}"
     );
     assert!(stdout.contains(&removal.id().to_string()), "{stdout}");

@@ -9,7 +9,8 @@
 use std::collections::HashMap;
 
 use minca_access::history::{
-    Admission, Body, History, Judgement, Record, RecordInvocation, Requirement, Status, Verdict,
+    Admission, Body, History, Record, RecordInvocation, Requirement, Status, Verdict,
+    VerdictDetails,
 };
 use minca_access::{Event, EventError, parse_event, parse_stored_event};
 use minca_record::content_id::ContentId;
@@ -248,7 +249,7 @@ impl Gatekeeper {
         version: &Version,
         root: &Did,
         store: &LocalStore,
-    ) -> Result<Judgement, Refusal> {
+    ) -> Result<VerdictDetails, Refusal> {
         // The author of a signed version is always a valid key.
         let author = version
             .author()

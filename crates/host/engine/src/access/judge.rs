@@ -6,28 +6,23 @@ use std::fmt;
 use std::sync::Arc;
 
 use minca_access::history::{
-    Admission, Body, History, Judgement, Record, RecordInvocation, Status, Step, Verdict,
+    Admission, DefinitionError, History, Status, Verdict, VerdictDetails, check_definition,
 };
 use minca_access::{Event, EventError, Kind, parse_stored_event};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use minca_record::definition::{Definition, DefinitionStatus};
+use minca_record::definition::DefinitionStatus;
 use minca_record::did::{Did, DidCache};
 use minca_record::json::{self, Text};
-use minca_record::rules::{BodyAccess, FirstVersion, check_final, check_rules};
+use minca_record::rules::{BodyAccess, FirstVersion};
 use minca_record::topics::TagKey;
 use minca_record::version::{VerifiedVersion, Version};
 
+use crate::event;
 use crate::validator::{ValidatedVersion, parse_definition};
 use rows::{StoredVersion, WaitingRow};
 
-// Withdrawal reason (02 §9.4 B 5): the line of the author's key forked.
-const LINE_FORKED: &str = "line-forked";
-/// Withdrawal reason: the author's key was revoked.
-const KEY_REVOKED: &str = "key-revoked";
-/// Withdrawal reason: the author was removed, was unassigned or stepped down.
-const AUTHOR_REDUCED: &str = "author-reduced";
-/// Withdrawal reason: the access change, or one that the version relies on, was struck.
+/// Withdrawal reason (02 §9.4): the access change was struck.
 const CHANGE_STRUCK: &str = "change-struck";
 /// Withdrawal reason: the author of the access change lacked permission.
 const CHANGE_REFUSED: &str = "change-refused";
@@ -48,28 +43,25 @@ pub(crate) struct JudgeInput<'a> {
     pub(crate) first: Option<FirstVersion<'a>>,
 }
 
-/// The result of judging a version (02 §9.4), with the protocol's reason where there is one.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
-    /// The version takes effect.
-    Stands,
-    /// The version is stored and forwarded but has no effect, for this reason.
+/// What to do with a version that has arrived.
+pub(crate) enum Decision {
+    /// Already stored in this form; only acknowledge it.
+    Duplicate,
+    /// Store the version. The verdict of an access change is not known until the replay has run.
+    Store(Option<event::Verdict>),
+    /// Store the version as withdrawn, for this reason.
     Withdrawn(&'static str),
-    /// An access change, which is stored either way. [`Judge::withdrawal_reason`] gives its outcome
-    /// after the replay.
-    Change,
-    /// A stub that only its body can settle: stored as its record's history.
-    Unsettled,
-    /// The version's writer saw access changes that are unknown here.
-    SeenMissing,
-    /// The history does not name the version's root yet.
-    RootNotNamed,
-    /// The version must not be stored.
+    /// Add it to the waiting set, for this reason. The ids are its absent `prev` and `genesis`.
+    Later(Vec<ContentId>, &'static str),
     Refused(&'static str),
-    /// Retry once the replay has caught up.
-    Replaying,
-    /// Retry with the body of the first version.
+    /// Judge it again once the replay has caught up.
+    AwaitReplay,
+    /// Judge it again with the body of its record's first version.
     NeedsFirstBody,
+    /// Fetch its previously withheld files.
+    Released,
+    /// Keep withholding its files.
+    Withheld,
 }
 
 /// A stored access version cannot be decoded.
@@ -83,7 +75,7 @@ pub struct CorruptAccessError;
 /// fails, the history is rebuilt from the committed events.
 pub struct Judge {
     constitution: Constitution,
-    sight: BodyAccess,
+    body_access: BodyAccess,
     history: History,
     committed: BTreeMap<ContentId, Arc<Event>>,
     /// The parsed definitions, by version id.
@@ -93,8 +85,6 @@ pub struct Judge {
     fixed: HashSet<Box<str>>,
     /// The read keys of all key changes in the history, applied or not, each with its first change.
     known_read_keys: HashMap<Text, ContentId>,
-    /// The ids of all fork proofs in the history, applied or not.
-    forks: HashSet<ContentId>,
     /// Total size of the committed access versions.
     stored_bytes: usize,
 }
@@ -117,7 +107,7 @@ impl Judge {
         access: &[StoredVersion],
     ) -> Result<Judge, CorruptAccessError> {
         let mut judge = Judge {
-            sight: match constitution.is_private() {
+            body_access: match constitution.is_private() {
                 true => BodyAccess::Blind,
                 false => BodyAccess::Public(TagKey::for_public_space(constitution.id())),
             },
@@ -127,7 +117,6 @@ impl Judge {
             definitions: HashMap::new(),
             fixed: HashSet::new(),
             known_read_keys: HashMap::new(),
-            forks: HashSet::new(),
             stored_bytes: 0,
         };
         let mut dids = DidCache::default();
@@ -151,16 +140,10 @@ impl Judge {
 
     fn add(&mut self, event: &Arc<Event>, definition: Option<&DefinitionStatus>) {
         self.history.add(Arc::clone(event));
-        match &event.kind {
-            Kind::Key { read_key, .. } => {
-                self.known_read_keys
-                    .entry(read_key.clone())
-                    .or_insert(event.id);
-            }
-            Kind::Fork { .. } => {
-                self.forks.insert(event.id);
-            }
-            _ => {}
+        if let Kind::Key { read_key, .. } = &event.kind {
+            self.known_read_keys
+                .entry(read_key.clone())
+                .or_insert(event.id);
         }
         if let Some(status) = definition {
             if let Some(definition) = status.definition()
@@ -279,7 +262,6 @@ impl Judge {
         }
         self.history = History::new(&self.constitution);
         self.known_read_keys.clear();
-        self.forks.clear();
         for event in std::mem::take(&mut self.committed).into_values() {
             self.add(&event, None);
             self.committed.insert(event.id, event);
@@ -347,7 +329,7 @@ impl Judge {
 
     /// Judges a version that passed 02 §9 steps 1–7. An admitted access change is added to the
     /// history.
-    pub(crate) fn judge(&mut self, input: &JudgeInput<'_>) -> Standing {
+    pub(crate) fn judge(&mut self, input: &JudgeInput<'_>) -> Decision {
         match &input.validated.event {
             Some(event) => self.judge_access(input, event.as_ref()),
             None => self.judge_record(input),
@@ -359,75 +341,64 @@ impl Judge {
         &mut self,
         input: &JudgeInput<'_>,
         event: Result<&Arc<Event>, &EventError>,
-    ) -> Standing {
+    ) -> Decision {
         if !input.validated.checked.version.retain() {
-            return Standing::Refused("access-not-retained");
+            return Decision::Refused("access-not-retained");
         }
         let Ok(event) = event else {
-            return Standing::Refused("no-event");
+            return Decision::Refused("no-event");
         };
         match self.history.admit(event) {
             Admission::Admitted => {}
-            Admission::SeenMissing(_) => return Standing::SeenMissing,
-            Admission::RootNotNamed => return Standing::RootNotNamed,
+            Admission::SeenMissing(_) => return Decision::Later(Vec::new(), "seen-missing"),
+            Admission::RootNotNamed => return Decision::Later(Vec::new(), "root-not-named"),
         }
         self.add(event, input.validated.definition.as_ref());
-        Standing::Change
+        Decision::Store(None)
     }
 
     /// 02 §9.4 B.
-    fn judge_record(&mut self, input: &JudgeInput<'_>) -> Standing {
+    fn judge_record(&mut self, input: &JudgeInput<'_>) -> Decision {
         if !self.is_settled() {
-            return Standing::Replaying;
+            return Decision::AwaitReplay;
         }
-        let judgement = self.judgement(&input.validated.checked, input.creator);
-        if !judgement.missing.is_empty() {
-            return Standing::SeenMissing;
+        let checked = &input.validated.checked;
+        let details = self.history_verdict(checked, input.creator);
+        if !details.missing.is_empty() {
+            return Decision::Later(Vec::new(), "seen-missing");
         }
-        let version = &input.validated.checked.version;
-        let status = self.definition_status(version);
-        if let Err(refusal) = status.check(version) {
-            return Standing::Refused(refusal.reason());
-        }
-        let standing = match self.to_standing(&judgement) {
-            standing @ (Standing::Stands | Standing::Withdrawn(_)) => standing,
-            other => return other,
-        };
-        match self.check_definition(input, status.definition()) {
-            Ok(()) => standing,
-            Err(other) => other,
+        let status = self.definition_status(&checked.version);
+        let reason = details.reason.unwrap_or_default();
+        match check_definition(
+            checked,
+            details.verdict,
+            &status,
+            &self.body_access,
+            input.first,
+        ) {
+            Err(DefinitionError::Rule(broken)) => Decision::Refused(broken.reason()),
+            Err(DefinitionError::NeedsFirstVersion) => Decision::NeedsFirstBody,
+            Ok(()) => match details.verdict {
+                Verdict::Stands => Decision::Store(Some(event::Verdict::Stands)),
+                Verdict::NotYet => Decision::Store(Some(event::Verdict::Unsettled)),
+                Verdict::Withdrawn => Decision::Withdrawn(reason),
+                Verdict::Refused => Decision::Refused(reason),
+            },
         }
     }
 
-    /// The history's judgement of a version outside the access collections.
-    fn judgement(&mut self, checked: &VerifiedVersion, creator: &Did) -> Judgement {
-        let VerifiedVersion {
-            version,
-            author,
-            root,
-        } = checked;
-        let by_creator = root == creator;
-        let body = Body::without_keys(version, self.constitution.is_private());
-        let invocation =
-            RecordInvocation::new(version.collection(), version.deleted(), by_creator, body);
-        self.history.standing(
-            &Record {
-                root,
-                author,
-                seen: version.seen(),
-                collection: version.collection(),
-                log_position: version.log().n,
-                invocation: &invocation,
-            },
-            None,
-        )
+    /// The history's verdict on a version outside the access collections.
+    fn history_verdict(&mut self, checked: &VerifiedVersion, creator: &Did) -> VerdictDetails {
+        let is_private = self.constitution.is_private();
+        self.history
+            .judge_version(checked, checked.root == *creator, is_private)
     }
 
     /// Decodes a stored `sys.*` version that is not an access change, and returns whether it stands
     /// under the current history (03 §5.1). `None` if it cannot be decoded.
     pub fn judge_stored(&mut self, stored: &StoredVersion) -> Option<(VerifiedVersion, bool)> {
         let checked = decode_stored(stored, &mut DidCache::default())?;
-        let stands = self.judgement(&checked, &checked.root).verdict == Verdict::Stands;
+        let stands = self.history_verdict(&checked, &checked.root).verdict == Verdict::Stands;
         Some((checked, stands))
     }
 
@@ -443,13 +414,13 @@ impl Judge {
     ) -> Option<&'static str> {
         let checked = &validated.checked;
         let Some(event) = &validated.event else {
-            let judgement = self.judgement(checked, creator);
+            let details = self.history_verdict(checked, creator);
             let seen = checked.version.seen();
-            return match judgement.verdict {
+            return match details.verdict {
                 // The version may have been allowed before the stepdown was disarmed.
                 Verdict::Refused if self.history.includes_disarmed_stepdown(seen) => None,
                 Verdict::Refused => Some("not-allowed"),
-                Verdict::NotYet if !judgement.missing.is_empty() => Some("seen-missing"),
+                Verdict::NotYet if !details.missing.is_empty() => Some("seen-missing"),
                 Verdict::NotYet | Verdict::Stands | Verdict::Withdrawn => None,
             };
         };
@@ -463,26 +434,6 @@ impl Judge {
         }
     }
 
-    fn to_standing(&self, judgement: &Judgement) -> Standing {
-        match judgement.verdict {
-            Verdict::Stands => Standing::Stands,
-            Verdict::Withdrawn => Standing::Withdrawn(match judgement.step {
-                Step::Judge(2)
-                    if judgement
-                        .withdrawn_by
-                        .is_some_and(|by| self.forks.contains(&by)) =>
-                {
-                    LINE_FORKED
-                }
-                Step::Judge(2) => KEY_REVOKED,
-                Step::Judge(4) => AUTHOR_REDUCED,
-                _ => CHANGE_STRUCK,
-            }),
-            Verdict::Refused => Standing::Refused("not-allowed"),
-            Verdict::NotYet => Standing::Unsettled,
-        }
-    }
-
     /// The definition of a version's collection as of `at(seen)`.
     fn definition_status(&mut self, version: &Version) -> DefinitionStatus {
         let ids = self
@@ -492,34 +443,6 @@ impl Judge {
             ids.iter()
                 .filter_map(|id| self.definitions.get(id).cloned()),
         )
-    }
-
-    /// Steps 4 and 6–9: the rules of the definition in force.
-    fn check_definition(
-        &self,
-        input: &JudgeInput<'_>,
-        definition: Option<&Definition>,
-    ) -> Result<(), Standing> {
-        let VerifiedVersion { version, root, .. } = &input.validated.checked;
-        let Some(definition) = definition else {
-            return Ok(());
-        };
-        let refused = |refusal: minca_record::rules::RuleError| Standing::Refused(refusal.reason());
-        check_final(Some(definition), version).map_err(refused)?;
-        let needs_first = definition.rules.fixed.is_some() && version.seq() > 0;
-        let first = match input.first {
-            Some(first) => first,
-            None if needs_first && !version.deleted() => return Err(Standing::NeedsFirstBody),
-            None => FirstVersion::default(),
-        };
-        check_rules(
-            &self.sight,
-            Some(definition),
-            version,
-            &root.to_string(),
-            first,
-        )
-        .map_err(refused)
     }
 }
 

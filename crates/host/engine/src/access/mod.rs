@@ -25,7 +25,7 @@ use minca_record::did::Did;
 use minca_sync::peer_state::{Membership, Peer, PeerState, peer_state};
 
 pub use judge::{CorruptAccessError, Judge};
-pub(crate) use judge::{JudgeInput, Standing, decode_stored};
+pub(crate) use judge::{Decision, JudgeInput, decode_stored};
 pub(crate) use presence::Presence;
 
 use crate::config::EngineConfig;

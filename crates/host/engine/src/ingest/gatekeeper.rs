@@ -3,37 +3,15 @@
 //! A version is judged against the rows read for it, with the overlay on top, so it sees the
 //! versions that were accepted just before it.
 
-use minca_record::content_id::ContentId;
 use minca_record::rules::FirstVersion;
 use minca_record::version::{Version, check_chain_links};
 
 use super::candidates::Candidate;
 use super::overlay::View;
 use super::round::Round;
-use crate::access::{Judge, JudgeInput, Standing};
+use crate::access::{Decision, Judge, JudgeInput};
 use crate::event::Verdict;
 use rows::VersionMeta;
-
-/// What to do with a candidate.
-pub(super) enum Decision {
-    /// Already stored in this form; only acknowledge it.
-    Duplicate,
-    /// Store the version. The verdict of an access change is not known until the replay has run.
-    Store(Option<Verdict>),
-    /// Store the version as withdrawn, for this reason.
-    Withdrawn(&'static str),
-    /// Add it to the waiting set, for this reason. The ids are its absent `prev` and `genesis`.
-    Later(Vec<ContentId>, &'static str),
-    Refused(&'static str),
-    /// Judge it again once the replay has caught up.
-    AwaitReplay,
-    /// Judge it again with the body of its record's first version.
-    NeedsFirstBody,
-    /// Fetch its previously withheld files.
-    Released,
-    /// Keep withholding its files.
-    Withheld,
-}
 
 pub(super) fn decide(
     candidate: &Candidate,
@@ -91,22 +69,11 @@ fn decide_as_new(
             None => round.first_body(&first.id),
         },
     });
-    let standing = judge.judge(&JudgeInput {
+    judge.judge(&JudgeInput {
         validated: &candidate.validated,
         creator: &creator,
         first: candidate.has_first.then(|| first.unwrap_or_default()),
-    });
-    match standing {
-        Standing::Stands => Decision::Store(Some(Verdict::Stands)),
-        Standing::Withdrawn(reason) => Decision::Withdrawn(reason),
-        Standing::Unsettled => Decision::Store(Some(Verdict::Unsettled)),
-        Standing::Change => Decision::Store(None),
-        Standing::SeenMissing => Decision::Later(Vec::new(), "seen-missing"),
-        Standing::RootNotNamed => Decision::Later(Vec::new(), "root-not-named"),
-        Standing::Refused(reason) => Decision::Refused(reason),
-        Standing::Replaying => Decision::AwaitReplay,
-        Standing::NeedsFirstBody => Decision::NeedsFirstBody,
-    }
+    })
 }
 
 /// Whether this copy supplies a body to keep: a stub is stored, and it is current or retained

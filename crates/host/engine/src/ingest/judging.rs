@@ -8,8 +8,9 @@ use minca_record::files::file_refs;
 
 use super::Ingest;
 use super::candidates::Candidate;
-use super::gatekeeper::{Decision, decide};
+use super::gatekeeper::decide;
 use super::round::Round;
+use crate::access::Decision;
 use crate::access::Judge;
 use crate::event::{Effect, JobId, Metric, Millis, PeerId, Verdict};
 use crate::limits::CpuLimiter;

@@ -7,7 +7,7 @@ use minca_record::json::{Object, Text, Value};
 
 use super::{Case, Probe, ProbeBody};
 use crate::event::Kind;
-use crate::history::{Body, History, Judgement, Record, RecordInvocation, Status, Step};
+use crate::history::{Body, History, Record, RecordInvocation, Status, Step, VerdictDetails};
 
 impl Case {
     /// Replays the case and returns every result that `expect` can describe.
@@ -78,7 +78,7 @@ impl Case {
         let step = match judged.step {
             Step::Judge(step) | Step::Standing(step) => Value::from(u32::from(step)),
         };
-        let verdict = |judgement: &Judgement, step: Value| {
+        let verdict = |judgement: &VerdictDetails, step: Value| {
             Value::Object(Object::from([
                 ("verdict", Value::from(judgement.verdict.as_str())),
                 ("step", step),

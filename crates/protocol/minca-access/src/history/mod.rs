@@ -42,8 +42,9 @@ mod snapshot;
 
 pub use queries::admission::Admission;
 pub use queries::explain::{AssignedRole, EventExplanation, MemberStatus, Requirement, Strike};
-pub use queries::judge::{Body, Judgement, Record, RecordInvocation, Step, Verdict};
+pub use queries::judge::{Body, Record, RecordInvocation, Step, Verdict, VerdictDetails};
 pub use queries::status::Status;
+pub use queries::version::{DefinitionError, check_definition};
 pub use resolver::refusal::{COMMANDS, Refusal};
 pub use snapshot::{DefinitionInForce, Invite, RoleState, SpaceKey, State};
 

@@ -20,5 +20,5 @@ pub use report::explanation::{
 };
 pub use report::files::{FileFacts, PendingFile, PendingReason, SpaceFiles};
 pub use report::overview::{Member, Overview, UnappliedChange};
-pub use report::ruling::{Ruling, SpecStep, Verdict};
 pub use report::stall::{Blocker, StallReport};
+pub use report::verdict::{SpecStep, Verdict, VerdictDetails};

@@ -120,7 +120,7 @@ async fn a_folder_of_segments_is_explained_like_a_host() {
     );
     let (text, _) = fixture.explain(&[&bundle, "--id", &id]).await.unwrap();
     assert!(
-        text.contains("withdrawn (access-removed), by 03 §5.1.4"),
+        text.contains("withdrawn (author-reduced), by 03 §5.1.4"),
         "{text}"
     );
     assert!(text.contains(&fixture.removal.to_string()), "{text}");

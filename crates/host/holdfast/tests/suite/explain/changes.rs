@@ -6,7 +6,7 @@ use minca_client::replica::access;
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 
-use super::scenario::{ALICE, AMY, BOB, CAROL, DAN, SECRET, Scenario, assert_ruling, value};
+use super::scenario::{ALICE, AMY, BOB, CAROL, DAN, SECRET, Scenario, assert_verdict, value};
 
 fn change(explanation: &Explanation) -> &ChangeFacts {
     explanation.change.as_ref().unwrap()
@@ -25,7 +25,7 @@ fn an_applied_change_reports_its_authors_roles_and_its_strikes() {
     let removal = scenario.remove(ALICE, &[bob], BOB);
     let concurrent = scenario.assign(BOB, &[bob], CAROL, "editor");
     let explanation = scenario.explain(removal);
-    assert_ruling(&explanation, "applied", "03 §4.3.4", None);
+    assert_verdict(&explanation, "applied", "03 §4.3.4", None);
     let facts = change(&explanation);
     assert_eq!(facts.kind, "remove");
     assert_eq!(
@@ -42,7 +42,7 @@ fn an_applied_change_reports_its_authors_roles_and_its_strikes() {
     assert!(facts.strikes[0].takes_effect);
 
     let struck = scenario.explain(concurrent);
-    assert_ruling(&struck, "struck", "03 §4.3.3", Some("struck"));
+    assert_verdict(&struck, "struck", "03 §4.3.3", Some("struck"));
     let by = &change(&struck).struck_by;
     assert_eq!(ids(by.iter().map(|strike| &strike.other)), [removal]);
     assert_eq!(by[0].other.kind, Some("remove"));
@@ -56,10 +56,10 @@ fn a_refused_change_reports_the_required_command_and_its_authors_roles() {
     let bob = scenario.assign(ALICE, &[], BOB, "editor");
     let refused = scenario.assign(BOB, &[bob], CAROL, "mod");
     let explanation = scenario.explain(refused);
-    assert_ruling(&explanation, "refused", "03 §4.5", Some("not-granted"));
+    assert_verdict(&explanation, "refused", "03 §4.5", Some("not-granted"));
     assert!(
         explanation
-            .ruling
+            .details
             .rule
             .contains("no role of the author grants this change")
     );
@@ -86,7 +86,7 @@ fn mutual_strikes_are_reported() {
     let one = scenario.remove(BOB, &[carol], CAROL);
     let other = scenario.remove(CAROL, &[carol], BOB);
     let explanation = scenario.explain(one);
-    assert_ruling(&explanation, "applied", "03 §4.3.4", None);
+    assert_verdict(&explanation, "applied", "03 §4.3.4", None);
     let by = &change(&explanation).struck_by;
     assert_eq!(ids(by.iter().map(|strike| &strike.other)), [other]);
     assert!(by[0].is_mutual && !by[0].takes_effect);
@@ -101,10 +101,10 @@ fn a_change_that_depends_on_a_struck_one_reports_it_and_the_refusal() {
     let bob = scenario.assign(DAN, &[dan], BOB, "mod");
     let carol = scenario.assign(BOB, &[bob], CAROL, "editor");
     let explanation = scenario.explain(carol);
-    assert_ruling(&explanation, "struck", "03 §4.3.4", Some("not-granted"));
+    assert_verdict(&explanation, "struck", "03 §4.3.4", Some("not-granted"));
     assert!(
         explanation
-            .ruling
+            .details
             .rule
             .contains("depends on a struck change")
     );
@@ -123,7 +123,7 @@ fn a_change_with_a_missing_dependency_is_waiting() {
     let first = scenario.assign(ALICE, &[missing], BOB, "editor");
     let second = scenario.assign(ALICE, &[first], CAROL, "editor");
     let explanation = scenario.explain(second);
-    assert_ruling(&explanation, "waiting", "03 §4.2", Some("seen-missing"));
+    assert_verdict(&explanation, "waiting", "03 §4.2", Some("seen-missing"));
     let waits = &change(&explanation).waits_for;
     assert_eq!(ids(waits), [first]);
     assert_eq!(waits[0].status, "waiting");
@@ -141,7 +141,7 @@ fn a_version_that_yields_no_event_reports_the_reason() {
     write.body = Some(Object::from([("did", SECRET)]).into());
     let id = scenario.write(ALICE, &[], write.clone());
     let explanation = scenario.explain(id);
-    assert_ruling(&explanation, "no-event", "03 §3.3", Some("fields"));
+    assert_verdict(&explanation, "no-event", "03 §3.3", Some("fields"));
     assert!(explanation.change.is_none());
     let draft = scenario.draft(
         (ALICE, 0),
@@ -149,7 +149,7 @@ fn a_version_that_yields_no_event_reports_the_reason() {
         access::remove(&scenario.account(BOB), Object::new()),
     );
     let id = scenario.sign_and_store((ALICE, 0), draft.without("retain"));
-    assert_ruling(
+    assert_verdict(
         &scenario.explain(id),
         "no-event",
         "03 §3.3",
@@ -165,7 +165,7 @@ fn an_invalid_copy_reports_the_failed_step_and_a_valid_copy_is_preferred() {
     let bad = scenario.versions[0].as_object_mut().unwrap();
     bad.insert("signature", "A".repeat(86));
     let explanation = scenario.explain(id);
-    assert_ruling(
+    assert_verdict(
         &explanation,
         "refused",
         "02 §9 step 4",
@@ -173,9 +173,9 @@ fn an_invalid_copy_reports_the_failed_step_and_a_valid_copy_is_preferred() {
     );
     assert_eq!(explanation.version.as_ref().unwrap().account, None);
     scenario.versions.push(good);
-    assert_ruling(&scenario.explain(id), "applied", "03 §4.3.4", None);
+    assert_verdict(&scenario.explain(id), "applied", "03 §4.3.4", None);
     scenario.versions.swap(0, 1);
-    assert_ruling(&scenario.explain(id), "applied", "03 §4.3.4", None);
+    assert_verdict(&scenario.explain(id), "applied", "03 §4.3.4", None);
 }
 
 #[test]
@@ -183,10 +183,10 @@ fn a_change_with_a_missing_predecessor_is_not_judged() {
     let mut scenario = Scenario::public();
     let first = scenario.assign(ALICE, &[], BOB, "editor");
     let second = scenario.unassign(ALICE, &[first], BOB, "editor");
-    assert_ruling(&scenario.explain(second), "applied", "03 §4.3.4", None);
+    assert_verdict(&scenario.explain(second), "applied", "03 §4.3.4", None);
     scenario.drop_version(first);
     let explanation = scenario.explain(second);
-    assert_ruling(
+    assert_verdict(
         &explanation,
         "not-yet",
         "02 §9 step 7",
@@ -199,7 +199,7 @@ fn an_account_unknown_to_the_history_is_reported() {
     let mut scenario = Scenario::public();
     let stranger = scenario.remove(DAN, &[], ALICE);
     let explanation = scenario.explain(stranger);
-    assert_ruling(
+    assert_verdict(
         &explanation,
         "refused",
         "03 §4.5",
@@ -221,7 +221,7 @@ fn a_stepdown_reports_the_revoke_that_disarms_it() {
     );
     let revoke = scenario.write(AMY, &[], revoke);
     let explanation = scenario.explain(down);
-    assert_ruling(&explanation, "applied", "03 §4.3.4", None);
+    assert_verdict(&explanation, "applied", "03 §4.3.4", None);
     assert_eq!(ids(&change(&explanation).disarmed_by), [revoke]);
     assert_eq!(
         change(&explanation).requirement,
@@ -290,9 +290,9 @@ fn the_overview_has_heads_members_counts_and_everything_not_applied() {
     expected.sort();
     assert_eq!(not_applied, expected);
     for unapplied in &overview.not_applied {
-        match unapplied.ruling.verdict {
+        match unapplied.details.verdict {
             Verdict::Struck => assert_eq!(unapplied.struck_by, [removal]),
-            Verdict::Refused => assert_eq!(unapplied.ruling.reason, Some("not-granted")),
+            Verdict::Refused => assert_eq!(unapplied.details.reason, Some("not-granted")),
             Verdict::Waiting => assert_eq!(unapplied.waits_for[0].id, missing),
             other => panic!("unexpected verdict {other:?}"),
         }
@@ -413,7 +413,7 @@ fn every_kind_of_change_is_described_with_its_subject() {
     for (write, description) in changes {
         let id = scenario.write(ALICE, &seen, write);
         let explanation = scenario.explain(id);
-        assert_ruling(&explanation, "applied", "03 §4.3.4", None);
+        assert_verdict(&explanation, "applied", "03 §4.3.4", None);
         assert!(
             explanation.to_text().contains(&description),
             "{}",

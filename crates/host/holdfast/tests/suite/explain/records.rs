@@ -11,7 +11,7 @@ use minca_record::one_per::{OnePerKey, derived_key};
 use minca_record::record_key::owned_key;
 use minca_record::topics::{TagKey, Topic, tags};
 
-use super::scenario::{ALICE, AMY, BOB, CAROL, DAN, Scenario, assert_ruling, note, record, value};
+use super::scenario::{ALICE, AMY, BOB, CAROL, DAN, Scenario, assert_verdict, note, record, value};
 
 fn facts(explanation: &Explanation) -> &RecordFacts {
     explanation.record.as_ref().unwrap()
@@ -27,7 +27,7 @@ fn a_standing_version_reports_its_authors_roles() {
     let bob = scenario.assign(ALICE, &[], BOB, "editor");
     let id = scenario.write(BOB, &[bob], note());
     let explanation = scenario.explain(id);
-    assert_ruling(&explanation, "stands", "03 §5.1.6", None);
+    assert_verdict(&explanation, "stands", "03 §5.1.6", None);
     let facts = facts(&explanation);
     assert_eq!(facts.command, Some("/record/write"));
     assert_eq!(facts.by_creator, Some(true));
@@ -49,7 +49,7 @@ fn a_version_with_a_missing_dependency_is_not_judged_yet() {
     let missing = ContentId::of(b"missing");
     let id = scenario.write(ALICE, &[missing], note());
     let explanation = scenario.explain(id);
-    assert_ruling(&explanation, "not-yet", "03 §5.2.5", Some("seen-missing"));
+    assert_verdict(&explanation, "not-yet", "03 §5.2.5", Some("seen-missing"));
     assert_eq!(facts(&explanation).missing[0].id, missing);
     assert_eq!(facts(&explanation).author_as_seen, None);
     assert_eq!(facts(&explanation).definition, None);
@@ -60,21 +60,21 @@ fn a_version_without_permission_is_refused() {
     let mut scenario = Scenario::public();
     let bob = scenario.assign(ALICE, &[], BOB, "noter");
     let stranger = scenario.write(DAN, &[bob], note());
-    assert_ruling(
+    assert_verdict(
         &scenario.explain(stranger),
         "refused",
         "03 §5.2.7",
         Some("not-allowed"),
     );
     let other = scenario.write(BOB, &[bob], record(r#"{"kind":"essay"}"#));
-    assert_ruling(
+    assert_verdict(
         &scenario.explain(other),
         "refused",
         "03 §5.2.7",
         Some("not-allowed"),
     );
     let good = scenario.write(BOB, &[bob], note());
-    assert_ruling(&scenario.explain(good), "stands", "03 §5.1.6", None);
+    assert_verdict(&scenario.explain(good), "stands", "03 §5.1.6", None);
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn a_stub_is_not_judged_yet_if_a_policy_reads_the_body() {
     let id = scenario.write(BOB, &[bob], note());
     scenario.replace_with_stub(id);
     let explanation = scenario.explain(id);
-    assert_ruling(&explanation, "not-yet", "03 §5.2.8", Some("stub"));
+    assert_verdict(&explanation, "not-yet", "03 §5.2.8", Some("stub"));
     assert_eq!(facts(&explanation).body, BodyFacts::Missing);
 }
 
@@ -94,10 +94,10 @@ fn policies_on_a_sealed_body_are_assumed_to_hold() {
     let bob = scenario.assign(ALICE, &[], BOB, "noter");
     let id = scenario.write(BOB, &[bob], record(r#"{"kind":"essay"}"#));
     let explanation = scenario.explain(id);
-    assert_ruling(&explanation, "stands", "03 §5.1.6", None);
+    assert_verdict(&explanation, "stands", "03 §5.1.6", None);
     assert_eq!(facts(&explanation).body, BodyFacts::Sealed);
     scenario.replace_with_stub(id);
-    assert_ruling(&scenario.explain(id), "stands", "03 §5.1.6", None);
+    assert_verdict(&scenario.explain(id), "stands", "03 §5.1.6", None);
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn a_version_signed_with_a_revoked_key_is_withdrawn_by_the_revoke() {
     let write = access::revoke(&device.did(), &device.account().did(), Object::new());
     let revoke = scenario.write(ALICE, &[], write);
     let explanation = scenario.explain(id);
-    assert_ruling(&explanation, "withdrawn", "03 §5.1.2", Some("key-revoked"));
+    assert_verdict(&explanation, "withdrawn", "03 §5.1.2", Some("key-revoked"));
     assert_eq!(withdrawn_by(&explanation), revoke);
     assert_eq!(
         facts(&explanation).withdrawn_by.as_ref().unwrap().kind,
@@ -131,7 +131,7 @@ fn a_version_on_a_forked_line_is_withdrawn_by_the_proof() {
     let write = access::fork(&scenario.device(BOB).account().did(), a, b);
     let proof = scenario.write(ALICE, &[], write);
     let explanation = scenario.explain(after);
-    assert_ruling(&explanation, "withdrawn", "03 §5.1.2", Some("line-forked"));
+    assert_verdict(&explanation, "withdrawn", "03 §5.1.2", Some("line-forked"));
     assert_eq!(withdrawn_by(&explanation), proof);
 }
 
@@ -142,11 +142,11 @@ fn a_version_is_withdrawn_by_a_concurrent_removal_of_its_author() {
     let id = scenario.write(BOB, &[bob], note());
     let removal = scenario.remove(ALICE, &[bob], BOB);
     let explanation = scenario.explain(id);
-    assert_ruling(
+    assert_verdict(
         &explanation,
         "withdrawn",
         "03 §5.1.4",
-        Some("access-removed"),
+        Some("author-reduced"),
     );
     assert_eq!(withdrawn_by(&explanation), removal);
     assert!(
@@ -164,11 +164,11 @@ fn a_version_that_depends_on_a_struck_change_is_withdrawn_and_reports_it() {
     scenario.remove(ALICE, &[carol], CAROL);
     let id = scenario.write(BOB, &[bob], note());
     let explanation = scenario.explain(id);
-    assert_ruling(
+    assert_verdict(
         &explanation,
         "withdrawn",
         "03 §5.1.5",
-        Some("rests-on-struck"),
+        Some("change-struck"),
     );
     let facts = facts(&explanation);
     assert_eq!(facts.seen_but_struck[0].id, bob);
@@ -184,7 +184,7 @@ fn an_update_in_a_final_collection_is_refused_even_if_withdrawn() {
     let bob = scenario.assign(ALICE, &[defined], BOB, "editor");
     let first = scenario.draft((BOB, 0), &[bob], note());
     let first = scenario.sign_and_store((BOB, 0), first);
-    assert_ruling(&scenario.explain(first), "stands", "03 §5.1.6", None);
+    assert_verdict(&scenario.explain(first), "stands", "03 §5.1.6", None);
     let key = scenario
         .versions
         .last()
@@ -202,24 +202,24 @@ fn an_update_in_a_final_collection_is_refused_even_if_withdrawn() {
         },
     );
     let explanation = scenario.explain(second);
-    assert_ruling(&explanation, "refused", "03 §5.2.9", Some("final"));
+    assert_verdict(&explanation, "refused", "03 §5.2.9", Some("final"));
     let Some(DefinitionFacts::InForce { event, rules }) = &facts(&explanation).definition else {
         panic!("a definition is in force");
     };
     assert_eq!(event.id, defined);
     assert_eq!(rules.as_deref(), Some(&["final"][..]));
     scenario.remove(ALICE, &[bob], BOB);
-    assert_ruling(
+    assert_verdict(
         &scenario.explain(second),
         "refused",
         "03 §5.2.9",
         Some("final"),
     );
-    assert_ruling(
+    assert_verdict(
         &scenario.explain(first),
         "withdrawn",
         "03 §5.1.4",
-        Some("access-removed"),
+        Some("author-reduced"),
     );
 }
 
@@ -228,7 +228,7 @@ fn tags_that_do_not_match_the_topics_are_refused() {
     let mut scenario = Scenario::public();
     let defined = scenario.define(ALICE, &[], r#","topics":["kind"]"#);
     let without = scenario.write(ALICE, &[defined], note());
-    assert_ruling(
+    assert_verdict(
         &scenario.explain(without),
         "refused",
         "03 §5.2.11",
@@ -243,10 +243,10 @@ fn tags_that_do_not_match_the_topics_are_refused() {
         .draft((ALICE, 0), &[defined], note())
         .set("tags", expected_tags);
     let with = scenario.sign_and_store((ALICE, 0), draft);
-    assert_ruling(&scenario.explain(with), "stands", "03 §5.1.6", None);
+    assert_verdict(&scenario.explain(with), "stands", "03 §5.1.6", None);
     scenario.replace_with_stub(with);
     let explanation = scenario.explain(with);
-    assert_ruling(&explanation, "stands", "03 §5.1.6", None);
+    assert_verdict(&explanation, "stands", "03 §5.1.6", None);
     assert_eq!(facts(&explanation).unchecked, ["tags"]);
 }
 
@@ -255,7 +255,7 @@ fn one_per_requires_a_retained_first_version_at_the_derived_key() {
     let mut scenario = Scenario::public();
     let defined = scenario.define(ALICE, &[], r#","rules":{"onePer":["@author","kind"]}"#);
     let unretained = scenario.write(ALICE, &[defined], note());
-    assert_ruling(
+    assert_verdict(
         &scenario.explain(unretained),
         "refused",
         "03 §5.2.11",
@@ -266,7 +266,7 @@ fn one_per_requires_a_retained_first_version_at_the_derived_key() {
         ..note()
     };
     let wrong_key = scenario.write(ALICE, &[defined], retained.clone());
-    assert_ruling(
+    assert_verdict(
         &scenario.explain(wrong_key),
         "refused",
         "03 §5.2.11",
@@ -286,14 +286,14 @@ fn one_per_requires_a_retained_first_version_at_the_derived_key() {
     let mut undefined = Scenario::public();
     let write = Write { key, ..retained };
     let id = undefined.write(ALICE, &[], write.clone());
-    assert_ruling(
+    assert_verdict(
         &undefined.explain(id),
         "refused",
         "02 §4.1",
         Some("one-per-key"),
     );
     let derived = scenario.write(ALICE, &[defined], write);
-    assert_ruling(&scenario.explain(derived), "stands", "03 §5.1.6", None);
+    assert_verdict(&scenario.explain(derived), "stands", "03 §5.1.6", None);
 }
 
 #[test]
@@ -308,13 +308,13 @@ fn changing_a_fixed_field_is_refused() {
     };
     let first = scenario.write(ALICE, &[defined], with_key(note()));
     let changed = scenario.write(ALICE, &[defined], with_key(record(r#"{"kind":"essay"}"#)));
-    assert_ruling(&scenario.explain(first), "stands", "03 §5.1.6", None);
+    assert_verdict(&scenario.explain(first), "stands", "03 §5.1.6", None);
     let explanation = scenario.explain(changed);
-    assert_ruling(&explanation, "refused", "03 §5.2.11", Some("fixed"));
+    assert_verdict(&explanation, "refused", "03 §5.2.11", Some("fixed"));
     assert_eq!(facts(&explanation).unchecked, Vec::<&str>::new());
     scenario.drop_version(first);
     let explanation = scenario.explain(changed);
-    assert_ruling(
+    assert_verdict(
         &explanation,
         "not-yet",
         "02 §9 step 7",
@@ -330,7 +330,7 @@ fn a_sealed_definition_is_reported_without_rules() {
     let defined = scenario.define(ALICE, &[], r#","rules":{"final":true}"#);
     let id = scenario.write(ALICE, &[defined], note());
     let explanation = scenario.explain(id);
-    assert_ruling(&explanation, "stands", "03 §5.1.6", None);
+    assert_verdict(&explanation, "stands", "03 §5.1.6", None);
     let Some(DefinitionFacts::InForce { event, rules: None }) = &facts(&explanation).definition
     else {
         panic!("expected a sealed definition in force");
@@ -356,7 +356,7 @@ fn a_contested_definition_refuses_writes_and_names_its_rivals() {
     let other = scenario.sign_and_store((AMY, 0), other);
     let id = scenario.write(ALICE, &[one, other], note());
     let explanation = scenario.explain(id);
-    assert_ruling(&explanation, "refused", "02 §6.3", Some("contested"));
+    assert_verdict(&explanation, "refused", "02 §6.3", Some("contested"));
     let Some(DefinitionFacts::Contested(rivals)) = &facts(&explanation).definition else {
         panic!("the definition is contested");
     };
@@ -379,14 +379,14 @@ fn system_records_require_only_membership() {
     let write = profile(&scenario);
     let id = scenario.write(BOB, &[bob], write.clone());
     let explanation = scenario.explain(id);
-    assert_ruling(&explanation, "stands", "03 §5.1.6", None);
+    assert_verdict(&explanation, "stands", "03 §5.1.6", None);
     assert_eq!(facts(&explanation).command, None);
     assert_eq!(
         facts(&explanation).definition,
         Some(DefinitionFacts::NotApplicable)
     );
     let early = scenario.write(BOB, &[], write);
-    assert_ruling(
+    assert_verdict(
         &scenario.explain(early),
         "refused",
         "03 §5.2.7",
@@ -407,7 +407,7 @@ fn a_delete_reports_its_command_and_whether_the_author_created_the_record() {
     scenario.write(ALICE, &[bob], with_key(note().body));
     let id = scenario.write(BOB, &[bob], with_key(None));
     let explanation = scenario.explain(id);
-    assert_ruling(&explanation, "stands", "03 §5.1.6", None);
+    assert_verdict(&explanation, "stands", "03 §5.1.6", None);
     assert_eq!(facts(&explanation).command, Some("/record/delete"));
     assert_eq!(facts(&explanation).by_creator, Some(false));
     assert_eq!(facts(&explanation).body, BodyFacts::None);
@@ -439,11 +439,11 @@ fn failures_in_steps_one_to_six_report_the_step_number() {
         ),
     ] {
         scenario.versions = vec![copy];
-        assert_ruling(&scenario.explain(id), "refused", step, Some(reason));
+        assert_verdict(&scenario.explain(id), "refused", step, Some(reason));
     }
     let draft = scenario.draft((ALICE, 1), &[], note());
     let id = scenario.sign_and_store((ALICE, 1), draft.set("proof", Object::new()));
-    assert_ruling(
+    assert_verdict(
         &scenario.explain(id),
         "refused",
         "02 §9 step 5",
@@ -458,7 +458,7 @@ fn failures_in_steps_one_to_six_report_the_step_number() {
             ..note()
         },
     );
-    assert_ruling(
+    assert_verdict(
         &scenario.explain(id),
         "refused",
         "02 §9 step 6",

@@ -247,7 +247,7 @@ impl Scenario {
         copies.cloned().collect()
     }
 
-    /// Explains a version, and asserts that the text and JSON output state the ruling and leak no
+    /// Explains a version, and asserts that the text and JSON output state the verdict and leak no
     /// body.
     pub fn explain(&self, id: ContentId) -> Explanation {
         let copies = self.copies(&[id]);
@@ -259,11 +259,11 @@ impl Scenario {
         for output in [&text, &json] {
             assert!(
                 output.contains(&id.to_string())
-                    && output.contains(explanation.ruling.verdict.as_str())
+                    && output.contains(explanation.details.verdict.as_str())
             );
             assert!(
-                output.contains(&explanation.ruling.step.to_string())
-                    && output.contains(&*explanation.ruling.rule)
+                output.contains(&explanation.details.step.to_string())
+                    && output.contains(&*explanation.details.rule)
             );
             assert!(
                 !output.contains(SECRET),
@@ -288,17 +288,17 @@ pub fn record(body: &str) -> Write {
 }
 
 /// The verdict, step and reason code of an explanation.
-pub fn ruling(explanation: &Explanation) -> (&'static str, String, Option<&'static str>) {
+pub fn details(explanation: &Explanation) -> (&'static str, String, Option<&'static str>) {
     (
-        explanation.ruling.verdict.as_str(),
-        explanation.ruling.step.to_string(),
-        explanation.ruling.reason,
+        explanation.details.verdict.as_str(),
+        explanation.details.step.to_string(),
+        explanation.details.reason,
     )
 }
 
 #[track_caller]
-pub fn assert_ruling(explanation: &Explanation, verdict: &str, step: &str, reason: Option<&str>) {
-    let (actual_verdict, actual_step, actual_reason) = ruling(explanation);
+pub fn assert_verdict(explanation: &Explanation, verdict: &str, step: &str, reason: Option<&str>) {
+    let (actual_verdict, actual_step, actual_reason) = details(explanation);
     assert_eq!(
         (actual_verdict, &*actual_step, actual_reason),
         (verdict, step, reason),

@@ -160,7 +160,7 @@ fn count_values(value: &Value) -> usize {
     }
 }
 
-/// A record's standing according to the access history.
+/// The result of judging a record against the access history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The record counts.
@@ -205,31 +205,43 @@ impl fmt::Display for Step {
 
 /// A verdict with its cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Judgement {
+pub struct VerdictDetails {
     /// The verdict.
     pub verdict: Verdict,
     /// The step that produced the verdict.
     pub step: Step,
+    /// The protocol's reason code (02 §9.4 B), unless the record stands.
+    pub reason: Option<&'static str>,
     /// The revoke, fork proof or reduction that withdrew the record.
     pub withdrawn_by: Option<ContentId>,
     /// For [`Verdict::NotYet`], the ids that must be placed first.
     pub missing: Vec<ContentId>,
 }
 
-impl Judgement {
-    fn new(verdict: Verdict, step: Step) -> Judgement {
-        Judgement {
+impl VerdictDetails {
+    fn new(verdict: Verdict, step: Step) -> VerdictDetails {
+        let reason = match step {
+            Step::Standing(5) | Step::Judge(1) => Some("seen-missing"),
+            Step::Standing(7) | Step::Judge(3) => Some("not-allowed"),
+            Step::Standing(8) => Some("stub"),
+            Step::Judge(2) => Some("key-revoked"),
+            Step::Judge(4) => Some("author-reduced"),
+            Step::Judge(5) => Some("change-struck"),
+            Step::Standing(_) | Step::Judge(_) => None,
+        };
+        VerdictDetails {
             verdict,
             step,
+            reason,
             withdrawn_by: None,
             missing: Vec::new(),
         }
     }
 
-    fn not_yet(step: Step, missing: Vec<ContentId>) -> Judgement {
-        Judgement {
+    fn not_yet(step: Step, missing: Vec<ContentId>) -> VerdictDetails {
+        VerdictDetails {
             missing,
-            ..Judgement::new(Verdict::NotYet, step)
+            ..VerdictDetails::new(Verdict::NotYet, step)
         }
     }
 }
@@ -237,36 +249,40 @@ impl Judgement {
 impl History {
     /// Runs `judge` (03 §5.1). `within` is the `seen` of a version that cites the record. Peers
     /// pass `None` when judging a version's standing.
-    pub fn judge(&mut self, record: &Record<'_>, within: Option<&[ContentId]>) -> Judgement {
+    pub fn judge(&mut self, record: &Record<'_>, within: Option<&[ContentId]>) -> VerdictDetails {
         self.settle();
         match resolve_heads(&self.arena, record.seen) {
             Ok(heads) => self.judge_resolved(record, heads, within, None),
             Err(mut missing) => {
                 let within = within.map(|within| resolve_heads(&self.arena, within));
                 missing.extend(within.and_then(Result::err).unwrap_or_default());
-                Judgement::not_yet(Step::Judge(1), missing)
+                VerdictDetails::not_yet(Step::Judge(1), missing)
             }
         }
     }
 
     /// Runs the history's part of the standing check for a record outside the access collections
     /// (03 §5.2 steps 5, 7, 8 and 10).
-    pub fn standing(&mut self, record: &Record<'_>, within: Option<&[ContentId]>) -> Judgement {
+    pub fn standing(
+        &mut self,
+        record: &Record<'_>,
+        within: Option<&[ContentId]>,
+    ) -> VerdictDetails {
         self.settle();
         let heads = match resolve_heads(&self.arena, record.seen) {
             Ok(heads) => heads,
-            Err(missing) => return Judgement::not_yet(Step::Standing(5), missing),
+            Err(missing) => return VerdictDetails::not_yet(Step::Standing(5), missing),
         };
         let root = self.arena.names.get_did(record.root);
         let seen = self.seen_view(&heads);
         let view = seen.seen_as(&self.arena, &self.validity);
         // Only members hold permissions, so this also checks membership.
         if !record.is_allowed(root, view, true, &mut self.work) {
-            return Judgement::new(Verdict::Refused, Step::Standing(7));
+            return VerdictDetails::new(Verdict::Refused, Step::Standing(7));
         }
         let is_stub = record.invocation.body == Body::Stub;
         if is_stub && !record.is_allowed(root, view, false, &mut self.work) {
-            return Judgement::new(Verdict::NotYet, Step::Standing(8));
+            return VerdictDetails::new(Verdict::NotYet, Step::Standing(8));
         }
         self.judge_resolved(record, heads, within, Some(seen))
     }
@@ -279,13 +295,13 @@ impl History {
         heads: Vec<EventIndex>,
         within: Option<&[ContentId]>,
         checked_view: Option<Arc<SeenView>>,
-    ) -> Judgement {
+    ) -> VerdictDetails {
         let within = match within
             .map(|within| resolve_heads(&self.arena, within))
             .transpose()
         {
             Ok(within) => within.map(|within| (closure(&self.arena, &within), within)),
-            Err(missing) => return Judgement::not_yet(Step::Judge(1), missing),
+            Err(missing) => return VerdictDetails::not_yet(Step::Judge(1), missing),
         };
         let citer_view = within.as_ref().map(|(ancestors, _)| ancestors);
         let root = self.arena.names.get_did(record.root);
@@ -298,7 +314,7 @@ impl History {
                 let seen = self.seen_view(&heads);
                 let view = seen.seen_as(&self.arena, &self.validity);
                 if !record.is_allowed(root, view, true, &mut self.work) {
-                    return Judgement::new(Verdict::Refused, Step::Judge(3));
+                    return VerdictDetails::new(Verdict::Refused, Step::Judge(3));
                 }
                 seen
             }
@@ -319,7 +335,7 @@ impl History {
         if !is_allowed {
             return self.withdrawn(5, None);
         }
-        Judgement::new(Verdict::Stands, Step::Judge(6))
+        VerdictDetails::new(Verdict::Stands, Step::Judge(6))
     }
 
     /// Step 2: finds an applied revoke of the record's key by the same root that does not cover the
@@ -386,11 +402,15 @@ impl History {
         cutoff.covers(&author, &collection, record.log_position)
     }
 
-    fn withdrawn(&self, step: u8, by: Option<EventIndex>) -> Judgement {
-        Judgement {
-            withdrawn_by: by.map(|by| *self.arena.id(by)),
-            ..Judgement::new(Verdict::Withdrawn, Step::Judge(step))
+    fn withdrawn(&self, step: u8, by: Option<EventIndex>) -> VerdictDetails {
+        let mut details = VerdictDetails::new(Verdict::Withdrawn, Step::Judge(step));
+        if let Some(by) = by {
+            details.withdrawn_by = Some(*self.arena.id(by));
+            if matches!(self.arena.event(by).change, Change::Fork { .. }) {
+                details.reason = Some("line-forked");
+            }
         }
+        details
     }
 }
 

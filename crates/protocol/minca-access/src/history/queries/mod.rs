@@ -7,3 +7,4 @@ pub(super) mod judge;
 pub(super) mod key_due;
 pub(super) mod state;
 pub(super) mod status;
+pub(super) mod version;

@@ -11,14 +11,14 @@ use super::{AccessVersion, Explainer};
 use crate::commands::explain::report::explanation::{
     ChangeFacts, Explanation, RequirementFacts, StrikeFacts,
 };
-use crate::commands::explain::report::ruling::{
-    Ruling, SpecStep, Verdict, describe_refusal, refusal_ruling, validation_step,
+use crate::commands::explain::report::verdict::{
+    SpecStep, Verdict, VerdictDetails, describe_refusal, refusal_verdict, validation_step,
 };
 
 impl Explainer {
     /// Explains a loaded version of an access collection.
     pub(super) fn explain_access(&mut self, id: &ContentId) -> Explanation {
-        let ruling = self.access_ruling(id);
+        let details = self.access_verdict(id);
         let (version, event) = match self.access.get(id) {
             Some(AccessVersion::Event(entry)) => (Some(entry.0.clone()), Some(entry.1.clone())),
             Some(AccessVersion::NoEvent(checked, _) | AccessVersion::Chain(checked, _)) => {
@@ -35,7 +35,7 @@ impl Explainer {
         Explanation {
             id: *id,
             version,
-            ruling,
+            details,
             change,
             record: None,
         }
@@ -53,25 +53,25 @@ impl Explainer {
         Explanation {
             id,
             version,
-            ruling: refusal_ruling(refusal),
+            details: refusal_verdict(refusal),
             change: None,
             record: None,
         }
     }
 
-    /// The ruling on a version of an access collection.
-    pub(super) fn access_ruling(&mut self, id: &ContentId) -> Ruling {
+    /// The verdict on a version of an access collection.
+    pub(super) fn access_verdict(&mut self, id: &ContentId) -> VerdictDetails {
         match self.access.get(id) {
-            Some(AccessVersion::Event(_)) => status_ruling(self.history.status(id)),
-            Some(AccessVersion::NoEvent(_, error)) => Ruling {
+            Some(AccessVersion::Event(_)) => status_verdict(self.history.status(id)),
+            Some(AccessVersion::NoEvent(_, error)) => VerdictDetails {
                 verdict: Verdict::NoEvent,
                 step: SpecStep::part_03("3.3"),
                 reason: Some(error.reason()),
                 rule: error.to_string(),
             },
-            Some(AccessVersion::Chain(_, chain)) => chain_ruling(chain),
-            Some(AccessVersion::Refused(_, refusal)) => refusal_ruling(refusal),
-            None => status_ruling(None),
+            Some(AccessVersion::Chain(_, chain)) => chain_verdict(chain),
+            Some(AccessVersion::Refused(_, refusal)) => refusal_verdict(refusal),
+            None => status_verdict(None),
         }
     }
 
@@ -143,16 +143,16 @@ fn requirement_facts(event: &Event, requirement: Requirement) -> RequirementFact
     }
 }
 
-/// The ruling for an event's status. An event that is not in the history counts as waiting.
-fn status_ruling(status: Option<Status>) -> Ruling {
-    let ruling = |verdict, step, reason, rule: String| Ruling {
+/// The verdict for an event's status. An event that is not in the history counts as waiting.
+fn status_verdict(status: Option<Status>) -> VerdictDetails {
+    let details = |verdict, step, reason, rule: String| VerdictDetails {
         verdict,
         step: SpecStep::part_03(step),
         reason,
         rule,
     };
     match status {
-        Some(Status::Applied) => ruling(
+        Some(Status::Applied) => details(
             Verdict::Applied,
             "4.3.4",
             None,
@@ -160,13 +160,13 @@ fn status_ruling(status: Option<Status>) -> Ruling {
              stands, and is still allowed when struck changes are ignored"
                 .to_owned(),
         ),
-        Some(Status::Refused(refusal)) => ruling(
+        Some(Status::Refused(refusal)) => details(
             Verdict::Refused,
             "4.5",
             Some(refusal.as_str()),
             describe_refusal(refusal),
         ),
-        Some(Status::Struck { by, .. }) if !by.is_empty() => ruling(
+        Some(Status::Struck { by, .. }) if !by.is_empty() => details(
             Verdict::Struck,
             "4.3.3",
             Some("struck"),
@@ -176,7 +176,7 @@ fn status_ruling(status: Option<Status>) -> Ruling {
         ),
         Some(Status::Struck { refusal, .. }) => {
             let cause = refusal.map_or_else(String::new, |refusal| format!(": {refusal}"));
-            ruling(
+            details(
                 Verdict::Struck,
                 "4.3.4",
                 refusal.map(|refusal| refusal.as_str()),
@@ -186,7 +186,7 @@ fn status_ruling(status: Option<Status>) -> Ruling {
                 ),
             )
         }
-        Some(Status::Waiting) | None => ruling(
+        Some(Status::Waiting) | None => details(
             Verdict::Waiting,
             "4.2",
             Some("seen-missing"),
@@ -195,8 +195,8 @@ fn status_ruling(status: Option<Status>) -> Ruling {
     }
 }
 
-/// The ruling on a version that did not pass step 7 of 02 §9, the chain check.
-pub(super) fn chain_ruling(chain: &Result<ChainStatus, ChainError>) -> Ruling {
+/// The verdict on a version that did not pass step 7 of 02 §9, the chain check.
+pub(super) fn chain_verdict(chain: &Result<ChainStatus, ChainError>) -> VerdictDetails {
     let (verdict, reason, rule) = match chain {
         Ok(missing) => (
             Verdict::NotYet,
@@ -209,7 +209,7 @@ pub(super) fn chain_ruling(chain: &Result<ChainStatus, ChainError>) -> Ruling {
             refusal.to_string(),
         ),
     };
-    Ruling {
+    VerdictDetails {
         verdict,
         step: validation_step("9.7"),
         reason,

@@ -145,7 +145,7 @@ impl Explainer {
         if *id == self.constitution.id() {
             "constitution"
         } else if self.has_access_version(id) {
-            self.access_ruling(id).verdict.as_str()
+            self.access_verdict(id).verdict.as_str()
         } else {
             "missing"
         }

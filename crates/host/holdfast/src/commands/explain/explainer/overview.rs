@@ -8,8 +8,8 @@ use minca_record::json::Text;
 
 use super::Explainer;
 use crate::commands::explain::report::overview::{Member, Overview, UnappliedChange};
-use crate::commands::explain::report::ruling::Verdict;
 use crate::commands::explain::report::stall::StallReport;
+use crate::commands::explain::report::verdict::Verdict;
 
 impl Explainer {
     /// Summarizes the access history.
@@ -18,12 +18,12 @@ impl Explainer {
         let mut counts = BTreeMap::new();
         let mut not_applied = Vec::new();
         for id in ids {
-            let ruling = self.access_ruling(&id);
-            *counts.entry(ruling.verdict).or_default() += 1;
-            if ruling.verdict == Verdict::Applied {
+            let details = self.access_verdict(&id);
+            *counts.entry(details.verdict).or_default() += 1;
+            if details.verdict == Verdict::Applied {
                 continue;
             }
-            let waits_for = match (ruling.verdict, self.event(&id).cloned()) {
+            let waits_for = match (details.verdict, self.event(&id).cloned()) {
                 (Verdict::Waiting, Some(event)) => self.missing_dependencies(&event),
                 _ => Vec::new(),
             };
@@ -33,7 +33,7 @@ impl Explainer {
             };
             not_applied.push(UnappliedChange {
                 change: self.change_ref(&id),
-                ruling,
+                details,
                 struck_by,
                 waits_for: self.change_refs(&waits_for),
             });

@@ -1,8 +1,6 @@
 //! Explains versions outside the access collections.
 
-use minca_access::history::{
-    Body, Judgement, Record, RecordInvocation, Step, Verdict as HistoryVerdict,
-};
+use minca_access::history::{self, Body};
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use minca_record::requirement::{RECORD_DELETE, RECORD_WRITE};
@@ -11,10 +9,10 @@ use minca_record::version::{
     ChainEntry, ChainStatus, VerifiedVersion, Version, check, check_chain_links,
 };
 
-use super::change::chain_ruling;
+use super::change::chain_verdict;
 use super::{Explainer, claimed_id};
 use crate::commands::explain::report::explanation::{BodyFacts, Explanation, RecordFacts};
-use crate::commands::explain::report::ruling::{Ruling, SpecStep, Verdict, describe_step};
+use crate::commands::explain::report::verdict::{SpecStep, Verdict, VerdictDetails, describe_step};
 
 impl Explainer {
     /// Explains a version that passes steps 1 to 6 of 02 §9. `predecessors` holds copies of the
@@ -52,20 +50,20 @@ impl Explainer {
             definition: None,
             unchecked: Vec::new(),
         };
-        let ruling = match chain {
+        let details = match chain {
             Ok(ChainStatus::Complete) => self.judge(&checked, genesis.as_ref(), &mut facts),
             other => {
                 if let Ok(ChainStatus::MissingPrev(id) | ChainStatus::MissingGenesis(id)) = &other {
                     facts.missing = vec![self.change_ref(id)];
                 }
-                chain_ruling(&other)
+                chain_verdict(&other)
             }
         };
         let version = self.version_facts(version, Some(&checked));
         Explanation {
             id: checked.version.id(),
             version: Some(version),
-            ruling,
+            details,
             change: None,
             record: Some(facts),
         }
@@ -86,21 +84,11 @@ impl Explainer {
         checked: &VerifiedVersion,
         first: Option<&VerifiedVersion>,
         facts: &mut RecordFacts,
-    ) -> Ruling {
+    ) -> VerdictDetails {
         let version = &checked.version;
         let by_creator = facts.by_creator.unwrap_or(false);
-        let body = Body::without_keys(version, self.constitution.is_private());
-        let invocation =
-            RecordInvocation::new(version.collection(), version.deleted(), by_creator, body);
-        let record = Record {
-            root: &checked.root,
-            author: &checked.author,
-            seen: version.seen(),
-            collection: version.collection(),
-            log_position: version.log().n,
-            invocation: &invocation,
-        };
-        let judgement = self.history.standing(&record, None);
+        let is_private = self.constitution.is_private();
+        let judged = self.history.judge_version(checked, by_creator, is_private);
         if let Ok((as_seen, among_valid)) =
             self.history.member_status_at(&checked.root, version.seen())
         {
@@ -109,38 +97,27 @@ impl Explainer {
             let struck = self.history.struck_in_view(version.seen());
             facts.seen_but_struck = self.change_refs(&struck);
         }
-        facts.missing = self.change_refs(&judgement.missing);
-        facts.withdrawn_by = judgement.withdrawn_by.map(|by| self.change_ref(&by));
+        facts.missing = self.change_refs(&judged.missing);
+        facts.withdrawn_by = judged.withdrawn_by.map(|by| self.change_ref(&by));
         let first = first.map_or_else(FirstVersion::default, |first| (&first.version).into());
-        let violation = match judgement.missing.is_empty() {
-            true => self.check_definition(checked, first, judgement.verdict, facts),
+        let violation = match judged.missing.is_empty() {
+            true => self.check_definition(checked, first, judged.verdict, facts),
             false => None,
         };
-        violation.unwrap_or_else(|| self.judgement_ruling(&judgement))
+        violation.unwrap_or_else(|| Self::from_history(&judged))
     }
 
-    fn judgement_ruling(&self, judgement: &Judgement) -> Ruling {
-        let by = judgement.withdrawn_by.and_then(|by| self.event(&by));
-        let reason = match (judgement.step, by.map(|event| event.kind.name())) {
-            (Step::Standing(5) | Step::Judge(1), _) => Some("seen-missing"),
-            (Step::Standing(7) | Step::Judge(3), _) => Some("not-allowed"),
-            (Step::Standing(8), _) => Some("stub"),
-            (Step::Judge(2), Some("fork")) => Some("line-forked"),
-            (Step::Judge(2), _) => Some("key-revoked"),
-            (Step::Judge(4), _) => Some("access-removed"),
-            (Step::Judge(5), _) => Some("rests-on-struck"),
-            _ => None,
-        };
-        Ruling {
-            verdict: match judgement.verdict {
-                HistoryVerdict::Stands => Verdict::Stands,
-                HistoryVerdict::Withdrawn => Verdict::Withdrawn,
-                HistoryVerdict::Refused => Verdict::Refused,
-                HistoryVerdict::NotYet => Verdict::NotYet,
+    fn from_history(judged: &history::VerdictDetails) -> VerdictDetails {
+        VerdictDetails {
+            verdict: match judged.verdict {
+                history::Verdict::Stands => Verdict::Stands,
+                history::Verdict::Withdrawn => Verdict::Withdrawn,
+                history::Verdict::Refused => Verdict::Refused,
+                history::Verdict::NotYet => Verdict::NotYet,
             },
-            step: SpecStep::part_03(&judgement.step.to_string()),
-            reason,
-            rule: describe_step(judgement.step).to_owned(),
+            step: SpecStep::part_03(&judged.step.to_string()),
+            reason: judged.reason,
+            rule: describe_step(judged.step).to_owned(),
         }
     }
 

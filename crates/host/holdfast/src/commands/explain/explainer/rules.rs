@@ -4,14 +4,12 @@
 use minca_access::history;
 use minca_record::content_id::ContentId;
 use minca_record::definition::{Definition, DefinitionStatus};
-use minca_record::rules::{
-    BodyAccess, FirstVersion, RuleError, check_final, check_rules, has_rules,
-};
+use minca_record::rules::{BodyAccess, FirstVersion, RuleError, has_rules};
 use minca_record::version::{VerifiedVersion, Version};
 
 use super::{AccessVersion, Explainer};
 use crate::commands::explain::report::explanation::{DefinitionFacts, RecordFacts};
-use crate::commands::explain::report::ruling::{Ruling, SpecStep, Verdict};
+use crate::commands::explain::report::verdict::{SpecStep, Verdict, VerdictDetails};
 
 const FINAL: &str = "final";
 const TAGS: &str = "tags";
@@ -27,7 +25,7 @@ impl Explainer {
         first: FirstVersion<'_>,
         verdict: history::Verdict,
         facts: &mut RecordFacts,
-    ) -> Option<Ruling> {
+    ) -> Option<VerdictDetails> {
         let version = &checked.version;
         let ids = self
             .history
@@ -47,24 +45,11 @@ impl Explainer {
         if let Some(definition) = definition {
             facts.unchecked = unchecked_rules(definition, &self.body_access, version, first);
         }
-        let check = || {
-            status.check(version)?;
-            if matches!(
-                verdict,
-                history::Verdict::Refused | history::Verdict::NotYet
-            ) {
-                return Ok(());
-            }
-            check_final(definition, version)?;
-            check_rules(
-                &self.body_access,
-                definition,
-                version,
-                &checked.root.to_string(),
-                first,
-            )
+        let checked =
+            history::check_definition(checked, verdict, &status, &self.body_access, Some(first));
+        let Err(history::DefinitionError::Rule(violation)) = checked else {
+            return None;
         };
-        let violation = check().err()?;
         let step = match violation {
             RuleError::OnePerKey => SpecStep::part_02("4.1"),
             RuleError::Contested => SpecStep::part_02("6.3"),
@@ -73,7 +58,7 @@ impl Explainer {
                 SpecStep::part_03("5.2.11")
             }
         };
-        Some(Ruling {
+        Some(VerdictDetails {
             verdict: Verdict::Refused,
             step,
             reason: Some(violation.reason()),

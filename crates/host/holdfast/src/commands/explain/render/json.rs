@@ -24,10 +24,10 @@ impl Explanation {
                 "version",
                 self.version.as_ref().map_or(Value::Null, version),
             ),
-            ("verdict", self.ruling.verdict.as_str().into()),
-            ("step", self.ruling.step.to_string().into()),
-            ("reason", or_null(self.ruling.reason)),
-            ("rule", (&*self.ruling.rule).into()),
+            ("verdict", self.details.verdict.as_str().into()),
+            ("step", self.details.step.to_string().into()),
+            ("reason", or_null(self.details.reason)),
+            ("rule", (&*self.details.rule).into()),
             ("change", self.change.as_ref().map_or(Value::Null, change)),
             ("record", self.record.as_ref().map_or(Value::Null, record)),
         ])
@@ -252,10 +252,10 @@ fn member(member: &Member) -> Value {
 fn unapplied_change(unapplied: &UnappliedChange) -> Value {
     object([
         ("change", change_ref(&unapplied.change)),
-        ("verdict", unapplied.ruling.verdict.as_str().into()),
-        ("step", unapplied.ruling.step.to_string().into()),
-        ("reason", or_null(unapplied.ruling.reason)),
-        ("rule", (&*unapplied.ruling.rule).into()),
+        ("verdict", unapplied.details.verdict.as_str().into()),
+        ("step", unapplied.details.step.to_string().into()),
+        ("reason", or_null(unapplied.details.reason)),
+        ("rule", (&*unapplied.details.rule).into()),
         ("struckBy", list(&unapplied.struck_by, id)),
         ("waitsFor", list(&unapplied.waits_for, change_ref)),
     ])

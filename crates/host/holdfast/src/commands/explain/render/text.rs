@@ -12,7 +12,7 @@ use crate::commands::explain::report::explanation::{
 };
 use crate::commands::explain::report::files::FileFacts;
 use crate::commands::explain::report::overview::{Overview, UnappliedChange};
-use crate::commands::explain::report::ruling::Ruling;
+use crate::commands::explain::report::verdict::VerdictDetails;
 use crate::commands::explain::sanitize::{sanitize, sanitize_text};
 
 impl Explanation {
@@ -24,7 +24,7 @@ impl Explanation {
             version_lines(version, &mut out);
         }
         out.line(0, "");
-        out.ruling(0, 1, &self.ruling);
+        out.details(0, 1, &self.details);
         if let Some(change) = &self.change {
             change_lines(change, &mut out);
         }
@@ -132,13 +132,13 @@ impl Lines {
     }
 
     /// Adds the verdict and its rule. The reason code is omitted if it only repeats the verdict.
-    fn ruling(&mut self, depth: usize, rule_depth: usize, ruling: &Ruling) {
-        let (name, step) = (ruling.verdict.as_str(), &ruling.step);
-        match ruling.reason.filter(|reason| *reason != name) {
+    fn details(&mut self, depth: usize, rule_depth: usize, details: &VerdictDetails) {
+        let (name, step) = (details.verdict.as_str(), &details.step);
+        match details.reason.filter(|reason| *reason != name) {
             Some(reason) => self.line(depth, &format!("{name} ({reason}), by {step}")),
             None => self.line(depth, &format!("{name}, by {step}")),
         }
-        self.line(rule_depth, &ruling.rule);
+        self.line(rule_depth, &details.rule);
     }
 
     /// Adds the author's roles, in its own view and with struck changes ignored.
@@ -353,7 +353,7 @@ fn definition_lines(definition: &DefinitionFacts, out: &mut Lines) {
 
 fn unapplied_lines(unapplied: &UnappliedChange, out: &mut Lines) {
     out.line(1, &format_change_ref(&unapplied.change));
-    out.ruling(2, 2, &unapplied.ruling);
+    out.details(2, 2, &unapplied.details);
     if !unapplied.struck_by.is_empty() {
         out.line(
             2,

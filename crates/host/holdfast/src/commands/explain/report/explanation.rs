@@ -4,7 +4,7 @@ use minca_access::history::MemberStatus;
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Text};
 
-use super::ruling::Ruling;
+use super::verdict::VerdictDetails;
 
 /// A reference to an access change from the explanation of another version.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub struct ChangeRef {
     pub kind: Option<&'static str>,
     /// The account that made the change.
     pub account: Option<String>,
-    /// The name of a [`Verdict`](super::ruling::Verdict), `constitution` or `missing`.
+    /// The name of a [`Verdict`](super::verdict::Verdict), `constitution` or `missing`.
     pub status: &'static str,
 }
 
@@ -176,7 +176,7 @@ pub struct Explanation {
     /// The envelope fields, or `None` if the version is malformed.
     pub version: Option<VersionFacts>,
     /// The verdict and its grounds.
-    pub ruling: Ruling,
+    pub details: VerdictDetails,
     /// Set for a version that yields an access event.
     pub change: Option<ChangeFacts>,
     /// Set for a version outside the access collections that passed verification.

@@ -3,5 +3,5 @@
 pub(super) mod explanation;
 pub(super) mod files;
 pub(super) mod overview;
-pub(super) mod ruling;
 pub(super) mod stall;
+pub(super) mod verdict;

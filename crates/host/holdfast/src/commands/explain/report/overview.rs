@@ -8,8 +8,8 @@ use minca_record::json::Text;
 
 use super::explanation::ChangeRef;
 use super::files::FileFacts;
-use super::ruling::{Ruling, Verdict};
 use super::stall::StallReport;
+use super::verdict::{Verdict, VerdictDetails};
 
 /// A current member of the space.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub struct UnappliedChange {
     /// The change.
     pub change: ChangeRef,
     /// The verdict and its grounds.
-    pub ruling: Ruling,
+    pub details: VerdictDetails,
     /// The reductions that strike the change.
     pub struck_by: Vec<ContentId>,
     /// Dependencies that are missing or still waiting.

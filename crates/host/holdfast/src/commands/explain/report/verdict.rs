@@ -75,7 +75,7 @@ impl fmt::Display for SpecStep {
 
 /// A verdict and its grounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ruling {
+pub struct VerdictDetails {
     /// The verdict.
     pub verdict: Verdict,
     /// The protocol step that produced the verdict.
@@ -86,8 +86,8 @@ pub struct Ruling {
     pub rule: String,
 }
 
-/// The ruling on a version that fails one of steps 1 to 6 of 02 §9.
-pub(crate) fn refusal_ruling(refusal: &VersionError) -> Ruling {
+/// The verdict on a version that fails one of steps 1 to 6 of 02 §9.
+pub(crate) fn refusal_verdict(refusal: &VersionError) -> VerdictDetails {
     let step = match refusal {
         VersionError::Shape(_) => "9.1",
         VersionError::WrongSpace => "9.2",
@@ -102,7 +102,7 @@ pub(crate) fn refusal_ruling(refusal: &VersionError) -> Ruling {
         | VersionError::NotForAccount => "9.5",
         VersionError::KeyOwner => "9.6",
     };
-    Ruling {
+    VerdictDetails {
         verdict: Verdict::Refused,
         step: validation_step(step),
         reason: Some(refusal.reason()),
