@@ -102,7 +102,7 @@ pub struct Timeouts {
     pub hello: Duration,
     /// Time that a handshake may wait in its address's queue, and then for the space's owner,
     /// before it is closed with `1013`. Must exceed the lease TTL, to outlast a failover.
-    pub hold: Duration,
+    pub handshake_wait: Duration,
     /// Time allowed for work in flight before a socket is closed with `1001`. Applies to the
     /// previous owner's output after a shard moves, and to accepted handshakes at shutdown.
     pub grace: Duration,
@@ -154,7 +154,7 @@ impl Default for Timeouts {
             headers: Duration::from_secs(10),
             http: Duration::from_secs(120),
             hello: Duration::from_secs(10),
-            hold: Duration::from_secs(60),
+            handshake_wait: Duration::from_secs(60),
             grace: Duration::from_secs(2),
             ping: Duration::from_secs(20),
             receive: Duration::from_secs(120),

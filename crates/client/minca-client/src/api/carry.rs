@@ -9,7 +9,7 @@ use minca_hosting::pass::pass_key;
 use minca_record::content_id::ContentId;
 use minca_record::time::parse_date_time;
 
-use super::sync::Hosting;
+use super::sync::PassAge;
 use super::{Member, MemberError, Notice, Result};
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::hosts::passes::{close_carry_space, update_passes};
@@ -22,16 +22,16 @@ const CLOSE_RETRY_PERIOD_MS: u64 = 30 * 24 * 3600 * 1000;
 
 impl Member {
     /// Updates each of the account's hosts. A host's failure is a notice.
-    pub(super) async fn sync_account(&mut self) -> Result<Hosting> {
-        let mut hosting = Hosting::Established;
+    pub(super) async fn sync_account(&mut self) -> Result<PassAge> {
+        let mut pass_age = PassAge::Established;
         // Reload the list each time: syncing the registry may reveal a host added by another device.
         let mut updated = BTreeSet::new();
         while let Some(host) = (self.active_hosts()?.into_iter())
             .find(|host| !updated.contains(&host.subscription_key().did()))
         {
-            match Box::pin(self.update_host(&host, Hosting::Established)).await {
-                Ok(Hosting::Starting) => hosting = Hosting::Starting,
-                Ok(Hosting::Established) => {}
+            match Box::pin(self.update_host(&host, PassAge::Established)).await {
+                Ok(PassAge::New) => pass_age = PassAge::New,
+                Ok(PassAge::Established) => {}
                 Err(error) => self.notices.push(Notice::Failed(error)),
             }
             // Keyed by subscription. If two devices subscribed concurrently, the device whose
@@ -39,16 +39,16 @@ impl Member {
             updated.insert(host.subscription_key().did());
         }
         Box::pin(self.close_unused_carry_spaces()).await?;
-        Ok(hosting)
+        Ok(pass_age)
     }
 
     /// Syncs the registry with one host and updates its carry space. Returns
-    /// [`Hosting::Starting`] if the host may still be applying passes.
+    /// [`PassAge::New`] if the host may still be applying passes.
     pub(super) async fn update_host(
         &mut self,
         host: &RegisteredHost,
-        mut hosting: Hosting,
-    ) -> Result<Hosting> {
+        mut pass_age: PassAge,
+    ) -> Result<PassAge> {
         let node = self.endpoint(host)?;
         let is_fetched = self.fetch_registry(&node).await?;
         let fetched_len = self.open_registry()?.store().len();
@@ -58,7 +58,7 @@ impl Member {
         let mut entry = self.carry_entry(host, &node)?;
         let mut carry = self.open(&entry)?;
         let ended = || MemberError::SubscriptionEnded(host.url.clone());
-        let connection = match self.pull(&mut entry, &node, &mut carry, hosting).await {
+        let connection = match self.pull(&mut entry, &node, &mut carry, pass_age).await {
             Err(error) if error.is_admission_denied() => return Err(ended()),
             connection => connection?,
         };
@@ -72,7 +72,7 @@ impl Member {
         spaces.push(registry.space().clone());
         let mut written = update_passes(&mut carry, &spaces, now)?;
         if !written.is_empty() {
-            hosting = Hosting::Starting;
+            pass_age = PassAge::New;
         }
         for (space, _) in &memberships::departures(&registry) {
             // Keep the pass while this device may still have to deliver the account's removal.
@@ -88,16 +88,16 @@ impl Member {
         let needs_upload = !is_fetched || registry.store().len() != fetched_len;
         drop(registry);
         if needs_upload {
-            self.exchange(&mut self.registry_entry()?, &node, hosting)
+            self.exchange(&mut self.registry_entry()?, &node, pass_age)
                 .await?;
         }
-        Ok(hosting)
+        Ok(pass_age)
     }
 
     /// Syncs the registry with a node. Returns `false` if the node does not host it.
     pub(super) async fn fetch_registry(&mut self, node: &str) -> Result<bool> {
         let mut entry = self.registry_entry()?;
-        match self.exchange(&mut entry, node, Hosting::Established).await {
+        match self.exchange(&mut entry, node, PassAge::Established).await {
             Err(error) if error.is_admission_denied() => Ok(false),
             synced => synced.map(|()| true),
         }
@@ -211,7 +211,7 @@ impl Member {
         let mut can_forget = closed.is_some_and(|closed| retry_period_expired(closed, now));
         drop(replica);
         for node in carry.nodes.clone() {
-            let notified = self.exchange(carry, &node, Hosting::Established).await;
+            let notified = self.exchange(carry, &node, PassAge::Established).await;
             // A host that denies admission has already dropped the carry space.
             can_forget |= notified
                 .err()

@@ -5,7 +5,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::Text;
 
 use super::registry::record_membership;
-use super::sync::{Hosting, close_after_error};
+use super::sync::{PassAge, close_after_error};
 use super::{Member, MemberError, Notice, Result, nodes_to_dial};
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::hosts::{links, memberships};
@@ -85,7 +85,7 @@ impl Member {
         // seen, and the list of members may be outdated.
         let (mut reached, mut failure) = (Vec::new(), MemberError::NoHost);
         for node in nodes_to_dial(entry, replica) {
-            match self.pull(entry, &node, replica, Hosting::Established).await {
+            match self.pull(entry, &node, replica, PassAge::Established).await {
                 Ok(connection) => {
                     // The other members lose access to files that only this device has.
                     self.push(connection, replica, &[])

@@ -11,7 +11,7 @@ use minca_record::content_id::ContentId;
 use minca_record::url::NodeUrl;
 use zeroize::Zeroizing;
 
-use super::sync::Hosting;
+use super::sync::PassAge;
 use super::{Member, MemberError, Notice, Result, Subscriber, SyncOutcome, parse_node_url};
 use crate::client::{Connection, Options};
 use crate::folder::entry::pinned_url;
@@ -114,9 +114,9 @@ impl Member {
         self.fetch_registry(&info.node()).await?;
         let host = Box::pin(self.attach(info)).await?;
         self.prefer_address(&info.node())?;
-        Box::pin(self.update_host(&host, Hosting::Starting)).await?;
+        Box::pin(self.update_host(&host, PassAge::New)).await?;
         Box::pin(self.close_unused_carry_spaces()).await?;
-        self.sync_spaces(self.user_spaces()?, &[], Hosting::Starting)
+        self.sync_spaces(self.user_spaces()?, &[], PassAge::New)
             .await
     }
 

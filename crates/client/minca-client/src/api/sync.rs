@@ -29,11 +29,11 @@ const HOSTING_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Whether a host is expected to know a space already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Hosting {
+pub(super) enum PassAge {
     /// A denied admission is final.
     Established,
     /// The space's pass is new, so a denied admission is retried for a while.
-    Starting,
+    New,
 }
 
 /// The result of syncing one space with one host.
@@ -81,10 +81,10 @@ impl Member {
             parse_node_url(node)?;
         }
         self.folder.space(space)?;
-        let hosting = self.sync_account().await?;
+        let pass_age = self.sync_account().await?;
         // The registry may have shown that the account left the space.
         let entries = Vec::from_iter(self.entry(space)?);
-        self.sync_spaces(entries, new_nodes, hosting).await
+        self.sync_spaces(entries, new_nodes, pass_age).await
     }
 
     /// Like [`sync`](Member::sync), for every space of the account, including those that its other
@@ -93,15 +93,15 @@ impl Member {
     /// # Errors
     /// [`MemberError`] for a local failure. Each space's results are in its outcomes.
     pub async fn sync_all(&mut self) -> Result<Vec<SyncOutcome>> {
-        let hosting = self.sync_account().await?;
-        self.sync_spaces(self.user_spaces()?, &[], hosting).await
+        let pass_age = self.sync_account().await?;
+        self.sync_spaces(self.user_spaces()?, &[], pass_age).await
     }
 
     pub(super) async fn sync_spaces(
         &mut self,
         entries: Vec<SpaceEntry>,
         new_nodes: &[String],
-        hosting: Hosting,
+        pass_age: PassAge,
     ) -> Result<Vec<SyncOutcome>> {
         let registry_size = |member: &mut Member| -> Result<_> {
             Ok(member.registry()?.map(|registry| registry.store().len()))
@@ -109,7 +109,7 @@ impl Member {
         let registry_before = registry_size(self)?;
         let mut outcomes = Vec::new();
         for mut entry in entries {
-            let synced = self.sync_space(&mut entry, new_nodes, hosting, &mut outcomes);
+            let synced = self.sync_space(&mut entry, new_nodes, pass_age, &mut outcomes);
             if let Err(error) = Box::pin(synced).await {
                 outcomes.push(SyncOutcome {
                     space: entry.space.id(),
@@ -129,7 +129,7 @@ impl Member {
         &mut self,
         entry: &mut SpaceEntry,
         new_nodes: &[String],
-        hosting: Hosting,
+        pass_age: PassAge,
         outcomes: &mut Vec<SyncOutcome>,
     ) -> Result<()> {
         let mut replica = self.open(entry)?;
@@ -148,10 +148,10 @@ impl Member {
         // A key change must not reach a host ahead of the closing of its links.
         self.end_links(entry, &mut replica)?;
         for node in nodes {
-            let mut result = self.sync_with(entry, &node, &mut replica, hosting).await;
+            let mut result = self.sync_with(entry, &node, &mut replica, pass_age).await;
             if replica.needs_key_rotation() {
                 self.replace_reused_key(&mut replica)?;
-                result = self.sync_with(entry, &node, &mut replica, hosting).await;
+                result = self.sync_with(entry, &node, &mut replica, pass_age).await;
             }
             if let Ok(stats) = &result
                 && new_nodes.contains(&node)
@@ -181,10 +181,10 @@ impl Member {
         entry: &mut SpaceEntry,
         node: &str,
         replica: &mut Replica,
-        hosting: Hosting,
+        pass_age: PassAge,
     ) -> Result<SyncStats> {
         let before = replica.store().len();
-        let connection = self.pull(entry, node, replica, hosting).await?;
+        let connection = self.pull(entry, node, replica, pass_age).await?;
         let (node, received) = (connection.node(), replica.store().len() - before);
         let written = self.maintain(entry, replica)?;
         self.push(connection, replica, &written).await?;
@@ -256,11 +256,11 @@ impl Member {
         entry: &mut SpaceEntry,
         node: &str,
         replica: &mut Replica,
-        hosting: Hosting,
+        pass_age: PassAge,
     ) -> Result<Connection> {
-        let patience = match hosting {
-            Hosting::Established => Duration::ZERO,
-            Hosting::Starting => HOSTING_TIMEOUT.min(self.timeout),
+        let patience = match pass_age {
+            PassAge::Established => Duration::ZERO,
+            PassAge::New => HOSTING_TIMEOUT.min(self.timeout),
         };
         let deadline = Instant::now() + patience;
         let backoff = ExponentialBuilder::new().with_min_delay(INITIAL_RETRY_DELAY);
@@ -333,10 +333,10 @@ impl Member {
         &mut self,
         entry: &mut SpaceEntry,
         node: &str,
-        hosting: Hosting,
+        pass_age: PassAge,
     ) -> Result<()> {
         let mut replica = self.open(entry)?;
-        let connection = Box::pin(self.pull(entry, node, &mut replica, hosting)).await?;
+        let connection = Box::pin(self.pull(entry, node, &mut replica, pass_age)).await?;
         connection.close(&mut replica).await;
         Ok(())
     }

@@ -95,12 +95,12 @@ where
     let router = &shared.router;
 
     // Queueing instead of refusing avoids client backoff during a mass reconnect.
-    let deadline = progress.started + shared.timeouts.hold;
+    let deadline = progress.started + shared.timeouts.handshake_wait;
     if !acquire_slot(peer, progress, deadline).await? {
         return Ok(Err(Refusal::Limited));
     }
     progress.started = Instant::now();
-    let deadline = progress.started + shared.timeouts.hold;
+    let deadline = progress.started + shared.timeouts.handshake_wait;
 
     // Steps 1 and 2.
     let Target::Peer { space: requested } = Target::parse(target) else {

@@ -212,7 +212,7 @@ async fn an_unanswered_lookup_or_admission_closes_1013() {
             ..Behavior::default()
         };
         let configure = |config: &mut front::FrontConfig| {
-            config.timeouts.hold = Duration::from_millis(200);
+            config.timeouts.handshake_wait = Duration::from_millis(200);
             config.hide_read_key = true;
         };
         let host = Host::with(configure, behavior).await;

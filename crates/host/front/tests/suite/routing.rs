@@ -160,7 +160,7 @@ async fn one_handshake_survives_every_transient_failure() {
 async fn an_outage_closes_1013_whether_or_not_the_space_exists() {
     for (hide_read_key, owner) in [(false, None), (true, None), (true, Some("unreachable"))] {
         let cluster = Cluster::start(|config| {
-            config.timeouts.hold = Duration::from_millis(50);
+            config.timeouts.handshake_wait = Duration::from_millis(50);
             config.hide_read_key = hide_read_key;
         })
         .await;

@@ -115,7 +115,7 @@ fn timeouts(limits: &LimitsConfig, lease: Duration) -> Timeouts {
     Timeouts {
         headers: limits.header_timeout,
         hello: limits.handshake_timeout,
-        hold: lease + limits.failover_grace,
+        handshake_wait: lease + limits.failover_grace,
         ping: limits.ping_interval,
         receive: limits.receive_timeout,
         send: limits.send_timeout,

@@ -76,7 +76,10 @@ impl RollbackDetector {
             return Ok(());
         }
         let rows = query.await?;
-        for (shard, writes) in rows.iter().filter_map(|row| row.2.zip(row.3)) {
+        let write_counts = rows
+            .iter()
+            .filter_map(|&(_, _, shard, writes)| shard.zip(writes));
+        for (shard, writes) in write_counts {
             if seen.writes.get(&shard) <= Some(&writes) {
                 seen.writes.remove(&shard);
             }

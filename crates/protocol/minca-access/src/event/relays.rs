@@ -27,10 +27,15 @@ pub enum RelayListError {
 
 /// Parses `relays` as a list of strings. [`check_relays`] validates the URLs later.
 pub(crate) fn parse_body(body: &Object) -> Result<Kind, EventError> {
-    let list = body.get("relays").and_then(Value::as_array);
-    let list = list.filter(|list| list.len() <= MAX_RELAYS);
-    let relays = list.ok_or(EventError::InvalidField)?.iter();
-    let relays: Option<_> = relays.map(|relay| relay.as_text().cloned()).collect();
+    let list = body
+        .get("relays")
+        .and_then(Value::as_array)
+        .filter(|list| list.len() <= MAX_RELAYS);
+    let entries = list.ok_or(EventError::InvalidField)?;
+    let relays: Option<_> = entries
+        .iter()
+        .map(|relay| relay.as_text().cloned())
+        .collect();
     Ok(Kind::Relays {
         relays: relays.ok_or(EventError::InvalidField)?,
     })
