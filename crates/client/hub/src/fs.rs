@@ -2,10 +2,11 @@
 //!
 //! A file holds a format tag, a postcard payload, and the SHA-256 of both.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
+use durable_fs::sync_parent;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
@@ -55,19 +56,12 @@ pub fn write_state<T: Serialize>(path: &Path, format: &str, value: &T) -> Result
 
 /// Replaces a file with `bytes`. After a crash it has either the old or the new contents.
 pub fn write_atomic(path: &Path, bytes: &[u8]) -> Result<(), StateError> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".tmp");
-    File::create(&temporary)
-        .and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()))
-        .map_err(io_error(path))?;
-    rename(Path::new(&temporary), path)
+    durable_fs::write_atomic(path, bytes, 0o666).map_err(io_error(path))
 }
 
 /// Renames a file within its directory, durably.
 pub fn rename(from: &Path, to: &Path) -> Result<(), StateError> {
-    fs::rename(from, to)
-        .and_then(|()| sync_parent(to))
-        .map_err(io_error(to))
+    durable_fs::rename_durably(from, to).map_err(io_error(to))
 }
 
 /// Removes a file durably. A missing file is not an error.
@@ -78,13 +72,6 @@ pub fn remove(path: &Path) -> Result<(), StateError> {
             .and_then(|()| sync_parent(path))
             .map_err(io_error(path)),
     }
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 fn io_error(path: &Path) -> impl FnOnce(io::Error) -> StateError {

@@ -17,7 +17,6 @@
 mod codec;
 mod control;
 mod error;
-mod folder;
 mod metrics;
 mod middleware;
 mod model;
@@ -30,7 +29,6 @@ mod sqlite;
 
 pub use control::{Control, ControlError};
 pub use error::{BatchError, StoreError, StoreFuture, StoreResult};
-pub use folder::{create_folder, sync_folder};
 pub use metrics::{PoolMetrics, StoreMetrics};
 pub use middleware::{Middleware, Next, Operation, OperationKind};
 pub use model::*;

@@ -69,7 +69,7 @@ impl Repository {
         add_space: impl FnOnce(&mut Member) -> Result<ContentId>,
     ) -> Result<()> {
         let directory = login.location.state_directory();
-        let created = minca_client::storage::create_private_dir(&directory);
+        let created = durable_fs::create_folder_if_missing(&directory);
         created.with_context(|| format!("cannot create {directory:?}"))?;
         let _lock = Lock::acquire(login).await?;
         login.set_space(add_space(&mut login.member()?)?);

@@ -2,9 +2,10 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
+use durable_fs::Directory;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, openat, statat};
 use rustix::io::Errno;
 
@@ -20,14 +21,14 @@ const READ: OFlags = OFlags::RDONLY
 
 /// Resolves paths below a root one name at a time, and keeps the last directory open.
 pub(super) struct Cursor {
-    root: File,
-    current: Option<(String, OwnedFd)>,
+    root: Directory,
+    current: Option<(String, Directory)>,
 }
 
 impl Cursor {
     pub(super) fn new(root: &Path) -> io::Result<Self> {
         Ok(Self {
-            root: File::open(root)?,
+            root: Directory::open(root)?,
             current: None,
         })
     }
@@ -37,10 +38,10 @@ impl Cursor {
         let (parent, name) = split(path);
         if self.current.as_ref().map_or("", |(path, _)| path) != parent {
             self.current = None;
-            let mut directory: Option<OwnedFd> = None;
+            let mut directory: Option<Directory> = None;
             for name in parent.split_terminator('/') {
-                let base = directory.as_ref().map_or(self.root.as_fd(), AsFd::as_fd);
-                directory = Some(openat(base, name, READ | OFlags::DIRECTORY, Mode::empty())?);
+                let base = directory.as_ref().unwrap_or(&self.root);
+                directory = Some(base.open_child(name.as_bytes())?);
             }
             self.current = directory.map(|directory| (parent.to_owned(), directory));
         }
@@ -88,7 +89,7 @@ impl Cursor {
 
 /// Makes everything on the file system of `file` durable.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
-pub(super) fn flush_file_system(file: &File) -> io::Result<()> {
+pub(super) fn flush_file_system(file: impl AsFd) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::fs::syncfs(file)?;
     #[cfg(not(target_os = "linux"))]

@@ -9,8 +9,8 @@ use super::vault::Vault;
 use super::{FolderError, MemberFolder};
 use crate::identity::Account;
 use crate::storage::directory::Directory;
-use crate::storage::fs::create_private_dir;
 use crate::storage::{StorageError, Warnings};
+use durable_fs::create_folder_if_missing;
 
 /// A data folder and this device's state directory. Neither needs to exist yet.
 #[derive(Clone, Debug)]
@@ -174,7 +174,7 @@ impl DataFolder {
         {
             return Err(FolderError::AccountExists(self.path.clone()));
         }
-        create_private_dir(&self.path).map_err(StorageError::at(&self.path))?;
+        create_folder_if_missing(&self.path).map_err(StorageError::at(&self.path))?;
         let summary = AccountSummary::new(name, account.did())?;
         let folder = MemberFolder::new(self, &summary, account)?;
         // The account exists once its vault does.

@@ -40,9 +40,9 @@ use crate::replica::mirrors::{self, MirrorConfig};
 use crate::storage::StorageError;
 use crate::storage::directory::Directory;
 use crate::storage::files::FileMirror;
-use crate::storage::fs::{create_private_dir, write_atomic};
 use crate::storage::registry::{LocalKey, Registry, parse_object};
 use data_folder::resolve;
+use durable_fs::{create_folder_if_missing, write_atomic};
 use entry::SpaceEntry;
 use spaces::Removal;
 use state::DeviceState;
@@ -394,7 +394,7 @@ impl MemberFolder {
         if path.starts_with(&self.data.path) || path.to_str().is_none() {
             return Err(FolderError::InvalidMirror(path));
         }
-        create_private_dir(&path).map_err(StorageError::at(&path))?;
+        create_folder_if_missing(&path).map_err(StorageError::at(&path))?;
         if !mirrors::is_available(&path) {
             Directory::new(&path).write(mirrors::MARKER, &[])?;
         }

@@ -34,10 +34,10 @@ use crate::identity::randomness::{SystemRandomness, random_bytes};
 use crate::storage::StorageError;
 use crate::storage::directory::Directory;
 use crate::storage::files::DiskFileStore;
-use crate::storage::fs::{create_private_dir, ignore_not_found, write_atomic};
 use crate::storage::local_store::{JournalError, LocalStore};
 use crate::storage::registry::{LocalKey, parse_object};
 use crate::storage::writer::WriterState;
+use durable_fs::{create_folder_if_missing, ignore_not_found, write_atomic};
 
 const LOCK: &str = "lock";
 const DEVICE_KEY: &str = "device.key";
@@ -69,7 +69,7 @@ impl DeviceState {
     /// Locks the directory, creating it if necessary.
     pub(super) fn open(path: PathBuf, key: LocalKey) -> Result<DeviceState, FolderError> {
         let open = || {
-            create_private_dir(&path)?;
+            create_folder_if_missing(&path)?;
             if fs::metadata(&path)?.permissions().mode() & 0o077 != 0 {
                 fs::set_permissions(&path, Permissions::from_mode(0o700))?;
             }
@@ -182,7 +182,7 @@ impl DeviceState {
         device: Did,
     ) -> Result<SpaceState, StorageError> {
         let (path, mut writer) = (self.space_path(id), self.writer(id, device)?);
-        create_private_dir(&path).map_err(StorageError::at(&path))?;
+        create_folder_if_missing(&path).map_err(StorageError::at(&path))?;
         let journal = path.join(JOURNAL);
         // The next free positions in the device's lines are lost with the journal (02 §4.10).
         if writer.has_id() && !journal.exists() {

@@ -7,19 +7,16 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+use durable_fs::{Directory as Handle, ignore_not_found};
 use minca_record::hex;
-use rustix::fs::{self, AtFlags, Dir, FileType, Mode, OFlags};
-use rustix::io::Errno;
+use rustix::fs::FileType;
 
 use super::StorageError;
 use crate::identity::randomness::{SystemRandomness, random_bytes};
 
 const TEMP_SUFFIX: &str = ".tmp";
-const READ: OFlags = OFlags::RDONLY.union(OFlags::CLOEXEC);
-const SUBDIRECTORY: OFlags = READ.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW);
 
 /// A fingerprint of a file's size and change time. While it stays the same, so does the content.
 pub(crate) type Stamp = u64;
@@ -81,8 +78,7 @@ impl Directory {
         let stamps = self.if_present("", |directory| {
             let mut stamps = BTreeMap::new();
             for name in names {
-                let stat = fs::statat(directory, checked(&name)?, AtFlags::SYMLINK_NOFOLLOW);
-                if let Some(stat) = none_if_absent(stat)? {
+                if let Some(stat) = directory.stat(checked(&name)?)? {
                     // Unlike the modification time, a writer cannot set the change time.
                     let time =
                         i128::from(stat.st_ctime) * 1_000_000_000 + i128::from(stat.st_ctime_nsec);
@@ -96,15 +92,7 @@ impl Directory {
 
     /// Opens a regular file for reading.
     pub(crate) fn open_file(&self, name: &str) -> Result<Option<File>, StorageError> {
-        self.if_present(name, |directory| {
-            // Without NONBLOCK, opening a FIFO would block until it has a writer.
-            let flags = READ | OFlags::NOFOLLOW | OFlags::NONBLOCK;
-            let opened = fs::openat(directory, checked(name)?, flags, Mode::empty());
-            let Some(file) = none_if_absent(opened)?.map(File::from) else {
-                return Ok(None);
-            };
-            Ok(file.metadata()?.is_file().then_some(file))
-        })
+        self.if_present(name, |directory| directory.open_file(checked(name)?))
     }
 
     /// Reads a regular file. Fails if it is larger than `max_bytes`.
@@ -136,19 +124,18 @@ impl Directory {
         // Another client may be replacing the same file.
         let unique = hex::encode(&random_bytes::<8>(&mut SystemRandomness)?);
         let write = || -> io::Result<()> {
-            let temp = format!("{}.{unique}{TEMP_SUFFIX}", checked(name)?);
+            let temp = format!("{name}.{unique}{TEMP_SUFFIX}");
+            let (name, temp) = (checked(name)?, temp.as_bytes());
             let directory = self.open_or_create()?;
-            let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-            let mode = Mode::RUSR | Mode::WUSR;
-            let mut file = File::from(fs::openat(&directory, &temp, flags, mode)?);
+            let mut file = directory.create_file(temp)?;
             let written = fill(&mut file)
                 .and_then(|()| file.sync_all())
-                .and_then(|()| Ok(fs::renameat(&directory, &temp, &directory, name)?));
+                .and_then(|()| directory.rename(temp, &directory, name));
             if written.is_err() {
                 // Report the original error, not a cleanup failure.
-                let _ = fs::unlinkat(&directory, &temp, AtFlags::empty());
+                let _ = directory.remove_file(temp);
             }
-            written.and_then(|()| Ok(fs::fsync(&directory)?))
+            written.and_then(|()| directory.sync())
         };
         write().map_err(StorageError::at(&self.path(name)))
     }
@@ -161,10 +148,9 @@ impl Directory {
         let removed = self.if_present("", |directory| {
             let mut removed = None;
             for name in names {
-                let result = fs::unlinkat(directory, checked(&name)?, AtFlags::empty());
-                removed = removed.or(none_if_absent(result)?);
+                removed = removed.or(ignore_not_found(directory.remove_file(checked(&name)?))?);
             }
-            Ok(removed.map(|()| fs::fsync(directory)).transpose()?)
+            removed.map(|()| directory.sync()).transpose()
         });
         removed.map(drop)
     }
@@ -186,31 +172,19 @@ impl Directory {
             }
         }
         let removed = self.if_present(name, |directory| {
-            Ok(fs::unlinkat(directory, checked(name)?, AtFlags::REMOVEDIR).ok())
+            Ok(Some(directory.remove_directory(checked(name)?)))
         });
         removed.map(drop)
     }
 
     fn list(&self, wanted: FileType) -> Result<Vec<String>, StorageError> {
         let names = self.if_present("", |directory| {
-            let mut names = Vec::new();
-            for entry in Dir::read_from(directory)? {
-                let entry = entry?;
-                let name = entry.file_name().to_str().ok();
-                let Some(name) = name.filter(|name| checked(name).is_ok()) else {
-                    continue;
-                };
-                let kind = match entry.file_type() {
-                    FileType::Unknown => {
-                        let stat = fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW);
-                        none_if_absent(stat)?.map(|stat| FileType::from_raw_mode(stat.st_mode))
-                    }
-                    kind => Some(kind),
-                };
-                if kind == Some(wanted) {
-                    names.push(name.to_owned());
-                }
-            }
+            let entries = directory.entries()?.into_iter();
+            let mut names: Vec<String> = entries
+                .filter(|entry| entry.is_directory == wanted.is_dir())
+                .filter_map(|entry| String::from_utf8(entry.name).ok())
+                .filter(|name| checked(name).is_ok())
+                .collect();
             names.sort_unstable();
             Ok(Some(names))
         });
@@ -221,13 +195,12 @@ impl Directory {
     fn if_present<T>(
         &self,
         name: &str,
-        operation: impl FnOnce(&OwnedFd) -> io::Result<Option<T>>,
+        operation: impl FnOnce(&Handle) -> io::Result<Option<T>>,
     ) -> Result<Option<T>, StorageError> {
-        let mut directory = self.open_root().map_err(StorageError::at(&self.root))?;
+        let mut directory = Handle::open(&self.root).map_err(StorageError::at(&self.root))?;
         let run = || {
             for name in &self.names {
-                let child = fs::openat(&directory, checked(name)?, SUBDIRECTORY, Mode::empty());
-                match none_if_absent(child)? {
+                match directory.child(checked(name)?)? {
                     Some(child) => directory = child,
                     None => return Ok(None),
                 }
@@ -237,48 +210,30 @@ impl Directory {
         run().map_err(StorageError::at(&self.path(name)))
     }
 
-    fn open_root(&self) -> io::Result<OwnedFd> {
-        Ok(fs::open(
-            &self.root,
-            READ | OFlags::DIRECTORY,
-            Mode::empty(),
-        )?)
-    }
-
-    fn open_or_create(&self) -> io::Result<OwnedFd> {
-        let mut directory = self.open_root()?;
+    fn open_or_create(&self) -> io::Result<Handle> {
+        let mut directory = Handle::open(&self.root)?;
         for name in &self.names {
-            let name = checked(name)?;
-            let open = || fs::openat(&directory, name, SUBDIRECTORY, Mode::empty());
-            let child = match open() {
-                Err(Errno::NOENT) => match fs::mkdirat(&directory, name, Mode::RWXU) {
-                    Ok(()) | Err(Errno::EXIST) => fs::fsync(&directory).and_then(|()| open()),
-                    Err(error) => Err(error),
-                },
-                opened => opened,
+            let bytes = checked(name)?;
+            directory = match directory.child(bytes)? {
+                Some(child) => child,
+                None if directory
+                    .stat(bytes)?
+                    .is_some_and(|stat| !FileType::from_raw_mode(stat.st_mode).is_dir()) =>
+                {
+                    let message = format!("{name} is a link or a file: move it out of the folder");
+                    return Err(io::Error::other(message));
+                }
+                None => directory.ensure_child(bytes)?,
             };
-            directory = none_if_absent(child)?.ok_or_else(|| {
-                io::Error::other(format!(
-                    "{name} is a link or a file: move it out of the folder"
-                ))
-            })?;
         }
         Ok(directory)
     }
 }
 
 /// Rejects a name that could reach outside its directory (05 §14.4).
-fn checked(name: &str) -> io::Result<&str> {
+fn checked(name: &str) -> io::Result<&[u8]> {
     match matches!(name, "" | "." | "..") || name.contains(['/', '\\', '\0']) {
         true => Err(io::ErrorKind::InvalidFilename.into()),
-        false => Ok(name),
-    }
-}
-
-/// Maps the errors for a missing entry, a symbolic link and a socket to `None`.
-fn none_if_absent<T>(result: rustix::io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NXIO) => Ok(None),
-        other => Ok(Some(other?)),
+        false => Ok(name.as_bytes()),
     }
 }

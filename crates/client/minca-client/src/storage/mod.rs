@@ -4,11 +4,9 @@
 pub(crate) mod directory;
 mod error;
 pub mod files;
-pub(crate) mod fs;
 pub mod local_store;
 pub(crate) mod registry;
 pub(crate) mod writer;
 
 pub use error::StorageError;
 pub(crate) use error::Warnings;
-pub use fs::create_private_dir;

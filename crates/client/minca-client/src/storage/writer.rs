@@ -9,9 +9,9 @@ use minca_record::hex;
 use minca_record::json::{Object, Value};
 
 use super::StorageError;
-use super::fs::{create_private_dir, ignore_not_found, write_atomic};
 use super::registry::parse_object;
 use crate::identity::randomness::{SystemRandomness, random_bytes};
+use durable_fs::{create_folder_if_missing, ignore_not_found, write_atomic};
 
 /// The persistent writer state of one space.
 #[derive(Debug)]
@@ -78,7 +78,7 @@ impl WriterState {
         let fields =
             fields.filter_map(|(name, value)| Some((name, Value::from(value.as_deref()?))));
         let object: Object = fields.collect();
-        let created = self.path.parent().map_or(Ok(()), create_private_dir);
+        let created = self.path.parent().map_or(Ok(()), create_folder_if_missing);
         created
             .and_then(|()| write_atomic(&self.path, &object.canonical(), 0o600))
             .map_err(StorageError::at(&self.path))?;

@@ -8,7 +8,7 @@ use minca_record::base64url;
 
 use crate::config::Config;
 use crate::storage::host_key::{self, HostKeyError};
-use crate::storage::private_file;
+use durable_fs::write_private;
 
 /// A copy of the token in the data folder.
 pub(crate) const TOKEN_FILE: &str = "admin.token";
@@ -68,8 +68,7 @@ impl AdminFiles {
         let address = local_address(bound).to_string();
         for (name, text) in [(TOKEN_FILE, token), (ADDRESS_FILE, &address)] {
             let path = config.data.join(name);
-            private_file::write(&path, text.as_bytes())
-                .map_err(|error| TokenError::File(path, error))?;
+            write_private(&path, text.as_bytes()).map_err(|error| TokenError::File(path, error))?;
         }
         Ok(Some(AdminFiles(config.data.join(ADDRESS_FILE))))
     }

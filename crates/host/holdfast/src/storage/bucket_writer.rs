@@ -8,7 +8,7 @@ use std::path::Path;
 
 use minca_record::hex;
 
-use super::private_file;
+use durable_fs::write_private;
 
 /// The file in the data folder that stores the name.
 pub(crate) const BUCKET_WRITER_FILE: &str = "bucket-writer";
@@ -23,7 +23,7 @@ pub(crate) fn open_or_create(data: &Path, new_id: &[u8; 8]) -> io::Result<String
         Ok(name) => Ok(name.trim_end().to_owned()),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let name = format!("host-{}", hex::encode(new_id));
-            private_file::write(&file, format!("{name}\n").as_bytes())?;
+            write_private(&file, format!("{name}\n").as_bytes())?;
             Ok(name)
         }
         Err(error) => Err(error),

@@ -10,8 +10,8 @@ use rustix::io::Errno;
 use rustix::process::geteuid;
 use store::DATABASE_FILE;
 
-use super::private_file;
 use crate::config::Config;
+use durable_fs::write_private;
 
 /// Names the kind of store that the data folder is used with.
 const STORE_FILE: &str = "store-kind";
@@ -78,7 +78,7 @@ pub(crate) fn check(config: &Config) -> Result<(), DataFolderError> {
 pub(crate) fn record_store(config: &Config) -> Result<(), DataFolderError> {
     let file = config.data.join(STORE_FILE);
     if !config.is_stateless() && !file.exists() {
-        private_file::write(&file, config.store_kind().as_bytes())?;
+        write_private(&file, config.store_kind().as_bytes())?;
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use rustix::fs::{Access, StatVfsMountFlags, statvfs};
 use rustix::process::{getegid, geteuid, getgroups};
 
 use super::data_folder::{AccessError, check_access, check_writable};
-use super::private_file;
+use durable_fs::write_private;
 
 /// The name of the host property that records the host's DID in the database.
 pub const HOST_DID_PROPERTY: &str = "host-did";
@@ -262,7 +262,7 @@ fn is_dangling(path: &Path) -> bool {
 
 fn write(path: &Path, seed: &[u8; SEED_BYTES]) -> Result<(), HostKeyError> {
     let line = format!("{}\n", base64url::encode(seed));
-    private_file::write(path, line.as_bytes()).map_err(|source| HostKeyError::Io {
+    write_private(path, line.as_bytes()).map_err(|source| HostKeyError::Io {
         path: path.to_owned(),
         source,
     })

@@ -10,7 +10,6 @@ mod error;
 pub mod host_key;
 pub(crate) mod leases;
 pub(crate) mod ownership;
-pub(crate) mod private_file;
 pub mod recovery;
 
 pub(crate) use error::is_store_outage;

@@ -15,8 +15,8 @@ use sqlx::{ConnectOptions, Connection, SqliteConnection, SqlitePool};
 use super::SqliteBackend;
 use super::error::store_error;
 use crate::error::{StoreError, StoreResult};
-use crate::folder::create_folder;
 use crate::sql::{Store, schema};
+use durable_fs::create_folder;
 
 static MIGRATIONS: LazyLock<Migrator> = LazyLock::new(|| schema::migrator(schema::SQLITE));
 

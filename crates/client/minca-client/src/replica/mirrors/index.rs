@@ -18,8 +18,8 @@ use minca_record::hash::sha256;
 use super::segments::{Segment, Segments, Status};
 use crate::storage::StorageError;
 use crate::storage::directory::Stamp;
-use crate::storage::fs::write_atomic;
 use crate::storage::local_store::LocalStore;
+use durable_fs::write_atomic;
 
 /// Another release may accept versions that this one refused, so it starts with an empty index.
 const CLIENT_VERSION: &[u8] = env!("CARGO_PKG_VERSION").as_bytes();

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use minca_record::files::{ChunkList, FileId};
 
 use super::{ChunkListBuilder, FileError, FileStore, chunk_span, unknown_file_error};
-use crate::storage::fs::{ignore_not_found, rename_durably};
+use durable_fs::{ignore_not_found, rename_durably};
 
 const NEW: &str = "new";
 const PART: &str = "part";

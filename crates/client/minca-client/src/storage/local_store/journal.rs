@@ -15,7 +15,7 @@ use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::version::Version;
 use thiserror::Error;
 
-use crate::storage::fs::{sync_parent_dir, write_atomic};
+use durable_fs::{sync_parent, write_atomic};
 
 /// An error reading or appending to the journal.
 #[derive(Debug, Error)]
@@ -177,7 +177,7 @@ fn recover(path: &Path) -> io::Result<(File, Vec<u8>)> {
     // The lines just read may exist only in the page cache. If a power failure lost them, the
     // device would sign a second version at the same `log.n` and fork its line (02 §4.10).
     file.sync_all()?;
-    sync_parent_dir(path)?;
+    sync_parent(path)?;
     Ok((file, bytes))
 }
 

@@ -6,10 +6,10 @@ use std::io;
 use object_store::path::{Path, PathPart};
 use object_store::{ListResult, ObjectMeta};
 
-use super::directory::Directory;
 use super::names::{MAX_PARTS, key_part};
 use super::staging::Folder;
 use super::stat::object_meta;
+use durable_fs::Directory;
 
 /// A paginated depth-first walk over the objects under a prefix.
 #[derive(Debug)]

@@ -4,8 +4,8 @@ use std::io;
 
 use object_store::path::Path;
 
-use super::directory::Directory;
 use super::names::{KeyError, MAX_PARTS, file_name};
+use durable_fs::Directory;
 
 /// A key encoded as directory names and a file name (05 §14.1).
 #[derive(Clone, Debug)]

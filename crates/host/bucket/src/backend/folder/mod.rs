@@ -4,7 +4,6 @@
 //! encoded as in §14.2, so other implementations of part 05 can share the folder. A key cannot be
 //! both an object and a prefix of another key.
 
-mod directory;
 mod listing;
 mod location;
 mod names;

@@ -14,11 +14,11 @@ use object_store::path::Path;
 use object_store::{MultipartId, PutPayload, PutResult, Result};
 use rows::FILE_PART_BYTES;
 
-use super::directory::Directory;
 use super::names::TEMP_SUFFIX;
 use super::staging::move_into_place;
 use super::write::write_all_at;
 use super::{FolderStore, blocking, locate, put_result};
+use durable_fs::Directory;
 
 /// The upload directory, shared by all writers. The underscore keeps it distinct from writer names.
 const UPLOADS_DIR: &str = "_uploads.tmp";

@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use object_store::PutPayload;
 
-use super::directory::Directory;
 use super::location::Location;
 use super::names::TEMP_SUFFIX;
 use super::write::write_all_at;
+use durable_fs::Directory;
 
 /// Limits retries when a concurrent delete removes the emptied destination directory.
 const MAX_PUBLISH_ATTEMPTS: usize = 16;

@@ -31,7 +31,7 @@ use super::signing::{PushKind, Script, ScriptPlan};
 use super::writer::Writer;
 use crate::commands::output::count;
 use crate::config::units;
-use crate::storage::private_file;
+use durable_fs::write_private;
 
 /// Memory budget for pre-signed messages, in bytes.
 const MAX_SIGNED_BYTES: u64 = 4 << 30;
@@ -200,7 +200,7 @@ fn open_account(path: &Path) -> Result<Account> {
     match std::fs::read_to_string(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let account = Account::new(&mut SystemRandomness)?;
-            private_file::write(path, base64url::encode(account.seed()).as_bytes())?;
+            write_private(path, base64url::encode(account.seed()).as_bytes())?;
             Ok(account)
         }
         text => {

@@ -46,11 +46,28 @@ pub fn create_folder(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Syncs a folder's entries to disk.
-///
-/// # Errors
-/// I/O errors.
-pub fn sync_folder(path: &Path) -> io::Result<()> {
+/// Like [`create_folder`], but does not sync an existing folder, for paths that are used often.
+pub fn create_folder_if_missing(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    create_folder(path)
+}
+
+/// Makes the creation, renaming or removal of `path` durable.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    sync_folder(parent_of(path))
+}
+
+/// The folder that contains `path`, also if that is a bare name.
+pub(crate) fn parent_of(path: &Path) -> &Path {
+    let parent = path
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty());
+    parent.unwrap_or(Path::new("."))
+}
+
+fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 

@@ -5,64 +5,75 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use rustix::fs::{self, AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
-use store::create_folder;
+
+use crate::folder::create_folder;
 
 const DIRECTORY: OFlags = OFlags::RDONLY
     .union(OFlags::DIRECTORY)
     .union(OFlags::CLOEXEC);
-/// Owner-only, because the files contain every version's unencrypted envelope.
+/// Owner-only, because even encrypted data reveals who writes what.
 const FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR);
 const DIRECTORY_MODE: Mode = Mode::RWXU;
 
-/// An open directory.
+/// An open directory. Changes to its entries are durable only after [`Directory::sync`].
 #[derive(Debug)]
-pub(super) struct Directory(OwnedFd);
+pub struct Directory(OwnedFd);
 
 /// A regular file or subdirectory in a directory.
 #[derive(Debug)]
-pub(super) struct Entry {
-    pub(super) name: Vec<u8>,
-    pub(super) is_directory: bool,
+pub struct Entry {
+    /// Not necessarily UTF-8.
+    pub name: Vec<u8>,
+    /// False for a regular file.
+    pub is_directory: bool,
 }
 
 impl Directory {
     /// Opens the root, creating it and its parents if necessary. The operator chose this path, so
     /// it may contain symbolic links.
-    pub(super) fn open_root(path: &Path) -> io::Result<Self> {
+    pub fn open_root(path: &Path) -> io::Result<Self> {
         create_folder(path)?;
+        Self::open(path)
+    }
+
+    /// Like [`Directory::open_root`], but fails if the directory is missing.
+    pub fn open(path: &Path) -> io::Result<Self> {
         Ok(Self(fs::open(path, DIRECTORY, Mode::empty())?))
     }
 
+    /// Opens a subdirectory. Fails with `LOOP` or `NOTDIR` for a symbolic link.
+    pub fn open_child(&self, name: &[u8]) -> Result<Self, Errno> {
+        fs::openat(&self.0, name, DIRECTORY | OFlags::NOFOLLOW, Mode::empty()).map(Self)
+    }
+
     /// Opens a subdirectory. Returns `None` if the name is missing or not a directory.
-    pub(super) fn child(&self, name: &[u8]) -> io::Result<Option<Self>> {
-        let opened = fs::openat(&self.0, name, DIRECTORY | OFlags::NOFOLLOW, Mode::empty());
-        Ok(none_if_absent(opened)?.map(Self))
+    pub fn child(&self, name: &[u8]) -> io::Result<Option<Self>> {
+        none_if_absent(self.open_child(name))
     }
 
     /// Opens a subdirectory, creating it durably if necessary.
-    pub(super) fn ensure_child(&self, name: &[u8]) -> io::Result<Self> {
+    pub fn ensure_child(&self, name: &[u8]) -> io::Result<Self> {
         match fs::mkdirat(&self.0, name, DIRECTORY_MODE) {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(error) => return Err(error.into()),
         }
         // Sync even if it existed: its creator may not have synced it yet, or may have failed to.
         self.sync()?;
-        let opened = fs::openat(&self.0, name, DIRECTORY | OFlags::NOFOLLOW, Mode::empty())?;
-        Ok(Self(opened))
+        Ok(self.open_child(name)?)
     }
 
     /// Opens a file for reading. Returns `None` if the name is missing or not a regular file.
-    pub(super) fn open_file(&self, name: &[u8]) -> io::Result<Option<File>> {
+    pub fn open_file(&self, name: &[u8]) -> io::Result<Option<File>> {
         self.open_file_as(name, OFlags::RDONLY)
     }
 
     /// Like [`Directory::open_file`], with write access.
-    pub(super) fn open_file_writable(&self, name: &[u8]) -> io::Result<Option<File>> {
+    pub fn open_file_writable(&self, name: &[u8]) -> io::Result<Option<File>> {
         self.open_file_as(name, OFlags::RDWR)
     }
 
@@ -77,24 +88,28 @@ impl Directory {
     }
 
     /// Creates an empty file. Fails if the name exists.
-    pub(super) fn create_file(&self, name: &[u8]) -> io::Result<File> {
+    pub fn create_file(&self, name: &[u8]) -> io::Result<File> {
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         Ok(File::from(fs::openat(&self.0, name, flags, FILE_MODE)?))
     }
 
+    /// Returns the metadata of an entry of any type, or `None` if it is missing.
+    pub fn stat(&self, name: &[u8]) -> io::Result<Option<Stat>> {
+        none_if_absent(fs::statat(&self.0, name, AtFlags::SYMLINK_NOFOLLOW))
+    }
+
     /// Returns the metadata of a regular file, or `None` if there is no such file.
-    pub(super) fn file_stat(&self, name: &[u8]) -> io::Result<Option<Stat>> {
-        let stat = none_if_absent(fs::statat(&self.0, name, AtFlags::SYMLINK_NOFOLLOW))?;
-        Ok(stat.filter(is_file))
+    pub fn file_stat(&self, name: &[u8]) -> io::Result<Option<Stat>> {
+        Ok(self.stat(name)?.filter(is_file))
     }
 
     /// Moves a file, replacing any file at the destination.
-    pub(super) fn rename(&self, name: &[u8], to: &Self, new_name: &[u8]) -> io::Result<()> {
+    pub fn rename(&self, name: &[u8], to: &Self, new_name: &[u8]) -> io::Result<()> {
         Ok(fs::renameat(&self.0, name, &to.0, new_name)?)
     }
 
     /// Creates a hard link. Fails if the destination exists.
-    pub(super) fn link(&self, name: &[u8], to: &Self, new_name: &[u8]) -> io::Result<()> {
+    pub fn link(&self, name: &[u8], to: &Self, new_name: &[u8]) -> io::Result<()> {
         Ok(fs::linkat(
             &self.0,
             name,
@@ -105,17 +120,17 @@ impl Directory {
     }
 
     /// Removes a file or a symbolic link, without following the link.
-    pub(super) fn remove_file(&self, name: &[u8]) -> io::Result<()> {
+    pub fn remove_file(&self, name: &[u8]) -> io::Result<()> {
         Ok(fs::unlinkat(&self.0, name, AtFlags::empty())?)
     }
 
     /// Removes an empty directory. Returns false if it is missing or not empty.
-    pub(super) fn remove_directory(&self, name: &[u8]) -> bool {
+    pub fn remove_directory(&self, name: &[u8]) -> bool {
         fs::unlinkat(&self.0, name, AtFlags::REMOVEDIR).is_ok()
     }
 
     /// Lists regular files and subdirectories in no order. Skips links and special files.
-    pub(super) fn entries(&self) -> io::Result<Vec<Entry>> {
+    pub fn entries(&self) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         for found in Dir::read_from(&self.0)? {
             let found = found?;
@@ -141,15 +156,20 @@ impl Directory {
     }
 
     /// Makes changes to the directory's entries durable.
-    pub(super) fn sync(&self) -> io::Result<()> {
+    pub fn sync(&self) -> io::Result<()> {
         Ok(fs::fsync(&self.0)?)
     }
 
     fn file_type(&self, name: &[u8]) -> io::Result<FileType> {
-        let stat = none_if_absent(fs::statat(&self.0, name, AtFlags::SYMLINK_NOFOLLOW))?;
-        Ok(stat.map_or(FileType::Unknown, |stat| {
+        Ok(self.stat(name)?.map_or(FileType::Unknown, |stat| {
             FileType::from_raw_mode(stat.st_mode)
         }))
+    }
+}
+
+impl AsFd for Directory {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
     }
 }
 

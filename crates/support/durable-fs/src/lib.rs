@@ -1,0 +1,12 @@
+//! File system operations that survive a crash, for the host and the client.
+//!
+//! Unless noted, a function's effect is on disk when it returns, and it fails with the operating
+//! system's error.
+
+mod directory;
+mod file;
+mod folder;
+
+pub use directory::{Directory, Entry};
+pub use file::{ignore_not_found, rename_durably, write_atomic, write_private};
+pub use folder::{create_folder, create_folder_if_missing, sync_parent};
