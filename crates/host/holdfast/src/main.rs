@@ -10,8 +10,8 @@ use clap::{ArgMatches, FromArgMatches};
 use holdfast::admin::access;
 use holdfast::commands::output::{eprint_line, format_error, print};
 use holdfast::commands::{
-    admin, bucket, carry, doctor, explain, export, health, import, key, migrate, replay, restore,
-    serve, verify,
+    admin, bucket, carry, doctor, explain, export, health, import, key, migrate, restore, serve,
+    verify,
 };
 #[cfg(feature = "client")]
 use holdfast::commands::{load, try_out};
@@ -73,7 +73,6 @@ fn run(matches: &ArgMatches) -> Result<bool> {
             }
             print(&output.text)?;
         }
-        Command::Replay(args) => print(&replay::run(&args)?)?,
         #[cfg(feature = "client")]
         Command::Try(args) => runtime.block_on(try_out::run(args, &config()?))?,
         #[cfg(feature = "client")]

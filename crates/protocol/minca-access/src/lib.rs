@@ -3,8 +3,10 @@
 //! [`parse_event`] turns a version in an access collection into an [`Event`] (03 §3.3). [`history`]
 //! replays the events to decide which of them take effect (03 §4), and judges records against the
 //! result (03 §5). Key changes, key boxes and member keys (03 §9), as well as invitations and short
-//! links (03 §7), are used only by members. [`case`] runs histories that are written as JSON.
+//! links (03 §7), are used only by members. With the feature of that name, `case` runs
+//! histories that are written as JSON.
 
+#[cfg(feature = "case")]
 pub mod case;
 mod event;
 pub mod history;

@@ -8,8 +8,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue};
 use clap::{ArgMatches, CommandFactory, Parser, Subcommand};
 use holdfast::commands::{
-    admin, bucket, carry, explain, export, health, import, key, migrate, replay, restore, serve,
-    verify,
+    admin, bucket, carry, explain, export, health, import, key, migrate, restore, serve, verify,
 };
 use holdfast::config::{ConfigArgs, hide_settings, list_settings, nearest_flag};
 
@@ -108,8 +107,6 @@ pub(crate) enum Command {
     Import(import::ImportArgs),
     /// Explain why a version or access change was accepted or refused
     Explain(explain::ExplainArgs),
-    /// Replay an access history test case and print the result
-    Replay(replay::ReplayArgs),
     /// Act as a member's device: create spaces, write records and sync
     #[cfg(feature = "client")]
     Member(minca_client::commands::MemberArgs),

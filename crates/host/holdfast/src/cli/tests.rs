@@ -107,7 +107,7 @@ fn the_settings_reference_is_current() {
 #[cfg(feature = "client")]
 fn the_command_reference_is_current() {
     let mut page = format!(
-        "# Commands\n\n{GENERATED}\n\nAll commands except `load`, `member` and `replay` also accept \
+        "# Commands\n\n{GENERATED}\n\nAll commands except `load` and `member` also accept \
          `--config` and every [setting](settings.md).\n"
     );
     for mut command in with_descendants(&build_command(100)) {

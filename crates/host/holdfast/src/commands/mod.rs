@@ -17,8 +17,6 @@ pub mod load;
 pub mod migrate;
 mod offline;
 pub mod output;
-mod pretty_json;
-pub mod replay;
 pub mod restore;
 pub mod serve;
 #[cfg(feature = "client")]

@@ -11,5 +11,4 @@ mod config;
 mod explain;
 mod host_key;
 mod metrics_server;
-mod replay;
 mod telemetry;

@@ -21,6 +21,7 @@ mod model_cases;
 mod random_histories;
 mod relays;
 mod replay_cases;
+mod replay_example;
 mod replay_properties;
 mod scenarios;
 mod short_links;

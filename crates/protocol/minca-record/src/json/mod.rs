@@ -5,6 +5,7 @@ mod canonical;
 mod number;
 mod object;
 mod parser;
+mod pretty;
 mod scan;
 mod text;
 mod value;
@@ -14,5 +15,6 @@ pub use parser::{
     JsonError, JsonErrorKind, MAX_MESSAGE_DEPTH, MAX_OPEN_ITEMS, MAX_PARSE_DEPTH, count_values,
     from_slice,
 };
+pub use pretty::{compact, pretty};
 pub use text::Text;
 pub use value::{MAX_SAFE_INTEGER, Value};

@@ -9,8 +9,8 @@ use super::explainer::{Explainer, predecessor_ids};
 use super::report::files::FileFacts;
 use super::source::{Bundle, HostSource, Source};
 use crate::commands::output::count;
-use crate::commands::pretty_json::pretty;
 use crate::config::{Config, ConfigArgs};
+use minca_record::json::pretty;
 
 /// Maximum number of pending files to list.
 const MAX_LISTED_FILES: usize = 100;

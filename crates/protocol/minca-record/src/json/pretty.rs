@@ -1,11 +1,11 @@
 //! Formats protocol JSON values, either indented or on one line. Members are in canonical order.
 
-use minca_record::json::{Text, Value};
+use crate::json::{Text, Value};
 
 const INDENT: &str = "  ";
 
 /// Formats a value with one line per member or element, and a trailing newline.
-pub(super) fn pretty(value: &Value) -> String {
+pub fn pretty(value: &Value) -> String {
     let mut out = String::new();
     write(value, 0, &mut out);
     out.push('\n');
@@ -13,7 +13,7 @@ pub(super) fn pretty(value: &Value) -> String {
 }
 
 /// Formats a value in canonical form, with a trailing newline.
-pub(super) fn compact(value: &Value) -> String {
+pub fn compact(value: &Value) -> String {
     let mut out = canonical(value);
     out.push('\n');
     out
@@ -71,7 +71,7 @@ fn canonical(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use minca_record::json::{MAX_MESSAGE_DEPTH, from_slice};
+    use crate::json::{MAX_MESSAGE_DEPTH, from_slice};
 
     #[test]
     fn pretty_output_indents_non_empty_containers_and_round_trips() {

@@ -1,39 +1,36 @@
-//! `holdfast replay`: replays an access history test case, so that the result can be compared with
-//! another implementation's.
+//! The arguments of `replay`, and its work on one case.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use minca_access::case::{Case, CaseError, Difference, differences};
-use minca_record::json::{self, Object, Value};
-
-use super::output::count;
-use super::pretty_json::{compact, pretty};
+use minca_record::json::{self, Object, Value, compact, pretty};
 
 /// Maximum size of a case in bytes, enough for about 100,000 events. Parsing needs a few times as
 /// much memory.
 const MAX_CASE_BYTES: u64 = 64 << 20;
 
-/// Arguments of `holdfast replay`.
-#[derive(Clone, Debug, clap::Args)]
-pub struct ReplayArgs {
-    /// Test case in the format of tests/vectors/access.json, or `-` for standard input
+/// Replay an access history test case and print the result
+#[derive(Clone, Debug, clap::Parser)]
+#[command(name = "replay")]
+pub(crate) struct ReplayArgs {
+    /// Test case such as those in tests/vectors/access/, or `-` for standard input
     #[arg(value_name = "CASE")]
-    pub case: PathBuf,
+    pub(crate) case: PathBuf,
 
     /// Print the JSON on one line
     #[arg(long)]
-    pub compact: bool,
+    pub(crate) compact: bool,
 
     /// Print only the differences from the case's `expect`, and fail if there are any. The
     /// informational fields `why`, `by` and `rests` are not compared
     #[arg(long, conflicts_with = "compact")]
-    pub check: bool,
+    pub(crate) check: bool,
 }
 
 /// Why a case cannot be replayed, or does not produce its expected result.
 #[derive(Debug, thiserror::Error)]
-pub enum ReplayError {
+pub(crate) enum ReplayError {
     /// The case cannot be read.
     #[error("cannot read the case: {0}")]
     Io(#[from] std::io::Error),
@@ -63,10 +60,11 @@ pub enum ReplayError {
 }
 
 fn format_differences(differences: &[Difference]) -> String {
-    let mut text = format!(
-        "the result differs from the case's `expect` in {}",
-        count(differences.len() as u64, "place"),
-    );
+    let places = match differences.len() {
+        1 => "1 place".to_owned(),
+        count => format!("{count} places"),
+    };
+    let mut text = format!("the result differs from the case's `expect` in {places}");
     for difference in differences {
         text.push_str(&format!("\n  {difference}"));
     }
@@ -77,7 +75,7 @@ fn format_differences(differences: &[Difference]) -> String {
 ///
 /// # Errors
 /// [`ReplayError`]. With `--check`, [`ReplayError::Differs`] if the result is not the expected one.
-pub fn run(args: &ReplayArgs) -> Result<String, ReplayError> {
+pub(crate) fn run(args: &ReplayArgs) -> Result<String, ReplayError> {
     replay_file(args).map_err(|error| match error {
         // This multi-line message gives its own locations within the case.
         ReplayError::Differs(_) => error,
@@ -105,7 +103,7 @@ fn replay_file(args: &ReplayArgs) -> Result<String, ReplayError> {
 ///
 /// # Errors
 /// The bytes are not a valid case.
-pub fn replay(bytes: &[u8]) -> Result<Object, ReplayError> {
+pub(crate) fn replay(bytes: &[u8]) -> Result<Object, ReplayError> {
     Ok(parse_case(bytes)?.outcome())
 }
 
@@ -114,7 +112,7 @@ pub fn replay(bytes: &[u8]) -> Result<Object, ReplayError> {
 /// # Errors
 /// The bytes are not a valid case, `expect` is missing, or the result differs
 /// ([`ReplayError::Differs`]).
-pub fn check(bytes: &[u8]) -> Result<(), ReplayError> {
+pub(crate) fn check(bytes: &[u8]) -> Result<(), ReplayError> {
     let case = parse_case(bytes)?;
     let expected = case.expect.as_ref().ok_or(ReplayError::NoExpectation)?;
     let differences = differences(expected, &case.outcome());
@@ -149,7 +147,6 @@ fn read_all(reader: impl Read) -> Result<Vec<u8>, ReplayError> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
 
     #[test]
     fn reading_stops_at_the_size_limit() {

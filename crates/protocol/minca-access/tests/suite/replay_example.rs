@@ -1,10 +1,13 @@
-//! Tests of `holdfast replay` on the committed test vectors and on invalid input.
+//! Tests of the `replay` example on the committed test vectors and on invalid input.
+
+#[path = "../../examples/replay/command.rs"]
+mod command;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use holdfast::commands::replay::{ReplayArgs, ReplayError, check, replay, run};
+use command::{ReplayArgs, ReplayError, check, replay, run};
 use minca_record::content_id::ContentId;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::signing::SigningKey;
@@ -159,29 +162,37 @@ fn a_case_of_ten_thousand_events_is_replayed() {
     assert_eq!(status.len(), 10_000);
 }
 
-fn holdfast(arguments: &[&str]) -> Command {
-    let mut program = Command::new(env!("CARGO_BIN_EXE_holdfast"));
-    program.arg("replay").args(arguments);
+/// `cargo test` builds the example, unless it is told to build only some targets.
+fn program(arguments: &[&str]) -> Command {
+    let path = std::env::current_exe()
+        .unwrap()
+        .with_file_name("../examples/replay");
+    assert!(
+        path.exists(),
+        "run `cargo build -p minca-access --example replay` first"
+    );
+    let mut program = Command::new(path);
+    program.args(arguments);
     program
 }
 
 #[test]
 fn the_program_replays_checks_and_reads_standard_input() {
     let path = &cases()[0];
-    let output = holdfast(&[path.to_str().unwrap(), "--compact"])
+    let output = program(&[path.to_str().unwrap(), "--compact"])
         .output()
         .unwrap();
     assert!(output.status.success());
     assert_eq!(output.stdout, run(&args(path)).unwrap().into_bytes());
 
-    let output = holdfast(&[path.to_str().unwrap(), "--check"])
+    let output = program(&[path.to_str().unwrap(), "--check"])
         .output()
         .unwrap();
     assert!(output.status.success() && output.stdout.is_empty());
 
     let mut case = sample_case();
     case.insert("expect", Object::new());
-    let mut child = holdfast(&["-", "--check"])
+    let mut child = program(&["-", "--check"])
         .stdin(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -197,7 +208,7 @@ fn the_program_replays_checks_and_reads_standard_input() {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(stderr.contains("/status: expected nothing"), "{stderr}");
 
-    let missing = holdfast(&["/nowhere/at/all.json"]).output().unwrap();
+    let missing = program(&["/nowhere/at/all.json"]).output().unwrap();
     assert!(!missing.status.success() && !missing.stderr.is_empty());
 }
 
