@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::Parser;
-use holdfast::commands::load::read_back::{Receipt, read_back};
-use holdfast::commands::load::report::{IntervalReport, RunReport};
-use holdfast::commands::load::{LoadArgs, prepare, runner};
+use client_cli::load::read_back::{Receipt, read_back};
+use client_cli::load::report::{IntervalReport, RunReport};
+use client_cli::load::{LoadArgs, prepare, runner};
 use testkit::cluster::{Cluster, NodeId};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

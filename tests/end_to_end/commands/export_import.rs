@@ -4,11 +4,11 @@ use std::path::Path;
 use std::process::Output;
 
 use futures::TryStreamExt;
-use holdfast::config::Config;
-use holdfast::storage::recovery;
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use rows::{OpenedSpace, StoredVersion};
+use server::config::Config;
+use server::storage::recovery;
 use store::postgres::{PostgresOptions, migrate};
 use store::{PostgresReader, SpaceReader, SqliteReader};
 use testkit::postgres_server::Server;

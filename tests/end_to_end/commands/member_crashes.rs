@@ -17,7 +17,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use holdfast::admin::client::AdminClient;
+use holdfast::admin_client::AdminClient;
 use hyper::Method;
 use minca_client::folder::entry::{Purpose, SpaceEntry};
 use minca_client::folder::{DataFolder, FolderError, MemberFolder};

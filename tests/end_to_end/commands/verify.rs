@@ -3,14 +3,14 @@
 use std::process::Command;
 
 use holdfast::commands::verify::Report;
-use holdfast::config::Config;
-use holdfast::roles::{Host, LinkKind};
 use minca_client::client::{Connection, Options};
 use minca_client::identity::randomness::SystemRandomness;
 use minca_client::replica::Replica;
 use minca_record::constitution::Visibility;
 use minca_record::json;
 use minca_record::url::NodeUrl;
+use server::config::Config;
+use server::roles::{Host, LinkKind};
 use sqlx::{Connection as _, PgConnection};
 use store::postgres::{PostgresOptions, migrate};
 use tempfile::TempDir;
@@ -336,7 +336,7 @@ async fn repairing_a_lost_bucket_backs_up_subscriptions_too() {
     for suffix in ["", "-wal", "-shm"] {
         let _ = std::fs::remove_file(config.data.join(format!("holdfast.sqlite{suffix}")));
     }
-    let restored = holdfast::storage::recovery::restore(&config, false)
+    let restored = server::storage::recovery::restore(&config, false)
         .await
         .unwrap();
     assert_eq!(restored.subscriptions, 1);

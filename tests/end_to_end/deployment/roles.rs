@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use futures::future::join_all;
-use holdfast::roles::{Host, LinkKind};
+use server::roles::{Host, LinkKind};
 use testkit::cluster::{Cluster, NodeId, Role, Route};
 use testkit::postgres_server::Server;
 use testkit::{eventually, eventually_eq};
@@ -266,7 +266,7 @@ async fn a_cluster_recovers_from_a_rollback_and_mistakes_no_handover_for_one() {
     cluster.until_balanced().await;
     let token = cluster.run(front, "admin-token").await;
     let admin = format!("http://{}", cluster[front].admin_address());
-    let admin = holdfast::admin::client::AdminClient::at(&admin, token.trim());
+    let admin = holdfast::admin_client::AdminClient::at(&admin, token.trim());
     admin
         .send(hyper::Method::POST, "/admin/flush", Vec::new())
         .await

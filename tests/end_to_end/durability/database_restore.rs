@@ -1,11 +1,11 @@
 //! Restoring a lost database from the bucket.
 
-use holdfast::roles::{Host, HostError, LinkKind};
-use holdfast::storage::{OwnershipError, StorageError, recovery};
 use minca_client::identity::Account;
 use minca_client::replica::Replica;
 use minca_client::space::Space;
 use minca_record::constitution::Visibility;
+use server::roles::{Host, HostError, LinkKind};
+use server::storage::{OwnershipError, StorageError, recovery};
 use testkit::eventually;
 
 use crate::support::{

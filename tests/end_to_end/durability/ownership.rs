@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use holdfast::roles::{Host, LinkKind};
 use minca_record::constitution::Visibility;
+use server::roles::{Host, LinkKind};
 use sqlx::{Connection, PgConnection};
 use testkit::postgres_server::Server;
 

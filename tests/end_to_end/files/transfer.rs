@@ -3,11 +3,11 @@
 use std::io::{Cursor, Read, Write};
 use std::time::Duration;
 
-use holdfast::storage::recovery;
 use minca_client::replica::Replica;
 use minca_client::storage::files::DiskFileStore;
 use minca_record::constitution::Visibility;
 use minca_record::files::MAX_FILE_SIZE;
+use server::storage::recovery;
 use store::SqliteReader;
 use testkit::{eventually, eventually_eq};
 

@@ -1,9 +1,7 @@
 //! Hosting an account's spaces with `holdfast member host use`.
 
 use control_plane::hosting::SweepReport;
-use holdfast::admin::client::AdminClient;
-use holdfast::roles::LinkKind;
-use holdfast::storage::recovery;
+use holdfast::admin_client::AdminClient;
 use hyper::Method;
 use minca_client::hosts::account_spaces;
 use minca_client::hosts::api::HostClient;
@@ -11,6 +9,8 @@ use minca_client::hosts::passes::close_carry_space;
 use minca_client::hosts::registry::list_hosts;
 use minca_hosting::constants::PASSES;
 use minca_record::json::Object;
+use server::roles::LinkKind;
+use server::storage::recovery;
 
 use crate::support::{
     FREE_HOSTING, Kit, delete_database, edit_carry_space, member, now, open_folder,

@@ -2,12 +2,12 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use holdfast::roles::{Host, HostError, LinkKind};
 use minca_hosting::device::ParsedDescription;
 use minca_hosting::request::Request;
 use minca_hosting::status::SignedStatus;
 use minca_hosting::subscription::{State, SubscriptionId};
 use minca_record::derive::identity_key;
+use server::roles::{Host, HostError, LinkKind};
 use testkit::raw_client::{HttpResponse, http};
 
 use crate::support::{FREE_HOSTING, Kit, WAIT, config_from_flags};

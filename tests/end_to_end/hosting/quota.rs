@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use holdfast::admin::client::AdminClient;
+use holdfast::admin_client::AdminClient;
 use hyper::Method;
 use serde_json::{Value, json};
 use testkit::eventually;

@@ -1,6 +1,6 @@
 //! Spaces with their own subscription, created by `holdfast member host keep-space`.
 
-use holdfast::storage::recovery;
+use server::storage::recovery;
 
 use crate::support::{
     FREE_HOSTING, Kit, Operator, delete_database, member, open_folder, register_secrets, sweep,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
-use holdfast::admin::client::AdminClient;
+use holdfast::admin_client::AdminClient;
 use hyper::Method;
 use minca_record::derive::identity_key;
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! A raw mailbox client.
 
-use holdfast::roles::Host;
 use serde_json::{Value, json};
+use server::roles::Host;
 use testkit::raw_client::{RawOpenError, RawSocket, UpgradeRequest};
 use tokio::net::TcpSocket;
 

@@ -1,7 +1,7 @@
 //! Floods of mail and of sockets.
 
 use futures::future::join_all;
-use holdfast::admin::client::AdminClient;
+use holdfast::admin_client::AdminClient;
 use hyper::Method;
 use minca_record::constitution::Visibility;
 use serde_json::{Value, json};

@@ -1,6 +1,5 @@
 //! Short links that an account keeps in its carry space (06 §4.2).
 
-use holdfast::storage::recovery;
 use minca_client::replica::Replica;
 use minca_hosting::constants::LINKS;
 use minca_record::derive::invite_topic;
@@ -9,6 +8,7 @@ use minca_record::json::Object;
 use minca_record::{base64url, hex};
 use minca_sync::relay::mail_id;
 use serde_json::json;
+use server::storage::recovery;
 use testkit::eventually;
 
 use super::client::{Client, blobs};

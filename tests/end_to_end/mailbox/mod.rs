@@ -4,11 +4,11 @@ mod client;
 mod limits;
 mod links;
 
-use holdfast::roles::{Host, LinkKind};
 use minca_record::base64url;
 use minca_record::signing::SigningKey;
 use minca_sync::relay::{inbox_topic, mail_id, purge_label, turn_credential};
 use serde_json::{Value, json};
+use server::roles::{Host, LinkKind};
 use testkit::postgres_server::Server;
 use testkit::raw_client::SocketEvent;
 

@@ -6,8 +6,6 @@
 use std::io::Write;
 
 use control_plane::space_file;
-use holdfast::config::Config;
-use holdfast::roles::{Host, LinkKind};
 use minca_client::client::{Connection, Options};
 use minca_client::identity::Account;
 use minca_client::identity::randomness::SystemRandomness;
@@ -15,6 +13,8 @@ use minca_client::replica::Replica;
 use minca_client::space::Space;
 use minca_record::constitution::Visibility;
 use minca_record::url::NodeUrl;
+use server::config::Config;
+use server::roles::{Host, LinkKind};
 use store::HostedSpace;
 use tempfile::{NamedTempFile, TempDir};
 use testkit::eventually;

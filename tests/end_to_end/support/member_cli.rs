@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
+use client_cli::member::{MemberArgs, run};
 use minca_client::client::{Connection, Options};
-use minca_client::commands::{MemberArgs, run};
 use minca_client::folder::MemberFolder;
 use minca_client::hosts::account_spaces;
 use minca_client::replica::Replica;

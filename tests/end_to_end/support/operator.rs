@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use control_plane::hosting::SweepReport;
-use holdfast::admin::client::AdminClient;
+use holdfast::admin_client::AdminClient;
 use holdfast::commands::verify::{self, Report, VerifyArgs};
-use holdfast::config::Config;
 use hyper::Method;
 use serde_json::Value;
+use server::config::Config;
 
 use super::binary::run_holdfast;
 use super::kit::Kit;

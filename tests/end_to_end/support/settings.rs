@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast::config::{Config, LoadedConfig};
+use server::config::{Config, LoadedConfig};
 pub use testkit::host_process::link_override;
 pub use testkit::slow_tests_enabled;
 

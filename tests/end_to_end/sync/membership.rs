@@ -1,7 +1,5 @@
 //! The host enforces access changes as members join and are removed.
 
-use holdfast::roles::LinkKind;
-use holdfast::storage::recovery;
 use minca_client::client::{Connection, Options};
 use minca_client::identity::Account;
 use minca_client::identity::randomness::{SystemRandomness, random_bytes};
@@ -11,6 +9,8 @@ use minca_record::constitution::Visibility;
 use minca_record::derive::invite_key;
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
+use server::roles::LinkKind;
+use server::storage::recovery;
 
 use crate::support::{
     Initiator, Kit, WAIT, assert_not_a_reader, body, delete_database, new_account_with_space,

@@ -1,7 +1,7 @@
 //! Two devices that are never online together exchange records through a host.
 
-use holdfast::roles::LinkKind;
 use minca_record::constitution::Visibility;
+use server::roles::LinkKind;
 
 use crate::support::{
     Initiator, Kit, WAIT, body, exchange_records_on, new_account_with_space, now,

@@ -1,11 +1,11 @@
 //! The largest, deepest and most unusual valid versions are stored, served, flushed and restored.
 
-use holdfast::storage::recovery;
 use minca_client::replica::{Replica, Write};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 use minca_record::version::{MAX_DEPTH, MAX_VERSION_BYTES, Version};
+use server::storage::recovery;
 use testkit::postgres_server::Server;
 
 use crate::support::{

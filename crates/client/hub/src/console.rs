@@ -5,10 +5,10 @@ use std::io::{self, BufWriter, Write};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use client_cli::member::{add_hint, escape_control, format_error};
 use hub_core::Frontier;
 use indicatif::{ProgressBar, ProgressStyle};
 use minca_client::MemberError;
-use minca_client::commands::{add_hint, escape_control, format_error};
 use minca_client::replica::WriteError;
 use serde::Serialize;
 

@@ -1,4 +1,4 @@
-//! A Minca client library and the `holdfast member` commands built on it.
+//! A Minca client library. The `client-cli` crate has its command line.
 //!
 //! Start with [`Member`], one device of an account, and [`replica::Replica`], its copy of a space.
 //! Each module depends only on those above it:
@@ -14,12 +14,9 @@
 //! | [`client`] | The WebSocket connection between a replica and a host |
 //! | [`hosts`] | Subscriptions to hosts |
 //! | [`api`] | [`Member`]: subscribing, syncing, inviting, joining, leaving and recovery |
-//! | [`commands`], [`demo`] | `holdfast member` and `holdfast try` |
 
 pub mod api;
 pub mod client;
-pub mod commands;
-pub mod demo;
 pub mod folder;
 pub mod hosts;
 pub mod identity;

@@ -1,18 +1,14 @@
-//! The library behind the `holdfast` binary.
+//! The command line of the `holdfast` binary, and the operator's commands.
 //!
-//! Each module depends only on those listed after it:
-//!
+//! - `cli`: parses the command line and dispatches.
 //! - [`commands`]: one module per subcommand, with its arguments and output.
-//! - [`roles`]: starts and stops the front-end and the worker of one process.
-//! - [`admin`]: the token, address and client of the admin API.
-//! - [`storage`]: opens the database, the bucket and the host key, and checks that they match.
-//! - [`telemetry`]: logs, traces and the metrics port.
-//! - [`config`]: the settings.
+//! - [`admin_client`]: calls the admin API of a running host.
+//!
+//! The host process itself is in the `server` crate. `explain` has its own crate, and the commands
+//! that act as a device are in `client-cli`.
 
-pub mod admin;
+pub mod admin_client;
+mod cli;
 pub mod commands;
-pub mod config;
-mod random;
-pub mod roles;
-pub mod storage;
-pub mod telemetry;
+
+pub use cli::main;

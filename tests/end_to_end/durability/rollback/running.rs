@@ -1,7 +1,7 @@
 //! Postgres loses commits under a running `holdfast serve`.
 
 use control_plane::admin::CarriedView;
-use holdfast::admin::client::AdminClient;
+use holdfast::admin_client::AdminClient;
 use minca_client::client::{Connection, Options};
 use minca_client::replica::Replica;
 use minca_record::constitution::Visibility;

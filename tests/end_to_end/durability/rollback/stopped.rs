@@ -1,11 +1,11 @@
 //! A SQLite backup is put back while the host is stopped.
 
-use holdfast::roles::{Host, HostError, LinkKind};
-use holdfast::storage::{StorageError, recovery};
 use minca_client::identity::Account;
 use minca_client::identity::randomness::SystemRandomness;
 use minca_client::replica::{access, cutoff};
 use minca_record::constitution::Visibility;
+use server::roles::{Host, HostError, LinkKind};
+use server::storage::{StorageError, recovery};
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions, Connection as _};
 use testkit::eventually;

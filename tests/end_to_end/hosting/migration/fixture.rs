@@ -5,7 +5,6 @@
 
 use std::path::{Path, PathBuf};
 
-use holdfast::storage::host_key::read_bucket_secret;
 use minca_client::folder::entry::Purpose;
 use minca_client::hosts::account_spaces;
 use minca_client::hosts::api::HostClient;
@@ -18,6 +17,7 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::file_name::{decode_file_name, encode_file_name};
 use serde_json::{Value, json};
+use server::storage::host_key::read_bucket_secret;
 use tempfile::TempDir;
 use testkit::accounts::DAY;
 use testkit::s3_server::{BUCKET, OWNER, S3Server};

@@ -3,9 +3,9 @@
 mod fixture;
 
 use holdfast::commands::verify::LedgerReport;
-use holdfast::roles::{Host, LinkKind};
-use holdfast::storage::recovery;
 use minca_hosting::subscription::{Plan, State};
+use server::roles::{Host, LinkKind};
+use server::storage::recovery;
 use testkit::accounts::DAY;
 use testkit::eventually;
 use testkit::s3_server::S3Server;

@@ -6,7 +6,6 @@ mod subscriber;
 use std::cell::Cell;
 use std::time::Duration;
 
-use holdfast::storage::host_key::read_bucket_secret;
 use minca_client::client::{Connection, Options};
 use minca_client::hosts::account_spaces;
 use minca_client::identity::Account;
@@ -20,6 +19,7 @@ use minca_record::derive::identity_key;
 use minca_record::did::Did;
 use minca_record::file_name::encode_file_name;
 use minca_record::version::Version;
+use server::storage::host_key::read_bucket_secret;
 use store::postgres::PostgresOptions;
 use store::{Shard, Store, SubscriptionChange, WriteOutcome};
 use tempfile::TempDir;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use minca_client::commands::parse_lifetime;
+use client_cli::member::parse_lifetime;
 
 /// End-to-end encrypted, versioned folder sync.
 #[derive(Debug, Parser)]

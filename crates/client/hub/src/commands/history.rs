@@ -9,8 +9,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
+use client_cli::member::escape_control;
 use hub_core::{BlobId, Frontier, Kind, ReplicaId, Tree};
-use minca_client::commands::escape_control;
 use serde::Serialize;
 
 use crate::console::{Console, count, short};

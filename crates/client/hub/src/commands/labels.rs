@@ -3,7 +3,7 @@
 use std::fmt;
 
 use anyhow::{Result, ensure};
-use minca_client::commands::escape_control;
+use client_cli::member::escape_control;
 use serde::Serialize;
 
 use crate::console::short;

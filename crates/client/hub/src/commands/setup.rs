@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
 use anyhow::{Context, Result, bail, ensure};
+use client_cli::member::escape_control;
 use minca_client::api::resolve_invite;
-use minca_client::commands::escape_control;
 use minca_client::space::Visibility;
 use minca_record::content_id::ContentId;
 use serde::Serialize;

@@ -4,9 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use client_cli::member::{escape_control, format_lifetime};
 use hub_core::Frontier;
 use minca_client::api::{DEFAULT_LINK_LIFETIME, HostInfo};
-use minca_client::commands::{escape_control, format_lifetime};
 use minca_client::replica::WriteError;
 use minca_client::{Member, MemberError};
 use serde::Serialize;

@@ -4,9 +4,9 @@ use std::fmt;
 use std::fs::{self, File};
 
 use anyhow::{Context, Result, bail, ensure};
+use client_cli::member::escape_control;
 use clock::UnixTime;
 use hub_core::{BlobId, Draft, Frontier, Kind, NodeId, OpId, Projection, ROOT};
-use minca_client::commands::escape_control;
 use minca_record::version::Version;
 use serde::Serialize;
 

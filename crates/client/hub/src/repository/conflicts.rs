@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use client_cli::member::escape_control;
 use hub_core::{
     BlobId, Conflict, ConflictKind, Draft, DraftError, History, Kind, Node, OpId, Payload,
     Projection, PublishedRef, TRASH, Tree,
 };
-use minca_client::commands::escape_control;
 use serde::{Deserialize, Serialize};
 
 use super::changes::{directory_at, split};

@@ -4,8 +4,8 @@ use std::path::{Component, Path, PathBuf};
 use std::{env, fs, io};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use client_cli::member::FolderArgs;
 use minca_client::Member;
-use minca_client::commands::FolderArgs;
 use minca_client::folder::DataFolder;
 use minca_client::identity::Account;
 use minca_record::content_id::ContentId;

@@ -24,9 +24,9 @@ use std::io::Write;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use client_cli::member::take_messages;
 use hub_core::{BlobId, Fold, Frontier, OpId, Tree};
 use minca_client::Member;
-use minca_client::commands::take_messages;
 use minca_client::replica::Replica;
 use minca_record::content_id::ContentId;
 

@@ -4,10 +4,10 @@ use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
+use client_cli::member::take_messages;
 use clock::UnixTime;
 use minca_client::api::{HostInfo, Notice, SyncOutcome, nodes_to_dial};
 use minca_client::client::Connection;
-use minca_client::commands::take_messages;
 use minca_client::{Member, MemberError};
 use minca_record::version::Version;
 

@@ -43,7 +43,7 @@ impl Notice {
     }
 
     /// Returns a notice for a member whose device cannot make a key change that is due.
-    pub(crate) fn for_exposed_key(replica: &Replica) -> Option<Notice> {
+    pub fn for_exposed_key(replica: &Replica) -> Option<Notice> {
         let account = replica.device().account().did();
         let is_member = replica.gatekeeper().history().is_member(&account);
         let is_stuck = is_member && replica.is_key_exposed() && !replica.can_change_key();

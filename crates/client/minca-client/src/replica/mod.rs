@@ -10,7 +10,7 @@ mod forks;
 mod invitation;
 mod keys;
 mod maintenance;
-pub(crate) mod mirrors;
+pub mod mirrors;
 mod prepare;
 mod profiles;
 mod records;

@@ -95,7 +95,7 @@ impl Replica {
 
     /// Writes a change that takes access away, then changes the space's key if that is needed and
     /// this device can.
-    pub(crate) fn write_reduction(
+    pub fn write_reduction(
         &mut self,
         write: Write,
         now: UnixTime,

@@ -1,8 +1,8 @@
 //! Tests of `holdfast try` against a fake host.
 
+use client_cli::demo::output::DemoPrinter;
+use client_cli::demo::{BucketObject, DemoOptions, Progress, run_demo};
 use indicatif::ProgressDrawTarget;
-use minca_client::demo::output::DemoPrinter;
-use minca_client::demo::{BucketObject, DemoOptions, Progress, run_demo};
 use minca_client::identity::Account;
 use minca_client::space::Space;
 use minca_record::url::NodeUrl;

@@ -90,9 +90,8 @@ impl World {
             .map(|file| std::fs::read(file).unwrap());
         let smtp = SmtpClient::new(url, SENDER, ca.as_deref()).unwrap();
         let registry = instrumentation::Registry::new();
-        let (cluster, hosting) = (Arc::clone(&store), Arc::clone(&store));
         let service = SubscriptionService::new(
-            hosting,
+            Arc::clone(&store),
             self.bucket.clone(),
             secret(),
             self.policy.clone(),

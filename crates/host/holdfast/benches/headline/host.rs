@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use control_plane::admin::{CarriedView, CarryRequest};
-use holdfast::admin::client::AdminClient;
+use holdfast::admin_client::AdminClient;
 use hyper::Method;
 use minca_client::space::Space;
 use minca_record::url::NodeUrl;

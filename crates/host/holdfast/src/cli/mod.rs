@@ -1,16 +1,19 @@
 //! The commands, their flags and their help.
 
+mod dispatch;
 #[cfg(test)]
 mod tests;
 
 use std::ffi::OsString;
 
+use crate::commands::{
+    admin, bucket, carry, export, health, import, key, migrate, restore, serve, verify,
+};
 use clap::error::{ContextKind, ContextValue};
 use clap::{ArgMatches, CommandFactory, Parser, Subcommand};
-use holdfast::commands::{
-    admin, bucket, carry, explain, export, health, import, key, migrate, restore, serve, verify,
-};
-use holdfast::config::{ConfigArgs, hide_settings, list_settings, nearest_flag};
+use server::config::{ConfigArgs, hide_settings, list_settings, nearest_flag};
+
+pub use dispatch::main;
 
 /// Holdfast hosts Minca spaces: it validates, stores and backs up their signed, end-to-end encrypted
 /// records without holding their keys.
@@ -71,7 +74,7 @@ pub(crate) enum Command {
     ///
     /// Uses the running host, or starts a temporary one if none is running.
     #[cfg(feature = "client")]
-    Try(holdfast::commands::try_out::TryArgs),
+    Try(crate::commands::try_out::TryArgs),
     /// Check the settings, host key, database, bucket, clock and limits
     Doctor(ConfigArgs),
     /// Request a health endpoint and fail unless it reports success
@@ -109,10 +112,10 @@ pub(crate) enum Command {
     Explain(explain::ExplainArgs),
     /// Act as a member's device: create spaces, write records and sync
     #[cfg(feature = "client")]
-    Member(minca_client::commands::MemberArgs),
+    Member(client_cli::member::MemberArgs),
     /// Load-test a host, measure latency and verify every write
     #[cfg(feature = "client")]
-    Load(holdfast::commands::load::LoadArgs),
+    Load(client_cli::load::LoadArgs),
 }
 
 #[derive(Subcommand)]

@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::{Arg, Command};
 
 const GENERATED: &str =
-    "<!-- Generated. To update: UPDATE_REFERENCE=1 cargo test --bin holdfast reference -->";
+    "<!-- Generated. To update: UPDATE_REFERENCE=1 cargo test --lib reference -->";
 
 const SETTINGS_INTRODUCTION: &str = "\
 A setting can be given in three places. A flag overrides a variable, which overrides the file.

@@ -12,10 +12,11 @@ use hyper::Method;
 use minca_record::content_id::ContentId;
 
 use super::offline::{open_existing_database, open_for_change, wait_for_owner};
-use super::output::{count, eprint_line, print_line};
-use crate::admin::client::{AdminClient, CallError};
-use crate::config::{Config, ConfigArgs};
-use crate::storage::bucket::open_bucket;
+use super::output::{eprint_line, print_line};
+use crate::admin_client::{AdminClient, CallError};
+use server::config::{Config, ConfigArgs};
+use server::storage::bucket::open_bucket;
+use units::plural;
 
 /// Spaces read per query.
 const PAGE_SIZE: usize = 500;
@@ -79,7 +80,7 @@ fn format_space(hosted: &CarriedView) -> String {
         "{}  {}  {}  {} bytes",
         hosted.space,
         hosted.visibility,
-        count(hosted.versions, "version"),
+        plural(hosted.versions, "version"),
         hosted.bytes
     )
 }

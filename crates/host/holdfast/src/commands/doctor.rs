@@ -11,14 +11,14 @@ use clap::ArgMatches;
 use tokio::runtime::Handle;
 
 use super::output::format_error;
-use crate::admin::access;
-use crate::admin::client::AdminClient;
-use crate::config::{Config, Environment, LimitReport, LoadedConfig, Resources};
-use crate::roles::{HostError, connect_to_worker, link_credentials, listen};
-use crate::storage::bucket::CommandBucket;
-use crate::storage::database::Database;
-use crate::storage::ownership::{OpenMode, Ownership};
-use crate::storage::{StorageError, data_folder, host_key};
+use crate::admin_client::AdminClient;
+use server::admin_access;
+use server::config::{Config, Environment, LimitReport, LoadedConfig, Resources};
+use server::roles::{HostError, connect_to_worker, link_credentials, listen};
+use server::storage::bucket::CommandBucket;
+use server::storage::database::Database;
+use server::storage::ownership::{OpenMode, Ownership};
+use server::storage::{StorageError, data_folder, host_key};
 
 /// Longest time that one check may take.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -176,7 +176,7 @@ fn check_configuration(loaded: &LoadedConfig) -> Result<Finding> {
     loaded.config.smtp()?;
     loaded.config.turn()?;
     if loaded.config.admin_token_file.is_some() {
-        access::token(&loaded.config)?;
+        admin_access::token(&loaded.config)?;
     }
     Ok(match loaded.unknown_variables.as_slice() {
         [] => Finding::Ok("valid; `holdfast config check` lists the settings".to_owned()),

@@ -11,10 +11,11 @@ use clock::unix_seconds;
 use minca_record::content_id::ContentId;
 use store::{PostgresReader, SpaceReader, SqliteReader};
 
-use super::output::{count, eprint_line, print_line};
-use crate::config::{Config, ConfigArgs};
-use crate::random::random;
-use crate::storage::bucket::CommandBucket;
+use super::output::{eprint_line, print_line};
+use server::config::{Config, ConfigArgs};
+use server::random::random;
+use server::storage::bucket::CommandBucket;
+use units::plural;
 
 /// Only the owner may read or write the archive.
 const FILE_MODE: u32 = 0o600;
@@ -59,19 +60,22 @@ pub async fn run(args: &ExportArgs, config: &Config) -> Result<bool> {
         let mut summary = format!(
             "{}  {} in {}, {} bytes",
             exported.space,
-            count(versions.versions, "version"),
-            count(versions.segments, "segment"),
+            plural(versions.versions, "version"),
+            plural(versions.segments, "segment"),
             versions.bytes
         );
         if files.files > 0 {
-            summary += &format!("; {}, {} bytes", count(files.files, "file"), files.bytes);
+            summary += &format!("; {}, {} bytes", plural(files.files, "file"), files.bytes);
         }
         if files.corrupt > 0 {
-            summary += &format!("; {} damaged in the bucket", count(files.corrupt, "file"));
+            summary += &format!("; {} damaged in the bucket", plural(files.corrupt, "file"));
             is_intact = false;
         }
         if files.missing > 0 {
-            summary += &format!("; {} missing from the bucket", count(files.missing, "file"));
+            summary += &format!(
+                "; {} missing from the bucket",
+                plural(files.missing, "file")
+            );
         }
         match args.is_to_stdout() {
             true => eprint_line(summary),

@@ -14,12 +14,13 @@ use hyper::Method;
 use minca_record::content_id::ContentId;
 
 use super::offline::{has_owner, open_for_change, wait_for_owner};
-use super::output::{count, print_line};
-use crate::admin::client::{AdminClient, CallError};
-use crate::config::{Config, ConfigArgs};
-use crate::random::random;
-use crate::storage::bucket::{CommandBucket, open_bucket};
-use crate::storage::database::Database;
+use super::output::print_line;
+use crate::admin_client::{AdminClient, CallError};
+use server::config::{Config, ConfigArgs};
+use server::random::random;
+use server::storage::bucket::{CommandBucket, open_bucket};
+use server::storage::database::Database;
+use units::plural;
 
 /// The arguments of `holdfast import`.
 #[derive(Clone, Debug, clap::Args)]
@@ -56,12 +57,12 @@ pub async fn run(args: &ImportArgs, config: &Config) -> Result<()> {
         };
         let files = match (uploaded.files, uploaded.refused_files) {
             (0, 0) => String::new(),
-            (files, 0) => format!("; {}", count(files, "file")),
-            (files, damaged) => format!("; {}, {damaged} skipped (damaged)", count(files, "file")),
+            (files, 0) => format!("; {}", plural(files, "file")),
+            (files, damaged) => format!("; {}, {damaged} skipped (damaged)", plural(files, "file")),
         };
         print_line(format!(
             "{space}  {}{refused}{files}",
-            count(uploaded.versions, "version")
+            plural(uploaded.versions, "version")
         ))?;
     }
     print_line(match imported.is_running {

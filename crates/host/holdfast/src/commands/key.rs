@@ -4,9 +4,9 @@ use anyhow::Result;
 use clap::Args;
 
 use super::output::print_line;
-use crate::config::{Config, ConfigArgs};
-use crate::random::random;
-use crate::storage::host_key::{self, ExistingData};
+use server::config::{Config, ConfigArgs};
+use server::random::random;
+use server::storage::host_key::{self, ExistingData};
 
 /// Arguments of `holdfast key`.
 #[derive(Args)]

@@ -6,8 +6,8 @@ use anyhow::Result;
 use clap::Args;
 
 use super::output::{eprint_line, print_line};
-use crate::config::{Config, ConfigArgs, units};
-use crate::storage::database::{migrate_schema, wait_for};
+use server::config::{Config, ConfigArgs};
+use server::storage::database::{migrate_schema, wait_for};
 
 /// Arguments of `holdfast migrate`.
 #[derive(Args)]

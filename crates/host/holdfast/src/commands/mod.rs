@@ -1,4 +1,4 @@
-//! The subcommands of `holdfast`. The binary's `cli` module lists them.
+//! The subcommands of `holdfast`. The `cli` module lists them.
 //!
 //! Each module has the command's clap arguments and a `run` function. If `run` returns `false`, the
 //! command failed and has already printed why.
@@ -7,13 +7,10 @@ pub mod admin;
 pub mod bucket;
 pub mod carry;
 pub mod doctor;
-pub mod explain;
 pub mod export;
 pub mod health;
 pub mod import;
 pub mod key;
-#[cfg(feature = "client")]
-pub mod load;
 pub mod migrate;
 mod offline;
 pub mod output;

@@ -6,10 +6,10 @@ use anyhow::{Context, Result, bail};
 use minca_record::content_id::ContentId;
 use store::{Control, ControlError, Scope};
 
-use crate::config::Config;
-use crate::storage::bucket::open_bucket;
-use crate::storage::database::Database;
-use crate::storage::ownership::{self, OpenMode};
+use server::config::Config;
+use server::storage::bucket::open_bucket;
+use server::storage::database::Database;
+use server::storage::ownership::{self, OpenMode};
 
 async fn open_database(config: &Config) -> Result<Database> {
     let opened = Database::open(config).await;

@@ -5,15 +5,6 @@ use std::io::Write;
 
 use anyhow::{Context, Result};
 
-/// `1 space` or `2 spaces`. The noun must form its plural with `s`, or end in `entry`.
-pub(super) fn count(number: u64, noun: &str) -> String {
-    match (number, noun.strip_suffix("entry")) {
-        (1, _) => format!("1 {noun}"),
-        (_, Some(qualifier)) => format!("{number} {qualifier}entries"),
-        (_, None) => format!("{number} {noun}s"),
-    }
-}
-
 /// Writes a command's result to standard output.
 ///
 /// # Errors
@@ -43,15 +34,4 @@ pub fn format_error(error: &anyhow::Error) -> String {
         }
     }
     text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_one_is_singular() {
-        let counts = [0, 1, 2].map(|number| count(number, "space"));
-        assert_eq!(counts, ["0 spaces", "1 space", "2 spaces"]);
-    }
 }

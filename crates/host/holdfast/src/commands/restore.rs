@@ -4,9 +4,10 @@ use anyhow::{Result, bail};
 use bucket::MigrationReport;
 use clap::Args;
 
-use super::output::{count, print_line};
-use crate::config::{Config, ConfigArgs};
-use crate::storage::recovery;
+use super::output::print_line;
+use server::config::{Config, ConfigArgs};
+use server::storage::recovery;
+use units::plural;
 
 /// Arguments of `holdfast restore`.
 #[derive(Args)]
@@ -29,28 +30,28 @@ pub async fn run(args: &RestoreArgs, config: &Config) -> Result<()> {
     }
     print_line(format!(
         "Found {} in the bucket; {} scheduled for restore.",
-        count(restored.listed, "space"),
+        plural(restored.listed, "space"),
         restored.scheduled
     ))?;
     if restored.subscriptions > 0 {
         print_line(format!(
             "Found {} in the bucket; {} restored.",
-            count(restored.subscriptions, "subscription"),
+            plural(restored.subscriptions, "subscription"),
             restored.restored_subscriptions
         ))?;
     }
     if restored.ledger_entries > 0 {
-        let entries = count(restored.ledger_entries, "ledger entry");
+        let entries = plural(restored.ledger_entries, "ledger entry");
         print_line(format!("Restored {entries}."))?;
     }
     if restored.released > 0 {
-        let spaces = count(restored.released, "space");
+        let spaces = plural(restored.released, "space");
         print_line(format!(
             "Stopped hosting {spaces} removed after the database's backup."
         ))?;
     }
     if restored.deleting > 0 {
-        let spaces = count(restored.deleting, "space");
+        let spaces = plural(restored.deleting, "space");
         print_line(format!("The interrupted deletion of {spaces} will resume."))?;
     }
     print_line(
@@ -61,7 +62,7 @@ pub async fn run(args: &RestoreArgs, config: &Config) -> Result<()> {
         bail!(
             "cannot read {} in the bucket: upgrade Holdfast, or recover the damaged objects from a \
              copy of the bucket, then run `holdfast restore` again",
-            count(restored.unreadable, "document")
+            plural(restored.unreadable, "document")
         );
     }
     Ok(())
@@ -75,14 +76,14 @@ fn print_migration(found: &MigrationReport, config: &Config) -> Result<()> {
         bail!(
             "cannot read {} of the reference host, so nothing was imported: repair each one or \
              move it out of the bucket, then run `holdfast restore` again",
-            count(found.unreadable.len() as u64, "object")
+            plural(found.unreadable.len() as u64, "object")
         );
     }
     print_line(format!(
         "Converted the reference host's bucket: {}, {} and {} (${} in total).",
-        count(found.spaces, "space"),
-        count(found.spent_payments, "spent payment"),
-        count(found.funds, "balance"),
+        plural(found.spaces, "space"),
+        plural(found.spent_payments, "spent payment"),
+        plural(found.funds, "balance"),
         found.total_balance,
     ))?;
     if found.funds > 0 && config.billing.price_per_gb.is_none() {
@@ -91,13 +92,13 @@ fn print_migration(found: &MigrationReport, config: &Config) -> Result<()> {
     if found.detached_subscriptions > 0 {
         print_line(format!(
             "Removed an invalid invite or pass from {}. Devices must hand over again.",
-            count(found.detached_subscriptions, "subscription")
+            plural(found.detached_subscriptions, "subscription")
         ))?;
     }
     if found.unnamed_spaces > 0 {
         print_line(format!(
             "Left {} in the bucket that no readable pass names.",
-            count(found.unnamed_spaces, "space")
+            plural(found.unnamed_spaces, "space")
         ))?;
     }
     Ok(())

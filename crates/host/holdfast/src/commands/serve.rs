@@ -7,10 +7,10 @@ use clap::{ArgMatches, Args};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::output::print;
-use crate::admin::access::local_address;
-use crate::config::{Config, ConfigArgs, Environment, LimitReport, LoadedConfig, Resources};
-use crate::roles::{Failure, Host, LinkKind};
-use crate::telemetry;
+use server::admin_access::local_address;
+use server::config::{Config, ConfigArgs, Environment, LimitReport, LoadedConfig, Resources};
+use server::roles::{Failure, Host, LinkKind};
+use server::telemetry;
 
 /// Arguments of `holdfast serve`.
 #[derive(Args)]

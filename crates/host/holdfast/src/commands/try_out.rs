@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use client_cli::demo::output::DemoPrinter;
+use client_cli::demo::{BucketObject, DemoOptions, run_demo};
 use control_plane::admin::{CarriedView, CarryRequest};
 use hyper::Method;
-use minca_client::demo::output::DemoPrinter;
-use minca_client::demo::{BucketObject, DemoOptions, run_demo};
 use minca_client::hosts::api::HostClient;
 use minca_client::hosts::trial::Trial;
 use minca_client::identity::Account;
@@ -22,12 +22,12 @@ use minca_record::hex;
 use minca_record::url::NodeUrl;
 
 use super::output::print;
-use crate::admin::access::local_address;
-use crate::admin::client::{AdminClient, CallError};
-use crate::config::{Config, ConfigArgs, LoadedConfig};
-use crate::roles::{Host, LinkKind};
-use crate::storage::bucket::CommandBucket;
-use crate::storage::host_key;
+use crate::admin_client::{AdminClient, CallError};
+use server::admin_access::local_address;
+use server::config::{Config, ConfigArgs, LoadedConfig};
+use server::roles::{Host, LinkKind};
+use server::storage::bucket::CommandBucket;
+use server::storage::host_key;
 
 /// Base timeout of a step. Each record adds 10 ms, because a device sends records one at a time and
 /// a host reads a sustained 200 messages per second from a socket.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast::config::{ConfigArgs, ConfigError, Environment, LoadedConfig, Resources, Source};
+use server::config::{ConfigArgs, ConfigError, Environment, LoadedConfig, Resources, Source};
 
 fn load_all(flags: &[&str], variables: &[(&str, &str)]) -> Result<LoadedConfig, ConfigError> {
     let command = ConfigArgs::augment_args(clap::Command::new("holdfast"));

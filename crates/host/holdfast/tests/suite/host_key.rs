@@ -3,10 +3,8 @@
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
-use holdfast::storage::host_key::{
-    ExistingData, HostKeyError, KeyOrigin, open_or_create, read_did,
-};
 use minca_record::derive;
+use server::storage::host_key::{ExistingData, HostKeyError, KeyOrigin, open_or_create, read_did};
 
 const SEED: [u8; 32] = [7; 32];
 const OTHER_SEED: [u8; 32] = [8; 32];

@@ -8,7 +8,6 @@
 
 mod bucket;
 mod config;
-mod explain;
 mod host_key;
 mod metrics_server;
 mod telemetry;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use holdfast::telemetry::metrics_server::{MetricsServer, NotReady};
 use instrumentation::Registry;
+use server::telemetry::metrics_server::{MetricsServer, NotReady};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;

@@ -3,10 +3,10 @@
 use std::io::Write;
 use std::sync::Arc;
 
-use holdfast::config::{LogConfig, LogFormat};
-use holdfast::telemetry::{TelemetryError, init, subscriber};
 use parking_lot::Mutex;
 use serde_json::Value;
+use server::config::{LogConfig, LogFormat};
+use server::telemetry::{TelemetryError, init, subscriber};
 
 #[derive(Clone, Default)]
 struct Lines(Arc<Mutex<Vec<u8>>>);
@@ -91,7 +91,7 @@ fn an_invalid_filter_is_an_error() {
 
 #[test]
 fn logging_is_set_up_once() {
-    let traces = holdfast::config::Config::default().tracing;
+    let traces = server::config::Config::default().tracing;
     let _telemetry = init(&config(LogFormat::Text, "error"), &traces).unwrap();
     let again = init(&config(LogFormat::Json, "error"), &traces);
     assert!(matches!(again, Err(TelemetryError::AlreadyInitialized(_))));

@@ -147,6 +147,7 @@ fn read_all(reader: impl Read) -> Result<Vec<u8>, ReplayError> {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
 
     #[test]
     fn reading_stops_at_the_size_limit() {

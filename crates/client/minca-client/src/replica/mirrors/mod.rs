@@ -32,7 +32,7 @@ pub(crate) const MARKER: &str = ".holdfast-mirror";
 const FOLDER_NOT_SYNCED: &str = "the data folder was not synced";
 
 /// Returns whether the extra mirror at `path` is present.
-pub(crate) fn is_available(path: &Path) -> bool {
+pub fn is_available(path: &Path) -> bool {
     path.join(MARKER).is_file()
 }
 

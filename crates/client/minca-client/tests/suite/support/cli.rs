@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use minca_client::commands::{MemberArgs, run};
+use client_cli::member::{MemberArgs, run};
 use minca_client::folder::MemberFolder;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use tempfile::TempDir;

@@ -8,8 +8,8 @@ use hyper::Method;
 use super::amounts::{format_dollars, format_time};
 use super::render::Render;
 use super::url_encode;
-use crate::admin::client::{AdminClient, CallError};
-use crate::config::ConfigArgs;
+use crate::admin_client::{AdminClient, CallError};
+use server::config::ConfigArgs;
 
 /// Arguments of `holdfast admin credit`.
 #[derive(Args)]

@@ -7,7 +7,7 @@ use control_plane::admin::{ClusterView, WorkerView};
 use hyper::Method;
 
 use super::render::Render;
-use crate::admin::client::AdminClient;
+use crate::admin_client::AdminClient;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -17,10 +17,10 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 
 use super::output::print_line;
-use crate::admin::client::AdminClient;
-use crate::config::{Config, ConfigArgs};
+use crate::admin_client::AdminClient;
 use amounts::Quota;
 use render::Render;
+use server::config::{Config, ConfigArgs};
 
 /// Arguments of `holdfast admin`.
 #[derive(Args)]

@@ -6,8 +6,8 @@ use anyhow::{Context, Result};
 use bucket::{Check, CheckError};
 use serde_json::json;
 
-use crate::config::Config;
-use crate::storage::bucket::CommandBucket;
+use server::config::Config;
+use server::storage::bucket::CommandBucket;
 
 /// Runs the checks on the configured bucket and prints each result as it completes, as text or as
 /// one JSON object per line. Returns whether all checks passed.

@@ -7,7 +7,7 @@ use anyhow::Result;
 use clap::Subcommand;
 
 use super::output::print_line;
-use crate::config::{Config, ConfigArgs};
+use server::config::{Config, ConfigArgs};
 
 /// Subcommands of `holdfast bucket`.
 #[derive(Subcommand)]

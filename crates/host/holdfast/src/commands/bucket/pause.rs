@@ -6,9 +6,9 @@ use anyhow::Result;
 use hyper::Method;
 use store::Control;
 
-use crate::admin::client::{AdminClient, CallError};
+use crate::admin_client::{AdminClient, CallError};
 use crate::commands::offline::open_existing_database;
-use crate::config::Config;
+use server::config::Config;
 
 /// Pauses or resumes bucket maintenance on all current and future workers. Returns whether a host
 /// is running.

@@ -13,10 +13,10 @@ use store::Store;
 
 use super::PAGE_SIZE;
 use super::subscriptions::checked_secret;
-use crate::commands::output::count;
-use crate::config::Config;
-use crate::random::random;
-use crate::storage::database::Database;
+use server::config::Config;
+use server::random::random;
+use server::storage::database::Database;
+use units::plural;
 
 /// The results for all ledgers. Differences that were repaired count only in `repaired`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -42,7 +42,7 @@ impl LedgerReport {
     pub(super) fn problems(&self) -> Vec<String> {
         let mut lines = Vec::new();
         let mut add = |number, noun, problem: &str| {
-            lines.extend((number > 0).then(|| format!("{} {problem}", count(number, noun))));
+            lines.extend((number > 0).then(|| format!("{} {problem}", plural(number, noun))));
         };
         let (entry, repair) = ("ledger entry", "Run `holdfast verify --repair`.");
         let problem = format!("missing from the bucket. {repair}");

@@ -19,14 +19,14 @@ use futures::StreamExt;
 use minca_record::content_id::ContentId;
 use store::{Lease, Store, StoreError};
 
-use super::output::count;
-use crate::config::{Config, ConfigArgs};
-use crate::random::random;
-use crate::storage::bucket::CommandBucket;
-use crate::storage::database::{Database, DatabaseError};
-use crate::storage::leases::{acquire_lease, ensure_no_workers};
-use crate::storage::ownership::{self, OpenMode, Ownership};
-use crate::storage::recovery;
+use server::config::{Config, ConfigArgs};
+use server::random::random;
+use server::storage::bucket::CommandBucket;
+use server::storage::database::{Database, DatabaseError};
+use server::storage::leases::{acquire_lease, ensure_no_workers};
+use server::storage::ownership::{self, OpenMode, Ownership};
+use server::storage::recovery;
+use units::plural;
 
 pub use ledgers::LedgerReport;
 pub use report::{DifferenceView, RepairView, Report, SpaceView};
@@ -282,9 +282,9 @@ impl Verifier<'_> {
                 Err(_) => drop(writeln!(
                     self.progress_out,
                     "Verified {}; current space: {}, {}, {} MiB of files",
-                    count(self.report.spaces, "space"),
-                    count(progress.versions(), "version"),
-                    count(progress.segments(), "segment"),
+                    plural(self.report.spaces, "space"),
+                    plural(progress.versions(), "version"),
+                    plural(progress.segments(), "segment"),
                     progress.file_bytes() >> 20,
                 )),
             }

@@ -10,7 +10,7 @@ use minca_record::hex;
 use serde::Serialize;
 
 use super::LedgerReport;
-use crate::commands::output::count;
+use units::plural;
 
 /// Maximum differences listed per space for each kind and repair source.
 const MAX_LISTED: u64 = 10;
@@ -174,16 +174,16 @@ impl Report {
         writeln!(
             text,
             "Verified {}: {}, {}, {}. {}",
-            count(self.spaces - self.pending_restores, "space"),
-            count(self.versions, "version"),
-            count(self.segments, "segment"),
-            count(self.files, "file"),
+            plural(self.spaces - self.pending_restores, "space"),
+            plural(self.versions, "version"),
+            plural(self.segments, "segment"),
+            plural(self.files, "file"),
             match self.inconsistent_spaces.len() as u64 {
                 0 if !self.is_consistent() => "The database and the bucket differ.".to_owned(),
                 0 if self.pending_restores > 0 =>
                     "The restore is not finished; a running host completes it.".to_owned(),
                 0 => "No differences found.".to_owned(),
-                spaces => format!("Found differences in {}.", count(spaces, "space")),
+                spaces => format!("Found differences in {}.", plural(spaces, "space")),
             }
         )?;
         if self.needs_migration {
@@ -199,7 +199,11 @@ impl Report {
             writeln!(text, "{problem}")?;
         }
         if self.ledgers.repaired > 0 {
-            writeln!(text, "Repaired {}.", count(self.ledgers.repaired, "ledger"))?;
+            writeln!(
+                text,
+                "Repaired {}.",
+                plural(self.ledgers.repaired, "ledger")
+            )?;
         }
         if self.rolled_back {
             writeln!(
@@ -214,39 +218,39 @@ impl Report {
             )?;
         }
         if self.pending_restores > 0 {
-            let spaces = count(self.pending_restores, "space");
+            let spaces = plural(self.pending_restores, "space");
             writeln!(
                 text,
                 "Skipped {spaces} that the host has yet to restore from the bucket."
             )?;
         }
         if self.unknown_spaces > 0 {
-            let spaces = count(self.unknown_spaces, "space");
+            let spaces = plural(self.unknown_spaces, "space");
             writeln!(
                 text,
                 "The bucket lists {spaces} missing from the database. Run `holdfast restore`."
             )?;
         }
         if self.missing_subscription_backups > 0 {
-            let subscriptions = count(self.missing_subscription_backups, "subscription");
+            let subscriptions = plural(self.missing_subscription_backups, "subscription");
             writeln!(
                 text,
                 "The bucket has no valid backup of {subscriptions}. Run `holdfast verify --repair`."
             )?;
         }
         if self.repaired_subscription_backups > 0 {
-            let subscriptions = count(self.repaired_subscription_backups, "subscription");
+            let subscriptions = plural(self.repaired_subscription_backups, "subscription");
             writeln!(text, "Rewrote the backup of {subscriptions}.")?;
         }
         if self.orphaned_segments > 0 {
-            let segments = count(self.orphaned_segments, "orphaned segment");
+            let segments = plural(self.orphaned_segments, "orphaned segment");
             writeln!(
                 text,
                 "The bucket has {segments}, which the host will delete."
             )?;
         }
         if self.orphaned_files > 0 && !self.rolled_back {
-            let files = count(self.orphaned_files, "orphaned file");
+            let files = plural(self.orphaned_files, "orphaned file");
             writeln!(text, "The bucket has {files}, which the host will delete.")?;
         }
         Ok(text)
@@ -268,11 +272,11 @@ impl SpaceView {
             return Ok(());
         };
         if repair.versions_written > 0 {
-            let versions = count(repair.versions_written, "version");
+            let versions = plural(repair.versions_written, "version");
             writeln!(text, "  Wrote {versions} to the bucket.")?;
         }
         if repair.files_repaired > 0 {
-            let files = count(repair.files_repaired, "file");
+            let files = plural(repair.files_repaired, "file");
             writeln!(
                 text,
                 "  Repaired {files}; missing content will be fetched from devices."
@@ -289,7 +293,7 @@ impl SpaceView {
             remaining => writeln!(
                 text,
                 "  Could not repair {}.",
-                count(remaining, "difference")
+                plural(remaining, "difference")
             ),
         }
     }

@@ -5,10 +5,10 @@ use bucket::{Bucket, SubscriptionBackup, back_up_subscription};
 use minca_hosting::document::BucketSecret;
 
 use super::{PAGE_SIZE, Report};
-use crate::config::Config;
-use crate::random::random;
-use crate::storage::database::Database;
-use crate::storage::host_key::{self, HOST_DID_PROPERTY};
+use server::config::Config;
+use server::random::random;
+use server::storage::database::Database;
+use server::storage::host_key::{self, HOST_DID_PROPERTY};
 
 /// Counts missing, outdated and unreadable backups in `report`, and rewrites them if
 /// `should_repair`.

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use bucket::Check;
 use holdfast::commands::bucket::check::run;
-use holdfast::config::Config;
 use serde_json::Value;
+use server::config::Config;
 use testkit::s3_server::{OWNER, READER, S3Server};
 
 use super::load;

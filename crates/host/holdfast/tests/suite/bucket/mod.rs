@@ -6,7 +6,7 @@ mod settings;
 use std::ffi::OsString;
 
 use clap::Args;
-use holdfast::config::{ConfigArgs, ConfigError, Environment, LoadedConfig};
+use server::config::{ConfigArgs, ConfigError, Environment, LoadedConfig};
 
 fn load(flags: &[&str], variables: &[(&str, &str)]) -> Result<LoadedConfig, ConfigError> {
     let command = ConfigArgs::augment_args(clap::Command::new("holdfast").no_binary_name(true));

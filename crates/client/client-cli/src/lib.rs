@@ -1,0 +1,11 @@
+//! The commands that act as a device, which the `holdfast` and `hub` binaries mount.
+//!
+//! - [`member`]: `holdfast member` and `hub member`, a command-line client.
+//! - [`demo`]: the two simulated devices of `holdfast try`.
+//! - [`load`]: `holdfast load`, the load generator.
+//!
+//! The tests of `member` and `demo` are in `minca-client`, whose fixtures they share.
+
+pub mod demo;
+pub mod load;
+pub mod member;

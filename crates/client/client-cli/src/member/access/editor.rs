@@ -1,0 +1,141 @@
+//! Writes an access change for a command and prints the result.
+
+use anyhow::{Context, Result};
+use clock::UnixTime;
+use minca_access::history::State;
+use minca_record::json::Object;
+use minca_record::version::Version;
+
+use crate::member::args::CommonArgs;
+use crate::member::output::{
+    NOT_IN_FOLDER, Output, SAVED_LOCALLY, escape_control, print_json, warn_if_key_due, with_hint,
+};
+use minca_client::folder::MemberFolder;
+use minca_client::folder::entry::SpaceEntry;
+use minca_client::replica::{Replica, Write, WriteError};
+
+/// Describes a change in its success and error messages.
+pub(super) struct Action {
+    /// Such as `Assigned`.
+    past_tense: &'static str,
+    /// Such as `assigning`.
+    participle: &'static str,
+    object: String,
+}
+
+impl Action {
+    pub(super) fn new(
+        past_tense: &'static str,
+        participle: &'static str,
+        object: impl ToString,
+    ) -> Action {
+        let object = object.to_string();
+        Action {
+            past_tense,
+            participle,
+            object,
+        }
+    }
+
+    /// Adds a hint and a description of this action to a write error.
+    pub(super) fn add_context<T>(&self, result: Result<T, WriteError>) -> Result<T> {
+        let context = || escape_control(&format!("{} {}", self.participle, self.object));
+        with_hint(result).with_context(context)
+    }
+}
+
+/// A space opened for an access change.
+pub(super) struct SpaceEditor {
+    pub(super) entry: SpaceEntry,
+    pub(super) replica: Replica,
+    json: bool,
+    warnings: Vec<String>,
+}
+
+impl SpaceEditor {
+    pub(super) fn open(folder: &MemberFolder, args: &CommonArgs) -> Result<SpaceEditor> {
+        let entry = args.selector.find(folder)?;
+        Ok(SpaceEditor {
+            replica: folder.replica(&entry)?,
+            entry,
+            json: args.json,
+            warnings: Vec::new(),
+        })
+    }
+
+    /// Returns the space's current access state.
+    pub(super) fn state(&self) -> State {
+        self.replica.gatekeeper().history().current()
+    }
+
+    /// Adds warnings to print after the change, one sentence each.
+    pub(super) fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
+        self.warnings.extend(warnings);
+    }
+
+    /// Writes a change and prints the result. Nothing is written if the change is refused.
+    pub(super) fn apply(&mut self, action: &Action, write: Write, out: Output<'_>) -> Result<()> {
+        let result = self.replica.write(write, UnixTime::now());
+        self.report(action, result.map(|version| vec![version]), out)
+    }
+
+    /// Prints the versions that an action wrote, followed by any warnings.
+    pub(super) fn report(
+        &mut self,
+        action: &Action,
+        result: Result<Vec<Version>, WriteError>,
+        out: Output<'_>,
+    ) -> Result<()> {
+        let written = action.add_context(result)?;
+        let message = format!("{} {}", action.past_tense, action.object);
+        self.print_written(&message, &written, out)?;
+        if self.json {
+            return Ok(());
+        }
+        if written
+            .iter()
+            .any(|version| version.collection() == "sys.key")
+        {
+            writeln!(out, "New records are encrypted with a new key.")?;
+            let missing = self.replica.readers_without_box().len();
+            if missing > 0 {
+                writeln!(
+                    out,
+                    "Readers without the new key: {missing}. They receive it at a sync after they \
+                     publish a member key."
+                )?;
+            }
+        }
+        for warning in &self.warnings {
+            writeln!(out, "{}.", escape_control(warning))?;
+        }
+        warn_if_key_due(&self.replica, out)
+    }
+
+    /// Saves the written versions in the data folder and prints them. JSON output has one line per
+    /// version.
+    pub(super) fn print_written(
+        &mut self,
+        message: &str,
+        versions: &[Version],
+        out: Output<'_>,
+    ) -> Result<()> {
+        self.replica.sync_mirrors().context(NOT_IN_FOLDER)?;
+        if self.json {
+            for version in versions {
+                let summary = Object::from([
+                    ("collection", version.collection()),
+                    ("key", version.key()),
+                    ("id", &version.id().to_string()),
+                ]);
+                print_json(out, &summary)?;
+            }
+            return Ok(());
+        }
+        writeln!(out, "{}", escape_control(message))?;
+        for version in versions {
+            writeln!(out, "  change   {}", version.id())?;
+        }
+        Ok(writeln!(out, "{SAVED_LOCALLY}")?)
+    }
+}

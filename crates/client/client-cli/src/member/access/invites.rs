@@ -1,0 +1,165 @@
+//! `holdfast member invite`: creates and closes invites (03 §7).
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use clap::{Args, Subcommand};
+use minca_record::json::Object;
+
+use crate::member::args::CommonArgs;
+use crate::member::hints::print_notices;
+use crate::member::output::{Output, SAVED_LOCALLY, print_json};
+use minca_client::Member;
+use minca_client::api::{Closing, DEFAULT_LINK_LIFETIME};
+
+/// `holdfast member invite`
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum InviteCommand {
+    /// Create and print an invite for a role. Anyone who has it can join until it is closed or a
+    /// private space's key changes.
+    Open {
+        /// The role that the invite grants.
+        role: String,
+        #[command(flatten)]
+        args: CreateArgs,
+    },
+    /// Print a view-only invite. It cannot be closed, but ends when a private space's key changes.
+    View(CreateArgs),
+    /// Close an invite.
+    Close(CloseArgs),
+}
+
+/// The options of a new invite.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct CreateArgs {
+    /// Print a short link instead, and store the encrypted invite on the space's host. The link ends
+    /// when it expires or the space's key changes.
+    #[arg(long)]
+    link: bool,
+    /// How long the link lasts, such as `12h` or `30d`. The default is 7 days.
+    #[arg(long, requires = "link", value_parser = parse_lifetime)]
+    expires: Option<Duration>,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// `holdfast member invite close`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct CloseArgs {
+    /// The invite or link, or its key as listed by `holdfast member access`.
+    #[arg(allow_hyphen_values = true)]
+    invite: String,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+pub(crate) async fn run(
+    mut member: Member,
+    command: &InviteCommand,
+    out: Output<'_>,
+) -> Result<()> {
+    match command {
+        InviteCommand::Open { role, args } => create(&mut member, Some(role), args, out).await,
+        InviteCommand::View(args) => create(&mut member, None, args, out).await,
+        InviteCommand::Close(args) => close(&mut member, args, out),
+    }
+}
+
+async fn create(
+    member: &mut Member,
+    role: Option<&str>,
+    args: &CreateArgs,
+    out: Output<'_>,
+) -> Result<()> {
+    let space = args.common.selector.find(member.folder())?.space.id();
+    let lifetime = args.expires.unwrap_or(DEFAULT_LINK_LIFETIME);
+    let invite = match args.link {
+        true => Box::pin(member.invite_link(space, role, lifetime)).await,
+        false => member.invite(space, role),
+    };
+    print_notices(member, args.common.json, out)?;
+    let invite = invite?;
+    if args.common.json {
+        let mut summary = Object::from([("invite", invite.text)]);
+        if let Some((role, key)) = role.zip(invite.key) {
+            summary.insert("role", role);
+            summary.insert("key", key.to_string());
+        }
+        return print_json(out, &summary);
+    }
+    if let Some((role, key)) = role.zip(invite.key) {
+        writeln!(out, "Opened an invite for the role {role} with key {key}")?;
+        if !args.link {
+            writeln!(out, "{SAVED_LOCALLY}")?;
+        }
+    }
+    if args.link {
+        writeln!(out, "The link expires in {}.", format_lifetime(lifetime))?;
+    }
+    let power = if role.is_some() { "join" } else { "read" };
+    writeln!(
+        out,
+        "Keep it secret; anyone who has it can {power} the space:"
+    )?;
+    Ok(writeln!(out, "{}", invite.text)?)
+}
+
+fn close(member: &mut Member, args: &CloseArgs, out: Output<'_>) -> Result<()> {
+    let space = args.common.selector.find(member.folder())?.space;
+    let still_readable = match space.is_private() {
+        true => {
+            "\nIts holders can still read the space until you run `holdfast member key change`."
+        }
+        false => "",
+    };
+    let (outcome, message) = match member.close_invite(space.id(), &args.invite)? {
+        Closing::Closed(key) => (
+            "closed",
+            format!("Closed the invite {key}{still_readable}\n{SAVED_LOCALLY}"),
+        ),
+        Closing::AlreadyClosed => ("alreadyClosed", "The invite was already closed.".to_owned()),
+        Closing::LinkWithdrawn => (
+            "linkWithdrawn",
+            format!(
+                "Withdrew the link. Its copies in mailboxes work until it expires or you run \
+                     `holdfast member key change`.\n{SAVED_LOCALLY}"
+            ),
+        ),
+    };
+    match args.common.json {
+        true => print_json(out, &Object::from([("outcome", outcome)])),
+        false => Ok(writeln!(out, "{message}")?),
+    }
+}
+
+/// Parses the lifetime of a link, such as `12h`.
+///
+/// # Errors
+/// Fails for a malformed duration, or one under a second.
+pub fn parse_lifetime(text: &str) -> Result<Duration> {
+    let lifetime = humantime::parse_duration(text)?;
+    ensure!(
+        lifetime >= Duration::from_secs(1),
+        "a link must last at least 1s"
+    );
+    Ok(lifetime)
+}
+
+/// Formats a link's lifetime in whole seconds, as in `1 day 12 hours`.
+pub fn format_lifetime(lifetime: Duration) -> String {
+    let (mut rest, mut parts) = (lifetime.as_secs(), Vec::new());
+    for (unit, seconds) in [
+        ("day", 86_400),
+        ("hour", 3_600),
+        ("minute", 60),
+        ("second", 1),
+    ] {
+        match rest / seconds {
+            0 => {}
+            1 => parts.push(format!("1 {unit}")),
+            number => parts.push(format!("{number} {unit}s")),
+        }
+        rest %= seconds;
+    }
+    parts.join(" ")
+}

@@ -1,0 +1,132 @@
+//! Membership commands: `remove`, `leave`, `step-down`, `succeed` and `profile`.
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use clock::UnixTime;
+use minca_record::json::Object;
+
+use super::editor::{Action, SpaceEditor};
+use super::warnings;
+use crate::member::args::{CommonArgs, parse_account, parse_space_id};
+use crate::member::hints::print_notices;
+use crate::member::output::{Output, display_name, print_json};
+use minca_client::Member;
+use minca_client::folder::MemberFolder;
+use minca_client::replica::{access, cutoff};
+
+/// `holdfast member remove`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct RemoveArgs {
+    /// The account's DID.
+    account: String,
+    /// Also withdraw everything that the account wrote before seeing this change.
+    #[arg(long)]
+    without_cutoff: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// `holdfast member leave`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct LeaveArgs {
+    /// Leave even if no host confirms it, or if the space has no other members.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// `holdfast member succeed`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct SucceedArgs {
+    /// The id of the successor space, created with `found --succeeds`.
+    successor: String,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// `holdfast member profile`
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ProfileArgs {
+    /// The display name. `access` shows each member's.
+    name: String,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+pub(crate) fn remove(folder: &MemberFolder, args: &RemoveArgs, out: Output<'_>) -> Result<()> {
+    let mut editor = SpaceEditor::open(folder, &args.common)?;
+    let account = parse_account(folder, &args.account)?;
+    ensure!(
+        account != folder.account().did(),
+        "cannot remove your own account: use `holdfast member leave`"
+    );
+    let cutoff = match args.without_cutoff {
+        true => Object::new(),
+        false => cutoff::for_account(&editor.replica, &account),
+    };
+    let result = editor
+        .replica
+        .remove_member(&account, cutoff, UnixTime::now());
+    let written = result.as_deref().unwrap_or_default();
+    editor.warn(warnings::for_removal(&editor.state(), written));
+    editor.report(&Action::new("Removed", "removing", account), result, out)
+}
+
+pub(crate) async fn leave(mut member: Member, args: &LeaveArgs, out: Output<'_>) -> Result<()> {
+    let entry = args.common.selector.find(member.folder())?;
+    let (space, account) = (entry.space.id(), member.folder().account().did());
+    let state = member.replica(space)?.gatekeeper().history().current();
+    let left = Box::pin(member.leave(space, args.force)).await;
+    print_notices(&mut member, args.common.json, out)?;
+    left?;
+    if args.common.json {
+        return print_json(out, &Object::from([("space", space.to_string())]));
+    }
+    writeln!(
+        out,
+        "Left {:?} and deleted its records and keys here.",
+        display_name(&entry)
+    )?;
+    if let Some(warning) = warnings::for_departing_founder(&state, &account) {
+        writeln!(out, "{warning}.")?;
+    }
+    Ok(())
+}
+
+pub(crate) fn step_down(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
+    let mut editor = SpaceEditor::open(folder, args)?;
+    let account = folder.account().did();
+    let state = editor.state();
+    editor.warn(warnings::for_departing_founder(&state, &account));
+    let cutoff = cutoff::for_account(&editor.replica, &account);
+    let write = access::step_down(&account.to_string(), cutoff);
+    let action = Action::new("Stepped down", "stepping down", "as a founder");
+    editor.apply(&action, write, out)
+}
+
+pub(crate) fn succeed(folder: &MemberFolder, args: &SucceedArgs, out: Output<'_>) -> Result<()> {
+    let mut editor = SpaceEditor::open(folder, &args.common)?;
+    let successor = parse_space_id(&args.successor)?;
+    let space = editor.entry.space.id();
+    ensure!(successor != space, "a space cannot be its own successor");
+    let known = folder.spaces()?;
+    if let Some(known) = known.iter().find(|entry| entry.space.id() == successor) {
+        ensure!(
+            known.space.constitution().succeeds() == Some(space),
+            "that space does not name this one as its predecessor: create a successor with \
+             `holdfast member found <name> --succeeds {space}`"
+        );
+    }
+    let action = Action::new("Named", "naming", format!("{successor} as successor"));
+    editor.apply(&action, access::succeed(successor), out)
+}
+
+pub(crate) fn profile(folder: &MemberFolder, args: &ProfileArgs, out: Output<'_>) -> Result<()> {
+    let name = args.name.trim();
+    ensure!(!name.is_empty(), "the name cannot be empty");
+    let mut editor = SpaceEditor::open(folder, &args.common)?;
+    let result = editor.replica.set_profile(name, UnixTime::now());
+    let action = Action::new("Set", "setting", format!("this account's name to {name}"));
+    editor.report(&action, result.map(|version| vec![version]), out)
+}

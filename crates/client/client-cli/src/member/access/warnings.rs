@@ -1,0 +1,115 @@
+//! Warnings printed after an access change that is redundant, ineffective or irreversible.
+
+use minca_access::history::{COMMANDS, State};
+use minca_record::command::covers;
+use minca_record::did::Did;
+use minca_record::json::Text;
+use minca_record::version::Version;
+
+use minca_client::replica::Replica;
+use minca_client::replica::access::Grant;
+use minca_client::sync::gatekeeper::author_account;
+
+/// Warns about grants that peers do not enforce and nested roles that are undefined.
+pub(super) fn for_role_definition(
+    state: &State,
+    grants: &[Grant<'_>],
+    nests: &[&str],
+) -> Vec<String> {
+    let unenforced = grants.iter().map(|(command, _)| *command);
+    let unenforced = unenforced.filter(|command| {
+        let granted = Text::from(*command);
+        !COMMANDS.iter().any(|known| covers(&granted, known))
+    });
+    let unenforced = unenforced.map(|command| {
+        format!(
+            "Peers do not enforce {command}, so only apps can give it a meaning. They enforce {}",
+            COMMANDS.join(", ")
+        )
+    });
+    let undefined = nests.iter();
+    let undefined = undefined.filter(|role| !state.roles.contains_key(&Text::from(**role)));
+    let undefined = undefined.map(|role| {
+        format!("The role {role} is not defined yet, so nesting it has no effect for now")
+    });
+    unenforced.chain(undefined).collect()
+}
+
+/// Warns if the account already has the role.
+pub(super) fn for_assignment(state: &State, account: &Did, role: &str) -> Option<String> {
+    let roles = state.assigned.get(&Text::from(account.to_string()))?;
+    let has_role = roles.contains_key(&Text::from(role));
+    has_role.then(|| format!("The account already had the role {role}"))
+}
+
+/// Reports the invites that a removal closed, and warns about those that are still open.
+pub(super) fn for_removal(state: &State, written: &[Version]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if written
+        .iter()
+        .any(|change| change.collection() == "sys.invite")
+    {
+        warnings.push("Closed the invite that the account joined with".to_owned());
+    }
+    let open = state.invites.iter().filter(|(_, invite)| invite.open);
+    let open: Vec<&str> = open.filter_map(|(key, _)| key.as_str()).collect();
+    if !open.is_empty() {
+        warnings.push(format!(
+            "The account can join again if it has an open invite. Close these with `holdfast member \
+             invite close`: {}",
+            open.join(", ")
+        ));
+    }
+    warnings
+}
+
+/// Warns if the account is the last founder.
+pub(super) fn for_departing_founder(state: &State, account: &Did) -> Option<String> {
+    let account = Text::from(account.to_string());
+    let is_last = state.founders.iter().all(|founder| *founder == account);
+    (is_last && !state.founders.is_empty()).then(|| {
+        "The space has no founders left, and none can be added. Actions that no role grants are \
+         no longer possible, except in a successor space"
+            .to_owned()
+    })
+}
+
+/// Warns if the key is already revoked or has signed no stored version.
+pub(super) fn for_revocation(replica: &Replica, key: &Did, account: &Did) -> Option<String> {
+    let is_revoked = !replica
+        .gatekeeper()
+        .history()
+        .revoked(key, account)
+        .is_empty();
+    if is_revoked {
+        return Some("The key was already revoked".to_owned());
+    }
+    let key_text = key.to_string();
+    let mut versions = replica.store().versions();
+    let signed = versions.any(|version| version.author().as_str() == Some(&*key_text));
+    (!signed && *key != replica.device().did()).then(|| {
+        "This device has no versions signed with that key; check that it is the right one"
+            .to_owned()
+    })
+}
+
+/// Returns the account that owns `key`, if that is known to be another account. Revoking such a key
+/// has no effect (03 §4.5).
+pub(super) fn foreign_key_owner(replica: &Replica, key: &Did, account: &Did) -> Option<Did> {
+    let state = replica.gatekeeper().history().current();
+    let key_text = Text::from(key.to_string());
+    if key != account
+        && (state.founders.contains(&key_text) || state.assigned.contains_key(&key_text))
+    {
+        return Some(*key);
+    }
+    let signed = replica.store().versions();
+    let signed = signed.filter(|version| *version.author() == key_text);
+    let mut owners: Vec<Did> = signed
+        .filter_map(|version| author_account(version))
+        .collect();
+    match owners.contains(account) {
+        true => None,
+        false => owners.pop(),
+    }
+}

@@ -1,0 +1,126 @@
+//! Progress output for file transfers: a bar on a terminal, plain lines otherwise.
+
+use std::time::{Duration, Instant};
+
+use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use minca_record::files::CHUNK_SIZE;
+
+use crate::member::output::Output;
+
+/// Number of progress lines printed over a whole transfer.
+const PROGRESS_LINES: u64 = 10;
+
+/// Reports the progress of one file transfer.
+pub(super) struct FileProgress<'a> {
+    out: Output<'a>,
+    json: bool,
+    bar: ProgressBar,
+    /// The file's encrypted size in bytes.
+    size: u64,
+    /// Progress lines printed so far, or `None` if they are disabled.
+    lines_printed: Option<u64>,
+    /// Chunks transferred on earlier connections.
+    earlier_chunks: usize,
+    chunks: usize,
+    last_progress_at: Instant,
+}
+
+impl<'a> FileProgress<'a> {
+    /// Creates a reporter for a file of `size` bytes. Lines are written to `out` unless `json` is
+    /// set.
+    pub(super) fn new(size: u64, json: bool, out: Output<'a>) -> FileProgress<'a> {
+        FileProgress::with_draw_target(size, json, out, ProgressDrawTarget::stderr())
+    }
+
+    fn with_draw_target(
+        size: u64,
+        json: bool,
+        out: Output<'a>,
+        target: ProgressDrawTarget,
+    ) -> FileProgress<'a> {
+        let bar = ProgressBar::with_draw_target(Some(size), target);
+        let style = ProgressStyle::with_template("  {bar:40} {bytes} of {total_bytes}, {eta} left");
+        bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+        let lines_printed = (bar.is_hidden() && !json).then_some(0);
+        FileProgress {
+            out,
+            json,
+            bar,
+            size,
+            lines_printed,
+            earlier_chunks: 0,
+            chunks: 0,
+            last_progress_at: Instant::now(),
+        }
+    }
+
+    /// Call this for each new connection, whose chunk count starts at zero.
+    pub(super) fn start_connection(&mut self) {
+        self.earlier_chunks = self.chunks;
+    }
+
+    /// Records that `chunks` chunks have been transferred on the current connection.
+    pub(super) fn update(&mut self, chunks: usize) {
+        let chunks = self.earlier_chunks + chunks;
+        if chunks <= self.chunks {
+            return;
+        }
+        self.chunks = chunks;
+        self.last_progress_at = Instant::now();
+        let position = (chunks as u64 * CHUNK_SIZE).min(self.size);
+        self.bar.set_position(position);
+        let lines = position * PROGRESS_LINES / self.size.max(1);
+        if self.lines_printed.is_some_and(|printed| printed < lines) {
+            self.lines_printed = Some(lines);
+            let (position, size) = (HumanBytes(position), HumanBytes(self.size));
+            // Ignore write errors for progress lines. Printing the final result reports them.
+            let _ = writeln!(self.out, "  {position} of {size}");
+        }
+    }
+
+    /// Returns the time since the last progress.
+    pub(super) fn idle_time(&self) -> Duration {
+        self.last_progress_at.elapsed()
+    }
+
+    /// Prints a line above the bar, unless the output is JSON.
+    pub(super) fn println(&mut self, line: &str) -> std::io::Result<()> {
+        match self.json {
+            true => Ok(()),
+            false => self.bar.suspend(|| writeln!(self.out, "{line}")),
+        }
+    }
+}
+
+impl Drop for FileProgress<'_> {
+    fn drop(&mut self) {
+        self.bar.finish_and_clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prints_progress_lines_without_a_terminal() {
+        let render = |json| {
+            let mut out = Vec::new();
+            let hidden = ProgressDrawTarget::hidden();
+            let mut progress =
+                FileProgress::with_draw_target(99 * CHUNK_SIZE + 1, json, &mut out, hidden);
+            (0..=50).for_each(|chunks| progress.update(chunks));
+            progress.println("Lost").unwrap();
+            progress.start_connection();
+            (0..=50).for_each(|chunks| progress.update(chunks));
+            drop(progress);
+            String::from_utf8(out).unwrap()
+        };
+        let lines = render(false);
+        let lines: Vec<&str> = lines.lines().collect();
+        assert_eq!(lines.len(), 11);
+        assert_eq!((lines[4], lines[5]), ("  12.50 MiB of 24.75 MiB", "Lost"));
+        assert_eq!(lines[10], "  24.75 MiB of 24.75 MiB");
+        assert_eq!(render(true), "");
+    }
+}

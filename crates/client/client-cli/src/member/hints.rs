@@ -1,0 +1,145 @@
+//! Remedies for the library's errors, in terms of `holdfast member` commands.
+
+use anyhow::{Result, anyhow};
+
+use super::output::{Output, escape_control, format_date, format_error, write_hint};
+use minca_client::api::{Notice, Subscriber};
+use minca_client::hosts::api::CallError;
+use minca_client::{Member, MemberError};
+
+const CHECK_URL: &str = "Check that the URL is that of a host that accepts subscriptions";
+
+/// The remedy for close code 4003, which has several causes.
+const ADMISSION_DENIED: &str = "The account may have been removed (`holdfast member leave --force` \
+    drops the space), or its invite predates a key change (pass a new one to `holdfast member \
+    join`). Otherwise the host does not store the space (see `holdfast member host status`) or is \
+    still restoring it, or this device's clock is wrong";
+
+/// Appends the remedy to a command's error, if it is one of the library's.
+pub fn add_hint(error: anyhow::Error) -> anyhow::Error {
+    let Some(cause) = error.downcast_ref::<MemberError>() else {
+        return error;
+    };
+    anyhow!(with_hint(&format_error(&error), cause))
+}
+
+/// Formats an error with its remedy.
+pub(super) fn explain(error: &MemberError) -> String {
+    with_hint(&error.to_string(), error)
+}
+
+/// Takes the member's notices as sentences.
+pub fn take_messages(member: &mut Member) -> Vec<String> {
+    let notices = member.take_notices().into_iter();
+    let messages = notices.map(|notice| match &notice {
+        Notice::Failed(MemberError::DetachFailed(_) | MemberError::DepartureUnconfirmed(_)) => {
+            escape_control(&notice.to_string())
+        }
+        Notice::Failed(error) => with_hint(&notice.to_string(), error),
+        _ => escape_control(&notice.to_string()),
+    });
+    messages.collect()
+}
+
+/// Prints the member's notices, to standard error if the output is JSON.
+pub(super) fn print_notices(member: &mut Member, json: bool, out: Output<'_>) -> Result<()> {
+    let mut stderr = std::io::stderr();
+    let out: Output<'_> = if json { &mut stderr } else { out };
+    for message in take_messages(member) {
+        writeln!(out, "{message}")?;
+    }
+    Ok(())
+}
+
+/// Control characters are escaped, since an error may quote a host.
+fn with_hint(message: &str, error: &MemberError) -> String {
+    escape_control(&match hint(error) {
+        Some(hint) => format!("{message}. {hint}"),
+        None => message.to_owned(),
+    })
+}
+
+fn hint(error: &MemberError) -> Option<String> {
+    Some(match error {
+        MemberError::Write(error) => write_hint(error)?.to_owned(),
+        MemberError::Call { subscriber, source } => call_hint(source, subscriber.as_deref())?,
+        MemberError::NoHost => {
+            "Add one with `holdfast member host use <url>` or `holdfast member sync --node <node URL>`".to_owned()
+        }
+        MemberError::UnknownHost(url) => format!(
+            "`holdfast member host status` lists its hosts, and `holdfast member host use {url}` subscribes"
+        ),
+        MemberError::HostKeyChanged(url) => format!(
+            "If you trust the new key, run `holdfast member host leave {url} --force` and repeat this command"
+        ),
+        MemberError::SubscriptionEnded(url) => format!(
+            "See `holdfast member host status`. To subscribe again, run `holdfast member host leave {url}`, \
+             then `holdfast member host use {url}`"
+        ),
+        MemberError::PaidTimeRemains(until) => format!(
+            "It is paid until {}: use `--give-up-paid-time` to leave anyway",
+            format_date(*until)
+        ),
+        MemberError::DepartureUnconfirmed(cause) if cause.is_admission_denied() => {
+            "The account may already have been removed. Use `--force` to leave anyway".to_owned()
+        }
+        MemberError::DetachFailed(cause) | MemberError::DepartureUnconfirmed(cause) => {
+            let retry = hint(cause).unwrap_or_else(|| "Try again later".to_owned());
+            format!("{retry}. Use `--force` to leave anyway")
+        }
+        MemberError::FilesNotStored => "See `holdfast member host status`".to_owned(),
+        MemberError::SoleMember => "Use `--force` to leave anyway".to_owned(),
+        MemberError::ViewOnlyInvite => "Run `holdfast member key change`".to_owned(),
+        MemberError::InvalidInvite(_) | MemberError::UnknownInvite => {
+            "Pass the invite, its link, or its key (did:key:zDn…) from `holdfast member access`".to_owned()
+        }
+        MemberError::LinkTooLarge(_) => "Omit `--link` for a long invite".to_owned(),
+        MemberError::NoMailbox(_) => "Try again later, or use a long invite".to_owned(),
+        error if error.is_former_member() => {
+            "This account is no longer a member: `holdfast member leave` drops the space".to_owned()
+        }
+        error if error.is_admission_denied() => ADMISSION_DENIED.to_owned(),
+        _ => return None,
+    })
+}
+
+fn call_hint(error: &CallError, subscriber: Option<&Subscriber>) -> Option<String> {
+    let (status, retry_after) = match error {
+        CallError::Rejected {
+            status,
+            retry_after,
+            ..
+        } => (*status, *retry_after),
+        CallError::InvalidDescription(_) => return Some(CHECK_URL.to_owned()),
+        _ => return None,
+    };
+    // The host's own message may already say what to do.
+    let text = error.to_string();
+    if status >= 500
+        && retry_after.is_none()
+        && (text.contains("try again") || text.contains("operator"))
+    {
+        return None;
+    }
+    let when = match retry_after {
+        Some(seconds) => format!("in {seconds} s"),
+        None => "later".to_owned(),
+    };
+    Some(match status {
+        300..=399 => "Redirects are not followed: use the host's final URL".to_owned(),
+        401 => "Check this device's clock: it must be within 5 minutes of the host's".to_owned(),
+        402 => format!(
+            "Pay for the subscription {} with `holdfast member host pay` or through the host's \
+             operator, and run this command again",
+            subscriber?.subscription
+        ),
+        403 => format!(
+            "Ask the operator to add the account {} to the allowlist, then run this command again",
+            subscriber?.account
+        ),
+        404 => CHECK_URL.to_owned(),
+        429 => format!("Rate limited: try again {when}"),
+        500.. => format!("The host has a server error: try again {when}"),
+        _ => return None,
+    })
+}

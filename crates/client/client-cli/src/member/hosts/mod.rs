@@ -1,0 +1,118 @@
+//! `holdfast member host`: manages the account's subscriptions to hosts (08 §4).
+
+mod payment;
+mod status;
+mod subscribe;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use minca_hosting::billing::Money;
+
+use crate::member::args::SpaceSelector;
+use crate::member::output::Output;
+use minca_client::Member;
+
+/// `holdfast member host`
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum HostCommand {
+    /// Subscribe to a host and sync this account's spaces with it. Repeat the command to resume.
+    Use(UseArgs),
+    /// Show the status of this account's subscriptions.
+    Status(StatusArgs),
+    /// Stop using a host. It releases the spaces that it carried only for this account.
+    Leave(LeaveArgs),
+    /// Host one space under its own subscription, independent of any account.
+    KeepSpace(KeepSpaceArgs),
+    /// Add money to a prepaid balance. Prints the checkout page to open.
+    Pay(PayArgs),
+    /// Get an email before a balance runs out.
+    Remind(RemindArgs),
+}
+
+/// `holdfast member host use`
+#[derive(Clone, Debug, Args)]
+pub(super) struct UseArgs {
+    /// The host's URL, such as `https://host.example`; `http://` is allowed for localhost.
+    url: String,
+    /// Sync timeout for each space, in seconds.
+    #[arg(long, default_value_t = 60)]
+    timeout: u64,
+    /// Print only the subscription status, as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// `holdfast member host status`
+#[derive(Clone, Debug, Args)]
+pub(super) struct StatusArgs {
+    /// The host's URL. Defaults to all hosts of this account.
+    url: Option<String>,
+    /// Print one line of JSON per host.
+    #[arg(long)]
+    json: bool,
+}
+
+/// `holdfast member host leave`
+#[derive(Clone, Debug, Args)]
+pub(super) struct LeaveArgs {
+    /// The host's URL.
+    url: String,
+    /// Leave even if the host is unreachable or refuses. Later syncs retry notifying it.
+    #[arg(long)]
+    force: bool,
+    /// Leave even if paid time remains. That time is forfeited.
+    #[arg(long)]
+    give_up_paid_time: bool,
+}
+
+/// `holdfast member host keep-space`
+#[derive(Clone, Debug, Args)]
+pub(super) struct KeepSpaceArgs {
+    /// The host's URL.
+    url: String,
+    #[command(flatten)]
+    selector: SpaceSelector,
+}
+
+/// The subscription that a payment or a reminder is for.
+#[derive(Clone, Debug, Args)]
+struct SubscriptionArgs {
+    /// The host's URL.
+    url: String,
+    /// Use this space's own subscription instead of the account's: its id, or a unique prefix.
+    #[arg(long)]
+    space: Option<String>,
+}
+
+/// `holdfast member host pay`
+#[derive(Clone, Debug, Args)]
+pub(super) struct PayArgs {
+    #[command(flatten)]
+    subscription: SubscriptionArgs,
+    /// The amount in US dollars, such as 5 or 12.50.
+    #[arg(value_parser = Money::parse_payment)]
+    dollars: Money,
+    /// Pay this amount every month.
+    #[arg(long)]
+    monthly: bool,
+}
+
+/// `holdfast member host remind`
+#[derive(Clone, Debug, Args)]
+pub(super) struct RemindArgs {
+    #[command(flatten)]
+    subscription: SubscriptionArgs,
+    /// The email address.
+    email: String,
+}
+
+pub(super) async fn run(mut member: Member, command: &HostCommand, out: Output<'_>) -> Result<()> {
+    match command {
+        HostCommand::Use(args) => subscribe::use_host(member, args, out).await,
+        HostCommand::Status(args) => status::status(&mut member, args, out).await,
+        HostCommand::Leave(args) => subscribe::leave(member, args, out).await,
+        HostCommand::KeepSpace(args) => subscribe::keep_space(&mut member, args, out).await,
+        HostCommand::Pay(args) => payment::pay(&mut member, args, out).await,
+        HostCommand::Remind(args) => payment::remind(&mut member, args, out).await,
+    }
+}

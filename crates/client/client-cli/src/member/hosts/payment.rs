@@ -1,0 +1,88 @@
+//! `holdfast member host pay` and `remind`: payments into a prepaid balance (08 §18), and reminders
+//! before it runs out (08 §20).
+
+use anyhow::{Context, Result, ensure};
+use minca_record::content_id::ContentId;
+
+use super::{PayArgs, RemindArgs, SubscriptionArgs};
+use crate::member::args::SpaceSelector;
+use crate::member::output::{Output, escape_control};
+use minca_client::api::HostInfo;
+use minca_client::hosts::api::{HostClient, SubscriptionClient};
+use minca_client::{Member, MemberError};
+
+pub(super) async fn pay(member: &mut Member, args: &PayArgs, out: Output<'_>) -> Result<()> {
+    let info = HostInfo::fetch(&args.subscription.url).await?;
+    let client = HostClient::new(&info.origin);
+    let fund = info
+        .description
+        .fund
+        .as_ref()
+        .filter(|fund| fund.has_checkout);
+    let fund = fund.context("this host takes no card payments: contact its operator")?;
+    let min = fund.pricing.min_payment;
+    ensure!(
+        args.dollars >= min,
+        "this host's smallest payment is ${min}"
+    );
+    ensure!(
+        fund.is_recurring || !args.monthly,
+        "this host takes no monthly payments: omit `--monthly`"
+    );
+    let subscription = select(member, &client, &info, &args.subscription)?;
+    let checkout = subscription.pay(args.dollars, args.monthly).await;
+    let checkout = checkout.map_err(MemberError::from)?;
+    let period = if args.monthly { " a month" } else { "" };
+    writeln!(out, "Open this page to pay ${}{period}:", args.dollars)?;
+    writeln!(out, "  {}", escape_control(&checkout))?;
+    if let Some(manage) = fund.manage_url.as_ref().filter(|_| args.monthly) {
+        writeln!(out, "You can cancel at {}", escape_control(manage))?;
+    }
+    let origin = &info.origin;
+    let next = match &args.subscription.space {
+        Some(space) => format!("keep-space {origin} --space {space}"),
+        None => format!("use {origin}"),
+    };
+    writeln!(out, "Then run `holdfast member host {next}`.")?;
+    Ok(())
+}
+
+pub(super) async fn remind(member: &mut Member, args: &RemindArgs, out: Output<'_>) -> Result<()> {
+    let info = HostInfo::fetch(&args.subscription.url).await?;
+    let client = HostClient::new(&info.origin);
+    ensure!(
+        info.description.sends_reminders,
+        "this host sends no reminders"
+    );
+    let subscription = select(member, &client, &info, &args.subscription)?;
+    let requested = subscription.remind(&args.email).await;
+    requested.map_err(MemberError::from)?;
+    writeln!(
+        out,
+        "The host will email a link. Open it to confirm the address."
+    )?;
+    Ok(())
+}
+
+/// The subscription of the selected space, or else the account's.
+fn select<'a>(
+    member: &mut Member,
+    client: &'a HostClient,
+    info: &HostInfo,
+    args: &SubscriptionArgs,
+) -> Result<SubscriptionClient<'a>> {
+    if let Some(space) = &args.space {
+        // Anyone may pay for a space, so a whole id need not be in this folder.
+        let space = match ContentId::parse(space) {
+            Ok(id) => id,
+            Err(_) => SpaceSelector::with_prefix(space)
+                .find(member.folder())?
+                .space
+                .id(),
+        };
+        return Ok(client.space_subscription(info.description.did, space));
+    }
+    let host = member.host(&info.origin)?;
+    info.check_key(&host)?;
+    Ok(client.subscription(host.host, host.subscription_key()))
+}

@@ -1,0 +1,320 @@
+//! `holdfast member host status`: prints the status of the account's subscriptions.
+
+use anyhow::{Result, ensure};
+use clock::UnixTime;
+use indicatif::HumanBytes;
+use minca_hosting::billing::Money;
+use minca_hosting::status::Status;
+use minca_hosting::subscription::State;
+use minca_record::json::{Object, Value};
+
+use super::StatusArgs;
+use crate::member::hints::explain;
+use crate::member::output::{Output, escape_control, format_date, print_json};
+use minca_client::Member;
+use minca_client::hosts::registry::RegisteredHost;
+
+/// The result of a status request.
+pub(super) enum StatusOutcome {
+    /// The host returned this status.
+    Fresh(Status),
+    /// The request failed. Contains the last known status, if any, and the reason.
+    Stale(Option<Status>, String),
+}
+
+pub(super) async fn status(member: &mut Member, args: &StatusArgs, out: Output<'_>) -> Result<()> {
+    let hosts = match &args.url {
+        Some(url) => vec![member.host(url)?],
+        None => member.hosts()?,
+    };
+    if hosts.is_empty() && !args.json {
+        writeln!(
+            out,
+            "This account has no host yet. Add one with `holdfast member host use <url>`."
+        )?;
+    }
+    let mut failed = 0;
+    for host in &hosts {
+        let outcome = match member.host_status(host).await {
+            Ok(status) => StatusOutcome::Fresh(status),
+            Err(error) => {
+                failed += 1;
+                StatusOutcome::Stale(host.last_status(), explain(&error))
+            }
+        };
+        print_outcome(host, &outcome, args.json, out)?;
+    }
+    ensure!(
+        failed == 0,
+        "the status request failed for {failed} of {} hosts",
+        hosts.len()
+    );
+    Ok(())
+}
+
+/// Prints a host and its subscription status.
+pub(super) fn print_outcome(
+    host: &RegisteredHost,
+    outcome: &StatusOutcome,
+    json: bool,
+    out: Output<'_>,
+) -> Result<()> {
+    let now = UnixTime::now().seconds();
+    let (status, error) = match outcome {
+        StatusOutcome::Fresh(status) => (Some(status), None),
+        StatusOutcome::Stale(status, error) => (status.as_ref(), Some(error)),
+    };
+    if json {
+        return print_json(out, &to_json(host, status, error, now));
+    }
+    writeln!(
+        out,
+        "{} ({})",
+        escape_control(&host.name),
+        escape_control(&host.url)
+    )?;
+    if let Some(error) = error {
+        writeln!(out, "  status request failed: {error}")?;
+    }
+    match status {
+        Some(status) => print_status(host, status, now, out),
+        None => Ok(writeln!(out, "  No earlier status is available.")?),
+    }
+}
+
+/// Prints a subscription status, with a hint if no carry space is attached.
+pub(super) fn print_status(
+    host: &RegisteredHost,
+    status: &Status,
+    now: u64,
+    out: Output<'_>,
+) -> Result<()> {
+    for line in format_status(status, now) {
+        writeln!(out, "  {line}")?;
+    }
+    let is_paid = matches!(status.state, State::Active | State::Grace);
+    if is_paid && !status.is_carrying {
+        let url = escape_control(&host.url);
+        writeln!(
+            out,
+            "The host carries no spaces for this account. Run `holdfast member host use {url}` \
+             to resume, or `host leave` to remove it."
+        )?;
+    }
+    Ok(())
+}
+
+/// Formats a status as one line per field.
+pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
+    let state = match status.state {
+        State::None => "none: the host has no such subscription",
+        State::Active => "active",
+        State::Grace => "grace period: unpaid and ending soon",
+        State::Lapsed => "lapsed: unpaid",
+    };
+    let mut lines = vec![format!("state    {state}")];
+    lines.extend(
+        status
+            .plan
+            .map(|plan| format!("plan     {}", plan.as_str())),
+    );
+    if let Some(fund) = status.fund {
+        let balance = Money::from_cents(Money::from_micros(fund.balance).cents());
+        let daily = Money::from_micros(fund.daily.cast_signed());
+        let balance = format!("${balance}").replace("$-", "-$");
+        lines.push(format!("balance  {balance}, spending ${daily} a day"));
+    }
+    if status.paid_until > 0 {
+        let renews = if status.renews {
+            ", renews automatically"
+        } else {
+            ""
+        };
+        lines.push(format!(
+            "paid     until {}{renews}",
+            format_date(status.paid_until)
+        ));
+    }
+    lines.push(format!("spaces   {}", status.spaces));
+    lines.extend(
+        match (status.bytes.map(HumanBytes), status.quota.map(HumanBytes)) {
+            (Some(bytes), Some(quota)) => Some(format!("storage  {bytes} of {quota}")),
+            (Some(bytes), None) => Some(format!("storage  {bytes}")),
+            (None, Some(quota)) => Some(format!("storage  at most {quota}")),
+            (None, None) => None,
+        },
+    );
+    if let Some(full) = status.full {
+        let (since, until) = (format_date(full.since), format_date(full.until));
+        lines.push(match status.plan {
+            Some(_) => format!(
+                "full     since {since}: if usage is over the quota after {until}, the largest \
+                 spaces go offline; pay or remove data"
+            ),
+            None => format!("full     since {since}: no new spaces or files are accepted"),
+        });
+    }
+    lines.push(format!(
+        "updated  {}",
+        format_age(now.saturating_sub(status.at))
+    ));
+    lines
+}
+
+fn to_json(
+    host: &RegisteredHost,
+    status: Option<&Status>,
+    error: Option<&String>,
+    now: u64,
+) -> Object {
+    let mut json = Object::from([
+        ("url", Value::from(host.url.as_str())),
+        ("name", host.name.as_str().into()),
+        ("host", host.host.to_string().into()),
+        (
+            "subscription",
+            host.subscription_key().did().to_string().into(),
+        ),
+        ("fresh", error.is_none().into()),
+    ]);
+    if let Some(error) = error {
+        json.insert("error", error.as_str());
+    }
+    let Some(status) = status else { return json };
+    json.insert("state", status.state.as_str());
+    json.insert("paidUntil", status.paid_until);
+    json.insert("renews", status.renews);
+    json.insert("carrying", status.is_carrying);
+    json.insert("spaces", status.spaces);
+    for (name, bytes) in [("bytes", status.bytes), ("quota", status.quota)] {
+        if let Some(bytes) = bytes {
+            json.insert(name, bytes);
+        }
+    }
+    json.insert("full", status.full.is_some());
+    if let Some(plan) = status.plan {
+        json.insert("plan", plan.as_str());
+    }
+    if let Some(fund) = status.fund {
+        json.insert("balance", Money::from_micros(fund.balance).to_string());
+        json.insert(
+            "daily",
+            Money::from_micros(fund.daily.cast_signed()).to_string(),
+        );
+    }
+    json.insert("at", status.at);
+    json.insert("age", now.saturating_sub(status.at));
+    json
+}
+
+/// Formats an age in seconds, such as "2 hours ago".
+fn format_age(seconds: u64) -> String {
+    let units = [(24 * 3600, "day"), (3600, "hour"), (60, "minute")];
+    let unit = units.into_iter().find(|(length, _)| seconds >= *length);
+    match unit.map(|(length, name)| (seconds / length, name)) {
+        None => "just now".to_owned(),
+        Some((1, name)) => format!("1 {name} ago"),
+        Some((count, name)) => format!("{count} {name}s ago"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use minca_client::identity::Account;
+    use minca_hosting::status::{Fund, QuotaNotice};
+    use minca_hosting::subscription::{Plan, SubscriptionId};
+
+    const NOW: u64 = 1_790_424_000;
+
+    fn status() -> Status {
+        let did = Account::from_seed([5; 16]).did();
+        Status {
+            subscription: SubscriptionId::Account(did),
+            host: did,
+            state: State::Grace,
+            paid_until: 1_790_000_000,
+            renews: true,
+            is_carrying: true,
+            spaces: 3,
+            at: NOW - 2 * 3600,
+            bytes: Some(15 << 30),
+            quota: Some(10 << 30),
+            full: Some(QuotaNotice {
+                since: 1_790_000_000,
+                until: NOW,
+            }),
+            read_key: None,
+            fund: None,
+            plan: None,
+            over: Vec::new(),
+            usage: None,
+        }
+    }
+
+    #[test]
+    fn formats_a_full_status() {
+        let expected = [
+            "state    grace period: unpaid and ending soon",
+            "paid     until 2026-09-21, renews automatically",
+            "spaces   3",
+            "storage  15.00 GiB of 10.00 GiB",
+            "full     since 2026-09-21: no new spaces or files are accepted",
+            "updated  2 hours ago",
+        ];
+        assert_eq!(format_status(&status(), NOW), expected);
+    }
+
+    #[test]
+    fn formats_a_balance_and_the_date_of_a_notice() {
+        let metered = Status {
+            plan: Some(Plan::Free),
+            fund: Some(Fund {
+                balance: 4_987_654,
+                daily: 3_333,
+            }),
+            ..status()
+        };
+        let lines = format_status(&metered, NOW);
+        assert_eq!(lines[1], "plan     free");
+        assert_eq!(lines[2], "balance  $4.98, spending $0.003333 a day");
+        assert!(
+            lines[6].contains("after 2026-09-26, the largest"),
+            "{}",
+            lines[6]
+        );
+    }
+
+    #[test]
+    fn omits_unknown_fields() {
+        let minimal = Status {
+            state: State::Lapsed,
+            paid_until: 0,
+            at: NOW + 5,
+            bytes: None,
+            full: None,
+            ..status()
+        };
+        let expected = [
+            "state    lapsed: unpaid",
+            "spaces   3",
+            "storage  at most 10.00 GiB",
+            "updated  just now",
+        ];
+        assert_eq!(format_status(&minimal, NOW), expected);
+    }
+
+    #[test]
+    fn age_uses_the_largest_unit() {
+        let formatted = [59, 60, 3599, 7200, 86_400, 400 * 86_400].map(format_age);
+        let expected = [
+            "just now",
+            "1 minute ago",
+            "59 minutes ago",
+            "2 hours ago",
+            "1 day ago",
+            "400 days ago",
+        ];
+        assert_eq!(formatted, expected);
+    }
+}

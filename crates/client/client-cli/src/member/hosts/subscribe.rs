@@ -1,0 +1,108 @@
+//! `holdfast member host use`, `keep-space` and `leave`: starts and ends subscriptions.
+
+use std::time::Duration;
+
+use anyhow::{Result, anyhow};
+use clock::UnixTime;
+use indicatif::DecimalBytes;
+use minca_hosting::subscription::SubscriptionId;
+
+use super::status::{StatusOutcome, format_status, print_outcome, print_status};
+use super::{KeepSpaceArgs, LeaveArgs, UseArgs};
+use crate::member::hints::print_notices;
+use crate::member::output::{Output, display_name, escape_control};
+use crate::member::sync::print_space_summaries;
+use minca_client::api::{HostInfo, Unsubscribe};
+use minca_client::hosts::api::CallError;
+use minca_client::{Member, MemberError};
+
+/// Maximum printed length of each field of a host's description.
+const MAX_FIELD_CHARS: usize = 200;
+
+pub(super) async fn use_host(member: Member, args: &UseArgs, out: Output<'_>) -> Result<()> {
+    let mut member = member.with_timeout(Duration::from_secs(args.timeout));
+    let info = HostInfo::fetch(&args.url).await?;
+    if !args.json {
+        print_description(&info, out)?;
+    }
+    let outcomes = Box::pin(member.subscribe(&info)).await;
+    print_notices(&mut member, args.json, out)?;
+    let synced = print_space_summaries(&member, &outcomes?, args.json, out);
+    let host = member.host(&info.origin)?;
+    let status = member.host_status(&host).await?;
+    match args.json {
+        true => print_outcome(&host, &StatusOutcome::Fresh(status), true, out)?,
+        false => print_status(&host, &status, UnixTime::now().seconds(), out)?,
+    }
+    synced
+}
+
+/// Prints the host's name, price and terms.
+fn print_description(info: &HostInfo, out: Output<'_>) -> Result<()> {
+    let description = &info.description;
+    let sanitize =
+        |text: &str| escape_control(&text.chars().take(MAX_FIELD_CHARS).collect::<String>());
+    writeln!(out, "{} ({})", sanitize(&description.name), info.origin)?;
+    match &description.price {
+        Some(price) => writeln!(out, "  price    {}", sanitize(price))?,
+        None if description.is_free => writeln!(out, "  price    free")?,
+        None => {}
+    }
+    if let Some(fund) = &description.fund {
+        let free = description
+            .limits
+            .map(|limits| DecimalBytes(limits.account_bytes));
+        let free = free.map(|bytes| format!(", after {bytes} for free"));
+        let (per_gb, free) = (fund.pricing.per_gb, free.unwrap_or_default());
+        writeln!(out, "  rate     ${per_gb} per GB a month{free}")?;
+    }
+    if let Some(terms) = &description.terms {
+        writeln!(out, "  terms    {}", sanitize(terms))?;
+    }
+    Ok(())
+}
+
+pub(super) async fn keep_space(
+    member: &mut Member,
+    args: &KeepSpaceArgs,
+    out: Output<'_>,
+) -> Result<()> {
+    let entry = args.selector.find(member.folder())?;
+    let (id, info) = (entry.space.id(), HostInfo::fetch(&args.url).await?);
+    let status = member.subscribe_space(id, &info).await;
+    let status = status.map_err(|error| match error {
+        MemberError::Call {
+            source: CallError::Rejected { status: 402, .. },
+            ..
+        } => anyhow!(
+            "{}. Pay for the subscription {} with `holdfast member host pay {} <dollars> --space \
+             {id}`, and run this command again",
+            escape_control(&error.to_string()),
+            SubscriptionId::Space(id),
+            info.origin
+        ),
+        error => error.into(),
+    })?;
+    let host = escape_control(&info.description.name);
+    writeln!(out, "{host} now hosts {:?}", display_name(&entry))?;
+    for line in format_status(&status, UnixTime::now().seconds()) {
+        writeln!(out, "  {line}")?;
+    }
+    Ok(writeln!(out, "Run `holdfast member sync` to upload it.")?)
+}
+
+pub(super) async fn leave(member: Member, args: &LeaveArgs, out: Output<'_>) -> Result<()> {
+    // A later sync retries notifying the host.
+    let mut member = member.with_timeout(Duration::from_secs(10));
+    let options = Unsubscribe {
+        force: args.force,
+        give_up_paid_time: args.give_up_paid_time,
+    };
+    let left = Box::pin(member.unsubscribe(&args.url, options)).await;
+    print_notices(&mut member, false, out)?;
+    left?;
+    Ok(writeln!(
+        out,
+        "This account's spaces are no longer synced with that host."
+    )?)
+}

@@ -1,0 +1,149 @@
+//! `holdfast member join` and `recover`: adds a space from an invite, a link or a card, or all of an
+//! account's spaces from its host.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, anyhow};
+use clap::Args;
+use minca_record::base64url;
+use minca_record::json::{Object, Value};
+
+use super::hints::print_notices;
+use super::output::{Output, display_name, escape_control, print_json, visibility_label};
+use super::sync::print_space_summaries;
+use super::unlock::FolderArgs;
+use minca_client::api::{HostInfo, parse_node_url, resolve_invite};
+use minca_client::folder::entry::SpaceEntry;
+use minca_client::folder::read_object;
+use minca_client::identity::Account;
+use minca_client::space::SpaceError;
+use minca_client::{Member, MemberError};
+
+/// `holdfast member join`
+#[derive(Clone, Debug, Args)]
+pub(super) struct JoinArgs {
+    /// An invite or a short link, or a file that contains one or a card from `holdfast member card`.
+    #[arg(allow_hyphen_values = true)]
+    invite: String,
+    /// Node URL of a host to use, in addition to those in the invite or card.
+    #[arg(long)]
+    node: Vec<String>,
+    /// Print the result as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// `holdfast member recover`
+#[derive(Clone, Debug, Args)]
+pub(super) struct RecoverArgs {
+    /// The URL of a host that the account subscribes to, such as `https://host.example`.
+    url: String,
+}
+
+pub(super) async fn join(folder: &FolderArgs, args: &JoinArgs, out: Output<'_>) -> Result<()> {
+    // Validate the input first, so that a bad invite does not leave a new account behind.
+    let (entry, account) = read_input(args).await?;
+    let mut member = Member::new(folder.open_or_create(account, args.json, out)?);
+    let is_new = member.add_space(entry.clone())?;
+    let entry = member.folder().space(entry.space.id())?;
+    let account = member.folder().account().did();
+    if args.json {
+        let summary = Object::from([
+            ("space", Value::from(entry.space.id().to_string())),
+            ("account", account.to_string().into()),
+            ("pendingJoin", entry.invite_secret.is_some().into()),
+        ]);
+        return print_json(out, &summary);
+    }
+    let name = display_name(&entry);
+    if is_new {
+        writeln!(out, "Added {name:?}, a {} space", visibility_label(&entry))?;
+    } else {
+        let keys = entry.space.space_keys().count();
+        writeln!(
+            out,
+            "Already have {name:?}; merged any new keys and hosts (keys: {keys})"
+        )?;
+    }
+    writeln!(out, "  id       {}", entry.space.id())?;
+    writeln!(out, "  as       {account}")?;
+    let mut nodes = [entry.nodes, entry.invited_nodes].concat();
+    nodes.dedup();
+    for node in &nodes {
+        writeln!(out, "  host     {}", escape_control(node))?;
+    }
+    let option = match nodes.is_empty() && member.active_hosts()?.is_empty() {
+        true => " --node <node URL>",
+        false => "",
+    };
+    let effect = match entry.invite_secret {
+        Some(_) => "completes the join",
+        None => "downloads the space",
+    };
+    Ok(writeln!(
+        out,
+        "Next: `holdfast member sync{option}`, which {effect}"
+    )?)
+}
+
+/// Returns the space to add, and the account if the input is a card that includes one.
+async fn read_input(args: &JoinArgs) -> Result<(SpaceEntry, Option<Account>)> {
+    let path = Path::new(&args.invite);
+    let text = match path.is_file() {
+        true => {
+            std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?
+        }
+        false => args.invite.clone(),
+    };
+    if path.is_file() && text.trim_start().starts_with('{') {
+        return read_card(path, &args.node);
+    }
+    match resolve_invite(&text, &args.node, &[]).await {
+        Err(error @ MemberError::InvalidInvite(_)) if path.is_file() => {
+            Err(anyhow!("{}: {error}", path.display()))
+        }
+        Err(error @ MemberError::InvalidInvite(_)) => Err(anyhow!(
+            "{error}. Expected an invite or a link, also inside a URL after `invite=`, or the path \
+             of an existing file with one or with a space card"
+        )),
+        entry => Ok((entry?, None)),
+    }
+}
+
+fn read_card(path: &Path, nodes: &[String]) -> Result<(SpaceEntry, Option<Account>)> {
+    let card = read_object(path, "a space card as JSON")?;
+    let mut entry = SpaceEntry::from_card(&card)?;
+    for node in nodes {
+        entry.add_node(node);
+    }
+    for node in &entry.nodes {
+        parse_node_url(node)?;
+    }
+    let account = card.get("account").map(|seed| {
+        let seed = seed
+            .as_str()
+            .and_then(|seed| base64url::decode_exact(seed).ok());
+        seed.map(Account::from_seed).ok_or(SpaceError::InvalidCard)
+    });
+    Ok((entry, account.transpose()?))
+}
+
+pub(super) async fn recover(
+    folder: &FolderArgs,
+    args: &RecoverArgs,
+    out: Output<'_>,
+) -> Result<()> {
+    let info = HostInfo::fetch(&args.url).await?;
+    let account = folder.read_recovery_code()?;
+    info.check_account(&account).await?;
+    let mut member = Member::new(folder.open_or_create(Some(account), false, out)?);
+    let outcomes = Box::pin(member.recover(&info)).await;
+    print_notices(&mut member, false, out)?;
+    let outcomes = outcomes?;
+    writeln!(
+        out,
+        "Recovered the account {}",
+        member.folder().account().did()
+    )?;
+    print_space_summaries(&member, &outcomes, false, out)
+}

@@ -1,0 +1,151 @@
+//! The `holdfast member` command-line client: the subcommands and their dispatch.
+
+mod access;
+mod args;
+mod files;
+mod hints;
+mod hosts;
+mod join;
+mod mirrors;
+mod output;
+mod records;
+mod spaces;
+mod sync;
+mod unlock;
+
+pub use access::invites::{format_lifetime, parse_lifetime};
+pub use hints::{add_hint, take_messages};
+pub use output::{escape_control, format_error};
+pub use unlock::FolderArgs;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+
+use access::{collections, invites, keys, membership, relays_and_keepers, roles, show};
+use args::{CommonArgs, SpaceSelector};
+use minca_client::Member;
+
+/// A command-line client: create spaces, write records and sync them with a host.
+#[derive(Clone, Debug, Args)]
+pub struct MemberArgs {
+    #[command(flatten)]
+    folder: unlock::FolderArgs,
+    #[command(subcommand)]
+    command: Command,
+}
+
+/// Subcommands of `holdfast member`.
+#[derive(Clone, Debug, Subcommand)]
+enum Command {
+    /// Create an account and print its recovery code.
+    Init(unlock::JsonArgs),
+    /// Set, change or remove the account's passphrase.
+    Passphrase(unlock::PassphraseArgs),
+    /// Print the account's recovery code.
+    RecoveryCode(unlock::JsonArgs),
+    /// Keep copies of the spaces in other directories.
+    #[command(subcommand)]
+    Mirror(mirrors::MirrorCommand),
+    /// Create a space.
+    Found(spaces::FoundArgs),
+    /// List this member's spaces.
+    Spaces(spaces::SpacesArgs),
+    /// Print a space's constitution, without its key, for `holdfast carry add`.
+    Space(SpaceSelector),
+    /// Create a record.
+    Write(records::WriteArgs),
+    /// Replace a record's content.
+    Edit(records::EditArgs),
+    /// Delete a record.
+    Delete(records::DeleteArgs),
+    /// List the records of a space.
+    List(records::ListArgs),
+    /// Upload and download files attached to records.
+    #[command(subcommand)]
+    File(files::FileCommand),
+    /// Define or redefine a collection. `delete collection:<name>` removes a definition.
+    Define(collections::DefineCollectionArgs),
+    /// Sync all spaces with their hosts, or one with --space.
+    Sync(sync::SyncArgs),
+    /// Manage this account's hosts and subscriptions.
+    #[command(subcommand)]
+    Host(hosts::HostCommand),
+    /// Write a space card that lets another device join.
+    Card(spaces::CardArgs),
+    /// Join a space with an invite, a short link or a card.
+    Join(join::JoinArgs),
+    /// Restore an account and its spaces from its recovery code and its host.
+    Recover(join::RecoverArgs),
+    /// Show a space's members, roles, invites and keys.
+    Access(CommonArgs),
+    /// Define and assign roles.
+    #[command(subcommand)]
+    Role(roles::RoleCommand),
+    /// Create and close invites.
+    #[command(subcommand)]
+    Invite(invites::InviteCommand),
+    /// Remove an account from a space, and rotate a private space's key.
+    Remove(membership::RemoveArgs),
+    /// Leave a space, and delete it from this account's devices.
+    Leave(membership::LeaveArgs),
+    /// Step down as a founder of a space.
+    StepDown(CommonArgs),
+    /// Rotate or share a space's key, or revoke a device key.
+    #[command(subcommand)]
+    Key(keys::KeyCommand),
+    /// Set a space's relays.
+    Relays(relays_and_keepers::RelaysArgs),
+    /// Set a space's keepers, the nodes that store a full copy.
+    Keepers(relays_and_keepers::KeepersArgs),
+    /// Declare a space's successor.
+    Succeed(membership::SucceedArgs),
+    /// Set the name that a space's other members see for this account.
+    Profile(membership::ProfileArgs),
+}
+
+/// Runs a command and writes its output to `out`.
+///
+/// # Errors
+/// Returns a user-facing error if the command fails.
+pub async fn run(args: MemberArgs, out: &mut (dyn std::io::Write + Send)) -> Result<()> {
+    Box::pin(dispatch(&args, out))
+        .await
+        .map_err(hints::add_hint)
+}
+
+async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
+    let location = &args.folder;
+    let folder = || location.open();
+    let member = || folder().map(Member::new);
+    match &args.command {
+        Command::Init(args) => unlock::init(location, args, out),
+        Command::Passphrase(args) => unlock::set_passphrase(&folder()?, args, out),
+        Command::RecoveryCode(args) => unlock::recovery_code(&folder()?, args, out),
+        Command::Mirror(args) => mirrors::run(&folder()?, args, out),
+        Command::Join(args) => join::join(location, args, out).await,
+        Command::Recover(args) => join::recover(location, args, out).await,
+        Command::Found(args) => spaces::found(member()?, args, out),
+        Command::Spaces(args) => spaces::list(&folder()?, args, out),
+        Command::Space(args) => spaces::show(&folder()?, args, out),
+        Command::Card(args) => spaces::card(&folder()?, args, out),
+        Command::Write(args) => records::write(&folder()?, args, out),
+        Command::Edit(args) => records::edit(&folder()?, args, out),
+        Command::Delete(args) => records::delete(&folder()?, args, out),
+        Command::List(args) => records::list(&folder()?, args, out),
+        Command::File(args) => files::run(&member()?, args, out).await,
+        Command::Sync(args) => sync::sync(member()?, args, out).await,
+        Command::Host(args) => hosts::run(member()?, args, out).await,
+        Command::Access(args) => show::show(&folder()?, args, out),
+        Command::Define(args) => collections::define(&folder()?, args, out),
+        Command::Role(args) => roles::run(&folder()?, args, out),
+        Command::Invite(args) => invites::run(member()?, args, out).await,
+        Command::Key(args) => keys::run(&mut folder()?, args, out),
+        Command::Relays(args) => relays_and_keepers::relays(&folder()?, args, out),
+        Command::Keepers(args) => relays_and_keepers::keepers(&folder()?, args, out),
+        Command::Remove(args) => membership::remove(&folder()?, args, out),
+        Command::Leave(args) => membership::leave(member()?, args, out).await,
+        Command::StepDown(args) => membership::step_down(&folder()?, args, out),
+        Command::Succeed(args) => membership::succeed(&folder()?, args, out),
+        Command::Profile(args) => membership::profile(&folder()?, args, out),
+    }
+}

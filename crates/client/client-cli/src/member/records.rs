@@ -1,0 +1,154 @@
+//! Record commands: `write`, `edit`, `delete` and `list`.
+
+use anyhow::{Context, Result};
+use clap::Args;
+use clock::UnixTime;
+use minca_record::json::{Object, Value};
+use minca_record::version::Version;
+
+use super::args::{CommonArgs, SpaceSelector, find_key, parse_body};
+use super::output::{
+    NOT_IN_FOLDER, Output, SAVED_LOCALLY, app_records, escape_control, print_json, with_hint,
+};
+use minca_client::folder::MemberFolder;
+use minca_client::replica::Record;
+use minca_client::space::OpenedBody;
+
+/// `holdfast member write`
+#[derive(Clone, Debug, Args)]
+pub(super) struct WriteArgs {
+    /// The collection, such as `app.note`.
+    collection: String,
+    /// The content as JSON, or `-` to read it from standard input.
+    body: String,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// `holdfast member edit`
+#[derive(Clone, Debug, Args)]
+pub(super) struct EditArgs {
+    /// The record's key, or a unique suffix of it.
+    key: String,
+    /// The content as JSON, or `-` to read it from standard input.
+    body: String,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// `holdfast member delete`
+#[derive(Clone, Debug, Args)]
+pub(super) struct DeleteArgs {
+    /// The record's key, or a unique suffix of it.
+    key: String,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// `holdfast member list`
+#[derive(Clone, Debug, Args)]
+pub(super) struct ListArgs {
+    /// List only this collection. Defaults to all collections except `sys.*`.
+    collection: Option<String>,
+    #[command(flatten)]
+    selector: SpaceSelector,
+    /// Print one line of JSON per record.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn write(folder: &MemberFolder, args: &WriteArgs, out: Output<'_>) -> Result<()> {
+    let body = parse_body(&args.body)?;
+    let mut replica = folder.replica(&args.common.selector.find(folder)?)?;
+    let version = replica.create(&args.collection, body, UnixTime::now());
+    let version = with_hint(version)?;
+    replica.sync_mirrors().context(NOT_IN_FOLDER)?;
+    print_version("Wrote", &version, args.common.json, out)
+}
+
+pub(super) fn edit(folder: &MemberFolder, args: &EditArgs, out: Output<'_>) -> Result<()> {
+    let body = parse_body(&args.body)?;
+    let mut replica = folder.replica(&args.common.selector.find(folder)?)?;
+    let key = find_key(&replica, &args.key)?;
+    let version = replica.edit(&key, body, UnixTime::now());
+    let version = with_hint(version)?;
+    replica.sync_mirrors().context(NOT_IN_FOLDER)?;
+    print_version("Edited", &version, args.common.json, out)
+}
+
+pub(super) fn delete(folder: &MemberFolder, args: &DeleteArgs, out: Output<'_>) -> Result<()> {
+    let mut replica = folder.replica(&args.common.selector.find(folder)?)?;
+    let key = find_key(&replica, &args.key)?;
+    let version = replica.delete(&key, UnixTime::now());
+    let version = with_hint(version)?;
+    replica.sync_mirrors().context(NOT_IN_FOLDER)?;
+    print_version("Deleted", &version, args.common.json, out)
+}
+
+pub(super) fn list(folder: &MemberFolder, args: &ListArgs, out: Output<'_>) -> Result<()> {
+    let replica = folder.replica(&args.selector.find(folder)?)?;
+    let records = match &args.collection {
+        Some(collection) => replica.records(Some(collection)),
+        None => app_records(&replica),
+    };
+    if records.is_empty() && !args.json {
+        writeln!(out, "No records.")?;
+    }
+    let unconfirmed = replica.unconfirmed_writes();
+    for record in records {
+        let is_confirmed = unconfirmed.binary_search(&record.id).is_err();
+        match args.json {
+            true => print_json(out, &to_json(record, is_confirmed))?,
+            false => print_record(out, &record)?,
+        }
+    }
+    Ok(())
+}
+
+fn print_record(out: Output<'_>, record: &Record) -> Result<()> {
+    let body = match &record.body {
+        // The canonical form is valid UTF-8 but leaves the control characters U+007F to U+009F
+        // unescaped.
+        OpenedBody::Body(body) => escape_control(&String::from_utf8_lossy(&body.canonical())),
+        OpenedBody::Unreadable => "(unreadable: encrypted with another key)".to_owned(),
+        OpenedBody::Stub | OpenedBody::Deleted => "(content not synced yet)".to_owned(),
+    };
+    writeln!(
+        out,
+        "{}  {}",
+        record.key,
+        escape_control(&record.collection)
+    )?;
+    writeln!(out, "  {body}")?;
+    Ok(())
+}
+
+fn to_json(record: Record, is_confirmed: bool) -> Object {
+    let mut object = Object::from([
+        ("key", Value::from(record.key)),
+        ("collection", Value::from(record.collection)),
+        ("id", Value::from(record.id.to_string())),
+        ("seq", Value::from(record.seq)),
+        ("createdAt", Value::from(record.created_at)),
+        ("confirmed", Value::from(is_confirmed)),
+    ]);
+    if let OpenedBody::Body(body) = record.body {
+        object.insert("body", body);
+    }
+    object
+}
+
+fn print_version(verb: &str, version: &Version, json: bool, out: Output<'_>) -> Result<()> {
+    if json {
+        let summary = Object::from([
+            ("key", Value::from(version.key())),
+            ("id", Value::from(version.id().to_string())),
+            ("seq", Value::from(version.seq())),
+        ]);
+        return print_json(out, &summary);
+    }
+    writeln!(out, "{verb} {}", version.key())?;
+    writeln!(out, "  version  {}", version.id())?;
+    writeln!(out, "{SAVED_LOCALLY}")?;
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! The arguments and the entry point of `holdfast explain`.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, bail};
+use minca_record::content_id::ContentId;
+
+use super::explainer::{Explainer, predecessor_ids};
+use super::report::files::FileFacts;
+use super::source::{Bundle, HostSource, Source};
+use minca_record::json::pretty;
+use server::config::{Config, ConfigArgs};
+use units::plural;
+
+/// Maximum number of pending files to list.
+const MAX_LISTED_FILES: usize = 100;
+
+/// Arguments of `holdfast explain`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct ExplainArgs {
+    /// Id of a hosted space. The host may be running
+    #[arg(long, value_name = "ID", conflicts_with = "constitution")]
+    pub space: Option<String>,
+
+    /// JSON file with a space's id and constitution. Versions are then read from SEGMENTS instead of
+    /// the database
+    #[arg(long, value_name = "FILE")]
+    pub constitution: Option<PathBuf>,
+
+    /// Segment files, or folders that contain them
+    #[arg(value_name = "SEGMENTS", requires = "constitution")]
+    pub segments: Vec<PathBuf>,
+
+    /// Id of the version or access change to explain [default: the space's access history]
+    #[arg(long, value_name = "ID")]
+    pub id: Option<String>,
+
+    /// Print JSON
+    #[arg(long)]
+    pub json: bool,
+
+    #[command(flatten)]
+    config: ConfigArgs,
+}
+
+/// The output of `holdfast explain`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExplainOutput {
+    /// The explanation, for standard output.
+    pub text: String,
+    /// A warning about the input, for standard error.
+    pub warning: Option<String>,
+}
+
+/// Explains a space's access history, or one version if `--id` is given.
+///
+/// # Errors
+/// The arguments are invalid, the source cannot be read, or it has no version with the id.
+pub async fn run(args: &ExplainArgs, config: &Config) -> Result<ExplainOutput> {
+    let id = args.id.as_deref().map(ContentId::parse).transpose();
+    let id = id.context("--id")?;
+    let (source, warning) = open_source(args, config).await?;
+    let (constitution, access) = source.access_versions().await?;
+    let mut explainer = Explainer::new(constitution, access);
+    let Some(id) = id else {
+        let mut overview = explainer.overview();
+        overview.stall = source.stall().await?;
+        let now = clock::unix_seconds();
+        let files = source.files(MAX_LISTED_FILES + 1).await?;
+        let file_quota = config.files.quota_per_space;
+        overview.files =
+            files.map(|files| FileFacts::new(files, MAX_LISTED_FILES, file_quota, now));
+        let text = match args.json {
+            true => pretty(&overview.to_json()),
+            false => overview.to_text(),
+        };
+        return Ok(ExplainOutput { text, warning });
+    };
+    let (mut copies, mut predecessors) = (Vec::new(), Vec::new());
+    if !explainer.has_access_version(&id) {
+        copies = source.versions(&[id]).await?;
+        let mut predecessor_ids: Vec<ContentId> = copies.iter().flat_map(predecessor_ids).collect();
+        predecessor_ids.sort_unstable();
+        predecessor_ids.dedup();
+        predecessors = source.versions(&predecessor_ids).await?;
+    }
+    let Some(explanation) = explainer.explain(&id, copies, predecessors) else {
+        if let Some(reason) = source.stall().await?.describe(&id) {
+            bail!("the version is not stored: {reason}");
+        }
+        bail!("the space has no version with this id here");
+    };
+    let text = match args.json {
+        true => pretty(&explanation.to_json()),
+        false => explanation.to_text(),
+    };
+    Ok(ExplainOutput { text, warning })
+}
+
+async fn open_source(args: &ExplainArgs, config: &Config) -> Result<(Source, Option<String>)> {
+    match (&args.space, &args.constitution) {
+        (_, Some(constitution)) => {
+            if args.segments.is_empty() {
+                bail!("--constitution needs segment files or folders as arguments");
+            }
+            let bundle = Bundle::open(constitution, &args.segments)?;
+            let warning = match bundle.skipped() {
+                0 => None,
+                skipped => Some(format!(
+                    "skipped {}: the content does not match the hash in the file name",
+                    plural(skipped as u64, "segment")
+                )),
+            };
+            Ok((Source::Bundle(Box::new(bundle)), warning))
+        }
+        (Some(space), None) => {
+            let space = ContentId::parse(space).context("--space")?;
+            let host = HostSource::open(config, space).await?;
+            Ok((Source::Host(Box::new(host)), None))
+        }
+        (None, None) => bail!("specify --space ID or --constitution FILE"),
+    }
+}

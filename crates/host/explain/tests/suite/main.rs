@@ -1,0 +1,12 @@
+//! Tests of `holdfast explain` on small histories.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    unreachable_pub,
+    reason = "test code"
+)]
+
+mod bundles;
+mod changes;
+mod records;
+mod scenario;

@@ -1,0 +1,93 @@
+//! Runs the selected command.
+
+use std::io::{stderr, stdout};
+use std::process::ExitCode;
+
+use anyhow::Result;
+use clap::{ArgMatches, FromArgMatches};
+use server::admin_access;
+use server::config::{Environment, LoadedConfig, Resources, raise_descriptor_limit};
+
+use super::{Cli, Command, ConfigCommand};
+use crate::commands::output::{eprint_line, format_error, print};
+#[cfg(feature = "client")]
+use crate::commands::try_out;
+use crate::commands::{
+    admin, bucket, carry, doctor, export, health, import, key, migrate, restore, serve, verify,
+};
+
+/// Runs the command that the process's arguments select, and reports its error.
+pub fn main() -> ExitCode {
+    let matches = super::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    match run(&matches) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprint_line(format!("holdfast: {}", format_error(&error)));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Returns false if the command failed and has already reported why.
+fn run(matches: &ArgMatches) -> Result<bool> {
+    let command = Cli::from_arg_matches(matches)?.command;
+    raise_descriptor_limit();
+    let runtime = tokio::runtime::Runtime::new()?;
+    let matches = innermost(matches);
+    let config = || load_config(matches).map(|loaded| loaded.config);
+    match command {
+        Command::Serve(args) => return runtime.block_on(serve::run(&args, matches)),
+        Command::Doctor(_) => {
+            let is_healthy = runtime.block_on(doctor::run(matches, &mut stdout()));
+            // A check that timed out may still be blocked in a system call.
+            runtime.shutdown_background();
+            return Ok(is_healthy?);
+        }
+        Command::Health(args) => print(&runtime.block_on(health::run(&args))?)?,
+        Command::Config(ConfigCommand::Check(_)) => print(&load_config(matches)?.to_toml())?,
+        Command::Admin(args) => runtime.block_on(admin::run(&args, &config()?))?,
+        Command::Carry(command) => runtime.block_on(carry::run(command, &config()?))?,
+        Command::Bucket(command) => return runtime.block_on(bucket::run(command, &config()?)),
+        Command::Key(args) => key::run(&args, &config()?)?,
+        Command::AdminToken(_) => print(&(admin_access::token(&config()?)? + "\n"))?,
+        Command::Migrate(args) => runtime.block_on(migrate::run(&args, &config()?))?,
+        Command::Restore(args) => runtime.block_on(restore::run(&args, &config()?))?,
+        Command::Verify(args) => {
+            let report = runtime.block_on(verify::run(&args, &config()?, &mut stderr()))?;
+            print(&report.render(args.json)?)?;
+            return Ok(report.is_consistent());
+        }
+        Command::Export(args) => return runtime.block_on(export::run(&args, &config()?)),
+        Command::Import(args) => runtime.block_on(import::run(&args, &config()?))?,
+        Command::Explain(args) => {
+            let output = runtime.block_on(explain::run(&args, &config()?))?;
+            if let Some(warning) = output.warning {
+                eprint_line(format!("holdfast: {warning}"));
+            }
+            print(&output.text)?;
+        }
+        #[cfg(feature = "client")]
+        Command::Try(args) => runtime.block_on(try_out::run(args, &config()?))?,
+        #[cfg(feature = "client")]
+        Command::Member(args) => runtime.block_on(client_cli::member::run(args, &mut stdout()))?,
+        #[cfg(feature = "client")]
+        Command::Load(args) => return runtime.block_on(client_cli::load::run(args)),
+    }
+    Ok(true)
+}
+
+/// The matches of the selected subcommand, which contain the settings' flags.
+fn innermost(mut matches: &ArgMatches) -> &ArgMatches {
+    while let Some((_, inner)) = matches.subcommand() {
+        matches = inner;
+    }
+    matches
+}
+
+fn load_config(matches: &ArgMatches) -> Result<LoadedConfig> {
+    let mut loaded = LoadedConfig::load(matches, &Environment::from_process())?;
+    // The reports matter only to `serve` and `doctor`.
+    let _ = loaded.fit(Resources::detect());
+    Ok(loaded)
+}

@@ -1,0 +1,17 @@
+//! Assembles a host process from its settings.
+//!
+//! - [`config`]: the settings.
+//! - [`storage`]: opens the database, the bucket and the host key, and checks that they match.
+//! - [`telemetry`]: logs, traces and the metrics port.
+//! - [`admin_access`]: the token and address of the admin API.
+//! - `shard_directory` and `mail_store`: what a front-end reads from the database.
+//! - [`roles`]: starts and stops the front-end and the worker.
+
+pub mod admin_access;
+pub mod config;
+mod mail_store;
+pub mod random;
+pub mod roles;
+mod shard_directory;
+pub mod storage;
+pub mod telemetry;

@@ -1,0 +1,101 @@
+//! The front-end role: the public port, routed by the shard directory.
+
+use std::sync::Arc;
+
+use axum::Router;
+use control_plane::web::{Site, public_routes};
+use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity, MailboxConfig};
+use tokio::net::TcpListener;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::services::Services;
+use super::transport::Connector;
+use crate::config::{Config, TurnConfigError};
+use crate::shard_directory::ShardDirectory;
+use crate::telemetry::metrics_server::ReadyCheck;
+
+pub(super) struct FrontRole {
+    front: FrontHandle,
+    directory: Arc<ShardDirectory>,
+    refresher: AbortOnDropHandle<()>,
+}
+
+impl FrontRole {
+    /// The front-end's mailbox, unless it is turned off.
+    pub(super) fn mailbox(
+        config: &Config,
+        services: &Services,
+    ) -> Result<Option<MailboxConfig>, TurnConfigError> {
+        let turn = config.turn()?;
+        let store = services.mail.clone().filter(|_| config.mailbox.enabled);
+        Ok(store.map(|store| MailboxConfig {
+            store,
+            is_shared: services.database.is_shared(),
+            turn,
+        }))
+    }
+
+    pub(super) async fn start(
+        config: &Config,
+        api: &control_plane::hosting::Settings,
+        services: &Services,
+        listener: TcpListener,
+        front: FrontConfig,
+        connector: Connector,
+        metrics: FrontMetrics,
+    ) -> FrontRole {
+        let store = Arc::clone(services.database.store());
+        let lease = config.lease_ttl;
+        let (directory, refresher) = ShardDirectory::start(store, connector, lease).await;
+        let extra_routes = services.subscriptions.clone().map(|service| {
+            let routes = control_plane::hosting::routes(service, services.key.clone(), api);
+            match config.hosting.is_free_for_all() {
+                true => control_plane::hosting::local_only(routes),
+                false => routes,
+            }
+        });
+        let pages = services.policy.clone().map(|policy| {
+            public_routes(Site {
+                settings: api.clone(),
+                policy,
+                has_checkout: api.payments.is_some(),
+                has_tls: front.tls.is_some(),
+                non_html_response: front::upgrade_required,
+            })
+        });
+        let front = Front::start(
+            vec![front::tcp(listener)],
+            FrontConfig {
+                extra_routes: extra_routes.into_iter().chain(pages).reduce(Router::merge),
+                suspended: services.suspended.clone(),
+                ..front
+            },
+            HostIdentity::new(services.key.clone()),
+            Arc::clone(&directory) as _,
+            metrics,
+        );
+        FrontRole {
+            front,
+            directory,
+            refresher,
+        }
+    }
+
+    /// The readiness check. It ignores workers, because handshakes wait for an owner.
+    pub(super) fn readiness(&self) -> ReadyCheck {
+        let directory = Arc::clone(&self.directory);
+        Arc::new(move || directory.readiness())
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.front.has_failed() || self.refresher.is_finished()
+    }
+
+    pub(super) fn announce_shutdown(&self) {
+        self.front.announce_shutdown();
+    }
+
+    pub(super) async fn stop(self) {
+        self.front.shutdown().await;
+    }
+}

@@ -1,0 +1,287 @@
+//! One process of a host: starts the components of its role, and stops them in order.
+
+mod admin_server;
+mod error;
+mod front_role;
+mod metrics;
+mod operator;
+mod process;
+mod rollback;
+mod services;
+mod totals;
+mod transport;
+mod worker_role;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backon::{ExponentialBuilder, Retryable};
+use control_plane::admin::AdminToken;
+use front::FrontConfig;
+use minca_record::did::Did;
+use process::ProcessState;
+use store::{Control, Holder};
+use tokio::net::{TcpListener, TcpSocket};
+use worker::Worker;
+
+use crate::admin_access::{self, AdminFiles};
+use crate::config::Config;
+use crate::storage::host_key::KeyOrigin;
+use front_role::FrontRole;
+use metrics::Metrics;
+use operator::{MetricsPort, OperatorPorts};
+use services::Services;
+use transport::LinkPort;
+use worker_role::WorkerRole;
+
+pub use error::HostError;
+pub use rollback::Failure;
+pub(crate) use transport::Connector;
+pub use transport::LinkKind;
+pub use transport::{connect_to_worker, link_credentials};
+
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// A running process of a host.
+pub struct Host {
+    address: SocketAddr,
+    front: Option<FrontRole>,
+    worker: Option<WorkerRole>,
+    operator: OperatorPorts,
+    admin_files: Option<AdminFiles>,
+    services: Services,
+    process: ProcessState,
+}
+
+impl Host {
+    /// Starts the configured role. On Postgres, waits out database and bucket outages, but
+    /// never waits for shards.
+    ///
+    /// # Errors
+    /// [`HostError`].
+    pub async fn start(config: &Config, link: LinkKind) -> Result<Host, HostError> {
+        config.check_cluster()?;
+        config.hosting()?;
+        config.smtp()?;
+        config.turn()?;
+        let should_retry = |error: &HostError| config.uses_postgres() && error.is_outage();
+        // Bind this port first, so that health probes are answered however long start-up takes.
+        let port = MetricsPort::bind(config).await?;
+        Host::start_with_retry(config, ProcessState::new(link)?, port, should_retry).await
+    }
+
+    async fn start_with_retry(
+        config: &Config,
+        process: ProcessState,
+        port: Arc<MetricsPort>,
+        should_retry: impl Fn(&HostError) -> bool,
+    ) -> Result<Host, HostError> {
+        let backoff = ExponentialBuilder::new()
+            .with_jitter()
+            .with_max_delay(MAX_RETRY_DELAY)
+            .without_max_times();
+        (|| Box::pin(Host::start_once(config, process.clone(), Arc::clone(&port))))
+            .retry(backoff)
+            .when(should_retry)
+            .notify(|error, _| {
+                tracing::error!(%error, "start-up failed and will be retried");
+                port.set_unready(&format!("retrying the start-up: {error}"));
+            })
+            .await
+    }
+
+    async fn start_once(
+        config: &Config,
+        process: ProcessState,
+        port: Arc<MetricsPort>,
+    ) -> Result<Host, HostError> {
+        let operator = OperatorPorts::bind(config, port)?;
+        let tls = config.tls()?;
+        let api = control_plane::hosting::Settings {
+            payments: config.payments()?,
+            ..config.hosting.api()
+        };
+        let registry = operator.registry();
+        let metrics = Metrics::register(registry, &process, config.role, config.uses_postgres())?;
+        let database = services::open_database(config, &operator, &metrics).await?;
+        // Bind before the host key is created, so that a port conflict does not leave a new key
+        // behind.
+        let (public, address) = match metrics.front.clone() {
+            Some(metrics) => {
+                let (listener, address) = listen(config.listen)?;
+                (Some((listener, metrics)), address)
+            }
+            None => (None, config.listen),
+        };
+        let link_port = LinkPort::bind(config, process.link())?;
+
+        operator.set_unready("waiting for the bucket");
+        let (policy, smtp) = (config.hosting()?, config.smtp()?);
+        let services = Box::pin(Services::start(
+            config, &process, database, policy, smtp, &metrics,
+        ))
+        .await?;
+        let token = admin_access::token(config)?;
+        let admin_files = AdminFiles::write(config, &token, operator.admin_address())?;
+        let credentials = link_credentials(config)?;
+        let front = FrontConfig {
+            tls,
+            mailbox: FrontRole::mailbox(config, &services)?,
+            ..config.front()
+        };
+
+        // This must be the last fallible step, because a later failure would abandon the worker's
+        // leases.
+        let worker = match metrics.worker {
+            Some(metrics) => {
+                operator.set_unready("registering the worker");
+                let id = process.holder();
+                Some(
+                    WorkerRole::start(config, id, &services, link_port, &credentials, metrics)
+                        .await?,
+                )
+            }
+            None => None,
+        };
+        let front = match public {
+            Some((listener, metrics)) => {
+                let local = worker
+                    .as_ref()
+                    .map(|worker| worker.local_link(process.link()));
+                let connector = Connector::new(credentials, process.holder(), local);
+                Some(
+                    FrontRole::start(config, &api, &services, listener, front, connector, metrics)
+                        .await,
+                )
+            }
+            None => None,
+        };
+        let checks = [
+            worker.as_ref().map(WorkerRole::readiness),
+            front.as_ref().map(FrontRole::readiness),
+        ];
+        operator.set_started(
+            services.admin_routes(config, AdminToken::new(token)),
+            Arc::new(move || checks.iter().flatten().try_for_each(|check| check())),
+        );
+        tracing::debug!("host started");
+        Ok(Host {
+            address,
+            front,
+            worker,
+            operator,
+            admin_files,
+            services,
+            process,
+        })
+    }
+
+    /// The host's DID, which devices pin.
+    pub fn did(&self) -> Did {
+        self.services.key.did()
+    }
+
+    /// The id under which this process's worker registers.
+    pub fn id(&self) -> Holder {
+        self.process.holder()
+    }
+
+    /// Whether this start created the host key.
+    pub fn is_new(&self) -> bool {
+        self.services.key_origin == KeyOrigin::Created
+    }
+
+    /// Whether this process accepts devices.
+    pub fn has_front(&self) -> bool {
+        self.front.is_some()
+    }
+
+    /// The address for devices. It is bound only if [`Host::has_front`].
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The address of metrics and health probes.
+    pub fn metrics_address(&self) -> SocketAddr {
+        self.operator.metrics_address()
+    }
+
+    /// The address of the admin API.
+    pub fn admin_address(&self) -> SocketAddr {
+        self.operator.admin_address()
+    }
+
+    /// The bound and the advertised address of the link port, if there is one.
+    pub fn link_addresses(&self) -> Option<(SocketAddr, &str)> {
+        self.worker.as_ref()?.link_addresses()
+    }
+
+    /// Operator actions. They take effect on every worker of the host.
+    pub fn control(&self) -> &Control {
+        &self.services.control
+    }
+
+    fn worker(&self) -> Option<&Worker> {
+        self.worker.as_ref().map(WorkerRole::worker)
+    }
+
+    /// The reason why the process must stop, if there is one.
+    pub fn fatal_error(&self) -> Option<&'static str> {
+        let has_failed = self.operator.has_failed()
+            || self.front.as_ref().is_some_and(FrontRole::has_failed)
+            || self.worker.as_ref().is_some_and(WorkerRole::has_failed);
+        has_failed
+            .then_some("a listener, router, batcher or lease task died; see the preceding error")
+    }
+
+    /// Fails readiness, hands the shards over, then closes sockets and ports. Returns whether all
+    /// committed data is in the bucket or was left to another worker.
+    pub async fn stop(mut self) -> bool {
+        tracing::debug!("host stopping");
+        self.operator.begin_shutdown();
+        if let (Some(front), Some(_)) = (&self.front, &self.worker) {
+            // A hosting write accepted from now on might miss the last backup.
+            front.announce_shutdown();
+        }
+        drop(self.admin_files);
+        // After a rollback, the worker's answers may be wrong.
+        let is_stale = self.services.database.store().detector().has_tripped();
+        if let Some(front) = self.front.take_if(|_| is_stale) {
+            front.stop().await;
+        }
+        let is_complete = match &self.worker {
+            Some(worker) => worker.hand_over().await,
+            None => true,
+        };
+        if let Some(front) = self.front {
+            front.stop().await;
+        }
+        if let Some(worker) = self.worker {
+            worker.close_link().await;
+        }
+        self.operator.stop().await;
+        self.services.stop().await;
+        is_complete
+    }
+}
+
+/// Binds `address` and returns the bound address too.
+pub fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), HostError> {
+    let failed = |source| HostError::Listen { address, source };
+    let listener = bind(address).map_err(failed)?;
+    let bound = listener.local_addr().map_err(failed)?;
+    Ok((listener, bound))
+}
+
+fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    // The kernel caps this at `somaxconn`. The default of 128 overflows when devices reconnect at
+    // once, and each dropped SYN costs a second or more.
+    socket.listen(u16::MAX.into())
+}

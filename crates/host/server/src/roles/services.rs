@@ -1,0 +1,159 @@
+//! The dependencies of every role: database, bucket, host key and the services behind the HTTP
+//! APIs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use bucket::Bucket;
+use clock::unix_seconds;
+use control_plane::admin::{AddressList, Admin, AdminToken};
+use control_plane::hosting::{Mailer, SubscriptionService};
+use control_plane::smtp::SmtpClient;
+use front::SuspendedAddresses;
+use jobs::Runner;
+use minca_hosting::document::BucketSecret;
+use minca_hosting::policy::Policy;
+use minca_record::signing::SigningKey;
+use store::Control;
+
+use super::metrics::Metrics;
+use super::operator::OperatorPorts;
+use super::process::ProcessState;
+use crate::config::Config;
+use crate::mail_store::DatabaseMailStore;
+use crate::storage::bucket::open_bucket;
+use crate::storage::database::{Database, wait_for};
+use crate::storage::host_key::{self, KeyOrigin};
+use crate::storage::{StorageError, ownership};
+
+pub(super) struct Services {
+    pub(super) database: Database,
+    pub(super) bucket: Bucket,
+    pub(super) key: SigningKey,
+    pub(super) key_origin: KeyOrigin,
+    pub(super) secret: Arc<BucketSecret>,
+    pub(super) control: Control,
+    addresses: Arc<AddressList>,
+    /// Kept current by `addresses`.
+    pub(super) suspended: SuspendedAddresses,
+    /// `policy` and `subscriptions` are `None` if hosting is disabled.
+    pub(super) policy: Option<Policy>,
+    pub(super) subscriptions: Option<Arc<SubscriptionService>>,
+    /// `None` without a front-end.
+    pub(super) mail: Option<Arc<DatabaseMailStore>>,
+    jobs: Runner,
+}
+
+/// Waits until the database can be opened, and reports the cause on `/ready`.
+pub(super) async fn open_database(
+    config: &Config,
+    operator: &OperatorPorts,
+    metrics: &Metrics,
+) -> Result<Database, StorageError> {
+    let report = |cause: &str| {
+        tracing::warn!(cause, "waiting for the database");
+        operator.set_unready(&format!("waiting for the database: {cause}"));
+    };
+    let open = || {
+        Box::pin(Database::open_with_pool_metrics(
+            config,
+            metrics.pool.clone(),
+        ))
+    };
+    let database = wait_for(open, Duration::MAX, report).await?;
+    Ok(database.with_metrics(&metrics.store))
+}
+
+impl Services {
+    /// Checks that key, database and bucket belong together, and recovers from a rollback.
+    pub(super) async fn start(
+        config: &Config,
+        process: &ProcessState,
+        database: Database,
+        mut policy: Option<Policy>,
+        smtp: Option<SmtpClient>,
+        metrics: &Metrics,
+    ) -> Result<Services, StorageError> {
+        let bucket = open_bucket(config).await?;
+        let bucket = bucket.with_metrics(metrics.bucket.clone());
+        bucket.probe().await?;
+        let (key, key_origin) =
+            ownership::claim(config, &database, &bucket, process.purpose()).await?;
+        let mut bucket = process.recover(config, &database, bucket).await?;
+        if let Some((worker, _)) = &metrics.worker {
+            bucket = bucket.with_deletion_log(worker.deletions.clone());
+        }
+        let store = database.store();
+
+        if let Some(policy) = &mut policy {
+            // A clock that was set back must not shorten the grace period.
+            let clock = store::check_clock(&**store, unix_seconds()).await?;
+            policy.charges_since = store
+                .record_billing_mode(policy.is_free, clock.latest())
+                .await?;
+            policy.free_tier_ended_at = store
+                .record_free_tier(policy.free_tier.is_some(), clock.latest())
+                .await?;
+        }
+        let secret = host_key::read_bucket_secret(&config.host_key_file())?;
+        let subscriptions = policy.clone().map(|policy| {
+            let service = SubscriptionService::new(
+                Arc::clone(store),
+                bucket.clone(),
+                secret.clone(),
+                policy,
+                unix_seconds,
+            )
+            .with_review_interval(config.hosting.review_interval);
+            let service =
+                service.with_mailer(smtp.map(|smtp| Mailer::new(smtp, &config.hosting.api())));
+            Arc::new(service.with_metrics(metrics.billing.clone()))
+        });
+        let suspended = SuspendedAddresses::default();
+        let shared = suspended.clone();
+        let addresses = AddressList::load(Arc::clone(store), move |all| shared.set(all));
+        let addresses = Arc::new(addresses.await?);
+        let jobs = Runner::new(metrics.jobs.clone());
+        addresses.spawn_reload(&jobs, &**store);
+        let mut mail = None;
+        if let Some(stored_bytes) = metrics.mailbox_bytes.clone() {
+            let opened = DatabaseMailStore::open(Arc::clone(store), config.mailbox.storage).await?;
+            // Mail also expires after the mailbox is turned off.
+            opened.spawn_expiry(&jobs, stored_bytes);
+            mail = Some(opened);
+        }
+        Ok(Services {
+            mail,
+            control: Control::new(Arc::clone(store)),
+            database,
+            bucket,
+            key,
+            key_origin,
+            secret: Arc::new(secret),
+            addresses,
+            suspended,
+            policy,
+            subscriptions,
+            jobs,
+        })
+    }
+
+    pub(super) fn admin_routes(&self, config: &Config, token: AdminToken) -> Router {
+        let admin = Admin {
+            store: Arc::clone(self.database.store()),
+            control: self.control.clone(),
+            addresses: Arc::clone(&self.addresses),
+            service: self.subscriptions.clone(),
+            clock: unix_seconds,
+            host_name: config.hosting.name.clone(),
+            max_backup_lag: config.worker().max_flush_lag(),
+        };
+        control_plane::admin::routes(admin, token)
+    }
+
+    pub(super) async fn stop(self) {
+        self.jobs.stop().await;
+        self.database.close().await;
+    }
+}

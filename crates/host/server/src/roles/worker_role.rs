@@ -1,0 +1,131 @@
+//! The worker role: shards, the leader's jobs and the link port.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use control_plane::hosting::{LeaderJobs, SubscriptionService};
+use instrumentation::gauge_value;
+use link::{Credentials, Multiplexer};
+use store::Holder;
+use tokio_util::task::AbortOnDropHandle;
+use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
+
+use super::HostError;
+use super::services::Services;
+use super::totals::{TotalsJob, TotalsMetrics};
+use super::transport::{LinkKind, LinkPort, LinkServer, LocalLink};
+use crate::admin_access::local_address;
+use crate::config::Config;
+use crate::telemetry::metrics_server::{NotReady, ReadyCheck};
+
+pub(super) struct WorkerRole {
+    worker: Arc<Worker>,
+    leader_jobs: Option<LeaderJobs>,
+    subscriptions: Option<Arc<SubscriptionService>>,
+    multiplexer: Multiplexer,
+    link: Option<LinkServer>,
+    _totals: AbortOnDropHandle<()>,
+}
+
+/// The machine's host name, which in Kubernetes is the pod's name.
+fn host_name() -> String {
+    sysinfo::System::host_name().unwrap_or_default()
+}
+
+impl WorkerRole {
+    pub(super) async fn start(
+        config: &Config,
+        id: Holder,
+        services: &Services,
+        port: Option<LinkPort>,
+        credentials: &Credentials,
+        (metrics, totals): (WorkerMetrics, TotalsMetrics),
+    ) -> Result<WorkerRole, HostError> {
+        let limits = config.link_limits();
+        metrics
+            .connections_limit
+            .set(gauge_value(limits.connections));
+        let (multiplexer, end) = Multiplexer::with_limits(limits);
+        let link = port.map(|port| port.serve(id, credentials, multiplexer.clone()));
+        if let Some(link) = &link {
+            link.check_address(id, credentials).await?;
+        }
+        let config = WorkerConfig {
+            name: host_name(),
+            link_address: link.as_ref().map(|link| link.addresses().1.to_owned()),
+            ..config.worker()
+        };
+        let stores = Stores {
+            spaces: Arc::clone(services.database.store()),
+            hosting: services.policy.clone().map(|policy| worker::Hosting {
+                store: Arc::clone(services.database.store()),
+                policy,
+                secret: Arc::clone(&services.secret),
+            }),
+        };
+        let (did, bucket) = (services.key.did(), services.bucket.clone());
+        let job_metrics = metrics.jobs.clone();
+        let worker = Arc::new(Worker::start(config, did, id, stores, bucket, end, metrics).await?);
+        let totals = TotalsJob {
+            store: Arc::clone(services.database.store()),
+            policy: services.policy.clone(),
+            metrics: totals,
+        };
+        let totals = tokio::spawn(totals.run(worker.leadership(), job_metrics.clone()));
+        let leader_jobs = services
+            .subscriptions
+            .clone()
+            .map(|service| LeaderJobs::start(service, worker.leadership(), job_metrics));
+        Ok(WorkerRole {
+            worker,
+            leader_jobs,
+            subscriptions: services.subscriptions.clone(),
+            multiplexer,
+            link,
+            _totals: AbortOnDropHandle::new(totals),
+        })
+    }
+
+    pub(super) fn worker(&self) -> &Worker {
+        &self.worker
+    }
+
+    pub(super) fn link_addresses(&self) -> Option<(SocketAddr, &str)> {
+        self.link.as_ref().map(LinkServer::addresses)
+    }
+
+    pub(super) fn local_link(&self, kind: LinkKind) -> LocalLink {
+        match (kind, self.link_addresses()) {
+            (LinkKind::Grpc, Some((bound, _))) => LocalLink::Grpc(local_address(bound).to_string()),
+            _ => LocalLink::Channel(self.multiplexer.clone()),
+        }
+    }
+
+    pub(super) fn readiness(&self) -> ReadyCheck {
+        let worker = Arc::clone(&self.worker);
+        Arc::new(move || worker.readiness().map_err(NotReady))
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.worker.has_failed() || self.link.as_ref().is_some_and(LinkServer::has_failed)
+    }
+
+    /// Stops the worker while the link is up. See [`Worker::stop`].
+    pub(super) async fn hand_over(&self) -> bool {
+        if let Some(jobs) = &self.leader_jobs {
+            jobs.stop().await;
+        }
+        let is_complete = self.worker.stop().await;
+        match &self.subscriptions {
+            Some(service) if is_complete => service.flush_if_last().await,
+            _ => is_complete,
+        }
+    }
+
+    /// Delivers the final acknowledgements to the front-ends, then closes the port.
+    pub(super) async fn close_link(self) {
+        if let Some(link) = self.link {
+            link.stop().await;
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Checks that the host key, the database and the bucket belong together.
+//!
+//! A database gets a random id on first use, and the bucket records that id. Backups and standbys
+//! share the id; a database or bucket selected by a wrong setting does not.
+
+use std::time::Duration;
+
+use bucket::Bucket;
+use futures::StreamExt;
+use minca_record::hex;
+use minca_record::signing::SigningKey;
+use serde::Deserialize;
+use serde_json::json;
+use store::{AcquireOutcome, Holder, Shard};
+
+use super::data_folder;
+use super::database::{Database, DatabaseError};
+use super::error::{OwnershipError, StorageError};
+use super::host_key::{self, ExistingData, HOST_DID_PROPERTY, KeyOrigin};
+use crate::config::Config;
+use crate::random::random;
+
+const DATABASE_ID_PROPERTY: &str = "database-id";
+
+/// How often a process checks whether another one has finished the first claim.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The reason for opening the database and the bucket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum OpenMode {
+    Serve,
+    /// Accepts an empty database.
+    Restore,
+    /// Accepts an empty database as a rolled-back copy. It gets the database id recorded in the
+    /// bucket, so that the original database is still accepted if it comes back.
+    Restart,
+    /// Accepts an empty database or an empty bucket.
+    Verify,
+}
+
+#[derive(Deserialize)]
+struct OwnerRecord {
+    store: String,
+    database: String,
+    host: String,
+}
+
+/// The owner as recorded in the database and the bucket.
+#[derive(Default)]
+pub struct Ownership {
+    database_id: Option<String>,
+    /// Written last by [`claim`], so a database without it has never been used.
+    did: Option<String>,
+    has_spaces: bool,
+    record: Option<OwnerRecord>,
+    bucket_has_data: bool,
+    lists_unknown_space: bool,
+    needs_migration: bool,
+}
+
+impl Ownership {
+    /// Reads both sides and changes neither. `None` stands for one that does not exist yet.
+    pub async fn read(
+        database: Option<&Database>,
+        bucket: Option<&Bucket>,
+    ) -> Result<Self, StorageError> {
+        let mut found = Self::default();
+        // Reads in the opposite order of a concurrent claim's writes.
+        if let Some(database) = database {
+            found.did = database.store().host_property(HOST_DID_PROPERTY).await?;
+        }
+        if let Some(bucket) = bucket {
+            let record = bucket.get_owner().await?;
+            let record = record.map(|bytes| serde_json::from_slice(&bytes));
+            found.record = record
+                .transpose()
+                .map_err(|_| OwnershipError::DamagedRecord)?;
+            found.bucket_has_data = !bucket.is_empty().await?;
+            found.needs_migration = bucket.needs_migration().await?;
+        }
+        if let Some(store) = database.map(Database::store) {
+            found.database_id = store.host_property(DATABASE_ID_PROPERTY).await?;
+            found.has_spaces = !store.hosted_spaces(None, 1).await?.is_empty();
+        }
+        if let Some(bucket) = bucket.filter(|_| !found.has_spaces)
+            && let Some(listed) = bucket.hosted_space_ids().next().await.transpose()?
+        {
+            // The bucket may still list a space that the database knows and no longer hosts.
+            found.lists_unknown_space = match database {
+                // A database that a host has already run on was rolled back, and start-up recovers
+                // it.
+                Some(database) if database.store().watermark().await?.checkpoint > 0 => false,
+                Some(database) => database.store().references(&listed).await?.is_none(),
+                None => true,
+            };
+        }
+        Ok(found)
+    }
+
+    /// Checks that the database and the bucket may be used together for `purpose`.
+    pub fn check(&self, config: &Config, purpose: OpenMode) -> Result<(), OwnershipError> {
+        if self.needs_migration && matches!(purpose, OpenMode::Serve | OpenMode::Restart) {
+            return Err(OwnershipError::NeedsMigration);
+        }
+        let configured = config.store_kind();
+        let mut needs_restore = self.lists_unknown_space;
+        if let Some(record) = self.record.as_ref().filter(|_| !self.is_claimed()) {
+            if record.store != configured || self.did.is_some() {
+                let owner = record.store.clone();
+                return Err(OwnershipError::OtherDatabase { owner, configured });
+            }
+            needs_restore |= self.bucket_has_data;
+        }
+        if needs_restore && purpose == OpenMode::Serve {
+            return Err(OwnershipError::EmptyDatabase);
+        }
+        // Even without spaces, another process may be serving a shared database.
+        let is_in_use = self.has_spaces || (config.uses_postgres() && self.did.is_some());
+        let had_bucket = is_in_use && self.database_id.is_some();
+        if had_bucket
+            && self.record.is_none()
+            && !self.bucket_has_data
+            && purpose != OpenMode::Verify
+        {
+            return Err(OwnershipError::EmptyBucket);
+        }
+        Ok(())
+    }
+
+    /// The evidence that the host key is checked against.
+    pub fn existing_data(&self) -> ExistingData {
+        let in_bucket = self.record.as_ref().map(|record| &record.host);
+        ExistingData {
+            has_data: self.has_spaces || self.bucket_has_data,
+            did: self.did.as_ref().or(in_bucket).cloned(),
+        }
+    }
+
+    /// Whether the bucket is a reference host's, and has not been converted completely.
+    pub fn needs_migration(&self) -> bool {
+        self.needs_migration
+    }
+
+    /// Whether the database has been used and the bucket has lost its owner record.
+    pub fn lacks_record(&self) -> bool {
+        self.did.is_some() && self.record.is_none()
+    }
+
+    fn is_claimed(&self) -> bool {
+        let both = self.record.as_ref().zip(self.database_id.as_ref());
+        both.is_some_and(|(record, id)| record.database == *id)
+    }
+}
+
+/// Runs the checks, opens the host key (creating it for a new host) and ties the three together.
+/// Safe to repeat after a crash at any step.
+pub async fn claim(
+    config: &Config,
+    database: &Database,
+    bucket: &Bucket,
+    purpose: OpenMode,
+) -> Result<(SigningKey, KeyOrigin), StorageError> {
+    let (store, holder) = (database.store(), Holder(random()?));
+    let ttl = config.lease_ttl;
+    // The first shard's lease serializes first starts, so that one key and one bucket win.
+    while database.is_shared() && store.host_property(HOST_DID_PROPERTY).await?.is_none() {
+        if let AcquireOutcome::Acquired(lease) = store.acquire_lease(Shard(0), holder, ttl).await? {
+            let claimed = check_and_record(config, database, bucket, purpose).await;
+            store.release_lease(&lease).await?;
+            return claimed;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    check_and_record(config, database, bucket, purpose).await
+}
+
+async fn check_and_record(
+    config: &Config,
+    database: &Database,
+    bucket: &Bucket,
+    purpose: OpenMode,
+) -> Result<(SigningKey, KeyOrigin), StorageError> {
+    let found = Ownership::read(Some(database), Some(bucket)).await?;
+    found.check(config, purpose)?;
+    let key_file = config.host_key_file();
+    if config.is_stateless() {
+        // A key created here would be lost with the container.
+        host_key::read_did(&key_file)?;
+    }
+    let (key, origin) = host_key::open_or_create(&key_file, &found.existing_data(), &random()?)?;
+    if let Some(warning) = host_key::exposure_warning(&key_file) {
+        tracing::warn!("{warning}");
+    }
+    let (store, did) = (database.store(), key.did().to_string());
+    if !found.is_claimed() {
+        let id = match &found.record {
+            Some(record) if purpose == OpenMode::Restart => record.database.clone(),
+            _ => hex::encode(&random::<16>()?),
+        };
+        let id = store.init_host_property(DATABASE_ID_PROPERTY, &id).await?;
+        let record = json!({ "v": 1, "store": config.store_kind(), "database": id, "host": did });
+        bucket.put_owner(record.to_string()).await?;
+    }
+    if store.init_host_property(HOST_DID_PROPERTY, &did).await? != did {
+        return Err(host_key::HostKeyError::OtherHost { path: key_file }.into());
+    }
+    data_folder::record_store(config).map_err(DatabaseError::from)?;
+    Ok((key, origin))
+}
