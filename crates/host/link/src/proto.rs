@@ -14,9 +14,9 @@ use crate::{ConnectionId, ReadPolicy, ToFront, ToWorker};
     clippy::unwrap_used,
     reason = "generated code"
 )]
-pub(crate) mod pb {
-    tonic::include_proto!("holdfast.link");
-}
+#[rustfmt::skip]
+#[path = "generated.rs"]
+pub(crate) mod pb;
 
 impl From<Frame<ToWorker>> for pb::ToWorker {
     fn from(mut frame: Frame<ToWorker>) -> Self {
