@@ -21,8 +21,8 @@ FROM ${RUST_IMAGE} AS dependencies
 WORKDIR /src
 # With an explicit --target, these flags skip procedural macros, which cannot be linked statically.
 ENV RUSTFLAGS="-C target-feature=+crt-static" \
-    CARGO_PROFILE_RELEASE_DEBUG=false \
     CARGO_PROFILE_RELEASE_STRIP=symbols
+COPY .cargo/config.toml .cargo/
 COPY --from=skeleton /skeleton ./
 # Cleaning is required: Cargo compares modification times and could reuse the empty libraries.
 RUN cargo build --release --locked --target host-tuple --package holdfast \

@@ -125,10 +125,7 @@ pub fn open_or_create(
 
 /// Opens the host key without creating it. `None` if there is neither a key nor data, so a key may
 /// be created.
-pub fn open(
-    path: &Path,
-    existing: &ExistingData,
-) -> Result<Option<SigningKey>, HostKeyError> {
+pub fn open(path: &Path, existing: &ExistingData) -> Result<Option<SigningKey>, HostKeyError> {
     match read(path)? {
         Some(seed) => {
             let key = derive::identity_key(&seed);
