@@ -19,7 +19,7 @@ const PROGRESS_DELAY: Duration = Duration::from_millis(300);
 
 const NOT_ADMITTED: &str = "This account was probably removed from the shared folder, or its invite \
     has ended. The files and the history on this device remain readable, and `hub clone NEW_INVITE .` \
-    rejoins. Otherwise the host does not store the space (see `holdfast member host status`), or \
+    rejoins. Otherwise the host does not store the space (see `hub member host status`), or \
     this device's clock is wrong";
 
 const READ_ONLY: &str = "To share changes, get an invite that is not view-only and run `hub clone \
@@ -33,7 +33,7 @@ const DAMAGED_UPLOAD: &str = "Changes that depend on it cannot reach other devic
 #[derive(Clone, Debug)]
 pub(crate) struct Console {
     json: bool,
-    /// The flags that point `holdfast member` at this working directory's account.
+    /// The flags that point `hub member` at this working directory's account.
     member_flags: Arc<OnceLock<String>>,
 }
 
@@ -105,11 +105,12 @@ impl Console {
     /// Rewrites the commands in `member`'s hints to select this account. Idempotent.
     fn adapt(&self, message: &str) -> String {
         let flags = self.member_flags.get().map_or("", String::as_str);
-        let qualified = format!("`holdfast member {flags}");
+        let qualified = format!("`hub member {flags}");
         message
-            .replace(&qualified, "`holdfast member ")
-            .replace("`holdfast member sync`", "`hub sync`")
-            .replace("`holdfast member ", &qualified)
+            .replace("`holdfast member ", "`hub member ")
+            .replace(&qualified, "`hub member ")
+            .replace("`hub member sync`", "`hub sync`")
+            .replace("`hub member ", &qualified)
     }
 }
 

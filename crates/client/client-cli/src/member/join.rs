@@ -12,6 +12,7 @@ use super::hints::print_notices;
 use super::output::{Output, display_name, escape_control, print_json, visibility_label};
 use super::sync::print_space_summaries;
 use super::unlock::FolderArgs;
+use crate::member::program::MEMBER;
 use minca_client::api::{HostInfo, parse_node_url, resolve_invite};
 use minca_client::folder::entry::SpaceEntry;
 use minca_client::folder::read_object;
@@ -82,7 +83,7 @@ pub(super) async fn join(folder: &FolderArgs, args: &JoinArgs, out: Output<'_>) 
     };
     Ok(writeln!(
         out,
-        "Next: `holdfast member sync{option}`, which {effect}"
+        "Next: `{MEMBER} sync{option}`, which {effect}"
     )?)
 }
 

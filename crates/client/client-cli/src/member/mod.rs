@@ -8,6 +8,7 @@ mod hosts;
 mod join;
 mod mirrors;
 mod output;
+mod program;
 mod records;
 mod spaces;
 mod sync;
@@ -16,10 +17,12 @@ mod unlock;
 pub use access::invites::{format_lifetime, parse_lifetime};
 pub use hints::{add_hint, take_messages};
 pub use output::{escape_control, format_error};
+pub use program::set_program;
 pub use unlock::FolderArgs;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use futures::future::BoxFuture;
 
 use access::{collections, invites, keys, membership, relays_and_keepers, roles, show};
 use args::{CommonArgs, SpaceSelector};
@@ -32,6 +35,15 @@ pub struct MemberArgs {
     folder: unlock::FolderArgs,
     #[command(subcommand)]
     command: Command,
+}
+
+impl MemberArgs {
+    /// Takes the flags that were not given from `defaults`.
+    #[must_use]
+    pub fn or(self, defaults: FolderArgs) -> MemberArgs {
+        let folder = self.folder.or(defaults);
+        MemberArgs { folder, ..self }
+    }
 }
 
 /// Subcommands of `holdfast member`.
@@ -107,10 +119,9 @@ enum Command {
 ///
 /// # Errors
 /// Returns a user-facing error if the command fails.
-pub async fn run(args: MemberArgs, out: &mut (dyn std::io::Write + Send)) -> Result<()> {
-    Box::pin(dispatch(&args, out))
-        .await
-        .map_err(hints::add_hint)
+pub fn run(args: MemberArgs, out: &mut (dyn std::io::Write + Send)) -> BoxFuture<'_, Result<()>> {
+    // Boxed, so that the commands are compiled here and not in each binary.
+    Box::pin(async move { dispatch(&args, out).await.map_err(hints::add_hint) })
 }
 
 async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {

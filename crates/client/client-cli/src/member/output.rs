@@ -1,5 +1,6 @@
 //! Output and error formatting that several commands share.
 
+use crate::member::program::Advice;
 use anyhow::{Result, anyhow};
 use clock::UnixTime;
 use minca_record::json::Object;
@@ -13,7 +14,8 @@ use minca_client::space::SpaceError;
 pub(super) type Output<'a> = &'a mut (dyn std::io::Write + Send + 'a);
 
 /// Printed after every local write.
-pub(super) const SAVED_LOCALLY: &str = "Saved locally. Run `holdfast member sync` to upload it.";
+pub(super) const SAVED_LOCALLY: Advice =
+    Advice("Saved locally. Run `holdfast member sync` to upload it.");
 
 /// The error context for a write that reached the journal but not the data folder.
 pub(super) const NOT_IN_FOLDER: &str = "the change is saved on this device, and the next command \

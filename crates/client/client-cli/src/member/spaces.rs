@@ -12,6 +12,7 @@ use super::args::{SpaceSelector, parse_space_id};
 use super::output::{
     Output, app_records, display_name, escape_control, print_json, visibility_label,
 };
+use crate::member::program::MEMBER;
 use minca_client::Member;
 use minca_client::api::parse_node_url;
 use minca_client::folder::entry::{Purpose, SpaceEntry};
@@ -95,7 +96,7 @@ pub(super) fn found(mut member: Member, args: &FoundArgs, out: Output<'_>) -> Re
     if !member.active_hosts()?.is_empty() {
         writeln!(
             out,
-            "Run `holdfast member sync` to upload it to this account's hosts."
+            "Run `{MEMBER} sync` to upload it to this account's hosts."
         )?;
         return Ok(());
     }
@@ -106,7 +107,7 @@ pub(super) fn found(mut member: Member, args: &FoundArgs, out: Output<'_>) -> Re
     };
     writeln!(
         out,
-        "To host it, run `holdfast member host use URL`, or pass the output of `holdfast member space` to `holdfast carry add`{key_note}."
+        "To host it, run `{MEMBER} host use URL`, or pass the output of `{MEMBER} space` to `holdfast carry add`{key_note}."
     )?;
     Ok(())
 }
@@ -198,7 +199,7 @@ pub(super) fn card(folder: &MemberFolder, args: &CardArgs, out: Output<'_>) -> R
     writeln!(out, "Wrote {}. {warning}", args.file.display())?;
     writeln!(
         out,
-        "On the other device, run `holdfast member join {}`",
+        "On the other device, run `{MEMBER} join {}`",
         args.file.display()
     )?;
     Ok(())

@@ -11,6 +11,7 @@ use minca_record::json::{Object, Value};
 use zeroize::Zeroizing;
 
 use super::output::{Output, escape_control, print_json};
+use crate::member::program::{Advice, MEMBER};
 use minca_client::folder::{AccountSummary, DataFolder, FolderError, MemberFolder};
 use minca_client::identity::Account;
 use minca_client::identity::randomness::SystemRandomness;
@@ -20,13 +21,17 @@ const DEFAULT_NAME: &str = "My data";
 
 const RECOVERY_CODE_WARNING: &str = "Write the recovery code down and keep it secret. It gives \
      full control of the account, and nothing else can restore access.";
-const NO_PASSPHRASE: &str = "The account has no passphrase: this device unlocks it with a key in \
+const NO_PASSPHRASE: Advice = Advice(
+    "The account has no passphrase: this device unlocks it with a key in \
      its state directory, and other devices need the recovery code. Set one with `holdfast member \
-     passphrase`.";
+     passphrase`.",
+);
 
-const NO_VAULT: &str = "warning: account.json is missing, so every command needs the recovery \
+const NO_VAULT: Advice = Advice(
+    "warning: account.json is missing, so every command needs the recovery \
      code. If no sync service or backup will bring it back, create it with `holdfast member \
-     passphrase`.";
+     passphrase`.",
+);
 
 type Secret = Zeroizing<String>;
 
@@ -75,16 +80,25 @@ pub(super) struct PassphraseArgs {
 impl FolderArgs {
     /// Creates the flags for a program that has its own defaults.
     pub fn new(
-        folder: PathBuf,
+        folder: Option<PathBuf>,
         state: Option<PathBuf>,
         account: Option<String>,
         passphrase_file: Option<PathBuf>,
     ) -> FolderArgs {
         FolderArgs {
-            folder: Some(folder),
+            folder,
             state,
             account,
             passphrase_file,
+        }
+    }
+
+    pub(super) fn or(self, defaults: FolderArgs) -> FolderArgs {
+        FolderArgs {
+            folder: self.folder.or(defaults.folder),
+            state: self.state.or(defaults.state),
+            account: self.account.or(defaults.account),
+            passphrase_file: self.passphrase_file.or(defaults.passphrase_file),
         }
     }
 
@@ -317,7 +331,7 @@ pub(super) fn init(flags: &FolderArgs, args: &JsonArgs, out: Output<'_>) -> Resu
     if !has_passphrase {
         writeln!(out, "{NO_PASSPHRASE}")?;
     }
-    Ok(writeln!(out, "Next: `holdfast member found <name>`")?)
+    Ok(writeln!(out, "Next: `{MEMBER} found <name>`")?)
 }
 
 pub(super) fn recovery_code(folder: &MemberFolder, args: &JsonArgs, out: Output<'_>) -> Result<()> {

@@ -1,5 +1,6 @@
 //! The command line.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -170,5 +171,12 @@ pub(super) enum Command {
         /// Only report what would be done.
         #[arg(long)]
         dry_run: bool,
+    },
+    /// Manage the account: its members, keys, hosts and recovery. See `hub member --help`.
+    #[command(disable_help_flag = true)]
+    Member {
+        // Parsed separately, because its arguments share names with hub's global ones.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
     },
 }

@@ -5,6 +5,7 @@ mod args;
 mod changes;
 mod history;
 mod labels;
+mod member;
 mod setup;
 mod status;
 mod sync;
@@ -24,6 +25,7 @@ use args::Command;
 
 /// Runs a command and prints its result or its error. `-C` changes the process's directory.
 pub fn run(cli: &Cli) -> ExitCode {
+    client_cli::member::set_program("hub");
     let session = Session {
         console: Console::new(cli.json),
         account: &cli.account,
@@ -110,6 +112,7 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         Command::Sync { host, timeout } => {
             console.print(&sync::sync(session, host.as_deref(), *timeout).await?)
         }
+        Command::Member { arguments } => return member::run(session, arguments).await,
         Command::Watch => return sync::watch(session).await,
         Command::Reid { rescue, dry_run } => print_locked!(|r| sync::reid(r, *rescue, *dry_run)),
         Command::Status { ignored } => console.print(&status::status(session, *ignored).await?),

@@ -145,7 +145,7 @@ pub(super) async fn clone(
             Some(entry) => _ = member.add_space(entry)?,
             None => drop(member.folder().space(space).context(
                 "cannot clone by id (use an invite, or first get the account's spaces with \
-                 `holdfast member recover HOST_URL`)",
+                 `hub member recover HOST_URL`)",
             )?),
         }
         Ok(space)

@@ -23,9 +23,9 @@ const CONFIG: &str = "config";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Config {
     /// The data folder.
-    folder: PathBuf,
+    pub(crate) folder: PathBuf,
     /// The state directory that unlocks the account, unless it is the default one.
-    state: Option<PathBuf>,
+    pub(crate) state: Option<PathBuf>,
     /// The account's DID.
     account: String,
     space: String,
@@ -197,7 +197,7 @@ impl Login {
                 selected.is_ok_and(|selected| selected.did().to_string() == old.account),
                 "{:?} is the working directory of another account, {} in {:?}: clone into a new \
                  directory, or select that account with --folder and --account. If its data \
-                 folder is lost, `holdfast member recover HOST_URL` restores it",
+                 folder is lost, `hub member recover HOST_URL` restores it",
                 location.root(),
                 old.account,
                 old.folder
@@ -268,7 +268,7 @@ fn folder_args(
     let state = config.state.as_ref().map(|state| flag("state", state));
     console.set_member_flags(flag("folder", &config.folder) + &state.unwrap_or_default());
     let (folder, state) = (config.folder.clone(), config.state.clone());
-    FolderArgs::new(folder, state, account, args.passphrase_file.clone())
+    FolderArgs::new(Some(folder), state, account, args.passphrase_file.clone())
 }
 
 fn unlock(flags: &FolderArgs, console: &Console) -> Result<Account> {

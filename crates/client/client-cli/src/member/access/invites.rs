@@ -9,6 +9,7 @@ use minca_record::json::Object;
 use crate::member::args::CommonArgs;
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, SAVED_LOCALLY, print_json};
+use crate::member::program::{Advice, MEMBER};
 use minca_client::Member;
 use minca_client::api::{Closing, DEFAULT_LINK_LIFETIME};
 
@@ -106,12 +107,11 @@ async fn create(
 
 fn close(member: &mut Member, args: &CloseArgs, out: Output<'_>) -> Result<()> {
     let space = args.common.selector.find(member.folder())?.space;
-    let still_readable = match space.is_private() {
-        true => {
-            "\nIts holders can still read the space until you run `holdfast member key change`."
-        }
-        false => "",
-    };
+    let still_readable = Advice(if space.is_private() {
+        "\nIts holders can still read the space until you run `holdfast member key change`."
+    } else {
+        ""
+    });
     let (outcome, message) = match member.close_invite(space.id(), &args.invite)? {
         Closing::Closed(key) => (
             "closed",
@@ -122,7 +122,7 @@ fn close(member: &mut Member, args: &CloseArgs, out: Output<'_>) -> Result<()> {
             "linkWithdrawn",
             format!(
                 "Withdrew the link. Its copies in mailboxes work until it expires or you run \
-                     `holdfast member key change`.\n{SAVED_LOCALLY}"
+                     `{MEMBER} key change`.\n{SAVED_LOCALLY}"
             ),
         ),
     };

@@ -1,5 +1,6 @@
 //! Warnings printed after an access change that is redundant, ineffective or irreversible.
 
+use crate::member::program::MEMBER;
 use minca_access::history::{COMMANDS, State};
 use minca_record::command::covers;
 use minca_record::did::Did;
@@ -55,7 +56,7 @@ pub(super) fn for_removal(state: &State, written: &[Version]) -> Vec<String> {
     let open: Vec<&str> = open.filter_map(|(key, _)| key.as_str()).collect();
     if !open.is_empty() {
         warnings.push(format!(
-            "The account can join again if it has an open invite. Close these with `holdfast member \
+            "The account can join again if it has an open invite. Close these with `{MEMBER} \
              invite close`: {}",
             open.join(", ")
         ));

@@ -7,6 +7,7 @@ use minca_record::content_id::ContentId;
 use super::{PayArgs, RemindArgs, SubscriptionArgs};
 use crate::member::args::SpaceSelector;
 use crate::member::output::{Output, escape_control};
+use crate::member::program::MEMBER;
 use minca_client::api::HostInfo;
 use minca_client::hosts::api::{HostClient, SubscriptionClient};
 use minca_client::{Member, MemberError};
@@ -43,7 +44,7 @@ pub(super) async fn pay(member: &mut Member, args: &PayArgs, out: Output<'_>) ->
         Some(space) => format!("keep-space {origin} --space {space}"),
         None => format!("use {origin}"),
     };
-    writeln!(out, "Then run `holdfast member host {next}`.")?;
+    writeln!(out, "Then run `{MEMBER} host {next}`.")?;
     Ok(())
 }
 

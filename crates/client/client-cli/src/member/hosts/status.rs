@@ -11,6 +11,7 @@ use minca_record::json::{Object, Value};
 use super::StatusArgs;
 use crate::member::hints::explain;
 use crate::member::output::{Output, escape_control, format_date, print_json};
+use crate::member::program::MEMBER;
 use minca_client::Member;
 use minca_client::hosts::registry::RegisteredHost;
 
@@ -30,7 +31,7 @@ pub(super) async fn status(member: &mut Member, args: &StatusArgs, out: Output<'
     if hosts.is_empty() && !args.json {
         writeln!(
             out,
-            "This account has no host yet. Add one with `holdfast member host use <url>`."
+            "This account has no host yet. Add one with `{MEMBER} host use <url>`."
         )?;
     }
     let mut failed = 0;
@@ -97,7 +98,7 @@ pub(super) fn print_status(
         let url = escape_control(&host.url);
         writeln!(
             out,
-            "The host carries no spaces for this account. Run `holdfast member host use {url}` \
+            "The host carries no spaces for this account. Run `{MEMBER} host use {url}` \
              to resume, or `host leave` to remove it."
         )?;
     }

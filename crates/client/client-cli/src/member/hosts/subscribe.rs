@@ -11,6 +11,7 @@ use super::status::{StatusOutcome, format_status, print_outcome, print_status};
 use super::{KeepSpaceArgs, LeaveArgs, UseArgs};
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, display_name, escape_control};
+use crate::member::program::MEMBER;
 use crate::member::sync::print_space_summaries;
 use minca_client::api::{HostInfo, Unsubscribe};
 use minca_client::hosts::api::CallError;
@@ -88,7 +89,7 @@ pub(super) async fn keep_space(
     for line in format_status(&status, UnixTime::now().seconds()) {
         writeln!(out, "  {line}")?;
     }
-    Ok(writeln!(out, "Run `holdfast member sync` to upload it.")?)
+    Ok(writeln!(out, "Run `{MEMBER} sync` to upload it.")?)
 }
 
 pub(super) async fn leave(member: Member, args: &LeaveArgs, out: Output<'_>) -> Result<()> {

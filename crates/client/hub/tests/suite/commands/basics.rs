@@ -18,7 +18,7 @@ fn init_creates_one_account_and_its_hints_name_the_data_folder() {
     let notices = String::from_utf8(output.stderr).unwrap();
     assert_contains(&notices, &text(&created["recoveryCode"]));
     let folder = first.home.path().join(".local/share/holdfast/member");
-    let hint = format!("`holdfast member --folder {} passphrase`", folder.display());
+    let hint = format!("`hub member --folder {} passphrase`", folder.display());
     assert_contains(&notices, &hint);
     assert_contains(&first.error(&["init"]), "already");
     let other = first.sibling("other");

@@ -168,10 +168,14 @@ impl Device {
         serde_json::from_slice(&output(self.command(arguments).arg("--json"))).unwrap()
     }
 
-    /// Runs `holdfast member` on this device's account.
+    /// Runs `hub member` on this device's account.
     #[track_caller]
     pub fn member(&self, arguments: &[&str]) -> Vec<u8> {
-        output(self.isolate(holdfast()).arg("member").args(arguments))
+        output(
+            self.isolate(Command::new(hub_binary()))
+                .arg("member")
+                .args(arguments),
+        )
     }
 
     pub fn data_folder(&self) -> PathBuf {
@@ -187,7 +191,7 @@ impl Device {
         text(&self.run(&["status"])["space"])
     }
 
-    /// Opens the space as `holdfast member` would. The replica is valid while the folder is open.
+    /// Opens the space as `hub member` would. The replica is valid while the folder is open.
     pub fn open_replica(&self) -> (MemberFolder, Replica) {
         let space = ContentId::parse(&self.space()).unwrap();
         let folder = MemberFolder::open(&self.data_folder(), &self.home.join("state"), None);
