@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
+use futures::future::BoxFuture;
 use minca_record::content_id::ContentId;
 
 use super::explainer::{Explainer, predecessor_ids};
@@ -56,45 +57,48 @@ pub struct ExplainOutput {
 ///
 /// # Errors
 /// The arguments are invalid, the source cannot be read, or it has no version with the id.
-pub async fn run(args: &ExplainArgs, config: &Config) -> Result<ExplainOutput> {
-    let id = args.id.as_deref().map(ContentId::parse).transpose();
-    let id = id.context("--id")?;
-    let (source, warning) = open_source(args, config).await?;
-    let (constitution, access) = source.access_versions().await?;
-    let mut explainer = Explainer::new(constitution, access);
-    let Some(id) = id else {
-        let mut overview = explainer.overview();
-        overview.stall = source.stall().await?;
-        let now = clock::unix_seconds();
-        let files = source.files(MAX_LISTED_FILES + 1).await?;
-        let file_quota = config.files.quota_per_space;
-        overview.files =
-            files.map(|files| FileFacts::new(files, MAX_LISTED_FILES, file_quota, now));
-        let text = match args.json {
-            true => pretty(&overview.to_json()),
-            false => overview.to_text(),
+pub fn run<'a>(args: &'a ExplainArgs, config: &'a Config) -> BoxFuture<'a, Result<ExplainOutput>> {
+    Box::pin(async move {
+        let id = args.id.as_deref().map(ContentId::parse).transpose();
+        let id = id.context("--id")?;
+        let (source, warning) = open_source(args, config).await?;
+        let (constitution, access) = source.access_versions().await?;
+        let mut explainer = Explainer::new(constitution, access);
+        let Some(id) = id else {
+            let mut overview = explainer.overview();
+            overview.stall = source.stall().await?;
+            let now = clock::unix_seconds();
+            let files = source.files(MAX_LISTED_FILES + 1).await?;
+            let file_quota = config.files.quota_per_space;
+            overview.files =
+                files.map(|files| FileFacts::new(files, MAX_LISTED_FILES, file_quota, now));
+            let text = match args.json {
+                true => pretty(&overview.to_json()),
+                false => overview.to_text(),
+            };
+            return Ok(ExplainOutput { text, warning });
         };
-        return Ok(ExplainOutput { text, warning });
-    };
-    let (mut copies, mut predecessors) = (Vec::new(), Vec::new());
-    if !explainer.has_access_version(&id) {
-        copies = source.versions(&[id]).await?;
-        let mut predecessor_ids: Vec<ContentId> = copies.iter().flat_map(predecessor_ids).collect();
-        predecessor_ids.sort_unstable();
-        predecessor_ids.dedup();
-        predecessors = source.versions(&predecessor_ids).await?;
-    }
-    let Some(explanation) = explainer.explain(&id, copies, predecessors) else {
-        if let Some(reason) = source.stall().await?.describe(&id) {
-            bail!("the version is not stored: {reason}");
+        let (mut copies, mut predecessors) = (Vec::new(), Vec::new());
+        if !explainer.has_access_version(&id) {
+            copies = source.versions(&[id]).await?;
+            let mut predecessor_ids: Vec<ContentId> =
+                copies.iter().flat_map(predecessor_ids).collect();
+            predecessor_ids.sort_unstable();
+            predecessor_ids.dedup();
+            predecessors = source.versions(&predecessor_ids).await?;
         }
-        bail!("the space has no version with this id here");
-    };
-    let text = match args.json {
-        true => pretty(&explanation.to_json()),
-        false => explanation.to_text(),
-    };
-    Ok(ExplainOutput { text, warning })
+        let Some(explanation) = explainer.explain(&id, copies, predecessors) else {
+            if let Some(reason) = source.stall().await?.describe(&id) {
+                bail!("the version is not stored: {reason}");
+            }
+            bail!("the space has no version with this id here");
+        };
+        let text = match args.json {
+            true => pretty(&explanation.to_json()),
+            false => explanation.to_text(),
+        };
+        Ok(ExplainOutput { text, warning })
+    })
 }
 
 async fn open_source(args: &ExplainArgs, config: &Config) -> Result<(Source, Option<String>)> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bucket::Bucket;
 use clock::unix_seconds;
+use futures::future::BoxFuture;
 use link::{LinkSender, ToFront, WorkerEnd};
 use minca_record::did::Did;
 use store::{
@@ -106,7 +107,7 @@ impl Worker {
     ///
     /// # Errors
     /// If the database fails or the CPU pool cannot start.
-    pub async fn start(
+    pub fn start(
         config: WorkerConfig,
         node: Did,
         holder: Holder,
@@ -114,149 +115,151 @@ impl Worker {
         bucket: Bucket,
         end: WorkerEnd,
         metrics: WorkerMetrics,
-    ) -> Result<Worker, StartError> {
-        let bucket = bucket.with_deletion_log(metrics.deletions.clone());
-        let monitor = Arc::new(StoreMonitor::new(config.lease));
-        let middleware = Arc::new(MonitorMiddleware(monitor.clone()));
-        let store = stores.spaces.with_middleware(middleware);
-        metrics.total_shards.set(store.shards().into());
-        let retention = Arc::new(RetentionClock::new(store.clone(), unix_seconds));
-        // Read the clock before any retention deadline is computed.
-        retention.read().await?;
-        let pause = Arc::new(Pause::load(store.clone(), metrics.paused.clone()).await?);
+    ) -> BoxFuture<'static, Result<Worker, StartError>> {
+        Box::pin(async move {
+            let bucket = bucket.with_deletion_log(metrics.deletions.clone());
+            let monitor = Arc::new(StoreMonitor::new(config.lease));
+            let middleware = Arc::new(MonitorMiddleware(monitor.clone()));
+            let store = stores.spaces.with_middleware(middleware);
+            metrics.total_shards.set(store.shards().into());
+            let retention = Arc::new(RetentionClock::new(store.clone(), unix_seconds));
+            // Read the clock before any retention deadline is computed.
+            retention.read().await?;
+            let pause = Arc::new(Pause::load(store.clone(), metrics.paused.clone()).await?);
 
-        // Leases and the write path.
-        let flush_queue = Arc::new(FlushQueue::new(config.flush_policy()));
-        let queues = Queues::new(flush_queue.clone());
-        let (scans, sharding) = (queues.clone(), store.clone());
-        let table = LeaseTable::new(config.lease, move |shard| scans.scan(shard), &metrics);
-        let leases = table.watch(move |space| sharding.shard_of(space));
-        let batcher = Batcher::start(
-            &store,
-            &leases,
-            &flush_queue,
-            config.max_concurrent_commits,
-            &metrics,
-        );
-        let users = stores.hosting.as_ref().and_then(UserRecorder::new);
-        let hosting = stores.hosting.map(|hosting| {
-            Arc::new(HostingContext::new(
-                hosting,
-                monitor.clone(),
-                retention.clone(),
-            ))
-        });
-        let passes = hosting.clone().map(|hosting| {
-            let retries = queues.carry_spaces();
-            Arc::new(PassApplier::new(hosting, store.clone(), retries, &metrics))
-        });
+            // Leases and the write path.
+            let flush_queue = Arc::new(FlushQueue::new(config.flush_policy()));
+            let queues = Queues::new(flush_queue.clone());
+            let (scans, sharding) = (queues.clone(), store.clone());
+            let table = LeaseTable::new(config.lease, move |shard| scans.scan(shard), &metrics);
+            let leases = table.watch(move |space| sharding.shard_of(space));
+            let batcher = Batcher::start(
+                &store,
+                &leases,
+                &flush_queue,
+                config.max_concurrent_commits,
+                &metrics,
+            );
+            let users = stores.hosting.as_ref().and_then(UserRecorder::new);
+            let hosting = stores.hosting.map(|hosting| {
+                Arc::new(HostingContext::new(
+                    hosting,
+                    monitor.clone(),
+                    retention.clone(),
+                ))
+            });
+            let passes = hosting.clone().map(|hosting| {
+                let retries = queues.carry_spaces();
+                Arc::new(PassApplier::new(hosting, store.clone(), retries, &metrics))
+            });
 
-        // Spaces and their connections.
-        let pool = Arc::new(CpuPool::start(config.verify_threads, &metrics)?);
-        let cache = Arc::new(FileCache::new(config.file_cache_bytes));
-        let services = EffectServices {
-            storage: Arc::new(SpaceStorage::new(
-                store.clone(),
-                batcher.clone(),
-                config.max_concurrent_bulk_reads,
-                passes.clone(),
-                hosting.clone(),
-            )),
-            versions: Arc::new(VersionVerifier::new(pool.clone(), &metrics)),
-            notes: Arc::default(),
-            address_limiter: Arc::new(AddressLimiter::new(config.cpu_micros_per_address)),
-            downloader: Arc::new(Downloader::new(
-                node,
+            // Spaces and their connections.
+            let pool = Arc::new(CpuPool::start(config.verify_threads, &metrics)?);
+            let cache = Arc::new(FileCache::new(config.file_cache_bytes));
+            let services = EffectServices {
+                storage: Arc::new(SpaceStorage::new(
+                    store.clone(),
+                    batcher.clone(),
+                    config.max_concurrent_bulk_reads,
+                    passes.clone(),
+                    hosting.clone(),
+                )),
+                versions: Arc::new(VersionVerifier::new(pool.clone(), &metrics)),
+                notes: Arc::default(),
+                address_limiter: Arc::new(AddressLimiter::new(config.cpu_micros_per_address)),
+                downloader: Arc::new(Downloader::new(
+                    node,
+                    store.clone(),
+                    bucket.clone(),
+                    cache.clone(),
+                    pool.clone(),
+                    &metrics,
+                )),
+                uploader: Arc::new(Uploader::new(
+                    store.clone(),
+                    bucket.clone(),
+                    cache,
+                    flush_queue.clone(),
+                    &metrics,
+                )),
+                upload_budget: Arc::new(UploadBudget::new(config.file_memory)),
+                users: users.clone(),
+            };
+            let open_spaces = OpenSpaces::default();
+            let source = BucketSource::new(
                 store.clone(),
                 bucket.clone(),
-                cache.clone(),
                 pool.clone(),
+                flush_queue,
+                queues.file_copies(),
                 &metrics,
-            )),
-            uploader: Arc::new(Uploader::new(
+            );
+            let uploader = services.uploader.clone();
+            let upload_budget = services.upload_budget.clone();
+            let opener = SpaceOpener::new(
+                &config,
+                node,
+                leases.clone(),
+                open_spaces.clone(),
+                services,
+                source,
+                &metrics,
+            );
+            let (to_front, from_front) = end.split();
+            let parser = Parser::new(pool, &config, &metrics);
+            let (router_task, router) = Router::new(
+                opener,
+                parser,
                 store.clone(),
-                bucket.clone(),
-                cache,
-                flush_queue.clone(),
+                config.max_concurrent_bulk_reads.max(1),
+                leases.clone(),
+                to_front.clone(),
                 &metrics,
-            )),
-            upload_budget: Arc::new(UploadBudget::new(config.file_memory)),
-            users: users.clone(),
-        };
-        let open_spaces = OpenSpaces::default();
-        let source = BucketSource::new(
-            store.clone(),
-            bucket.clone(),
-            pool.clone(),
-            flush_queue,
-            queues.file_copies(),
-            &metrics,
-        );
-        let uploader = services.uploader.clone();
-        let upload_budget = services.upload_budget.clone();
-        let opener = SpaceOpener::new(
-            &config,
-            node,
-            leases.clone(),
-            open_spaces.clone(),
-            services,
-            source,
-            &metrics,
-        );
-        let (to_front, from_front) = end.split();
-        let parser = Parser::new(pool, &config, &metrics);
-        let (router_task, router) = Router::new(
-            opener,
-            parser,
-            store.clone(),
-            config.max_concurrent_bulk_reads.max(1),
-            leases.clone(),
-            to_front.clone(),
-            &metrics,
-        );
+            );
 
-        // Join the cluster, then start the jobs, and only then admit peers.
-        let info = WorkerInfo {
-            id: holder,
-            name: config.name.clone(),
-            address: config.link_address.clone(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-        };
-        let load = load_reporter(open_spaces.clone(), router.clone(), batcher.clone());
-        let manager =
-            LeaseManager::start(store.clone(), monitor.clone(), table, info, load, &metrics)
-                .await?;
-        let setup = JobSetup {
-            worker: holder,
-            store,
-            bucket,
-            leases: leases.clone(),
-            queues,
-            pause: pause.clone(),
-            retention,
-            router: router.clone(),
-            open_spaces,
-            uploader,
-            upload_budget,
-            hosting,
-            passes,
-            users,
-        };
-        let jobs = Jobs::start(setup, &config, &metrics).await;
-        jobs.spawn_probe(monitor.clone(), stores.spaces);
-        let tasks = Tasks {
-            router: tokio::spawn(router_task.run(from_front)),
-            to_front,
-            jobs,
-        };
-        Ok(Worker {
-            monitor,
-            manager,
-            leases,
-            router,
-            batcher,
-            pause,
-            tasks: Mutex::new(Some(tasks)),
+            // Join the cluster, then start the jobs, and only then admit peers.
+            let info = WorkerInfo {
+                id: holder,
+                name: config.name.clone(),
+                address: config.link_address.clone(),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+            };
+            let load = load_reporter(open_spaces.clone(), router.clone(), batcher.clone());
+            let manager =
+                LeaseManager::start(store.clone(), monitor.clone(), table, info, load, &metrics)
+                    .await?;
+            let setup = JobSetup {
+                worker: holder,
+                store,
+                bucket,
+                leases: leases.clone(),
+                queues,
+                pause: pause.clone(),
+                retention,
+                router: router.clone(),
+                open_spaces,
+                uploader,
+                upload_budget,
+                hosting,
+                passes,
+                users,
+            };
+            let jobs = Jobs::start(setup, &config, &metrics).await;
+            jobs.spawn_probe(monitor.clone(), stores.spaces);
+            let tasks = Tasks {
+                router: tokio::spawn(router_task.run(from_front)),
+                to_front,
+                jobs,
+            };
+            Ok(Worker {
+                monitor,
+                manager,
+                leases,
+                router,
+                batcher,
+                pause,
+                tasks: Mutex::new(Some(tasks)),
+            })
         })
     }
 
@@ -309,18 +312,20 @@ impl Worker {
     /// returns, so that commits in flight are acknowledged.
     ///
     /// Returns whether every shard was either taken over or completely flushed.
-    pub async fn stop(&self) -> bool {
-        let Some(tasks) = self.tasks.lock().await.take() else {
-            return false;
-        };
-        if tasks.to_front.is_down() {
-            let _ = timeout(ROUTER_TIMEOUT, tasks.router).await;
-        }
-        let steps = Shutdown {
-            batcher: self.batcher.clone(),
-            jobs: tasks.jobs,
-        };
-        self.manager.stop(steps).await
+    pub fn stop(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Some(tasks) = self.tasks.lock().await.take() else {
+                return false;
+            };
+            if tasks.to_front.is_down() {
+                let _ = timeout(ROUTER_TIMEOUT, tasks.router).await;
+            }
+            let steps = Shutdown {
+                batcher: self.batcher.clone(),
+                jobs: tasks.jobs,
+            };
+            self.manager.stop(steps).await
+        })
     }
 }
 

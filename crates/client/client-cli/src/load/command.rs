@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, value_parser};
 use clock::UnixTime;
+use futures::future::LocalBoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use minca_client::api::parse_node_url;
 use minca_client::hosts::api::{CallError, HostClient};
@@ -86,18 +87,20 @@ pub struct LoadArgs {
 ///
 /// # Errors
 /// The run could not start, or the output could not be written.
-pub async fn run(args: LoadArgs) -> Result<bool> {
-    let mut signals = signal(SignalKind::interrupt())?;
-    let interrupt = Notify::new();
-    let abort = async {
-        signals.recv().await;
-        interrupt.notify_one();
-        signals.recv().await;
-    };
-    tokio::select! {
-        result = run_phases(args, interrupt.notified()) => result,
-        () = abort => Ok(false),
-    }
+pub fn run(args: LoadArgs) -> LocalBoxFuture<'static, Result<bool>> {
+    Box::pin(async move {
+        let mut signals = signal(SignalKind::interrupt())?;
+        let interrupt = Notify::new();
+        let abort = async {
+            signals.recv().await;
+            interrupt.notify_one();
+            signals.recv().await;
+        };
+        tokio::select! {
+            result = run_phases(args, interrupt.notified()) => result,
+            () = abort => Ok(false),
+        }
+    })
 }
 
 async fn run_phases(args: LoadArgs, interrupt: impl Future<Output = ()>) -> Result<bool> {
@@ -229,7 +232,7 @@ fn with_remedy(error: &anyhow::Error, account: &Account) -> anyhow::Error {
             account.did()
         ),
         Some(CallError::Rejected { status: 429, .. }) => "Wait, or raise the host's \
-            `hosting.new-subscriptions-per-day` and `hosting.carry-calls-per-hour`"
+            `hosting.new-subscriptions-per-day`"
             .to_owned(),
         _ => "Check --url, and that the host is ready and has `hosting.enabled`".to_owned(),
     };

@@ -15,6 +15,7 @@ mod store_scan;
 mod version_index;
 mod versions;
 
+use futures::future::BoxFuture;
 use minca_record::content_id::ContentId;
 use store::{SegmentKey, Store};
 
@@ -46,32 +47,34 @@ struct Scrubber<'a> {
 ///
 /// # Errors
 /// The store or the bucket failed, or the database as a whole is corrupt.
-pub async fn scrub_space(
-    store: &Store,
-    bucket: &Bucket,
-    space: &ContentId,
+pub fn scrub_space<'a>(
+    store: &'a Store,
+    bucket: &'a Bucket,
+    space: &'a ContentId,
     throttle: ScrubThrottle,
-    progress: &ScrubProgress,
-) -> Result<Option<ScrubReport>, BackupError> {
-    let scrubber = Scrubber {
-        store,
-        bucket,
-        space,
-        throttle,
-        progress,
-    };
-    let Some(mut report) = scrubber.scrub_versions().await? else {
-        return Ok(None);
-    };
-    if !report.is_restore_pending {
-        scrubber.scrub_files(&mut report).await?;
-        scrubber.scrub_unrecorded_segments(&mut report).await?;
-    }
-    // A missing or unreadable version could reference any file.
-    if report.contains(InconsistencyKind::hides_versions) {
-        report.orphaned_files.clear();
-    }
-    Ok(Some(report))
+    progress: &'a ScrubProgress,
+) -> BoxFuture<'a, Result<Option<ScrubReport>, BackupError>> {
+    Box::pin(async move {
+        let scrubber = Scrubber {
+            store,
+            bucket,
+            space,
+            throttle,
+            progress,
+        };
+        let Some(mut report) = scrubber.scrub_versions().await? else {
+            return Ok(None);
+        };
+        if !report.is_restore_pending {
+            scrubber.scrub_files(&mut report).await?;
+            scrubber.scrub_unrecorded_segments(&mut report).await?;
+        }
+        // A missing or unreadable version could reference any file.
+        if report.contains(InconsistencyKind::hides_versions) {
+            report.orphaned_files.clear();
+        }
+        Ok(Some(report))
+    })
 }
 
 /// Like [`scrub_space`], but checks only stored files and unrecorded segments. Uses no memory per
@@ -79,24 +82,26 @@ pub async fn scrub_space(
 ///
 /// # Errors
 /// See [`scrub_space`].
-pub async fn scrub_files_only(
-    store: &Store,
-    bucket: &Bucket,
-    space: &ContentId,
+pub fn scrub_files_only<'a>(
+    store: &'a Store,
+    bucket: &'a Bucket,
+    space: &'a ContentId,
     throttle: ScrubThrottle,
-    progress: &ScrubProgress,
-) -> Result<ScrubReport, BackupError> {
-    let scrubber = Scrubber {
-        store,
-        bucket,
-        space,
-        throttle,
-        progress,
-    };
-    let mut report = ScrubReport::default();
-    scrubber.scrub_stored_files(&mut report, |_| ()).await?;
-    scrubber.scrub_unrecorded_segments(&mut report).await?;
-    Ok(report)
+    progress: &'a ScrubProgress,
+) -> BoxFuture<'a, Result<ScrubReport, BackupError>> {
+    Box::pin(async move {
+        let scrubber = Scrubber {
+            store,
+            bucket,
+            space,
+            throttle,
+            progress,
+        };
+        let mut report = ScrubReport::default();
+        scrubber.scrub_stored_files(&mut report, |_| ()).await?;
+        scrubber.scrub_unrecorded_segments(&mut report).await?;
+        Ok(report)
+    })
 }
 
 impl Scrubber<'_> {

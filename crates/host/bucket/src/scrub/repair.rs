@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use futures::future::BoxFuture;
 use minca_record::content_id::ContentId;
 use store::{Lease, SegmentKey, SegmentReplacement, Store, StoredFile};
 
@@ -48,89 +49,91 @@ pub struct RepairReport {
     clippy::too_many_arguments,
     reason = "takes the arguments of `flush_space` plus the report"
 )]
-pub async fn repair_space(
-    store: &Store,
-    bucket: &Bucket,
-    lease: &Lease,
-    space: &ContentId,
-    report: &ScrubReport,
+pub fn repair_space<'a>(
+    store: &'a Store,
+    bucket: &'a Bucket,
+    lease: &'a Lease,
+    space: &'a ContentId,
+    report: &'a ScrubReport,
     new_writer_id: WriterId,
     now: u64,
     segment_bytes: usize,
-) -> Result<RepairReport, BackupError> {
-    let mut repair = RepairReport {
-        remaining: report.clone(),
-        ..RepairReport::default()
-    };
-    if report.inconsistencies.is_empty() {
-        return Ok(repair);
-    }
-    if report.needs_restore() {
-        schedule_restore(store, lease, space).await?;
-        repair.is_restore_scheduled = true;
-        let remaining = &mut repair.remaining.inconsistencies;
-        remaining.retain(|found| found.repair_source == RepairSource::Unrepairable);
-        return Ok(repair);
-    }
+) -> BoxFuture<'a, Result<RepairReport, BackupError>> {
+    Box::pin(async move {
+        let mut repair = RepairReport {
+            remaining: report.clone(),
+            ..RepairReport::default()
+        };
+        if report.inconsistencies.is_empty() {
+            return Ok(repair);
+        }
+        if report.needs_restore() {
+            schedule_restore(store, lease, space).await?;
+            repair.is_restore_scheduled = true;
+            let remaining = &mut repair.remaining.inconsistencies;
+            remaining.retain(|found| found.repair_source == RepairSource::Unrepairable);
+            return Ok(repair);
+        }
 
-    repair.files = repair_files(store, bucket, lease, space, report).await?;
-    repair.remaining.remove(InconsistencyKind::is_about_file);
-    if repair.remaining.inconsistencies.is_empty() {
-        return Ok(repair);
-    }
-    // A flush copies pending versions verbatim, so a corrupt one would spoil its whole segment.
-    let counters = store.space_counters(space).await?.unwrap_or_default();
-    let unflushed: HashSet<ContentId> = counters.unflushed.into_iter().collect();
-    if report.contains(|kind| {
+        repair.files = repair_files(store, bucket, lease, space, report).await?;
+        repair.remaining.remove(InconsistencyKind::is_about_file);
+        if repair.remaining.inconsistencies.is_empty() {
+            return Ok(repair);
+        }
+        // A flush copies pending versions verbatim, so a corrupt one would spoil its whole segment.
+        let counters = store.space_counters(space).await?.unwrap_or_default();
+        let unflushed: HashSet<ContentId> = counters.unflushed.into_iter().collect();
+        if report.contains(|kind| {
         matches!(kind, InconsistencyKind::Corrupt { version, .. } if unflushed.contains(version))
     }) {
         return Ok(repair);
     }
 
-    if report.contains(|kind| *kind == InconsistencyKind::MissingMetadata) {
-        rewrite_metadata(store, bucket, lease, space).await?;
-    }
-    let mut faulty = requeue_faulty_segments(store, lease, space, report).await?;
-    loop {
-        let flush = flush_space(
+        if report.contains(|kind| *kind == InconsistencyKind::MissingMetadata) {
+            rewrite_metadata(store, bucket, lease, space).await?;
+        }
+        let mut faulty = requeue_faulty_segments(store, lease, space, report).await?;
+        loop {
+            let flush = flush_space(
+                store,
+                bucket,
+                lease,
+                space,
+                new_writer_id,
+                now,
+                segment_bytes,
+            );
+            let flushed = flush.await?;
+            repair.written += flushed.versions;
+            if !flushed.has_more {
+                break;
+            }
+        }
+        let own = own_writers(store, bucket, space, 0).await?;
+        faulty.retain(|segment| own.contains_key(&segment.writer));
+        bucket.delete_segments(space, &faulty).await?;
+
+        let scrubber = Scrubber {
             store,
             bucket,
-            lease,
             space,
-            new_writer_id,
-            now,
-            segment_bytes,
-        );
-        let flushed = flush.await?;
-        repair.written += flushed.versions;
-        if !flushed.has_more {
-            break;
+            throttle: ScrubThrottle::unlimited(),
+            progress: &ScrubProgress::default(),
+        };
+        let mut remaining = scrubber.scrub_versions().await?.unwrap_or_default();
+        let is_restorable = |found: &Inconsistency| found.repair_source == RepairSource::Bucket;
+        let found = &mut remaining.inconsistencies;
+        if !found.is_empty() && found.iter().all(is_restorable) {
+            store.quarantine(lease, space).await?;
+            repair.is_restore_scheduled = true;
+            found.clear();
+        } else {
+            scrubber.scrub_unrecorded_segments(&mut remaining).await?;
         }
-    }
-    let own = own_writers(store, bucket, space, 0).await?;
-    faulty.retain(|segment| own.contains_key(&segment.writer));
-    bucket.delete_segments(space, &faulty).await?;
-
-    let scrubber = Scrubber {
-        store,
-        bucket,
-        space,
-        throttle: ScrubThrottle::unlimited(),
-        progress: &ScrubProgress::default(),
-    };
-    let mut remaining = scrubber.scrub_versions().await?.unwrap_or_default();
-    let is_restorable = |found: &Inconsistency| found.repair_source == RepairSource::Bucket;
-    let found = &mut remaining.inconsistencies;
-    if !found.is_empty() && found.iter().all(is_restorable) {
-        store.quarantine(lease, space).await?;
-        repair.is_restore_scheduled = true;
-        found.clear();
-    } else {
-        scrubber.scrub_unrecorded_segments(&mut remaining).await?;
-    }
-    Ok(RepairReport {
-        remaining,
-        ..repair
+        Ok(RepairReport {
+            remaining,
+            ..repair
+        })
     })
 }
 
@@ -193,33 +196,35 @@ async fn requeue_faulty_segments(
 ///
 /// # Errors
 /// The store or the bucket failed, or the lease has expired. A retry resumes the work.
-pub async fn repair_files(
-    store: &Store,
-    bucket: &Bucket,
-    lease: &Lease,
-    space: &ContentId,
-    report: &ScrubReport,
-) -> Result<u64, BackupError> {
-    let record = |file: StoredFile| async move {
-        let recorded = store.finish_file_upload(lease, space, &file.file_ref, file.writer);
-        recorded.await.map(drop)
-    };
-    let mut repaired = 0;
-    for found in &report.inconsistencies {
-        match found.kind {
-            InconsistencyKind::File { file, fault } => {
-                repair_stored_file(store, bucket, lease, space, file, fault).await?;
+pub fn repair_files<'a>(
+    store: &'a Store,
+    bucket: &'a Bucket,
+    lease: &'a Lease,
+    space: &'a ContentId,
+    report: &'a ScrubReport,
+) -> BoxFuture<'a, Result<u64, BackupError>> {
+    Box::pin(async move {
+        let record = |file: StoredFile| async move {
+            let recorded = store.finish_file_upload(lease, space, &file.file_ref, file.writer);
+            recorded.await.map(drop)
+        };
+        let mut repaired = 0;
+        for found in &report.inconsistencies {
+            match found.kind {
+                InconsistencyKind::File { file, fault } => {
+                    repair_stored_file(store, bucket, lease, space, file, fault).await?;
+                }
+                InconsistencyKind::FileNotInStore { file } => record(file).await?,
+                _ => continue,
             }
-            InconsistencyKind::FileNotInStore { file } => record(file).await?,
-            _ => continue,
+            repaired += 1;
         }
-        repaired += 1;
-    }
-    for file in &report.orphaned_files {
-        // Recording an unreferenced file marks it as dropped.
-        record(*file).await?;
-    }
-    Ok(repaired)
+        for file in &report.orphaned_files {
+            // Recording an unreferenced file marks it as dropped.
+            record(*file).await?;
+        }
+        Ok(repaired)
+    })
 }
 
 /// Rewrites the chunk list of an intact file, and marks any other file as lost.

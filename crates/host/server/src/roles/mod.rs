@@ -19,6 +19,7 @@ use std::time::Duration;
 use backon::{ExponentialBuilder, Retryable};
 use control_plane::admin::AdminToken;
 use front::FrontConfig;
+use futures::future::BoxFuture;
 use minca_record::did::Did;
 use process::ProcessState;
 use store::{Control, Holder};
@@ -60,15 +61,17 @@ impl Host {
     ///
     /// # Errors
     /// [`HostError`].
-    pub async fn start(config: &Config, link: LinkKind) -> Result<Host, HostError> {
-        config.check_cluster()?;
-        config.hosting()?;
-        config.smtp()?;
-        config.turn()?;
-        let should_retry = |error: &HostError| config.uses_postgres() && error.is_outage();
-        // Bind this port first, so that health probes are answered however long start-up takes.
-        let port = MetricsPort::bind(config).await?;
-        Host::start_with_retry(config, ProcessState::new(link)?, port, should_retry).await
+    pub fn start(config: &Config, link: LinkKind) -> BoxFuture<'_, Result<Host, HostError>> {
+        Box::pin(async move {
+            config.check_cluster()?;
+            config.hosting()?;
+            config.smtp()?;
+            config.turn()?;
+            let should_retry = |error: &HostError| config.uses_postgres() && error.is_outage();
+            // Bind this port first, so that health probes are answered however long start-up takes.
+            let port = MetricsPort::bind(config).await?;
+            Host::start_with_retry(config, ProcessState::new(link)?, port, should_retry).await
+        })
     }
 
     async fn start_with_retry(
@@ -237,32 +240,34 @@ impl Host {
 
     /// Fails readiness, hands the shards over, then closes sockets and ports. Returns whether all
     /// committed data is in the bucket or was left to another worker.
-    pub async fn stop(mut self) -> bool {
-        tracing::debug!("host stopping");
-        self.operator.begin_shutdown();
-        if let (Some(front), Some(_)) = (&self.front, &self.worker) {
-            // A hosting write accepted from now on might miss the last backup.
-            front.announce_shutdown();
-        }
-        drop(self.admin_files);
-        // After a rollback, the worker's answers may be wrong.
-        let is_stale = self.services.database.store().detector().has_tripped();
-        if let Some(front) = self.front.take_if(|_| is_stale) {
-            front.stop().await;
-        }
-        let is_complete = match &self.worker {
-            Some(worker) => worker.hand_over().await,
-            None => true,
-        };
-        if let Some(front) = self.front {
-            front.stop().await;
-        }
-        if let Some(worker) = self.worker {
-            worker.close_link().await;
-        }
-        self.operator.stop().await;
-        self.services.stop().await;
-        is_complete
+    pub fn stop(mut self) -> BoxFuture<'static, bool> {
+        Box::pin(async move {
+            tracing::debug!("host stopping");
+            self.operator.begin_shutdown();
+            if let (Some(front), Some(_)) = (&self.front, &self.worker) {
+                // A hosting write accepted from now on might miss the last backup.
+                front.announce_shutdown();
+            }
+            drop(self.admin_files);
+            // After a rollback, the worker's answers may be wrong.
+            let is_stale = self.services.database.store().detector().has_tripped();
+            if let Some(front) = self.front.take_if(|_| is_stale) {
+                front.stop().await;
+            }
+            let is_complete = match &self.worker {
+                Some(worker) => worker.hand_over().await,
+                None => true,
+            };
+            if let Some(front) = self.front {
+                front.stop().await;
+            }
+            if let Some(worker) = self.worker {
+                worker.close_link().await;
+            }
+            self.operator.stop().await;
+            self.services.stop().await;
+            is_complete
+        })
     }
 }
 

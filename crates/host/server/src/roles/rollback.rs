@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bucket::BackupError;
+use futures::future::BoxFuture;
 use store::Shard;
 
 use super::{Host, HostError};
@@ -79,25 +80,27 @@ impl Host {
     /// # Errors
     /// [`StorageError::HostKey`] if the database now belongs to another host. Other errors are
     /// retried.
-    pub async fn restart(self, config: &Config) -> Result<Host, HostError> {
-        tracing::error!(
-            "database rollback detected: committed writes are missing; disconnecting devices, \
+    pub fn restart(self, config: &Config) -> BoxFuture<'_, Result<Host, HostError>> {
+        Box::pin(async move {
+            tracing::error!(
+                "database rollback detected: committed writes are missing; disconnecting devices, \
              discarding cached state and recovering"
-        );
-        let mut config = config.clone();
-        config.listen = self.address;
-        let port = self.operator.metrics_port();
-        config.admin_listen = self.admin_address();
-        if let Some((bound, _)) = self.link_addresses() {
-            config.link.listen = bound;
-        }
-        let was_paused = self.worker().is_some_and(|worker| worker.is_paused());
-        let process = self.process.after_rollback(was_paused);
-        self.stop().await;
-        let should_retry =
-            |error: &HostError| !matches!(error, HostError::Storage(StorageError::HostKey(_)));
-        let host = Host::start_with_retry(&config, process, port, should_retry).await?;
-        tracing::info!("serving again after the database rollback");
-        Ok(host)
+            );
+            let mut config = config.clone();
+            config.listen = self.address;
+            let port = self.operator.metrics_port();
+            config.admin_listen = self.admin_address();
+            if let Some((bound, _)) = self.link_addresses() {
+                config.link.listen = bound;
+            }
+            let was_paused = self.worker().is_some_and(|worker| worker.is_paused());
+            let process = self.process.after_rollback(was_paused);
+            self.stop().await;
+            let should_retry =
+                |error: &HostError| !matches!(error, HostError::Storage(StorageError::HostKey(_)));
+            let host = Host::start_with_retry(&config, process, port, should_retry).await?;
+            tracing::info!("serving again after the database rollback");
+            Ok(host)
+        })
     }
 }

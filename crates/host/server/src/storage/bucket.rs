@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bucket::remote::OpenError;
 use bucket::{Bucket, BucketError, FolderStore, OpenFolderError};
+use futures::future::BoxFuture;
 use minca_record::hex;
 
 use super::bucket_writer::{self, BUCKET_WRITER_FILE};
@@ -49,17 +50,19 @@ pub enum OpenBucketError {
 ///
 /// # Errors
 /// [`OpenBucketError`].
-pub async fn open_bucket(config: &Config) -> Result<Bucket, OpenBucketError> {
-    if let Some(remote) = config.remote_bucket()? {
-        return Ok(remote.open()?);
-    }
-    check_writable(&config.bucket_folder())?;
-    let writer = bucket_writer::open_or_create(&config.data, &random()?).map_err(|source| {
-        let path = config.data.join(BUCKET_WRITER_FILE);
-        OpenBucketError::Writer { path, source }
-    })?;
-    let folder = FolderStore::open(config.bucket_folder(), &writer).await?;
-    Ok(Bucket::in_folder(Arc::new(folder))?)
+pub fn open_bucket(config: &Config) -> BoxFuture<'_, Result<Bucket, OpenBucketError>> {
+    Box::pin(async move {
+        if let Some(remote) = config.remote_bucket()? {
+            return Ok(remote.open()?);
+        }
+        check_writable(&config.bucket_folder())?;
+        let writer = bucket_writer::open_or_create(&config.data, &random()?).map_err(|source| {
+            let path = config.data.join(BUCKET_WRITER_FILE);
+            OpenBucketError::Writer { path, source }
+        })?;
+        let folder = FolderStore::open(config.bucket_folder(), &writer).await?;
+        Ok(Bucket::in_folder(Arc::new(folder))?)
+    })
 }
 
 /// The bucket, opened for a command. Safe to use while the host is running.

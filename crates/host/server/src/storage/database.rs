@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backon::{ExponentialBuilder, Retryable};
+use futures::future::{BoxFuture, LocalBoxFuture};
 use store::postgres::{Migrated, migrate};
 use store::{OpenError, PoolMetrics, SqliteReader, Store, StoreMetrics, lock_folder};
 
@@ -57,8 +58,8 @@ impl Database {
     ///
     /// # Errors
     /// [`DatabaseError`].
-    pub async fn open(config: &Config) -> Result<Database, DatabaseError> {
-        Database::open_with_pool_metrics(config, None).await
+    pub fn open(config: &Config) -> BoxFuture<'_, Result<Database, DatabaseError>> {
+        Box::pin(async move { Database::open_with_pool_metrics(config, None).await })
     }
 
     pub(crate) async fn open_with_pool_metrics(
@@ -83,15 +84,17 @@ impl Database {
     ///
     /// # Errors
     /// [`DatabaseError`].
-    pub async fn open_unlocked(config: &Config) -> Result<Database, DatabaseError> {
-        let Some(options) = config.postgres()? else {
-            let reader = SqliteReader::open(&config.data).await;
-            let reader = reader.map_err(|source| folder_error(config, source))?;
-            let store = Arc::new(reader.into_store());
-            return Ok(Database::from_store(store, None, false));
-        };
-        let store = Store::open_postgres(&options).await.map_err(with_remedy)?;
-        Ok(Database::from_store(Arc::new(store), None, true))
+    pub fn open_unlocked(config: &Config) -> BoxFuture<'_, Result<Database, DatabaseError>> {
+        Box::pin(async move {
+            let Some(options) = config.postgres()? else {
+                let reader = SqliteReader::open(&config.data).await;
+                let reader = reader.map_err(|source| folder_error(config, source))?;
+                let store = Arc::new(reader.into_store());
+                return Ok(Database::from_store(store, None, false));
+            };
+            let store = Store::open_postgres(&options).await.map_err(with_remedy)?;
+            Ok(Database::from_store(Arc::new(store), None, true))
+        })
     }
 
     /// Records every operation in `metrics`.
@@ -138,12 +141,14 @@ impl Database {
 ///
 /// # Errors
 /// [`DatabaseError`].
-pub async fn migrate_schema(
+pub fn migrate_schema(
     config: &Config,
     shards: Option<u32>,
-) -> Result<Migrated, DatabaseError> {
-    let options = config.postgres()?.ok_or(DatabaseError::NoPostgres)?;
-    Ok(migrate(&options, shards).await?)
+) -> LocalBoxFuture<'_, Result<Migrated, DatabaseError>> {
+    Box::pin(async move {
+        let options = config.postgres()?.ok_or(DatabaseError::NoPostgres)?;
+        Ok(migrate(&options, shards).await?)
+    })
 }
 
 /// Retries `attempt` for up to `limit` while Postgres is unreachable, starting, full or read-only.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bucket::Bucket;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use minca_record::hex;
 use minca_record::signing::SigningKey;
 use serde::Deserialize;
@@ -60,41 +61,43 @@ pub struct Ownership {
 
 impl Ownership {
     /// Reads both sides and changes neither. `None` stands for one that does not exist yet.
-    pub async fn read(
-        database: Option<&Database>,
-        bucket: Option<&Bucket>,
-    ) -> Result<Self, StorageError> {
-        let mut found = Self::default();
-        // Reads in the opposite order of a concurrent claim's writes.
-        if let Some(database) = database {
-            found.did = database.store().host_property(HOST_DID_PROPERTY).await?;
-        }
-        if let Some(bucket) = bucket {
-            let record = bucket.get_owner().await?;
-            let record = record.map(|bytes| serde_json::from_slice(&bytes));
-            found.record = record
-                .transpose()
-                .map_err(|_| OwnershipError::DamagedRecord)?;
-            found.bucket_has_data = !bucket.is_empty().await?;
-            found.needs_migration = bucket.needs_migration().await?;
-        }
-        if let Some(store) = database.map(Database::store) {
-            found.database_id = store.host_property(DATABASE_ID_PROPERTY).await?;
-            found.has_spaces = !store.hosted_spaces(None, 1).await?.is_empty();
-        }
-        if let Some(bucket) = bucket.filter(|_| !found.has_spaces)
-            && let Some(listed) = bucket.hosted_space_ids().next().await.transpose()?
-        {
-            // The bucket may still list a space that the database knows and no longer hosts.
-            found.lists_unknown_space = match database {
-                // A database that a host has already run on was rolled back, and start-up recovers
-                // it.
-                Some(database) if database.store().watermark().await?.checkpoint > 0 => false,
-                Some(database) => database.store().references(&listed).await?.is_none(),
-                None => true,
-            };
-        }
-        Ok(found)
+    pub fn read<'a>(
+        database: Option<&'a Database>,
+        bucket: Option<&'a Bucket>,
+    ) -> BoxFuture<'a, Result<Self, StorageError>> {
+        Box::pin(async move {
+            let mut found = Self::default();
+            // Reads in the opposite order of a concurrent claim's writes.
+            if let Some(database) = database {
+                found.did = database.store().host_property(HOST_DID_PROPERTY).await?;
+            }
+            if let Some(bucket) = bucket {
+                let record = bucket.get_owner().await?;
+                let record = record.map(|bytes| serde_json::from_slice(&bytes));
+                found.record = record
+                    .transpose()
+                    .map_err(|_| OwnershipError::DamagedRecord)?;
+                found.bucket_has_data = !bucket.is_empty().await?;
+                found.needs_migration = bucket.needs_migration().await?;
+            }
+            if let Some(store) = database.map(Database::store) {
+                found.database_id = store.host_property(DATABASE_ID_PROPERTY).await?;
+                found.has_spaces = !store.hosted_spaces(None, 1).await?.is_empty();
+            }
+            if let Some(bucket) = bucket.filter(|_| !found.has_spaces)
+                && let Some(listed) = bucket.hosted_space_ids().next().await.transpose()?
+            {
+                // The bucket may still list a space that the database knows and no longer hosts.
+                found.lists_unknown_space = match database {
+                    // A database that a host has already run on was rolled back, and start-up recovers
+                    // it.
+                    Some(database) if database.store().watermark().await?.checkpoint > 0 => false,
+                    Some(database) => database.store().references(&listed).await?.is_none(),
+                    None => true,
+                };
+            }
+            Ok(found)
+        })
     }
 
     /// Checks that the database and the bucket may be used together for `purpose`.
@@ -154,24 +157,28 @@ impl Ownership {
 
 /// Runs the checks, opens the host key (creating it for a new host) and ties the three together.
 /// Safe to repeat after a crash at any step.
-pub async fn claim(
-    config: &Config,
-    database: &Database,
-    bucket: &Bucket,
+pub fn claim<'a>(
+    config: &'a Config,
+    database: &'a Database,
+    bucket: &'a Bucket,
     purpose: OpenMode,
-) -> Result<(SigningKey, KeyOrigin), StorageError> {
-    let (store, holder) = (database.store(), Holder(random()?));
-    let ttl = config.lease_ttl;
-    // The first shard's lease serializes first starts, so that one key and one bucket win.
-    while database.is_shared() && store.host_property(HOST_DID_PROPERTY).await?.is_none() {
-        if let AcquireOutcome::Acquired(lease) = store.acquire_lease(Shard(0), holder, ttl).await? {
-            let claimed = check_and_record(config, database, bucket, purpose).await;
-            store.release_lease(&lease).await?;
-            return claimed;
+) -> BoxFuture<'a, Result<(SigningKey, KeyOrigin), StorageError>> {
+    Box::pin(async move {
+        let (store, holder) = (database.store(), Holder(random()?));
+        let ttl = config.lease_ttl;
+        // The first shard's lease serializes first starts, so that one key and one bucket win.
+        while database.is_shared() && store.host_property(HOST_DID_PROPERTY).await?.is_none() {
+            if let AcquireOutcome::Acquired(lease) =
+                store.acquire_lease(Shard(0), holder, ttl).await?
+            {
+                let claimed = check_and_record(config, database, bucket, purpose).await;
+                store.release_lease(&lease).await?;
+                return claimed;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    check_and_record(config, database, bucket, purpose).await
+        check_and_record(config, database, bucket, purpose).await
+    })
 }
 
 async fn check_and_record(

@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use futures::future::LocalBoxFuture;
 use sqlx::migrate::{MigrateError, Migrator};
 use sqlx::{Connection, PgConnection};
 
@@ -46,44 +47,46 @@ pub struct Migrated {
 /// [`OpenError::Shards`] if the database has a different number of shards;
 /// [`OpenError::InUse`] if a migration would break running workers;
 /// [`StoreError::UnknownSchema`] if its schema is newer and incompatible; connection errors.
-pub async fn migrate(
+pub fn migrate(
     options: &PostgresOptions,
     shards: Option<u32>,
-) -> Result<Migrated, OpenError> {
-    // Without the timeouts, because a migration may be slow.
-    let session = Session {
-        settings: Vec::new(),
-        ..options.session()
-    };
-    let mut connection = options.connector.connect(session).await?;
-    let from = database_version(&mut connection).await?;
-    if from > 0 && has_breaking_migration(from) && has_live_leases(&mut connection).await? {
-        return Err(OpenError::InUse);
-    }
-    schema::tolerant(&MIGRATIONS)
-        .run(&mut connection)
-        .await
-        .map_err(migration_error)?;
-    let to = check_schema(&mut connection).await?;
-    sqlx::raw_sql(EARLY_WRITEBACK)
-        .execute(&mut connection)
-        .await
-        .map_err(store_error)?;
-    sqlx::query("INSERT INTO deployment (shards) VALUES ($1) ON CONFLICT DO NOTHING")
-        .bind(i32::try_from(shards.unwrap_or(DEFAULT_SHARDS)).unwrap_or(i32::MAX))
-        .execute(&mut connection)
-        .await
-        .map_err(store_error)?;
-    let found = read_shards(&mut connection).await?;
-    connection.close().await.map_err(store_error)?;
-    match shards {
-        Some(requested) if requested != found => Err(OpenError::Shards { requested, found }),
-        _ => Ok(Migrated {
-            from,
-            to,
-            shards: found,
-        }),
-    }
+) -> LocalBoxFuture<'_, Result<Migrated, OpenError>> {
+    Box::pin(async move {
+        // Without the timeouts, because a migration may be slow.
+        let session = Session {
+            settings: Vec::new(),
+            ..options.session()
+        };
+        let mut connection = options.connector.connect(session).await?;
+        let from = database_version(&mut connection).await?;
+        if from > 0 && has_breaking_migration(from) && has_live_leases(&mut connection).await? {
+            return Err(OpenError::InUse);
+        }
+        schema::tolerant(&MIGRATIONS)
+            .run(&mut connection)
+            .await
+            .map_err(migration_error)?;
+        let to = check_schema(&mut connection).await?;
+        sqlx::raw_sql(EARLY_WRITEBACK)
+            .execute(&mut connection)
+            .await
+            .map_err(store_error)?;
+        sqlx::query("INSERT INTO deployment (shards) VALUES ($1) ON CONFLICT DO NOTHING")
+            .bind(i32::try_from(shards.unwrap_or(DEFAULT_SHARDS)).unwrap_or(i32::MAX))
+            .execute(&mut connection)
+            .await
+            .map_err(store_error)?;
+        let found = read_shards(&mut connection).await?;
+        connection.close().await.map_err(store_error)?;
+        match shards {
+            Some(requested) if requested != found => Err(OpenError::Shards { requested, found }),
+            _ => Ok(Migrated {
+                from,
+                to,
+                shards: found,
+            }),
+        }
+    })
 }
 
 /// Whether a migration after `from` declares no compatibility with older programs.

@@ -1,5 +1,6 @@
 //! Opens the store: connects, and checks the durability settings and the schema.
 
+use futures::future::BoxFuture;
 use sqlx::postgres::PgRow;
 use sqlx::{Connection, Executor, PgConnection, Row};
 use tokio::time::timeout;
@@ -85,23 +86,25 @@ impl Store {
     /// # Errors
     /// [`OpenError`]. It wraps [`StoreError::UnknownSchema`] if the schema is older than this
     /// program's, or newer and incompatible.
-    pub async fn open_postgres(options: &PostgresOptions) -> Result<Store, OpenError> {
-        let mut connection = options.connector.connect(options.session()).await?;
-        let checks = async {
-            check_settings(&mut connection).await?;
-            check_schema(&mut connection).await?;
-            let shards = read_shards(&mut connection).await?;
-            connection.close().await.map_err(store_error)?;
-            Ok::<u32, OpenError>(shards)
-        };
-        let result = timeout(options.operation_timeout(), checks).await;
-        let shards = result.map_err(|_| OpenError::NotReady(NO_ANSWER.to_owned()))??;
-        Ok(Store::new(PostgresBackend {
-            pool: Pool::new(options),
-            notifications: Notifications::new(options),
-            operation_timeout: options.operation_timeout(),
-            shards,
-        }))
+    pub fn open_postgres(options: &PostgresOptions) -> BoxFuture<'_, Result<Store, OpenError>> {
+        Box::pin(async move {
+            let mut connection = options.connector.connect(options.session()).await?;
+            let checks = async {
+                check_settings(&mut connection).await?;
+                check_schema(&mut connection).await?;
+                let shards = read_shards(&mut connection).await?;
+                connection.close().await.map_err(store_error)?;
+                Ok::<u32, OpenError>(shards)
+            };
+            let result = timeout(options.operation_timeout(), checks).await;
+            let shards = result.map_err(|_| OpenError::NotReady(NO_ANSWER.to_owned()))??;
+            Ok(Store::new(PostgresBackend {
+                pool: Pool::new(options),
+                notifications: Notifications::new(options),
+                operation_timeout: options.operation_timeout(),
+                shards,
+            }))
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use minca_sync::run::MAX_RUN_ITEMS;
 use sqlx::migrate::Migrator;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
@@ -78,8 +79,8 @@ impl Store {
     ///
     /// # Errors
     /// [`OpenError`].
-    pub async fn open_sqlite(folder: &Path) -> Result<Store, OpenError> {
-        SqliteBackend::open(folder).await.map(Store::new)
+    pub fn open_sqlite(folder: &Path) -> BoxFuture<'_, Result<Store, OpenError>> {
+        Box::pin(async move { SqliteBackend::open(folder).await.map(Store::new) })
     }
 }
 
