@@ -134,28 +134,27 @@ async fn acknowledged_versions_survive_kills_right_after_the_acknowledgement() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kill_during_an_upload_refetches_at_most_one_part() {
+async fn a_kill_during_an_upload_refetches_only_the_parts_in_flight() {
     const MEBIBYTE: usize = 1 << 20;
+    /// Four parts of 5 MiB.
+    const CHUNKS_IN_FLIGHT: usize = 4 * 20;
     let folder = tempfile::tempdir().unwrap();
     let (account, space) = new_account_with_space(Visibility::Private);
     add_space(holdfast(folder.path(), "carry add"), &space);
     let mut device = new_device(&account, &space);
-    let film = content(40 * MEBIBYTE);
+    let film = content(100 * MEBIBYTE);
     let film = device.write_file("app.file", "a film", &mut &film[..], now());
     let (_, film) = film.unwrap();
     let chunks = film.reference.size.div_ceil(CHUNK_SIZE) as usize;
     let (mut served, mut is_stored, mut killed) = (0, false, 0);
     while !is_stored {
-        let mut host = Some(RunningHost::start(
-            folder.path(),
-            &["--files-parts-per-file=1"],
-        ));
+        let mut host = Some(serve(folder.path()));
         let url = host.as_ref().unwrap().url.clone();
         let options = Options::default();
         let mut connection = Connection::open(&url, &mut device, options).await.unwrap();
         let node = connection.node();
         // Varies the position of the kill within a part.
-        let (kill_after, mut served_here) = (21 + 7 * killed, 0);
+        let (kill_after, mut served_here) = (101 + 7 * killed, 0);
         let watch = |device: &Replica| {
             let chunks_served = device.sync().chunks_served(&node, &film.reference.id);
             served_here = chunks_served.max(served_here);
@@ -181,7 +180,7 @@ async fn a_kill_during_an_upload_refetches_at_most_one_part() {
     assert!(killed > 2);
     let refetched = served - chunks;
     assert!(
-        refetched <= 20 * killed,
+        refetched <= CHUNKS_IN_FLIGHT * killed,
         "{refetched} chunks after {killed} kills"
     );
 }

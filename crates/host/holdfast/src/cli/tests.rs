@@ -144,20 +144,19 @@ fn the_short_help_of_serve_fits_on_a_screen() {
 }
 
 #[test]
-fn the_long_help_of_serve_lists_every_setting_with_tuning_last() {
+fn the_long_help_of_serve_is_brief_and_leaves_tuning_to_the_reference() {
     let mut command = build_command(100);
     let serve = command.find_subcommand_mut("serve").unwrap();
     let help = serve.render_long_help().to_string();
-    for setting in serve
-        .get_arguments()
-        .filter(|setting| setting.get_help_heading().is_some())
-    {
-        let flag = format!("  --{} <", setting.get_long().unwrap());
-        assert!(help.contains(&flag), "{flag}");
+    assert!(help.lines().count() < 200, "{help}");
+    for setting in serve.get_arguments().filter(|it| !it.is_hide_set()) {
+        let is_tuning = setting
+            .get_help_heading()
+            .is_some_and(|it| it.starts_with("Tuning"));
+        let flag = format!("--{}", setting.get_long().unwrap());
+        assert_eq!(help.contains(&format!(" {flag}")), !is_tuning, "{flag}");
     }
-    let (common, tuning) = help.split_once("\nTuning: ").unwrap();
-    assert!(common.contains("--log-filter") && !common.contains("--limits-"));
-    assert!(tuning.contains("--limits-sockets"));
+    assert!(help.contains("--log-filter") && !help.contains("--limits-"));
 }
 
 #[test]

@@ -67,7 +67,7 @@ fn flags_override_variables_which_override_the_file() {
         ("HOLDFAST_CONFIG", path.to_str().unwrap()),
         ("HOLDFAST_LEASE_TTL", "30s"),
         ("HOLDFAST_SPACE_IDLE_TIMEOUT", "30s"),
-        ("HOLDFAST_FILES_CACHE_SIZE", "64Mi"),
+        ("HOLDFAST_FILES_UPLOAD_MEMORY", "64Mi"),
         ("PATH", "/bin"),
     ];
     // The flag wins although it repeats the default.
@@ -79,7 +79,7 @@ fn flags_override_variables_which_override_the_file() {
     assert_eq!(config.space_idle_timeout, Duration::from_secs(30));
     assert_eq!(config.bucket.flush_interval, Duration::from_secs(3_600));
     assert_eq!(config.space_memory, 20_000_000);
-    assert_eq!(config.files.cache_size, 64 << 20);
+    assert_eq!(config.files.upload_memory, 64 << 20);
     for (key, source) in [
         ("lease-ttl", Source::Flag),
         ("space-idle-timeout", Source::Environment),
@@ -148,7 +148,7 @@ fn invalid_values_in_the_file_name_the_key_and_the_remedy() {
         ("lease-ttl", "'5500ms'", "a multiple of 1s"),
         ("space-memory", "-1", "such as 512MiB"),
         ("bucket.segment-size", "'65MiB'", "4KiB to 64MiB"),
-        ("limits.read-bytes-burst", "'4GiB'", "1KiB to 4GB"),
+        ("limits.read-bytes-per-second", "'4GiB'", "1KiB to 4GB"),
         ("limits.sockets", "0", "from 1 to"),
         ("limits.sockets", "4294967296", "from 1 to"),
         ("limits.sockets", "[]", "unexpected array"),

@@ -8,11 +8,15 @@ use engine::EngineConfig;
 use front::{FrontConfig, Limits, Rate, SuspendedAddresses, Timeouts, TrustedProxy};
 use worker::WorkerConfig;
 
+use super::resources::MIN_MESSAGE_MEMORY;
 use super::settings::limits::LimitsConfig;
-use super::settings::{Config, ProxyConfig};
+use super::settings::{Config, ProxyConfig, cores};
 
 /// Minimum send queue size in bytes, well above the credit that a front-end may withhold.
 const MIN_SEND_QUEUE: usize = 8 * link::CREDIT_BATCH;
+
+/// How long beyond the lease a handshake waits for its space's worker.
+const FAILOVER_GRACE: Duration = Duration::from_secs(45);
 
 impl Config {
     /// The front-end's configuration, without extra routes, suspended addresses or mailbox.
@@ -45,10 +49,9 @@ impl Config {
             segment_bytes: count(self.bucket.segment_size),
             pull_interval: self.bucket.pull_interval(),
             peers_per_space: count(self.sync.peers_per_space),
-            replacements_per_minute: count(self.sync.reconnects_per_minute),
             cpu_micros_per_address: micros(self.sync.cpu_per_address),
             file_memory: count(self.files.upload_memory),
-            file_cache_bytes: count(self.files.cache_size),
+            file_cache_bytes: count(self.files.cache_bytes()),
             engine: Arc::new(self.engine()),
             ..WorkerConfig::default()
         }
@@ -59,16 +62,8 @@ impl Config {
         let sync = &self.sync;
         EngineConfig {
             cpu_micros_per_minute: micros(sync.cpu_per_account),
-            hellos_per_minute: sync.hellos_per_minute.into(),
-            sessions_per_minute: sync.sessions_per_minute.into(),
-            wants_per_minute: sync.wants_per_minute.into(),
-            file_wants_per_minute: sync.file_wants_per_minute.into(),
-            whos_per_minute: sync.whos_per_minute.into(),
-            max_malformed_messages: sync.malformed_messages,
             waiting_bytes: count(sync.waiting_quota_per_space),
-            refusal_cache_size: count(sync.refusal_cache_size),
             file_quota: self.files.quota_per_space,
-            parts_per_file: count(self.files.parts_per_file),
             // With a small budget, a few full send queues would get their peers disconnected.
             max_backlog_bytes: count(self.limits.message_memory / 32)
                 .clamp(MIN_SEND_QUEUE, link::OUTBOUND_WINDOW),
@@ -89,25 +84,24 @@ fn trusted_proxy(proxy: &ProxyConfig) -> Option<TrustedProxy> {
 }
 
 fn limits(limits: &LimitsConfig) -> Limits {
+    let defaults = Limits::default();
     Limits {
         http_connections: count(limits.http_connections),
         http_connections_per_address: count(limits.http_connections.div_ceil(2)),
         sockets: count(limits.sockets),
         sockets_per_address: count(limits.sockets_per_address),
-        handshakes_per_address: count(limits.handshakes_per_address),
         connection_rate_per_address: Rate {
             per_second: limits.new_sockets_per_second,
             burst: limits.new_sockets_burst,
         },
         read_bytes: Rate {
             per_second: saturate(limits.read_bytes_per_second),
-            burst: saturate(limits.read_bytes_burst),
+            ..defaults.read_bytes
         },
         message_memory: count(limits.message_memory),
-        message_memory_per_address: count(limits.message_memory_per_address),
-        signature_threads: count(limits.signature_threads),
-        // The protocol fixes the remaining limits.
-        ..Limits::default()
+        message_memory_per_address: count(MIN_MESSAGE_MEMORY.max(limits.message_memory / 2)),
+        signature_threads: defaults.signature_threads.min(count(cores())),
+        ..defaults
     }
 }
 
@@ -115,10 +109,8 @@ fn timeouts(limits: &LimitsConfig, lease: Duration) -> Timeouts {
     Timeouts {
         headers: limits.header_timeout,
         hello: limits.handshake_timeout,
-        handshake_wait: lease + limits.failover_grace,
+        handshake_wait: lease + FAILOVER_GRACE,
         ping: limits.ping_interval,
-        receive: limits.receive_timeout,
-        send: limits.send_timeout,
         drain: limits.drain_timeout,
         ..Timeouts::default()
     }
@@ -144,26 +136,6 @@ mod tests {
     use crate::config::keys;
 
     #[test]
-    fn the_defaults_match_those_of_the_components() {
-        let actual = Config::default().front();
-        let expected = FrontConfig::default();
-        assert_eq!(
-            format!("{:?}", actual.limits),
-            format!("{:?}", expected.limits)
-        );
-        assert_eq!(
-            format!("{:?}", actual.timeouts),
-            format!("{:?}", expected.timeouts)
-        );
-        assert_eq!(actual.trusted_proxy, None);
-        let actual = Config::default().worker();
-        assert_eq!(
-            format!("{actual:?}"),
-            format!("{:?}", WorkerConfig::default())
-        );
-    }
-
-    #[test]
     fn every_limit_reaches_exactly_one_component_setting() {
         let command = keys::command();
         let limits = command.get_arguments().filter(|setting| {
@@ -171,18 +143,15 @@ mod tests {
             matches!(table, Some("limits" | "sync" | "files"))
         });
         let limits: Vec<_> = limits.collect();
-        assert!(limits.len() > 30);
+        assert!(limits.len() > 15);
         for setting in limits {
             let key = setting.get_id().as_str();
             let (value, expected) = match setting.get_value_names().unwrap()[0].as_str() {
                 "DURATION" => ("77777s", "77777"),
-                _ if key == "files.parts-per-file" => ("7", "parts_per_file: 7"),
                 _ => ("7777777", "7777777"),
             };
             let matches = command.clone().get_matches_from([&keys::flag(key), value]);
-            let mut config = Config::from_arg_matches(&matches).unwrap();
-            // The front-end's hold timeout includes the lease.
-            config.lease_ttl = Duration::ZERO;
+            let config = Config::from_arg_matches(&matches).unwrap();
             let both = format!("{:?} {:?}", config.front(), config.worker());
             // The message budget also sizes the parser's.
             let uses = 1 + usize::from(key == "limits.message-memory");

@@ -2,11 +2,11 @@
 
 use std::fmt::Write;
 
-use clap::Command;
+use clap::{Arg, Command};
 
 use super::keys;
 
-/// The headings of `serve --help` in order, each with key prefixes. The longest match applies.
+/// The headings of `serve --help` and the reference in order, each with key prefixes. The longest match applies.
 const HEADINGS: &[(&str, &[&str])] = &[
     ("General", &[""]),
     ("TLS and proxies", &["tls.", "proxy."]),
@@ -22,12 +22,7 @@ const HEADINGS: &[(&str, &[&str])] = &[
     ("Monitoring", &["metrics-listen", "log.", "tracing."]),
     (
         "Tuning: memory and CPU",
-        &[
-            "space-",
-            "verify-threads",
-            "limits.message-memory",
-            "limits.signature-",
-        ],
+        &["space-", "verify-threads", "limits.message-memory"],
     ),
     (
         "Tuning: backups and files",
@@ -43,13 +38,7 @@ const HEADINGS: &[(&str, &[&str])] = &[
     ("Tuning: sync", &["sync."]),
     (
         "Tuning: hosting API",
-        &[
-            "hosting.requests-",
-            "hosting.failures-",
-            "hosting.bad-signatures-",
-            "hosting.carry-calls-",
-            "hosting.new-subscriptions-",
-        ],
+        &["hosting.requests-", "hosting.new-subscriptions-"],
     ),
 ];
 
@@ -72,19 +61,20 @@ const ESSENTIAL: &[(&str, &str)] = &[
 ];
 
 const SHORT_FOOTER: &str = "\
-`holdfast serve --help` lists all settings. Each can also be set in the
+`holdfast serve --help` lists more settings. Each can also be set in the
 environment (--store-url is HOLDFAST_STORE_URL) or in the configuration file.";
 
 const LONG_FOOTER: &str = "\
 Flags override environment variables, which override the configuration file. For example, \
 --bucket-flush-interval is HOLDFAST_BUCKET_FLUSH_INTERVAL, and `flush-interval` in the file's \
-[bucket] table. `holdfast config check` prints the effective settings.
+[bucket] table. `holdfast config check` prints the effective settings. \
+docs/reference/settings.md describes them in full, and also those for tuning.
 
 Durations need a unit: 15s, 5m, 1h30m, 30d. Sizes take one (512MiB, 512Mi, 20GB) or are a number of \
 bytes. Defaults for memory, connections and threads are lowered to fit the limits of the process.";
 
 /// Lays out a command that has [`ConfigArgs`](super::ConfigArgs): `-h` summarizes the essential
-/// settings, and `--help` lists all of them under headings.
+/// settings, and `--help` all but those for tuning.
 pub fn list_settings(mut command: Command) -> Command {
     let summary = summary(&command);
     let mut keys = keys::all();
@@ -93,12 +83,14 @@ pub fn list_settings(mut command: Command) -> Command {
     for key in keys {
         // This moves the argument to the end, and clap orders headings by their first argument.
         command = command.mut_arg(&key, |setting| {
-            setting.help_heading(heading(&key).1).hide_short_help(true)
+            let setting = setting.help_heading(heading(&key).1);
+            setting.hide_short_help(true).hide_long_help(true)
         });
     }
+    let overview = overview(&command);
     command
         .after_help(format!("{summary}\n{SHORT_FOOTER}"))
-        .after_long_help(LONG_FOOTER)
+        .after_long_help(format!("{}\n\n{LONG_FOOTER}", overview.trim()))
 }
 
 /// Hides all settings but `shown` from the help of `command` and its subcommands. They are still
@@ -118,7 +110,7 @@ pub fn hide_settings(command: Command, shown: &[&str]) -> Command {
             id if keys.iter().any(|key| key == id) => argument.hide(true),
             _ => argument,
         })
-        .after_help("Accepts all settings that `holdfast serve --help` lists.")
+        .after_help("Accepts all settings of `holdfast serve`.")
 }
 
 /// The position and text of the key's heading.
@@ -137,26 +129,66 @@ fn summary(command: &Command) -> String {
     let style = command.get_styles().get_header();
     let mut text = format!("{style}Essential settings:{style:#}\n");
     for (key, summary) in ESSENTIAL {
-        let Some(setting) = command
-            .get_arguments()
-            .find(|setting| setting.get_id() == key)
+        let mut settings = command.get_arguments();
+        if let Some(setting) = settings.find(|setting| setting.get_id() == key) {
+            let _ = writeln!(
+                text,
+                "  {:<30} {summary}{}",
+                usage(setting),
+                default(setting)
+            );
+        }
+    }
+    text
+}
+
+/// The first sentence of each setting that is not for tuning, under its heading.
+fn overview(command: &Command) -> String {
+    const USAGE_WIDTH: usize = 37;
+    const TEXT_WIDTH: usize = 60;
+    let style = command.get_styles().get_header();
+    let (mut text, mut current) = (String::new(), "");
+    for setting in command.get_arguments() {
+        let Some(heading) = setting
+            .get_help_heading()
+            .filter(|it| !it.starts_with("Tuning"))
         else {
             continue;
         };
-        let value = setting.get_value_names().and_then(<[_]>::first);
-        let usage = format!(
-            "{} <{}>",
-            keys::flag(key),
-            value.map_or("VALUE", |name| name.as_str())
-        );
-        let _ = write!(text, "  {usage:<30} {summary}");
-        if let ([default], false) = (
-            setting.get_default_values(),
-            setting.is_hide_default_value_set(),
-        ) {
-            let _ = write!(text, " [default: {}]", default.to_string_lossy());
+        if heading != std::mem::replace(&mut current, heading) {
+            let _ = write!(text, "\n{style}{heading}:{style:#}\n");
         }
-        text.push('\n');
+        let help = setting
+            .get_help()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let help = help.split(" [default: ").next().unwrap_or_default();
+        let sentence = help.split(". ").next().unwrap_or_default().to_owned() + &default(setting);
+        let (mut usage, mut line) = (usage(setting), String::new());
+        for word in sentence.split(' ') {
+            if line.len() + word.len() >= TEXT_WIDTH {
+                let _ = writeln!(text, "  {:<USAGE_WIDTH$}{line}", std::mem::take(&mut usage));
+                line.clear();
+            }
+            line = format!("{line} {word}");
+        }
+        let _ = writeln!(text, "  {usage:<USAGE_WIDTH$}{line}");
     }
     text
+}
+
+fn usage(setting: &Arg) -> String {
+    let value = setting.get_value_names().and_then(<[_]>::first);
+    let value = value.map_or("VALUE", |name| name.as_str());
+    format!("{} <{value}>", keys::flag(setting.get_id().as_str()))
+}
+
+/// Empty unless the default is a plain value.
+fn default(setting: &Arg) -> String {
+    match setting.get_default_values() {
+        [value] if !setting.is_hide_default_value_set() => {
+            format!(" [default: {}]", value.to_string_lossy())
+        }
+        _ => String::new(),
+    }
 }

@@ -15,7 +15,7 @@ use super::source::Source;
 const BASE_MEMORY: u64 = 50 * MIB;
 
 /// A smaller message budget would never admit a message of the maximum size.
-const MIN_MESSAGE_MEMORY: u64 = link::MAX_MESSAGE_BYTES as u64 + MIB;
+pub(super) const MIN_MESSAGE_MEMORY: u64 = link::MAX_MESSAGE_BYTES as u64 + MIB;
 
 /// Descriptors for the runtime, SQLite, listeners, probes and connections being rejected.
 const BASE_DESCRIPTORS: u64 = 96;
@@ -100,7 +100,7 @@ struct Budget {
     set: fn(&mut Config, u64),
 }
 
-const BUDGETS: [Budget; 7] = [
+const BUDGETS: [Budget; 6] = [
     Budget {
         key: "limits.message-memory",
         // Parsing grows a message up to five times; denser JSON has a budget of the same size.
@@ -128,20 +128,16 @@ const BUDGETS: [Budget; 7] = [
         worker_bytes: 1,
         front_bytes: 0,
         link_bytes: 0,
-        floor: 10 * MIB,
-        percent: 6,
-        get: |config| config.files.upload_memory,
-        set: |config, value| config.files.upload_memory = value,
-    },
-    Budget {
-        key: "files.cache-size",
-        worker_bytes: 1,
-        front_bytes: 0,
-        link_bytes: 0,
-        floor: MIB,
-        percent: 2,
-        get: |config| config.files.cache_size,
-        set: |config, value| config.files.cache_size = value,
+        floor: 10 * MIB + 10 * MIB / 4,
+        percent: 8,
+        // Includes the cache.
+        get: |config| {
+            config
+                .files
+                .upload_memory
+                .saturating_add(config.files.cache_bytes())
+        },
+        set: |config, value| config.files.upload_memory = value / 5 * 4,
     },
     Budget {
         key: "limits.sockets",
@@ -210,10 +206,6 @@ impl LoadedConfig {
         resources: Resources,
     ) -> [(&'static str, Result<LimitReport, DescriptorLimitError>); 3] {
         self.config.verify_threads.get_or_insert(resources.cpus);
-        if self.is_default("limits.signature-threads") {
-            let limits = &mut self.config.limits;
-            limits.signature_threads = limits.signature_threads.min(resources.cpus);
-        }
         if let Some(limit) = resources.memory {
             self.fit_memory(limit);
         }
@@ -303,11 +295,6 @@ impl LoadedConfig {
         if self.is_default("limits.new-sockets-burst") {
             self.config.limits.new_sockets_burst = sockets;
         }
-        if self.is_default("limits.message-memory-per-address") {
-            let limits = &mut self.config.limits;
-            let share = MIN_MESSAGE_MEMORY.max(limits.message_memory / 2);
-            limits.message_memory_per_address = limits.message_memory_per_address.min(share);
-        }
         // Waiting versions are in the database, but their index is in memory.
         if self.is_default("sync.waiting-quota-per-space") {
             let share = MIN_MESSAGE_MEMORY.max(self.config.space_memory);
@@ -339,10 +326,10 @@ impl LoadedConfig {
     fn cpu_report(&self, cpus: u32) -> LimitReport {
         let threads = self.config.verify_threads();
         let text = format!("the CPU limit is {cpus} and `verify-threads` is {threads}");
-        match threads.max(self.config.limits.signature_threads) <= cpus {
+        match threads <= cpus {
             true => LimitReport::Sufficient(text),
             false => LimitReport::Insufficient(format!(
-                "{text}: set `verify-threads` and `limits.signature-threads` to at most {cpus}, or raise the limit"
+                "{text}: set `verify-threads` to at most {cpus}, or raise the limit"
             )),
         }
     }
@@ -373,7 +360,7 @@ mod tests {
         for (mib, cpus) in [(192, 1), (256, 128), (512, 2), (2_048, 64), (8_192, 4)] {
             let (config, problems) = fit(&[], mib, 1 << 20, cpus);
             assert_eq!(problems, "");
-            assert!(config.limits.message_memory_per_address > 16 * MIB);
+            assert!(config.front().limits.message_memory_per_address > 16 << 20);
             assert!(config.limits.sockets_per_address < config.limits.sockets);
         }
         // The link's queues need more.

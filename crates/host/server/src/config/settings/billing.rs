@@ -2,118 +2,68 @@
 
 use minca_hosting::billing::{AmountError, Money};
 use minca_hosting::policy::{FreeTier, Pricing};
-use serde::Serialize;
 
-/// The prices of prepaid balances.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct BillingConfig {
-    /// US dollars per GB (10⁹ bytes) for 30 days, such as "0.10". Gives every subscription a prepaid
-    /// balance [default: none]
-    #[arg(
-        id = "billing.price-per-gb",
-        long = "billing-price-per-gb",
-        value_name = "DOLLARS",
-        value_parser = |text: &str| dollars(text, Money::parse_price)
-    )]
-    pub price_per_gb: Option<String>,
+table! {
+    /// The prices of prepaid balances.
+    #[derive(Eq)]
+    BillingConfig in "billing." {
+        /// US dollars per GB (10⁹ bytes) for 30 days, such as "0.10". Gives every subscription a
+        /// prepaid balance [default: none]
+        #[arg(
+            value_name = "DOLLARS",
+            value_parser = |text: &str| dollars(text, Money::parse_price)
+        )]
+        pub price_per_gb: Option<String>,
 
-    /// The smallest payment, in US dollars
-    #[arg(
-        id = "billing.min-payment",
-        long = "billing-min-payment",
-        value_name = "DOLLARS",
-        default_value = "5",
-        value_parser = |text: &str| dollars(text, Money::parse_payment)
-    )]
-    pub min_payment: String,
+        /// The smallest payment, in US dollars
+        #[arg(
+            value_name = "DOLLARS",
+            default_value = "5",
+            value_parser = |text: &str| dollars(text, Money::parse_payment)
+        )]
+        pub min_payment: String,
+    }
 }
 
-/// The limits of free hosting.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct FreeTierConfig {
-    /// Host any account without payment, within the limits below. Requires `billing.price-per-gb`
-    #[arg(
-        id = "free-tier.enabled",
-        long = "free-tier-enabled",
-        value_name = "BOOL",
-        default_value = "false",
-        action = clap::ArgAction::Set
-    )]
-    pub enabled: bool,
+table! {
+    /// The limits of free hosting.
+    #[derive(Eq)]
+    FreeTierConfig in "free-tier." {
+        /// Host any account without payment, within the limits below. Requires
+        /// `billing.price-per-gb`
+        #[arg(value_name = "BOOL", default_value = "false", action = clap::ArgAction::Set)]
+        pub enabled: bool,
 
-    /// Storage that each account gets for free
-    #[arg(
-        id = "free-tier.account-size",
-        long = "free-tier-account-size",
-        value_name = "SIZE",
-        default_value = "250MB",
-        value_parser = units::any_size()
-    )]
-    pub account_size: u64,
+        /// Storage that each account gets for free
+        #[arg(value_name = "SIZE", default_value = "250MB", value_parser = units::any_size())]
+        pub account_size: u64,
 
-    /// A shared space with more writers than this must pay for itself
-    #[arg(
-        id = "free-tier.space-writers",
-        long = "free-tier-space-writers",
-        value_name = "COUNT",
-        default_value = "10",
-        value_parser = units::positive()
-    )]
-    pub space_writers: u32,
+        /// A shared space with more writers than this must pay for itself
+        #[arg(value_name = "COUNT", default_value = "10", value_parser = units::positive())]
+        pub space_writers: u32,
 
-    /// A space with several writers that is larger than this must pay for itself
-    #[arg(
-        id = "free-tier.space-size",
-        long = "free-tier-space-size",
-        value_name = "SIZE",
-        default_value = "500MB",
-        value_parser = units::any_size()
-    )]
-    pub space_size: u64,
+        /// A space with several writers that is larger than this must pay for itself
+        #[arg(value_name = "SIZE", default_value = "500MB", value_parser = units::any_size())]
+        pub space_size: u64,
 
-    /// Days over which writers are counted, and that usage must stay within a limit to clear its
-    /// notice
-    #[arg(
-        id = "free-tier.window-days",
-        long = "free-tier-window-days",
-        value_name = "DAYS",
-        default_value = "30",
-        value_parser = units::count(1..=365)
-    )]
-    pub window_days: u32,
+        /// Days over which writers are counted, and that usage must stay within a limit to clear
+        /// its notice
+        #[arg(value_name = "DAYS", default_value = "30", value_parser = units::count(1..=365))]
+        pub window_days: u32,
 
-    /// Days between a notice and the end of hosting
-    #[arg(
-        id = "free-tier.grace-days",
-        long = "free-tier-grace-days",
-        value_name = "DAYS",
-        default_value = "30",
-        value_parser = units::count(0..=3_650)
-    )]
-    pub grace_days: u32,
+        /// Days between a notice and the end of hosting
+        #[arg(value_name = "DAYS", default_value = "30", value_parser = units::count(0..=3_650))]
+        pub grace_days: u32,
 
-    /// Days that a space is retained after its hosting ended for exceeding a limit
-    #[arg(
-        id = "free-tier.keep-days",
-        long = "free-tier-keep-days",
-        value_name = "DAYS",
-        default_value = "30",
-        value_parser = units::count(1..=3_650)
-    )]
-    pub keep_days: u32,
+        /// Days that a space is retained after its hosting ended for exceeding a limit
+        #[arg(value_name = "DAYS", default_value = "30", value_parser = units::count(1..=3_650))]
+        pub keep_days: u32,
 
-    /// Days without a request from any of its devices after which a free account is deleted, or 0
-    /// to keep it
-    #[arg(
-        id = "free-tier.idle-days",
-        long = "free-tier-idle-days",
-        value_name = "DAYS",
-        default_value = "180",
-        value_parser = units::count(0..=3_650)
-    )]
-    pub idle_days: u32,
+        /// Days without a request from any of its devices after which a free account is deleted, or
+        /// 0 to keep it
+        #[arg(value_name = "DAYS", default_value = "180", value_parser = units::count(0..=3_650))]
+        pub idle_days: u32,
+    }
 }
 
 impl BillingConfig {

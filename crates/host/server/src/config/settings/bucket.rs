@@ -10,127 +10,99 @@ use bucket::remote::{
 };
 use bytesize::{KIB, MIB};
 use serde::Serialize;
+use units::{format_duration, format_size};
+use worker::WorkerConfig;
 
 use super::Config;
 use crate::config::secret::SecretString;
 
-/// The bucket's location, credentials and flush policy.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct BucketConfig {
-    /// Local folder to use as the bucket [default: bucket in the data folder]
-    #[arg(id = "bucket.folder", long = "bucket-folder", value_name = "FOLDER")]
-    pub(crate) folder: Option<PathBuf>,
+table! {
+    /// The bucket's location, credentials and flush policy.
+    #[derive(Eq)]
+    BucketConfig in "bucket." {
+        /// Local folder to use as the bucket [default: bucket in the data folder]
+        #[arg(value_name = "FOLDER")]
+        pub(crate) folder: Option<PathBuf>,
 
-    /// Object storage for backups and files: s3://bucket/prefix (S3 or compatible),
-    /// gs://bucket/prefix (Google Cloud Storage) or az://container/prefix (Azure) [default:
-    /// `bucket.folder` is used]
-    #[arg(id = "bucket.url", long = "bucket-url", value_name = "URL")]
-    pub(crate) url: Option<String>,
+        /// Object storage for backups and files: s3://bucket/prefix (S3 or compatible),
+        /// gs://bucket/prefix (Google Cloud Storage) or az://container/prefix (Azure) [default:
+        /// `bucket.folder` is used]
+        #[arg(value_name = "URL")]
+        pub(crate) url: Option<String>,
 
-    /// URL of the object storage server without the bucket name, such as
-    /// https://s3.example.com:9000 [default: the provider's endpoint]
-    #[arg(id = "bucket.endpoint", long = "bucket-endpoint", value_name = "URL")]
-    pub(crate) endpoint: Option<String>,
+        /// URL of the object storage server without the bucket name, such as
+        /// https://s3.example.com:9000 [default: the provider's endpoint]
+        #[arg(value_name = "URL")]
+        pub(crate) endpoint: Option<String>,
 
-    /// S3 region [default: AWS_REGION, or us-east-1]
-    #[arg(id = "bucket.region", long = "bucket-region", value_name = "REGION")]
-    pub(crate) region: Option<String>,
+        /// S3 region [default: AWS_REGION, or us-east-1]
+        #[arg(value_name = "REGION")]
+        pub(crate) region: Option<String>,
 
-    /// S3 addressing style
-    #[arg(
-        id = "bucket.addressing",
-        long = "bucket-addressing",
-        value_name = "STYLE",
-        default_value = "path",
-        value_enum
-    )]
-    pub(crate) addressing: BucketAddressing,
+        /// S3 addressing style
+        #[arg(value_name = "STYLE", default_value = "path", value_enum)]
+        pub(crate) addressing: BucketAddressing,
 
-    /// PEM file with additional certificate authorities to trust for the object storage server
-    /// [default: none]
-    #[arg(id = "bucket.ca-file", long = "bucket-ca-file", value_name = "FILE")]
-    pub(crate) ca_file: Option<String>,
+        /// PEM file with additional certificate authorities to trust for the object storage server
+        /// [default: none]
+        #[arg(value_name = "FILE")]
+        pub(crate) ca_file: Option<String>,
 
-    /// Allow an unencrypted http:// URL in `bucket.endpoint`
-    #[arg(
-        id = "bucket.allow-http",
-        long = "bucket-allow-http",
-        value_name = "BOOL",
-        default_value = "false",
-        action = clap::ArgAction::Set
-    )]
-    pub(crate) allow_http: bool,
+        /// Allow an unencrypted http:// URL in `bucket.endpoint`
+        #[arg(value_name = "BOOL", default_value = "false", action = clap::ArgAction::Set)]
+        pub(crate) allow_http: bool,
 
-    /// S3 access key id or Azure storage account [default: from the provider's environment
-    /// variables]
-    #[arg(id = "bucket.key-id", long = "bucket-key-id", value_name = "ID")]
-    pub(crate) key_id: Option<String>,
+        /// S3 access key id or Azure storage account [default: from the provider's environment
+        /// variables]
+        #[arg(value_name = "ID")]
+        pub(crate) key_id: Option<String>,
 
-    /// File with the access key id, so that S3 keys can be rotated without a restart. Replaces
-    /// `bucket.key-id` [default: none]
-    #[arg(
-        id = "bucket.key-id-file",
-        long = "bucket-key-id-file",
-        value_name = "FILE"
-    )]
-    pub(crate) key_id_file: Option<String>,
+        /// File with the access key id, so that S3 keys can be rotated without a restart. Replaces
+        /// `bucket.key-id` [default: none]
+        #[arg(value_name = "FILE")]
+        pub(crate) key_id_file: Option<String>,
 
-    /// S3 secret access key, Azure access key or Google service account key (JSON). Accepted only
-    /// as HOLDFAST_BUCKET_SECRET [default: from the provider's environment variables or the
-    /// machine's identity]
-    #[arg(id = "bucket.secret", long = "bucket-secret", value_name = "SECRET")]
-    pub(crate) secret: Option<SecretString>,
+        /// S3 secret access key, Azure access key or Google service account key (JSON). Accepted
+        /// only as HOLDFAST_BUCKET_SECRET [default: from the provider's environment variables or
+        /// the machine's identity]
+        #[arg(value_name = "SECRET")]
+        pub(crate) secret: Option<SecretString>,
 
-    /// File with the bucket's secret key. Replaces `bucket.secret` [default: none]
-    #[arg(
-        id = "bucket.secret-file",
-        long = "bucket-secret-file",
-        value_name = "FILE"
-    )]
-    pub(crate) secret_file: Option<String>,
+        /// File with the bucket's secret key. Replaces `bucket.secret` [default: none]
+        #[arg(value_name = "FILE")]
+        pub(crate) secret_file: Option<String>,
 
-    /// How long a committed version may wait before it is backed up to the bucket
-    #[arg(
-        id = "bucket.flush-interval",
-        long = "bucket-flush-interval",
-        value_name = "DURATION",
-        default_value = "5m",
-        value_parser = units::timeout()
-    )]
-    pub flush_interval: Duration,
+        /// How long a committed version may wait before it is backed up to the bucket
+        #[arg(
+            value_name = "DURATION",
+            default_value = format_duration(WorkerConfig::default().flush_after),
+            value_parser = units::timeout()
+        )]
+        pub flush_interval: Duration,
 
-    /// How long dropped bodies and unreferenced files stay in the bucket before they are removed,
-    /// at most 12h. A shorter delay rewrites segments more often
-    #[arg(
-        id = "bucket.compaction-delay",
-        long = "bucket-compaction-delay",
-        value_name = "DURATION",
-        default_value = "12h",
-        value_parser = units::seconds(1..=units::DAY / 2)
-    )]
-    pub(crate) compaction_delay: Duration,
+        /// How long dropped bodies and unreferenced files stay in the bucket before they are
+        /// removed, at most 12h. A shorter delay rewrites segments more often
+        #[arg(
+            value_name = "DURATION",
+            default_value = format_duration(WorkerConfig::default().compact_after),
+            value_parser = units::seconds(1..=units::DAY / 2)
+        )]
+        pub(crate) compaction_delay: Duration,
 
-    /// Target size of a backup segment, 4KiB to 64MiB. A space that can fill a segment is flushed
-    /// immediately
-    #[arg(
-        id = "bucket.segment-size",
-        long = "bucket-segment-size",
-        value_name = "SIZE",
-        default_value = "1MiB",
-        value_parser = units::size(4 * KIB..=64 * MIB)
-    )]
-    pub segment_size: u64,
+        /// Target size of a backup segment, 4KiB to 64MiB. A space that can fill a segment is
+        /// flushed immediately
+        #[arg(
+            value_name = "SIZE",
+            default_value = format_size(WorkerConfig::default().segment_bytes as u64),
+            value_parser = units::size(4 * KIB..=64 * MIB)
+        )]
+        pub segment_size: u64,
 
-    /// How often to poll the bucket for segments and files from other writers, as in a shared
-    /// folder; 0s disables polling [default: 5m if `bucket.folder` is set, else 0s]
-    #[arg(
-        id = "bucket.pull-interval",
-        long = "bucket-pull-interval",
-        value_name = "DURATION",
-        value_parser = units::seconds(0..=7 * units::DAY)
-    )]
-    pub(crate) pull_interval: Option<Duration>,
+        /// How often to poll the bucket for segments and files from other writers, as in a shared
+        /// folder; 0s disables polling [default: 5m if `bucket.folder` is set, else 0s]
+        #[arg(value_name = "DURATION", value_parser = units::seconds(0..=7 * units::DAY))]
+        pub(crate) pull_interval: Option<Duration>,
+    }
 }
 
 const SHARED_FOLDER_PULL_INTERVAL: Duration = Duration::from_secs(300);

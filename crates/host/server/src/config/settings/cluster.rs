@@ -34,45 +34,35 @@ impl Role {
     }
 }
 
-/// The connection between front-ends and workers. Unused with SQLite.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct LinkConfig {
-    /// IP address and port on which a worker accepts front-ends. Across machines use, for example,
-    /// 0.0.0.0:4443. Without a data folder, the default is a free port on all interfaces
-    #[arg(
-        id = "link.listen",
-        long = "link-listen",
-        value_name = "ADDRESS",
-        default_value = "127.0.0.1:0"
-    )]
-    pub listen: SocketAddr,
+table! {
+    /// The connection between front-ends and workers. Unused with SQLite.
+    #[derive(Eq)]
+    LinkConfig in "link." {
+        /// IP address and port on which a worker accepts front-ends. Across machines use, for
+        /// example, 0.0.0.0:4443. Without a data folder, the default is a free port on all
+        /// interfaces
+        #[arg(value_name = "ADDRESS", default_value = "127.0.0.1:0")]
+        pub listen: SocketAddr,
 
-    /// Host name or IP address, with an optional port, at which front-ends reach this worker
-    /// [default: `link.listen`, or this machine's address on its default route if that is a wildcard]
-    #[arg(
-        id = "link.advertise",
-        long = "link-advertise",
-        value_name = "HOST[:PORT]"
-    )]
-    advertise: Option<String>,
+        /// Host name or IP address, with an optional port, at which front-ends reach this worker
+        /// [default: `link.listen`, or this machine's address on its default route if that is a
+        /// wildcard]
+        #[arg(value_name = "HOST[:PORT]")]
+        advertise: Option<String>,
 
-    /// PEM file with this process's link certificate, valid as client and server for the name
-    /// link.holdfast.internal [default: derived from the host key]
-    #[arg(
-        id = "link.certificate-file",
-        long = "link-certificate-file",
-        value_name = "FILE"
-    )]
-    certificate_file: Option<String>,
+        /// PEM file with this process's link certificate, valid as client and server for the name
+        /// link.holdfast.internal [default: derived from the host key]
+        #[arg(value_name = "FILE")]
+        certificate_file: Option<String>,
 
-    /// PEM file with the private key of `link.certificate-file` [default: none]
-    #[arg(id = "link.key-file", long = "link-key-file", value_name = "FILE")]
-    key_file: Option<String>,
+        /// PEM file with the private key of `link.certificate-file` [default: none]
+        #[arg(value_name = "FILE")]
+        key_file: Option<String>,
 
-    /// PEM file with the authorities that issue link certificates [default: none]
-    #[arg(id = "link.ca-file", long = "link-ca-file", value_name = "FILE")]
-    ca_file: Option<String>,
+        /// PEM file with the authorities that issue link certificates [default: none]
+        #[arg(value_name = "FILE")]
+        ca_file: Option<String>,
+    }
 }
 
 /// Why the role or link settings cannot be used.

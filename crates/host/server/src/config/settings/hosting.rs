@@ -7,178 +7,102 @@ use axum::http::Uri;
 use minca_hosting::description::{NameTooLongError, check_name};
 use minca_hosting::policy::{DEFAULT_QUOTA_BYTES, MissingAllowlistError, Policy};
 use minca_record::did::Did;
-use serde::Serialize;
 
 use super::Config;
 
 /// The default of `hosting.new-subscriptions-per-day` where a subscription costs nothing.
 const FREE_TIER_SIGN_UPS_PER_DAY: u32 = 5;
 
-/// Subscription terms and the rate limits of the hosting API.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct HostingConfig {
-    /// Serve the hosting API, through which accounts subscribe and have their spaces hosted
-    /// [default: true if `listen` is a loopback address or `hosting.local-only` is set, and
-    /// `proxy.addresses` is empty]
-    #[arg(
-        id = "hosting.enabled",
-        long = "hosting-enabled",
-        value_name = "BOOL",
-        default_value = "false",
-        action = clap::ArgAction::Set,
-        hide_default_value = true
-    )]
-    pub enabled: bool,
+// Rate limits that no honest client reaches. `control_plane::hosting::Settings` describes them.
+const FAILURES_PER_MINUTE: u32 = 120;
+const BAD_SIGNATURES_PER_MINUTE: u32 = 20;
+const CARRY_CALLS_PER_HOUR: u32 = 30;
 
-    /// The host's display name in apps, at most 80 characters
-    #[arg(
-        id = "hosting.name",
-        long = "hosting-name",
-        value_name = "NAME",
-        default_value = "Holdfast"
-    )]
-    pub name: String,
+table! {
+    /// Subscription terms and the rate limits of the hosting API.
+    #[derive(Eq)]
+    HostingConfig in "hosting." {
+        /// Serve the hosting API, through which accounts subscribe and have their spaces hosted
+        /// [default: true if `listen` is a loopback address or `hosting.local-only` is set, and
+        /// `proxy.addresses` is empty]
+        #[arg(
+            value_name = "BOOL",
+            default_value = "false",
+            action = clap::ArgAction::Set,
+            hide_default_value = true
+        )]
+        pub enabled: bool,
 
-    /// The host's public address, such as https://host.example. Payment pages and emails link to it
-    /// [default: none]
-    #[arg(
-        id = "hosting.url",
-        long = "hosting-url",
-        value_name = "URL",
-        value_parser = origin
-    )]
-    pub url: Option<String>,
+        /// The host's display name in apps, at most 80 characters
+        #[arg(value_name = "NAME", default_value = "Holdfast")]
+        pub name: String,
 
-    /// The price that apps show before subscribing, such as "$4 a month" [default:
-    /// `billing.price-per-gb` in words, if that is set]
-    #[arg(
-        id = "hosting.price",
-        long = "hosting-price",
-        value_name = "TEXT",
-        default_value = "",
-        hide_default_value = true
-    )]
-    pub price: String,
+        /// The host's public address, such as https://host.example. Payment pages and emails link
+        /// to it [default: none]
+        #[arg(value_name = "URL", value_parser = origin)]
+        pub url: Option<String>,
 
-    /// URL of the terms of service [default: none]
-    #[arg(
-        id = "hosting.terms",
-        long = "hosting-terms",
-        value_name = "URL",
-        default_value = "",
-        hide_default_value = true
-    )]
-    pub terms: String,
+        /// The price that apps show before subscribing, such as "$4 a month" [default:
+        /// `billing.price-per-gb` in words, if that is set]
+        #[arg(value_name = "TEXT", default_value = "", hide_default_value = true)]
+        pub price: String,
 
-    /// Treat every subscription as paid. Requires `hosting.accounts` if other machines can reach
-    /// the host [default: true if `hosting.enabled` is unset and defaults to true, and no price is
-    /// set]
-    #[arg(
-        id = "hosting.free",
-        long = "hosting-free",
-        value_name = "BOOL",
-        default_value = "false",
-        action = clap::ArgAction::Set,
-        hide_default_value = true
-    )]
-    pub free: bool,
+        /// URL of the terms of service [default: none]
+        #[arg(value_name = "URL", default_value = "", hide_default_value = true)]
+        pub terms: String,
 
-    /// DIDs of the only accounts that may subscribe, separated by commas [default: any account]
-    #[arg(
-        id = "hosting.accounts",
-        long = "hosting-accounts",
-        value_name = "DIDS",
-        value_delimiter = ','
-    )]
-    pub accounts: Vec<String>,
+        /// Treat every subscription as paid. Requires `hosting.accounts` if other machines can
+        /// reach the host [default: true if `hosting.enabled` is unset and defaults to true, and no
+        /// price is set]
+        #[arg(
+            value_name = "BOOL",
+            default_value = "false",
+            action = clap::ArgAction::Set,
+            hide_default_value = true
+        )]
+        pub free: bool,
 
-    /// Declare that only this machine can reach `listen`, as in a container whose port is published
-    /// on 127.0.0.1. Hosting then defaults to free for any account. This does not restrict access
-    #[arg(
-        id = "hosting.local-only",
-        long = "hosting-local-only",
-        value_name = "BOOL",
-        default_value = "false",
-        action = clap::ArgAction::Set
-    )]
-    pub local_only: bool,
+        /// DIDs of the only accounts that may subscribe, separated by commas [default: any account]
+        #[arg(value_name = "DIDS", value_delimiter = ',')]
+        pub accounts: Vec<String>,
 
-    /// How long a subscription stays in service after its paid period ends
-    #[arg(
-        id = "hosting.grace-period",
-        long = "hosting-grace-period",
-        value_name = "DURATION",
-        default_value = "30d",
-        value_parser = units::seconds(1..=3_650 * units::DAY)
-    )]
-    pub grace_period: Duration,
+        /// Declare that only this machine can reach `listen`, as in a container whose port is
+        /// published on 127.0.0.1. Hosting then defaults to free for any account. This does not
+        /// restrict access
+        #[arg(value_name = "BOOL", default_value = "false", action = clap::ArgAction::Set)]
+        pub local_only: bool,
 
-    /// Pause between billing rounds, which measure the spaces that have changed and apply charges
-    /// and quotas
-    #[arg(
-        id = "hosting.review-interval",
-        long = "hosting-review-interval",
-        value_name = "DURATION",
-        default_value = "1m",
-        value_parser = units::seconds(1..=3_600)
-    )]
-    pub review_interval: Duration,
+        /// How long a subscription stays in service after its paid period ends
+        #[arg(
+            value_name = "DURATION",
+            default_value = "30d",
+            value_parser = units::seconds(1..=3_650 * units::DAY)
+        )]
+        pub grace_period: Duration,
 
-    /// Rate limit on hosting API requests per client address. Further ones get HTTP 429
-    #[arg(
-        id = "hosting.requests-per-minute",
-        long = "hosting-requests-per-minute",
-        value_name = "COUNT",
-        default_value = "6000",
-        value_parser = units::positive()
-    )]
-    pub requests_per_minute: u32,
+        /// Pause between billing rounds, which measure the spaces that have changed and apply
+        /// charges and quotas
+        #[arg(
+            value_name = "DURATION",
+            default_value = "1m",
+            value_parser = units::seconds(1..=3_600)
+        )]
+        pub review_interval: Duration,
 
-    /// Rate limit on failed requests and unsigned writes per client address. Above it, all requests
-    /// except valid status reads get HTTP 429
-    #[arg(
-        id = "hosting.failures-per-minute",
-        long = "hosting-failures-per-minute",
-        value_name = "COUNT",
-        default_value = "120",
-        value_parser = units::positive()
-    )]
-    pub failures_per_minute: u32,
+        /// Rate limit on hosting API requests per client address. Further ones get HTTP 429
+        #[arg(value_name = "COUNT", default_value = "6000", value_parser = units::positive())]
+        pub requests_per_minute: u32,
 
-    /// Rate limit on requests with a missing or invalid signature per client address. Above it, all
-    /// requests except valid status reads get HTTP 429
-    #[arg(
-        id = "hosting.bad-signatures-per-minute",
-        long = "hosting-bad-signatures-per-minute",
-        value_name = "COUNT",
-        default_value = "20",
-        value_parser = units::positive()
-    )]
-    pub bad_signatures_per_minute: u32,
-
-    /// Rate limit on attaching and detaching a subscription's carry space. Further requests get
-    /// HTTP 429
-    #[arg(
-        id = "hosting.carry-calls-per-hour",
-        long = "hosting-carry-calls-per-hour",
-        value_name = "COUNT",
-        default_value = "30",
-        value_parser = units::positive()
-    )]
-    pub carry_calls_per_hour: u32,
-
-    /// Rate limit on new subscriptions per client address. Further ones get HTTP 429 [default: 300,
-    /// or 5 if `free-tier.enabled` is set]
-    #[arg(
-        id = "hosting.new-subscriptions-per-day",
-        long = "hosting-new-subscriptions-per-day",
-        value_name = "COUNT",
-        default_value = "300",
-        value_parser = units::positive(),
-        hide_default_value = true
-    )]
-    pub new_subscriptions_per_day: u32,
+        /// Rate limit on new subscriptions per client address. Further ones get HTTP 429 [default:
+        /// 300, or 5 if `free-tier.enabled` is set]
+        #[arg(
+            value_name = "COUNT",
+            default_value = "300",
+            value_parser = units::positive(),
+            hide_default_value = true
+        )]
+        pub new_subscriptions_per_day: u32,
+    }
 }
 
 impl HostingConfig {
@@ -191,9 +115,9 @@ impl HostingConfig {
             terms: self.terms.clone(),
             payments: None,
             requests_per_minute: self.requests_per_minute,
-            failures_per_minute: self.failures_per_minute,
-            bad_signatures_per_minute: self.bad_signatures_per_minute,
-            carry_calls_per_hour: self.carry_calls_per_hour,
+            failures_per_minute: FAILURES_PER_MINUTE,
+            bad_signatures_per_minute: BAD_SIGNATURES_PER_MINUTE,
+            carry_calls_per_hour: CARRY_CALLS_PER_HOUR,
             new_subscriptions_per_day: self.new_subscriptions_per_day,
         }
     }

@@ -3,33 +3,33 @@
 use std::path::{Path, PathBuf};
 
 use control_plane::smtp::{SmtpClient, SmtpConfigError};
-use serde::Serialize;
 
 use super::Config;
 use crate::config::secret::SecretString;
 
-/// The SMTP server. Without a URL, the host offers no reminders.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct MailConfig {
-    /// SMTP server for email reminders: smtps://user:password@host for TLS, smtp://… for STARTTLS,
-    /// or smtp://host?tls=none without encryption. It may contain a login only if set as
-    /// HOLDFAST_MAIL_URL. Front-ends and workers both need it [default: no reminders]
-    #[arg(id = "mail.url", long = "mail-url", value_name = "URL")]
-    pub(crate) url: Option<SecretString>,
+table! {
+    /// The SMTP server. Without a URL, the host offers no reminders.
+    #[derive(Eq)]
+    MailConfig in "mail." {
+        /// SMTP server for email reminders: smtps://user:password@host for TLS, smtp://… for
+        /// STARTTLS, or smtp://host?tls=none without encryption. It may contain a login only if set
+        /// as HOLDFAST_MAIL_URL. Front-ends and workers both need it [default: no reminders]
+        #[arg(value_name = "URL")]
+        pub(crate) url: Option<SecretString>,
 
-    /// File with the SMTP URL, which may contain a login. Replaces `mail.url` [default: none]
-    #[arg(id = "mail.url-file", long = "mail-url-file", value_name = "FILE")]
-    pub(crate) url_file: Option<PathBuf>,
+        /// File with the SMTP URL, which may contain a login. Replaces `mail.url` [default: none]
+        #[arg(value_name = "FILE")]
+        pub(crate) url_file: Option<PathBuf>,
 
-    /// Sender of reminders, such as "Example Host <host@example.com>" [default: none]
-    #[arg(id = "mail.from", long = "mail-from", value_name = "ADDRESS")]
-    pub(crate) from: Option<String>,
+        /// Sender of reminders, such as "Example Host <host@example.com>" [default: none]
+        #[arg(value_name = "ADDRESS")]
+        pub(crate) from: Option<String>,
 
-    /// PEM file with the CA certificate of the SMTP server, trusted in addition to the system's
-    /// [default: none]
-    #[arg(id = "mail.ca-file", long = "mail-ca-file", value_name = "FILE")]
-    pub(crate) ca_file: Option<PathBuf>,
+        /// PEM file with the CA certificate of the SMTP server, trusted in addition to the system's
+        /// [default: none]
+        #[arg(value_name = "FILE")]
+        pub(crate) ca_file: Option<PathBuf>,
+    }
 }
 
 /// The mail settings are invalid.

@@ -1,64 +1,43 @@
 //! The table `[mailbox]`: the relay mailbox and its TURN servers.
 
 use minca_sync::relay::Turn;
-use serde::Serialize;
 
 use super::Config;
 use crate::config::secret::{SecretError, SecretString, read_secret};
 
-/// The relay mailbox at `/`.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct MailboxConfig {
-    /// Serve the relay mailbox at `/`, which anyone can use for short invite links, inboxes and
-    /// peer discovery
-    #[arg(
-        id = "mailbox.enabled",
-        long = "mailbox-enabled",
-        value_name = "BOOL",
-        default_value = "true",
-        action = clap::ArgAction::Set
-    )]
-    pub enabled: bool,
+table! {
+    /// The relay mailbox at `/`.
+    #[derive(Eq)]
+    MailboxConfig in "mailbox." {
+        /// Serve the relay mailbox at `/`, which anyone can use for short invite links, inboxes and
+        /// peer discovery
+        #[arg(value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
+        pub enabled: bool,
 
-    /// Maximum size of the mail in the database, at least 1MiB. One address may use 1/64 of it. The
-    /// short links of hosted accounts do not count
-    #[arg(
-        id = "mailbox.storage",
-        long = "mailbox-storage",
-        value_name = "SIZE",
-        default_value = "256MiB",
-        value_parser = units::size(bytesize::MIB..=16 * bytesize::GIB)
-    )]
-    pub storage: u64,
+        /// Maximum size of the mail in the database, at least 1MiB. One address may use 1/64 of it.
+        /// The short links of hosted accounts do not count
+        #[arg(
+            value_name = "SIZE",
+            default_value = "256MiB",
+            value_parser = units::size(bytesize::MIB..=16 * bytesize::GIB)
+        )]
+        pub storage: u64,
 
-    /// TURN servers to offer to the mailbox's clients, separated by commas, such as
-    /// turn:turn.example.com:3478 [default: none]
-    #[arg(
-        id = "mailbox.turn-urls",
-        long = "mailbox-turn-urls",
-        value_name = "URLS",
-        value_delimiter = ',',
-        value_parser = parse_turn_url
-    )]
-    turn_urls: Vec<String>,
+        /// TURN servers to offer to the mailbox's clients, separated by commas, such as
+        /// turn:turn.example.com:3478 [default: none]
+        #[arg(value_name = "URLS", value_delimiter = ',', value_parser = parse_turn_url)]
+        turn_urls: Vec<String>,
 
-    /// The TURN servers' `static-auth-secret`. Accepted only as HOLDFAST_MAILBOX_TURN_SECRET
-    /// [default: none]
-    #[arg(
-        id = "mailbox.turn-secret",
-        long = "mailbox-turn-secret",
-        value_name = "SECRET"
-    )]
-    turn_secret: Option<SecretString>,
+        /// The TURN servers' `static-auth-secret`. Accepted only as HOLDFAST_MAILBOX_TURN_SECRET
+        /// [default: none]
+        #[arg(value_name = "SECRET")]
+        turn_secret: Option<SecretString>,
 
-    /// File with the TURN secret, read at start-up. Replaces `mailbox.turn-secret` [default: none]
-    #[arg(
-        id = "mailbox.turn-secret-file",
-        long = "mailbox-turn-secret-file",
-        value_name = "FILE"
-    )]
-    turn_secret_file: Option<String>,
+        /// File with the TURN secret, read at start-up. Replaces `mailbox.turn-secret` [default:
+        /// none]
+        #[arg(value_name = "FILE")]
+        turn_secret_file: Option<String>,
+    }
 }
 
 /// The TURN settings are invalid. Messages never quote the secret.

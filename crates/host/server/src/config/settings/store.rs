@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use serde::Serialize;
 use store::postgres::{OpenError, PostgresOptions, RESERVED_CONNECTIONS};
 
 use super::Config;
@@ -11,30 +10,30 @@ use crate::config::secret::SecretString;
 /// Default of `store.connections` for a front-end.
 pub(crate) const FRONT_CONNECTIONS: u32 = 8;
 
-/// The connection to Postgres. Without a URL, the host uses SQLite.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct StoreConfig {
-    /// Postgres URL: postgres://user@host:port/database. It may contain a password only if set as
-    /// HOLDFAST_STORE_URL [default: SQLite in the data folder]
-    #[arg(id = "store.url", long = "store-url", value_name = "URL")]
-    pub(crate) url: Option<SecretString>,
+table! {
+    /// The connection to Postgres. Without a URL, the host uses SQLite.
+    #[derive(Eq)]
+    StoreConfig in "store." {
+        /// Postgres URL: postgres://user@host:port/database. It may contain a password only if set
+        /// as HOLDFAST_STORE_URL [default: SQLite in the data folder]
+        #[arg(value_name = "URL")]
+        pub(crate) url: Option<SecretString>,
 
-    /// File with the Postgres URL, which may contain a password. Replaces `store.url` [default:
-    /// none]
-    #[arg(id = "store.url-file", long = "store-url-file", value_name = "FILE")]
-    pub(crate) url_file: Option<String>,
+        /// File with the Postgres URL, which may contain a password. Replaces `store.url` [default:
+        /// none]
+        #[arg(value_name = "FILE")]
+        pub(crate) url_file: Option<String>,
 
-    /// Maximum connections to Postgres: 4 to 1000, three of them reserved for coordination. All
-    /// processes together must stay below `max_connections`. The default for the role `front` is 8
-    #[arg(
-        id = "store.connections",
-        long = "store-connections",
-        value_name = "COUNT",
-        default_value = "12",
-        value_parser = units::count(RESERVED_CONNECTIONS + 1..=1_000)
-    )]
-    pub connections: u32,
+        /// Maximum connections to Postgres: 4 to 1000, three of them reserved for coordination. All
+        /// processes together must stay below `max_connections`. The default for the role `front`
+        /// is 8
+        #[arg(
+            value_name = "COUNT",
+            default_value = "12",
+            value_parser = units::count(RESERVED_CONNECTIONS + 1..=1_000)
+        )]
+        pub connections: u32,
+    }
 }
 
 /// The database settings are invalid.

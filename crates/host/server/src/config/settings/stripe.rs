@@ -3,70 +3,43 @@
 use std::sync::Arc;
 
 use control_plane::payments::{PaymentProvider, Stripe, StripeSettings};
-use serde::Serialize;
 
 use super::Config;
 use super::hosting::origin;
 use crate::config::secret::{SecretError, SecretString, read_secret};
 
-/// Payments through Stripe Checkout.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct StripeConfig {
-    /// Stripe API key, which enables payments. A restricted key must be able to write Checkout
-    /// Sessions and read Invoices. Accepted only as HOLDFAST_STRIPE_SECRET_KEY [default: none]
-    #[arg(
-        id = "stripe.secret-key",
-        long = "stripe-secret-key",
-        value_name = "SECRET"
-    )]
-    secret_key: Option<SecretString>,
+table! {
+    /// Payments through Stripe Checkout.
+    #[derive(Eq)]
+    StripeConfig in "stripe." {
+        /// Stripe API key, which enables payments. A restricted key must be able to write Checkout
+        /// Sessions and read Invoices. Accepted only as HOLDFAST_STRIPE_SECRET_KEY [default: none]
+        #[arg(value_name = "SECRET")]
+        secret_key: Option<SecretString>,
 
-    /// File with the API key, read at start-up. Replaces `stripe.secret-key` [default: none]
-    #[arg(
-        id = "stripe.secret-key-file",
-        long = "stripe-secret-key-file",
-        value_name = "FILE"
-    )]
-    secret_key_file: Option<String>,
+        /// File with the API key, read at start-up. Replaces `stripe.secret-key` [default: none]
+        #[arg(value_name = "FILE")]
+        secret_key_file: Option<String>,
 
-    /// Signing secret of the webhook endpoint /host/billing/webhook. Accepted only as
-    /// HOLDFAST_STRIPE_WEBHOOK_SECRET [default: none]
-    #[arg(
-        id = "stripe.webhook-secret",
-        long = "stripe-webhook-secret",
-        value_name = "SECRET"
-    )]
-    webhook_secret: Option<SecretString>,
+        /// Signing secret of the webhook endpoint /host/billing/webhook. Accepted only as
+        /// HOLDFAST_STRIPE_WEBHOOK_SECRET [default: none]
+        #[arg(value_name = "SECRET")]
+        webhook_secret: Option<SecretString>,
 
-    /// File with the signing secret, read at start-up. Replaces `stripe.webhook-secret`
-    /// [default: none]
-    #[arg(
-        id = "stripe.webhook-secret-file",
-        long = "stripe-webhook-secret-file",
-        value_name = "FILE"
-    )]
-    webhook_secret_file: Option<String>,
+        /// File with the signing secret, read at start-up. Replaces `stripe.webhook-secret`
+        /// [default: none]
+        #[arg(value_name = "FILE")]
+        webhook_secret_file: Option<String>,
 
-    /// Login page of Stripe's customer portal, which apps link to for cancelling a monthly payment
-    /// [default: none]
-    #[arg(
-        id = "stripe.manage-url",
-        long = "stripe-manage-url",
-        value_name = "URL",
-        value_parser = https_url
-    )]
-    manage_url: Option<String>,
+        /// Login page of Stripe's customer portal, which apps link to for cancelling a monthly
+        /// payment [default: none]
+        #[arg(value_name = "URL", value_parser = https_url)]
+        manage_url: Option<String>,
 
-    /// Address of Stripe's API
-    #[arg(
-        id = "stripe.api-url",
-        long = "stripe-api-url",
-        value_name = "URL",
-        default_value = "https://api.stripe.com",
-        value_parser = origin
-    )]
-    api_url: String,
+        /// Address of Stripe's API
+        #[arg(value_name = "URL", default_value = "https://api.stripe.com", value_parser = origin)]
+        api_url: String,
+    }
 }
 
 /// The Stripe settings are invalid. Messages never quote a secret.

@@ -3,26 +3,22 @@
 use std::path::PathBuf;
 
 use front::{Tls, TlsError};
-use serde::Serialize;
 
 use crate::config::Config;
 
-/// TLS on the public port. Both files are set, or neither.
-#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct TlsConfig {
-    /// PEM certificate chain for TLS on the public port, which then accepts only TLS. The certificate
-    /// and its key are reloaded when they change [default: none]
-    #[arg(
-        id = "tls.certificate-file",
-        long = "tls-certificate-file",
-        value_name = "FILE"
-    )]
-    certificate_file: Option<PathBuf>,
+table! {
+    /// TLS on the public port. Both files are set, or neither.
+    #[derive(Eq)]
+    TlsConfig in "tls." {
+        /// PEM certificate chain for TLS on the public port, which then accepts only TLS. The
+        /// certificate and its key are reloaded when they change [default: none]
+        #[arg(value_name = "FILE")]
+        certificate_file: Option<PathBuf>,
 
-    /// Unencrypted PEM private key of `tls.certificate-file` [default: none]
-    #[arg(id = "tls.key-file", long = "tls-key-file", value_name = "FILE")]
-    key_file: Option<PathBuf>,
+        /// Unencrypted PEM private key of `tls.certificate-file` [default: none]
+        #[arg(value_name = "FILE")]
+        key_file: Option<PathBuf>,
+    }
 }
 
 /// Why the `tls` settings cannot be used.

@@ -1,31 +1,20 @@
 //! The table `[tracing]`: export of traces over OTLP.
 
 use axum::http::Uri;
-use serde::Serialize;
 
-/// Trace export.
-#[derive(Clone, Debug, PartialEq, clap::Args, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct TracingConfig {
-    /// OpenTelemetry collector that receives traces over OTLP/gRPC, such as http://collector:4317.
-    /// Set request headers with OTEL_EXPORTER_OTLP_HEADERS [default: none]
-    #[arg(
-        id = "tracing.otlp-endpoint",
-        long = "tracing-otlp-endpoint",
-        value_name = "URL",
-        value_parser = endpoint
-    )]
-    pub otlp_endpoint: Option<String>,
+table! {
+    /// Trace export.
+    TracingConfig in "tracing." {
+        /// OpenTelemetry collector that receives traces over OTLP/gRPC, such as
+        /// http://collector:4317. Set request headers with OTEL_EXPORTER_OTLP_HEADERS [default:
+        /// none]
+        #[arg(value_name = "URL", value_parser = endpoint)]
+        pub otlp_endpoint: Option<String>,
 
-    /// Fraction of traces to export, from 0 to 1
-    #[arg(
-        id = "tracing.sample-ratio",
-        long = "tracing-sample-ratio",
-        value_name = "RATIO",
-        default_value = "0.01",
-        value_parser = ratio
-    )]
-    pub sample_ratio: f64,
+        /// Fraction of traces to export, from 0 to 1
+        #[arg(value_name = "RATIO", default_value = "0.01", value_parser = ratio)]
+        pub sample_ratio: f64,
+    }
 }
 
 /// The parser rejects NaN.
