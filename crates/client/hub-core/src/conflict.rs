@@ -71,11 +71,6 @@ impl ConflictKind {
         }
     }
 
-    /// Whether the conflict only reports that a node survived a delete, and has no loser.
-    pub fn is_informational(&self) -> bool {
-        matches!(self, Self::Revived { .. } | Self::EditRevived { .. })
-    }
-
     /// The conflicting ops, the prevailing one first. Empty for a name collision.
     pub fn ops(&self) -> Vec<OpId> {
         match *self {

@@ -86,17 +86,11 @@ impl AdminClient {
     }
 
     /// Sends a GET request and parses the JSON response.
-    ///
-    /// # Errors
-    /// [`CallError`].
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CallError> {
         self.call(Method::GET, path, Vec::new()).await
     }
 
     /// Sends a request and parses the JSON response.
-    ///
-    /// # Errors
-    /// [`CallError`].
     pub async fn call<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -107,9 +101,6 @@ impl AdminClient {
     }
 
     /// Sends a request and returns the response body.
-    ///
-    /// # Errors
-    /// [`CallError`].
     pub async fn send(
         &self,
         method: Method,

@@ -35,9 +35,6 @@ pub enum TokenError {
 }
 
 /// The bearer token that every process of the host accepts.
-///
-/// # Errors
-/// [`TokenError`].
 pub fn token(config: &Config) -> Result<String, TokenError> {
     let Some(file) = &config.admin_token_file else {
         let secret = host_key::derive_secret(&config.host_key_file(), "holdfast/admin-token/v1")?;

@@ -95,9 +95,6 @@ impl Control {
     }
 
     /// At most `limit` hosted spaces with ids after `after`.
-    ///
-    /// # Errors
-    /// If the store fails.
     pub async fn hosted_spaces(
         &self,
         after: Option<ContentId>,
@@ -190,9 +187,6 @@ impl Control {
 
     /// A permit for one step that rewrites or deletes objects, or `None` while paused. This
     /// process's worker acknowledges a pause only after all permits are dropped.
-    ///
-    /// # Errors
-    /// If the store fails.
     pub async fn maintenance_permit(&self) -> StoreResult<Option<RwLockReadGuard<'_, ()>>> {
         let store = &self.store;
         let Ok(permit) = store.maintenance_lock().try_read() else {

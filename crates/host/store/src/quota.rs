@@ -10,9 +10,6 @@ use crate::model::Usage;
 
 /// The usage and quota state of a carry space at `now`, in seconds since 1970. A self-funded space
 /// is identified by its synthetic carry space id.
-///
-/// # Errors
-/// If the store fails.
 pub async fn quota_usage(
     store: &Store,
     policy: &Policy,
@@ -28,9 +25,6 @@ pub async fn quota_usage(
 /// The bytes by which a space may still grow at `now`: the largest remaining quota among a few of
 /// the carry spaces that reference it and accept new files. `None` is unlimited, for example if the
 /// operator references the space, or an account on the paid plan does.
-///
-/// # Errors
-/// If the store fails.
 pub async fn remaining_quota(
     store: &Store,
     policy: &Policy,

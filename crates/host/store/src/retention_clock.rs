@@ -98,9 +98,6 @@ impl ClockStatus {
 
 /// Compares `host_now` (seconds since 1970) with the database's clock and the retention clock.
 /// Read-only.
-///
-/// # Errors
-/// If the store fails.
 pub async fn check_clock(store: &Store, host_now: u64) -> StoreResult<ClockStatus> {
     let (state, database_now) = store.read_clock().await?;
     Ok(ClockStatus::new(state, host_now, database_now, 0))
@@ -158,9 +155,6 @@ impl RetentionClock {
     }
 
     /// Advances the clock and reads it. Logs when a problem appears or ends.
-    ///
-    /// # Errors
-    /// If the store fails.
     pub async fn read(&self) -> StoreResult<ClockStatus> {
         let mut previous = self.previous.lock().await;
         let (status, count) = loop {
@@ -198,9 +192,6 @@ impl RetentionClock {
 
 /// Whether references to spaces are known well enough to delete anything: no restore is pending,
 /// and the pass backlog is empty or over an hour old. `now` is the retention clock's reading.
-///
-/// # Errors
-/// If the store fails.
 pub async fn are_references_known(store: &Store, now: u64) -> StoreResult<bool> {
     let is_restored = store.is_restore_complete().await?;
     let has_backlog = is_restored && !store.are_references_current().await?;

@@ -270,9 +270,6 @@ impl Worker {
 
     /// Checks that heartbeats succeed and that the database is not failing persistently. A worker
     /// without shards is ready. The bucket is ignored, because commits do not depend on it.
-    ///
-    /// # Errors
-    /// The cause, for the operator.
     pub fn readiness(&self) -> Result<(), String> {
         if let Some(cause) = self.monitor.persistent_failure() {
             return Err(cause);

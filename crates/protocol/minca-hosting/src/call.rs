@@ -62,9 +62,6 @@ impl RouteError {
 impl Call {
     /// Parses a request line into the subscription's DID and the call. `path` is the raw path,
     /// without the query string.
-    ///
-    /// # Errors
-    /// Returns [`RouteError`] if no call matches.
     pub fn parse(method: &str, path: &str) -> Result<(Did, Call), RouteError> {
         let (did, resource) = split_path(path, SUBSCRIPTIONS_PATH)?;
         let key = DID_PREFIXES
@@ -92,9 +89,6 @@ impl Call {
 impl SpaceCall {
     /// Parses a request line into the space id and the call. `path` is the raw path, without the
     /// query string.
-    ///
-    /// # Errors
-    /// Returns [`RouteError`] if no call matches.
     pub fn parse(method: &str, path: &str) -> Result<(ContentId, SpaceCall), RouteError> {
         let (space, resource) = split_path(path, SPACES_PATH)?;
         let space = ContentId::parse(space).map_err(|_| RouteError::NotFound)?;

@@ -48,9 +48,6 @@ pub enum PassError {
 
 impl Pass {
     /// Parses and validates the body of a pass.
-    ///
-    /// # Errors
-    /// Returns the first check that failed.
     pub fn from_json(body: &Value) -> Result<Pass, PassError> {
         let member = |name| body.as_object().and_then(|body| body.get(name));
         let version = member("v").and_then(Value::as_u64);

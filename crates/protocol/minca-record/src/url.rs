@@ -64,9 +64,6 @@ impl NodeUrl {
     }
 
     /// Parses a URL from the user's own settings, where the pin is optional.
-    ///
-    /// # Errors
-    /// Returns [`UrlError`] if the URL is invalid.
     pub fn parse_user_input(text: &str) -> Result<Self, UrlError> {
         let (address, fragment) = match text.split_once('#') {
             Some((address, fragment)) => (address, Some(fragment)),

@@ -106,9 +106,6 @@ impl<K: Key> Queue<K> {
     /// One run of a scan that feeds this queue from durable state. Waits until the backlog is
     /// short, then triggers the keys that `find(limit)` returns. The scan is due again after
     /// `interval`, or shortly if it reached the limit.
-    ///
-    /// # Errors
-    /// If `find` fails.
     pub async fn refill<E, R>(
         &self,
         interval: Duration,

@@ -53,9 +53,6 @@ pub fn tls_config(extra_roots: &[CertificateDer<'static>]) -> io::Result<ClientC
 
 /// An HTTP client builder that uses [`tls_config`]. Redirects are disabled, because they would send
 /// signed requests to another server. The caller sets the timeouts.
-///
-/// # Errors
-/// If [`tls_config`] fails.
 pub fn client_builder(
     extra_roots: &[CertificateDer<'static>],
 ) -> io::Result<reqwest::ClientBuilder> {

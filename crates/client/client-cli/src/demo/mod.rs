@@ -114,9 +114,6 @@ pub struct Report {
 
 /// Runs the demo against the host at `url`. `host_space` makes it host an account's space,
 /// `list_bucket` lists that space's objects, and `progress` is called after each step.
-///
-/// # Errors
-/// The step that failed, and its cause.
 pub async fn run_demo(
     url: &NodeUrl,
     options: DemoOptions,

@@ -34,9 +34,6 @@ impl<'a> DemoPrinter<'a> {
     }
 
     /// Prints one step.
-    ///
-    /// # Errors
-    /// Fails if writing to `out` fails.
     pub fn print_progress(&mut self, progress: &Progress) -> std::io::Result<()> {
         let out = &mut self.out;
         match progress {
@@ -107,9 +104,6 @@ impl<'a> DemoPrinter<'a> {
     }
 
     /// Prints the final summary.
-    ///
-    /// # Errors
-    /// Fails if writing to `out` fails.
     pub fn print_summary(&mut self, report: &Report) -> std::io::Result<()> {
         let (records, versions) = (report.records, report.versions);
         let seconds = report.elapsed.as_secs_f64();

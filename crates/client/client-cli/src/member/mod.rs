@@ -116,9 +116,6 @@ enum Command {
 }
 
 /// Runs a command and writes its output to `out`.
-///
-/// # Errors
-/// Returns a user-facing error if the command fails.
 pub fn run(args: MemberArgs, out: &mut (dyn std::io::Write + Send)) -> BoxFuture<'_, Result<()>> {
     // Boxed, so that the commands are compiled here and not in each binary.
     Box::pin(async move { dispatch(&args, out).await.map_err(hints::add_hint) })

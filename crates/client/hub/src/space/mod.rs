@@ -218,15 +218,6 @@ impl Store {
         self.has_blob(id).then_some(size)
     }
 
-    /// Returns a sort key. Reading blobs in this order avoids decrypting a chunk twice.
-    pub fn storage_order(&self, id: &BlobId) -> u64 {
-        let blocks = self.state.index.blobs.get(id);
-        let first = blocks.and_then(|blocks| blocks.first());
-        first.map_or(0, |block| {
-            (u64::from(block.pack) << 32) | u64::from(block.offset)
-        })
-    }
-
     /// Returns a reader of blobs.
     pub fn reader<'a>(&'a self, replica: &'a mut Replica) -> BlobReader<'a> {
         BlobReader::new(&self.state.index, replica)

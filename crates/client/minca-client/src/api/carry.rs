@@ -115,9 +115,6 @@ impl Member {
     }
 
     /// Returns the hosts that carry the account's spaces, by their last known status.
-    ///
-    /// # Errors
-    /// [`MemberError::Folder`].
     pub fn active_hosts(&mut self) -> Result<Vec<RegisteredHost>> {
         let mut hosts = self.hosts()?;
         hosts.retain(|host| host.last_status().is_some_and(|status| status.is_carrying));

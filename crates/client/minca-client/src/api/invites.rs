@@ -302,9 +302,6 @@ impl Member {
     }
 
     /// Returns the relays of the account's hosts.
-    ///
-    /// # Errors
-    /// [`MemberError::Folder`].
     pub fn own_relays(&mut self) -> Result<Vec<RelayUrl>> {
         let hosts = self.active_hosts()?;
         let nodes = hosts.iter().filter_map(|host| self.endpoint(host).ok());

@@ -122,9 +122,6 @@ impl Member {
 
     /// Switches to a new device key if a copy of this device, such as a restored backup, has signed
     /// with the current one. The replica must not be connected.
-    ///
-    /// # Errors
-    /// [`MemberError::Folder`].
     pub fn replace_reused_key(&mut self, replica: &mut Replica) -> Result<()> {
         if replica.needs_key_rotation() {
             self.replace_device_key(replica)?;
@@ -135,9 +132,6 @@ impl Member {
 
     /// Switches to a new device key, for example because the current one was revoked. The replica
     /// must not be connected.
-    ///
-    /// # Errors
-    /// [`MemberError::Folder`].
     pub fn replace_device_key(&mut self, replica: &mut Replica) -> Result<()> {
         self.folder.rotate_device_key(&mut SystemRandomness)?;
         replica.set_device(self.folder.device());

@@ -243,9 +243,6 @@ impl Member {
     }
 
     /// Returns the hosts in the account registry.
-    ///
-    /// # Errors
-    /// [`MemberError::Folder`].
     pub fn hosts(&mut self) -> Result<Vec<RegisteredHost>> {
         Ok(self
             .registry()?

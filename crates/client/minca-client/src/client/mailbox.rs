@@ -43,9 +43,6 @@ pub fn relay_of(node: &str) -> Option<RelayUrl> {
 }
 
 /// Stores `blob` under `topic` for `ttl`, or for the relay's maximum if that is shorter.
-///
-/// # Errors
-/// [`MailboxError`].
 pub async fn store(
     relay: &RelayUrl,
     topic: &str,
@@ -63,9 +60,6 @@ pub async fn store(
 }
 
 /// Returns the blobs stored under `topic`.
-///
-/// # Errors
-/// [`MailboxError`].
 pub async fn fetch(relay: &RelayUrl, topic: &str) -> Result<Vec<String>, MailboxError> {
     let mut request = Object::from([("type", "fetch"), ("topic", topic)]);
     let pages = async {

@@ -102,9 +102,6 @@ pub struct Connection {
 
 impl Connection {
     /// Connects, performs the handshake, and queues `who` and the first hello.
-    ///
-    /// # Errors
-    /// [`ConnectError`].
     pub async fn open(
         url: &NodeUrl,
         replica: &mut Replica,

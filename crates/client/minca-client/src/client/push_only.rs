@@ -32,9 +32,6 @@ pub fn batch<'a>(from: &Did, versions: impl IntoIterator<Item = &'a [u8]>) -> Ve
 
 /// Connects, performs the handshake, and sends `who` with `note`. No hello is sent, so no
 /// reconciliation starts.
-///
-/// # Errors
-/// [`DialError`].
 pub async fn open(
     url: &NodeUrl,
     params: &DialParams<'_>,

@@ -116,9 +116,6 @@ impl SpaceEntry {
     }
 
     /// Parses a card. Unknown fields and non-string nodes are ignored.
-    ///
-    /// # Errors
-    /// [`SpaceError`].
     pub fn from_card(card: &Object) -> Result<SpaceEntry, SpaceError> {
         Ok(SpaceEntry {
             purpose: Purpose::parse(card.str_member(PURPOSE)),

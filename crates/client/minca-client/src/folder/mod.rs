@@ -135,9 +135,6 @@ pub struct MemberFolder {
 impl MemberFolder {
     /// Opens the only account in the folder at `path`. `secret` is its passphrase or recovery code,
     /// and is not needed on a device with a wrap. [`DataFolder`] offers the individual steps.
-    ///
-    /// # Errors
-    /// [`FolderError`].
     pub fn open(
         path: &Path,
         state: &Path,
@@ -187,9 +184,6 @@ impl MemberFolder {
     }
 
     /// Replaces the device key, which all spaces share.
-    ///
-    /// # Errors
-    /// [`FolderError`].
     pub fn rotate_device_key(
         &mut self,
         randomness: &mut dyn Randomness,
@@ -202,9 +196,6 @@ impl MemberFolder {
     ///
     /// `None` removes the passphrase. This device then unlocks the account with a key in its state
     /// directory, and a new device needs the recovery code.
-    ///
-    /// # Errors
-    /// [`FolderError::Storage`].
     pub fn set_passphrase(&self, passphrase: Option<&str>) -> Result<(), FolderError> {
         let mut vault = Vault::read(&self.data.root, &self.summary)?;
         match passphrase {
@@ -220,9 +211,6 @@ impl MemberFolder {
 
     /// Lets this device unlock an account that has no passphrase. Returns `false` and changes
     /// nothing if the vault has one, or is missing: a new vault would replace one that is only late.
-    ///
-    /// # Errors
-    /// [`FolderError::Storage`].
     pub fn add_device_wrap(&self) -> Result<bool, FolderError> {
         let mut vault = Vault::read(&self.data.root, &self.summary)?;
         if !vault.exists() || vault.has_passphrase() {
@@ -306,9 +294,6 @@ impl MemberFolder {
     ///
     /// When they next open the folder, this device completes an interrupted removal, and the others
     /// delete their local data.
-    ///
-    /// # Errors
-    /// [`FolderError::Storage`].
     pub fn remove_space(&self, id: ContentId) -> Result<(), FolderError> {
         let device = self.device_key.did();
         if spaces::may_be_listed(&self.registry, id) {
@@ -377,9 +362,6 @@ impl MemberFolder {
     }
 
     /// Returns this device's extra mirror directories.
-    ///
-    /// # Errors
-    /// [`FolderError::Storage`].
     pub fn mirrors(&self) -> Result<Vec<PathBuf>, FolderError> {
         Ok(self.state.mirrors()?)
     }
@@ -405,9 +387,6 @@ impl MemberFolder {
     }
 
     /// Stops using a mirror, without deleting its contents. Returns whether it was in use.
-    ///
-    /// # Errors
-    /// [`FolderError::Storage`].
     pub fn remove_mirror(&self, path: &Path) -> Result<bool, FolderError> {
         let (path, mut mirrors) = (resolve(path)?, self.mirrors()?);
         let was_used = mirrors.contains(&path);
@@ -449,9 +428,6 @@ pub fn read_object(path: &Path, expected: &'static str) -> Result<Object, Folder
 }
 
 /// Atomically writes a file that only its owner can read.
-///
-/// # Errors
-/// [`FolderError::Storage`].
 pub fn write_secret(path: &Path, object: &Object) -> Result<(), FolderError> {
     let mut bytes = object.canonical();
     bytes.push(b'\n');

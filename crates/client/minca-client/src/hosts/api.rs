@@ -119,9 +119,6 @@ impl HostClient {
     }
 
     /// Fetches the host's description.
-    ///
-    /// # Errors
-    /// [`CallError`].
     pub async fn describe(&self) -> Result<ParsedDescription, CallError> {
         let request = Request {
             method: "GET",
@@ -189,35 +186,23 @@ impl HostClient {
 
 impl SubscriptionClient<'_> {
     /// Fetches the subscription's status.
-    ///
-    /// # Errors
-    /// [`CallError`].
     pub async fn status(&self) -> Result<VerifiedStatus, CallError> {
         self.call("GET", "", b"").await
     }
 
     /// Attaches a carry space by sending the host an invite to it (08 §9).
-    ///
-    /// # Errors
-    /// [`CallError`].
     pub async fn attach(&self, account: &Did, invite: &str) -> Result<VerifiedStatus, CallError> {
         let body = Object::from([("account", &*account.to_string()), ("invite", invite)]);
         self.call("PUT", "/carry", &body.canonical()).await
     }
 
     /// Detaches the carry space, so that the host drops the subscription's spaces.
-    ///
-    /// # Errors
-    /// [`CallError`].
     pub async fn detach(&self) -> Result<VerifiedStatus, CallError> {
         self.call("DELETE", "/carry", b"").await
     }
 
     /// Asks the host to host a space under the space's own subscription. For a private space, `key`
     /// is the first key or one that the host knows from the access history.
-    ///
-    /// # Errors
-    /// [`CallError`].
     pub async fn put_pass(
         &self,
         space: &Constitution,
@@ -228,9 +213,6 @@ impl SubscriptionClient<'_> {
     }
 
     /// Starts a payment, and returns the URL of its checkout page (08 §18).
-    ///
-    /// # Errors
-    /// [`CallError`].
     pub async fn pay(&self, amount: Money, is_monthly: bool) -> Result<String, CallError> {
         let mut body = Object::from([("amount", &*amount.to_string()), ("method", "checkout")]);
         if is_monthly {
@@ -241,9 +223,6 @@ impl SubscriptionClient<'_> {
     }
 
     /// Asks for reminders at an email address, which the host then verifies (08 §20).
-    ///
-    /// # Errors
-    /// [`CallError`].
     pub async fn remind(&self, email: &str) -> Result<(), CallError> {
         let body = Object::from([("email", email)]);
         self.send("POST", "/remind", &body.canonical())

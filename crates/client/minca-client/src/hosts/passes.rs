@@ -11,9 +11,6 @@ use crate::space::Space;
 
 /// Writes a pass with the newest key of each of `spaces`, unless it is already there. A private space
 /// without a key is skipped. Returns the new versions.
-///
-/// # Errors
-/// [`WriteError`].
 pub fn update_passes(
     carry_space: &mut Replica,
     spaces: &[Space],
@@ -37,9 +34,6 @@ pub fn update_passes(
 
 /// Deletes every pass and marks the carry space as closed (08 §10.4). Returns the new versions.
 /// Writes nothing if it is already closed.
-///
-/// # Errors
-/// [`WriteError`].
 pub fn close_carry_space(
     carry_space: &mut Replica,
     now: UnixTime,

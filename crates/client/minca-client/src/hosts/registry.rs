@@ -139,9 +139,6 @@ pub fn find_host(registry: &Replica, origin: &str) -> Option<RegisteredHost> {
 }
 
 /// Saves a host's record. Returns `None` if it is unchanged.
-///
-/// # Errors
-/// [`WriteError`].
 pub fn save_host(
     registry: &mut Replica,
     host: &RegisteredHost,
@@ -152,9 +149,6 @@ pub fn save_host(
 }
 
 /// Deletes a host's record.
-///
-/// # Errors
-/// [`WriteError`].
 pub fn remove_host(
     registry: &mut Replica,
     origin: &str,
@@ -194,9 +188,6 @@ pub fn is_carrier(registry: &Replica, node: &str) -> bool {
 
 /// Records that the account shares a carry space with a host, which makes the host a *carrier*
 /// (06 §4.2).
-///
-/// # Errors
-/// [`WriteError`].
 pub fn save_carrier(
     registry: &mut Replica,
     carry_space: &ContentId,
@@ -215,9 +206,6 @@ pub fn save_carrier(
 }
 
 /// Marks a carrier as removed. The record stays, so that its generation is not reused.
-///
-/// # Errors
-/// [`WriteError`].
 pub fn remove_carrier(
     registry: &mut Replica,
     carry_space: &ContentId,

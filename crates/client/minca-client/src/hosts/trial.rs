@@ -33,9 +33,6 @@ pub struct Trial {
 impl Trial {
     /// Subscribes, syncs a carry space with passes for `spaces` through `url`, and waits until all
     /// of them are hosted. `timeout` applies to each step.
-    ///
-    /// # Errors
-    /// The step that failed, and its cause.
     pub async fn start(
         client: HostClient,
         description: &ParsedDescription,
@@ -86,9 +83,6 @@ impl Trial {
     }
 
     /// Detaches the carry space.
-    ///
-    /// # Errors
-    /// [`CallError`](super::api::CallError).
     pub async fn end(self) -> anyhow::Result<()> {
         let subscription = self.client.subscription(self.host, self.key);
         subscription.detach().await?;

@@ -40,9 +40,6 @@ impl Account {
     }
 
     /// Generates a new account.
-    ///
-    /// # Errors
-    /// [`RandomnessError`].
     pub fn new(randomness: &mut dyn Randomness) -> Result<Account, RandomnessError> {
         Ok(Account::from_seed(random_bytes(randomness)?))
     }
@@ -63,9 +60,6 @@ impl Account {
     }
 
     /// Creates a device with a new key and no note yet.
-    ///
-    /// # Errors
-    /// [`RandomnessError`].
     pub fn new_device(&self, randomness: &mut dyn Randomness) -> Result<Device, RandomnessError> {
         let key = identity_key(&random_bytes::<32>(randomness)?);
         Ok(Device::with_key(self.clone(), key))
@@ -151,9 +145,6 @@ impl Device {
 
     /// Returns the device's note, renewing it after three quarters of its lifetime. Returns `None`
     /// for the root key, which needs no note.
-    ///
-    /// # Errors
-    /// [`RandomnessError`].
     pub fn note(
         &mut self,
         now: UnixTime,

@@ -34,9 +34,6 @@ pub enum WriteFileError {
 
 impl Replica {
     /// Encrypts and stores a file, which the caller should then reference from a version.
-    ///
-    /// # Errors
-    /// [`FileError`].
     pub fn add_file(&mut self, content: &mut dyn Read) -> Result<SealedFile, FileError> {
         seal_into(self.sync.files_mut(), content, &mut *self.randomness)
     }
@@ -83,9 +80,6 @@ impl Replica {
     }
 
     /// Decrypts a byte range of a file into `out`. The chunks must be stored locally.
-    ///
-    /// # Errors
-    /// [`OpenError`].
     pub fn read_file(
         &mut self,
         file: &SealedFile,
@@ -96,9 +90,6 @@ impl Replica {
     }
 
     /// Removes the files that no whole version references, such as those left by a crash.
-    ///
-    /// # Errors
-    /// Fails if a file cannot be removed.
     pub fn remove_unreferenced_files(&mut self) -> io::Result<()> {
         let files = self.sync.files_mut();
         for file in files.file_ids()? {

@@ -180,9 +180,6 @@ impl Replica {
 
     /// Publishes the account's member key. Returns `None` if it is already published, the space is
     /// public, or the account is not a member.
-    ///
-    /// # Errors
-    /// [`WriteError`].
     pub fn publish_member_key(&mut self, now: UnixTime) -> Result<Option<Version>, WriteError> {
         let account = self.device.account().did();
         if !self.space().is_private() || !self.gatekeeper().history().is_member(&account) {
@@ -221,9 +218,6 @@ impl Replica {
     /// Writes a key box with the current key for every reader that has a member key but no box yet
     /// (03 §9.4), and likewise with any key that lost to it. Does nothing unless this account has the
     /// current key and may change it. Returns the new boxes.
-    ///
-    /// # Errors
-    /// [`WriteError`].
     pub fn share_key(&mut self, now: UnixTime) -> Result<Vec<Version>, WriteError> {
         let account = self.device.account().did();
         let keys = self.keys_to_share();

@@ -68,9 +68,6 @@ impl Replica {
     }
 
     /// Creates an empty in-memory replica on a new device of `account`.
-    ///
-    /// # Errors
-    /// [`RandomnessError`].
     pub fn in_memory(space: &Space, account: &Account) -> Result<Replica, RandomnessError> {
         let device = account.new_device(&mut SystemRandomness)?;
         let (store, randomness) = (LocalStore::in_memory(), Box::new(SystemRandomness));
@@ -146,9 +143,6 @@ impl Replica {
     }
 
     /// Returns the device's note, renewing it if necessary.
-    ///
-    /// # Errors
-    /// [`RandomnessError`].
     pub fn note(&mut self, now: UnixTime) -> Result<Option<Value>, RandomnessError> {
         self.device.note(now, &mut *self.randomness)
     }
@@ -224,9 +218,6 @@ impl Replica {
     }
 
     /// Switches to a newly generated session key.
-    ///
-    /// # Errors
-    /// [`RandomnessError`].
     pub fn rotate_device_key(&mut self) -> Result<(), RandomnessError> {
         let device = self.device.account().new_device(&mut *self.randomness)?;
         self.set_device(device);

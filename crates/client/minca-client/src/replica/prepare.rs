@@ -83,9 +83,6 @@ impl Replica {
 
     /// Builds the unsigned draft that [`write`](Replica::write) would sign, so that tests can
     /// modify it. Does not check permissions or use up a line position.
-    ///
-    /// # Errors
-    /// [`WriteError`].
     pub fn draft(&mut self, write: Write, now: UnixTime) -> Result<Draft, WriteError> {
         if self.device_key_reused {
             return Err(WriteError::DeviceKeyReused);

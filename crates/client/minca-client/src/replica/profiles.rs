@@ -42,9 +42,6 @@ impl Replica {
 
     /// Publishes this account's name and contact key. Other members of the profile, such as
     /// `avatar`, and its files are kept.
-    ///
-    /// # Errors
-    /// [`WriteError`].
     pub fn set_profile(&mut self, name: &str, now: UnixTime) -> Result<Version, WriteError> {
         let account = self.device.account();
         let previous = self.profile_version(&account.did());

@@ -125,9 +125,6 @@ impl Write {
 
 impl Replica {
     /// Creates a record with a generated key.
-    ///
-    /// # Errors
-    /// [`WriteError`].
     pub fn create(
         &mut self,
         collection: &str,
@@ -201,9 +198,6 @@ impl Replica {
     }
 
     /// Stores a version as this device's own, without validating it.
-    ///
-    /// # Errors
-    /// [`JournalError`].
     pub fn insert_own(&mut self, version: Version) -> Result<(), JournalError> {
         // Tests may insert unsigned versions, which must not enter the history.
         let change =

@@ -126,9 +126,6 @@ impl Draft {
 
 /// Generates a record key owned by the account `root`: its owner part and 26 random base32
 /// characters (02 §4.1).
-///
-/// # Errors
-/// [`RandomnessError`].
 pub fn new_record_key(
     root: &Did,
     randomness: &mut dyn Randomness,

@@ -363,9 +363,6 @@ impl Space {
     }
 
     /// Parses a space card. Unknown fields are ignored.
-    ///
-    /// # Errors
-    /// [`SpaceError`].
     pub fn from_card(card: &Object) -> Result<Space, SpaceError> {
         let space = card.get("space").ok_or(SpaceError::InvalidCard)?.clone();
         let key = |key: &Value| {

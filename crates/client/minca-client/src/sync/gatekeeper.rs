@@ -115,9 +115,6 @@ impl Gatekeeper {
     }
 
     /// Runs the checks that need no local state (02 §9, steps 1 to 6).
-    ///
-    /// # Errors
-    /// The first check that fails.
     pub fn check(&self, object: Object) -> Result<VerifiedVersion, Refusal> {
         Ok(version::check(Value::from(object), self.space.id())?)
     }

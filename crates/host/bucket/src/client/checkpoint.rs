@@ -126,9 +126,6 @@ impl CheckpointStatus {
     }
 
     /// Records that a recovery is needed, unless one is in progress. Every running host restarts.
-    ///
-    /// # Errors
-    /// The store failed.
     pub async fn begin_recovery(&self, store: &Store) -> Result<(), BackupError> {
         if !self.watermark.is_recovering {
             let latest = self.slots.iter().flatten().copied().max().unwrap_or(0);
@@ -151,9 +148,6 @@ impl CheckpointStatus {
 
 impl Bucket {
     /// Compares checkpoints, with a constant number of requests and no listing.
-    ///
-    /// # Errors
-    /// The store or the bucket failed.
     pub async fn checkpoint_status(&self, store: &Store) -> Result<CheckpointStatus, BackupError> {
         // Writers update the database before the bucket, so read in the opposite order.
         let slots = try_join_all((0..SLOTS).map(|slot| self.read_slot(slot))).await?;

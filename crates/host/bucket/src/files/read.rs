@@ -129,9 +129,6 @@ impl Bucket {
 
     /// Reads the chunks in `range`, which is in bytes and must consist of whole chunks. Returns
     /// `None` if the object is missing or too short, or a chunk does not match `list`.
-    ///
-    /// # Errors
-    /// [`BucketError`].
     pub async fn verified_chunks(
         &self,
         location: &FileLocation,

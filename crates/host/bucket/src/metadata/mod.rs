@@ -35,9 +35,6 @@ const DOCUMENT_FORMAT: u64 = 1;
 impl Bucket {
     /// Whether no host has stored data here. Foreign objects and the heartbeat do not count.
     /// Segments and files need no listing, because a host writes a writer marker first.
-    ///
-    /// # Errors
-    /// The bucket cannot be listed.
     pub async fn is_empty(&self) -> Result<bool, BucketError> {
         Ok(!self.has_own_data().await? && !self.has_reference_data().await?)
     }

@@ -43,9 +43,6 @@ pub enum SubscriptionBackup {
 
 impl SubscriptionBackup {
     /// Merges this backup into a database row. Returns `None` if `row` needs no change.
-    ///
-    /// # Errors
-    /// The store failed.
     pub async fn merge_into(
         &self,
         row: &Subscription,

@@ -77,9 +77,6 @@ pub struct MigrationReport {
 
 impl Bucket {
     /// Whether this is a reference host's bucket that has not been converted completely.
-    ///
-    /// # Errors
-    /// The bucket failed.
     pub async fn needs_migration(&self) -> Result<bool, BucketError> {
         match self.get(keys::MIGRATION, MAX_DOCUMENT_BYTES).await {
             Err(BucketError::NotFound) => {}
@@ -126,9 +123,6 @@ impl Bucket {
 
 impl ReferenceBilling {
     /// Reads all funds and spent payments.
-    ///
-    /// # Errors
-    /// The bucket failed.
     pub async fn read(bucket: &Bucket) -> Result<ReferenceBilling, BucketError> {
         let mut unreadable = Vec::new();
         let funds = bucket.read_documents(keys::FUNDS, parse_fund, &mut unreadable);
@@ -170,9 +164,6 @@ impl ReferenceBilling {
 impl Migration {
     /// Reads the subscriptions, the billing records and the passes in every carry space, and lists
     /// the whole bucket. Changes nothing.
-    ///
-    /// # Errors
-    /// The bucket failed.
     pub async fn read(bucket: &Bucket, secret: &BucketSecret) -> Result<Migration, BucketError> {
         let mut migration = Migration {
             billing: ReferenceBilling::read(bucket).await?,

@@ -11,9 +11,6 @@ use crate::error::{BackupError, BucketError};
 
 /// Schedules a hosted space for restore, keeping its rows. None of its data is deleted until the
 /// restore has finished.
-///
-/// # Errors
-/// The store failed.
 pub async fn schedule_restore(
     store: &Store,
     lease: &Lease,
@@ -44,9 +41,6 @@ pub async fn schedule_restore(
 
 /// Drops the rows of the `unlisted` segments that are confirmed missing from the bucket. Their
 /// versions are queued for another flush, unless a remaining segment contains them.
-///
-/// # Errors
-/// The store or the bucket failed.
 pub async fn forget_missing_segments(
     store: &Store,
     bucket: &Bucket,

@@ -37,9 +37,6 @@ pub struct RestoredSubscriptions {
 
 /// Inserts the subscriptions that the database lacks and merges the others. Idempotent. A carry
 /// space's passes are read once that space is restored. `now` is in seconds since 1970.
-///
-/// # Errors
-/// If a database or bucket operation fails.
 pub async fn restore_subscriptions(
     store: &Store,
     bucket: &Bucket,

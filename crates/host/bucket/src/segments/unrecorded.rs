@@ -23,9 +23,6 @@ pub struct UnrecordedSegments {
 }
 
 /// Finds and reads the unrecorded segments of a space.
-///
-/// # Errors
-/// The store or the bucket failed.
 pub async fn unrecorded_segments(
     store: &Store,
     bucket: &Bucket,

@@ -25,9 +25,6 @@ pub struct AddressList {
 impl AddressList {
     /// Loads the suspended addresses from the database. Calls `apply` with the whole list, now
     /// and after every reload.
-    ///
-    /// # Errors
-    /// If the query fails.
     pub async fn load(
         store: Arc<Store>,
         apply: impl Fn(Vec<AddressKey>) + Send + Sync + 'static,

@@ -279,11 +279,6 @@ impl Engine {
         self.peers.len()
     }
 
-    /// Whether the space's history names an account (03 §3.4).
-    pub fn names_account(&self, account: &Did) -> bool {
-        self.judge.names(account)
-    }
-
     /// A connected peer's claim to its slot.
     pub fn rank(&self, peer: PeerId) -> PeerRank {
         match self.peers.get(peer).map(|peer| peer.connection.presence()) {

@@ -71,9 +71,6 @@ impl Report<'_> {
 }
 
 /// Checks the settings in `matches` and the environment. Returns whether no check failed.
-///
-/// # Errors
-/// `out` cannot be written.
 pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> {
     let mut report = Report {
         out,

@@ -39,9 +39,6 @@ impl DeferredRoutes {
 
 /// Serves `routes` until `stop` completes, then gives in-flight requests up to [`SHUTDOWN_GRACE`]
 /// to finish.
-///
-/// # Errors
-/// The listener failed.
 pub(super) async fn serve_until(
     listener: TcpListener,
     routes: Router,

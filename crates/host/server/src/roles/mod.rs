@@ -58,9 +58,6 @@ pub struct Host {
 impl Host {
     /// Starts the configured role. On Postgres, waits out database and bucket outages, but
     /// never waits for shards.
-    ///
-    /// # Errors
-    /// [`HostError`].
     pub fn start(config: &Config, link: LinkKind) -> BoxFuture<'_, Result<Host, HostError>> {
         Box::pin(async move {
             config.check_cluster()?;

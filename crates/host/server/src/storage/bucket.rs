@@ -47,9 +47,6 @@ pub enum OpenBucketError {
 
 /// Opens the bucket under the data folder's writer name. The caller must hold the data folder's
 /// lock, because two processes must not write to a folder bucket under the same name.
-///
-/// # Errors
-/// [`OpenBucketError`].
 pub fn open_bucket(config: &Config) -> BoxFuture<'_, Result<Bucket, OpenBucketError>> {
     Box::pin(async move {
         if let Some(remote) = config.remote_bucket()? {
@@ -75,9 +72,6 @@ pub struct CommandBucket {
 
 impl CommandBucket {
     /// Opens the configured bucket.
-    ///
-    /// # Errors
-    /// [`OpenBucketError`].
     pub async fn open(config: &Config) -> Result<CommandBucket, OpenBucketError> {
         if let Some(remote) = config.remote_bucket()? {
             return Ok(CommandBucket {

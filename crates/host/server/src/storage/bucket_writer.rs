@@ -14,9 +14,6 @@ use durable_fs::write_private;
 pub(crate) const BUCKET_WRITER_FILE: &str = "bucket-writer";
 
 /// Reads the data folder's writer name, or creates one from the random bytes `new_id`.
-///
-/// # Errors
-/// The file cannot be read or written.
 pub(crate) fn open_or_create(data: &Path, new_id: &[u8; 8]) -> io::Result<String> {
     let file = data.join(BUCKET_WRITER_FILE);
     match std::fs::read_to_string(&file) {

@@ -55,9 +55,6 @@ pub struct Database {
 impl Database {
     /// Opens the configured database. Creates and locks the data folder, unless the process is
     /// stateless.
-    ///
-    /// # Errors
-    /// [`DatabaseError`].
     pub fn open(config: &Config) -> BoxFuture<'_, Result<Database, DatabaseError>> {
         Box::pin(async move { Database::open_with_pool_metrics(config, None).await })
     }
@@ -81,9 +78,6 @@ impl Database {
 
     /// Opens the configured database without locking the data folder. SQLite gives a read-only
     /// snapshot.
-    ///
-    /// # Errors
-    /// [`DatabaseError`].
     pub fn open_unlocked(config: &Config) -> BoxFuture<'_, Result<Database, DatabaseError>> {
         Box::pin(async move {
             let Some(options) = config.postgres()? else {
@@ -138,9 +132,6 @@ impl Database {
 ///
 /// A new database gets `shards` shards, or [`store::postgres::DEFAULT_SHARDS`]. For an existing
 /// database, `shards` must match its shard count if given.
-///
-/// # Errors
-/// [`DatabaseError`].
 pub fn migrate_schema(
     config: &Config,
     shards: Option<u32>,

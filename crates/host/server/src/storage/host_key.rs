@@ -106,9 +106,6 @@ pub enum HostKeyError {
 
 /// Opens the host key, or creates it from the random `new_seed` if there is neither a key nor data.
 /// Also returns which of the two happened.
-///
-/// # Errors
-/// [`HostKeyError`].
 pub fn open_or_create(
     path: &Path,
     existing: &ExistingData,

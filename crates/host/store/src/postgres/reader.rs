@@ -33,9 +33,6 @@ pub struct PostgresReader {
 
 impl PostgresReader {
     /// Connects and checks the schema.
-    ///
-    /// # Errors
-    /// [`OpenError`].
     pub async fn open(options: &PostgresOptions) -> Result<PostgresReader, OpenError> {
         let mut session = options.session();
         session.writable = false;

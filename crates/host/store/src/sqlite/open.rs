@@ -76,9 +76,6 @@ pub enum OpenError {
 impl Store {
     /// Opens the store in `folder`, creating it if necessary, and migrates the schema. The folder
     /// stays locked until the store is closed or dropped.
-    ///
-    /// # Errors
-    /// [`OpenError`].
     pub fn open_sqlite(folder: &Path) -> BoxFuture<'_, Result<Store, OpenError>> {
         Box::pin(async move { SqliteBackend::open(folder).await.map(Store::new) })
     }

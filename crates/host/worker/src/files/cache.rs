@@ -44,9 +44,6 @@ impl FileCache {
 }
 
 /// Reads a whole file through the cache. `None` if it is missing or corrupt in the bucket.
-///
-/// # Errors
-/// If the bucket request fails.
 pub(super) async fn read_cached(
     cache: &FileCache,
     bucket: &Bucket,

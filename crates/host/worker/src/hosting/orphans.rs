@@ -7,9 +7,6 @@ use super::context::HostingContext;
 
 /// Marks at most `limit` expired orphans of a shard for deletion and returns their number, or
 /// `None` while references may be incomplete.
-///
-/// # Errors
-/// If the store fails.
 pub(crate) async fn expire_orphans(
     hosting: &HostingContext,
     lease: &Lease,
@@ -33,9 +30,6 @@ pub(crate) async fn expire_orphans(
 
 /// At most `limit` spaces of a shard that are hosted only for `sys.*` and still have expired
 /// application collections.
-///
-/// # Errors
-/// If the store fails.
 pub(crate) async fn spaces_to_prune(
     hosting: &HostingContext,
     lease: &Lease,
@@ -50,9 +44,6 @@ pub(crate) async fn spaces_to_prune(
 }
 
 /// Removes one batch of application records. Returns true when there is nothing more to do.
-///
-/// # Errors
-/// If the store fails.
 pub(crate) async fn prune(
     hosting: &HostingContext,
     lease: &Lease,

@@ -42,9 +42,6 @@ pub(crate) struct LeaseManager<S> {
 impl<S: ShutdownSteps> LeaseManager<S> {
     /// Registers `worker` and acquires those of its shards that are free. Each heartbeat reports
     /// the result of `load`.
-    ///
-    /// # Errors
-    /// If the store fails.
     pub(crate) async fn start(
         store: Arc<Store>,
         monitor: Arc<StoreMonitor>,

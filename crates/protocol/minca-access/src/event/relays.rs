@@ -45,9 +45,6 @@ pub(crate) fn parse_body(body: &Object) -> Result<Kind, EventError> {
 ///
 /// A `relays` event with an invalid list is refused (03 §4.5), and an invalid list in an invite is
 /// ignored (03 §7.6).
-///
-/// # Errors
-/// The first rule that fails.
 pub fn check_relays(list: &[Text]) -> Result<(), RelayListError> {
     parse_relays(list).map(|_| ())
 }

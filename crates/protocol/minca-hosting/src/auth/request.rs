@@ -90,9 +90,6 @@ impl Request<'_> {
     }
 
     /// Verifies that `subscription` signed the request. `now` is in Unix seconds.
-    ///
-    /// # Errors
-    /// Returns the first check that failed.
     pub fn verify(
         &self,
         authorization: Option<&str>,

@@ -106,9 +106,6 @@ impl AttachError {
 
 /// Validates the body of an authenticated attach request (08 §9, steps 2 to 5) and returns the
 /// changes to commit in step 6.
-///
-/// # Errors
-/// Returns the first check that failed.
 pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, AttachError> {
     let body = json::from_slice(body, MAX_MESSAGE_DEPTH).map_err(|_| AttachError::InvalidBody)?;
     let (account, invite) = parse_body(&body).ok_or(AttachError::InvalidBody)?;

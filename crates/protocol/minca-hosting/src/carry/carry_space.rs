@@ -87,9 +87,6 @@ impl CarrySpaceReader {
     }
 
     /// Decodes a record. `current` must be the record's current version, and must stand.
-    ///
-    /// # Errors
-    /// Returns the first check that failed.
     pub fn read(&self, current: &VerifiedVersion) -> Result<CarryEntry, CarryEntryError> {
         let body = self.open(current, PASSES)?;
         let key = current.version.key();

@@ -313,9 +313,6 @@ impl State {
 
 impl SubscriptionId {
     /// Parses an id in canonical form.
-    ///
-    /// # Errors
-    /// Returns [`SubscriptionIdError`] for any other input.
     pub fn parse(text: &str) -> Result<SubscriptionId, SubscriptionIdError> {
         let id = match text.strip_prefix(SPACE_PREFIX) {
             Some(space) => ContentId::parse(space).ok().map(SubscriptionId::Space),

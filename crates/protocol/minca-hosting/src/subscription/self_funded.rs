@@ -60,9 +60,6 @@ impl SubmitPassError {
 }
 
 /// Validates the pass in a request body. Returns `None` if the subscription already has one.
-///
-/// # Errors
-/// Returns the first check that failed.
 pub fn accept_pass(
     body: &[u8],
     context: &SubmitPassContext<'_>,

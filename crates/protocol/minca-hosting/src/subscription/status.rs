@@ -343,9 +343,6 @@ impl SignedStatus {
     }
 
     /// Verifies that `host` issued this status for `subscription`, and returns it.
-    ///
-    /// # Errors
-    /// Returns the first check that failed.
     pub fn verify(&self, host: &Did, subscription: &SubscriptionId) -> Result<Status, StatusError> {
         let signed = signed_text(&self.payload);
         if !host.public_key().verify(signed.as_bytes(), &self.signature) {

@@ -130,9 +130,6 @@ pub fn check_final(definition: Option<&Definition>, version: &Version) -> Result
 ///
 /// `root` is the DID of the version's account. `first` is the version named by `genesis`, and is
 /// ignored for a first version.
-///
-/// # Errors
-/// Returns the first rule that is violated.
 pub fn check_rules(
     access: &BodyAccess,
     definition: Option<&Definition>,
@@ -164,9 +161,6 @@ pub fn check_rules(
 }
 
 /// Like [`check_rules`], for a peer that may have decrypted the version.
-///
-/// # Errors
-/// Returns the first rule that is violated.
 pub fn check_content(
     definition: &Definition,
     version: &Version,

@@ -86,9 +86,6 @@ impl LooseVersion {
     ///
     /// The caller must check that the [note](LooseVersion::note) grants what the particular use
     /// requires.
-    ///
-    /// # Errors
-    /// Returns the first check that failed.
     pub fn check(value: Value, now_seconds: u64) -> Result<LooseVersion, LooseVersionError> {
         let version = Version::from_loose_json(value)?;
         let has_forbidden_member = FORBIDDEN_MEMBERS

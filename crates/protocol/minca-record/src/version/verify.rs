@@ -120,9 +120,6 @@ impl VersionError {
 /// The steps are also exposed individually, for callers that cache keys, notes or results. A
 /// successful result may be cached by (id, signature), but never by id alone, and [`check_body`]
 /// must still run on every copy (02 §3.2, §3.3).
-///
-/// # Errors
-/// Returns the first step that failed.
 pub fn check(value: Value, space: ContentId) -> Result<VerifiedVersion, VersionError> {
     let version = Version::from_json(value)?;
     check_space_and_form(&version, space)?;

@@ -74,9 +74,6 @@ pub struct RawSocket {
 
 impl RawSocket {
     /// Connects over plain TCP and upgrades, without starting the handshake.
-    ///
-    /// # Errors
-    /// [`RawOpenError`].
     pub async fn open(
         address: impl ToSocketAddrs,
         upgrade: &UpgradeRequest,
@@ -87,9 +84,6 @@ impl RawSocket {
     }
 
     /// Like [`open`](RawSocket::open), on an existing TCP connection.
-    ///
-    /// # Errors
-    /// [`RawOpenError`].
     pub async fn open_on(
         mut stream: TcpStream,
         upgrade: &UpgradeRequest,

@@ -42,9 +42,6 @@ struct FileState {
 
 impl DiskFileStore {
     /// Opens the store. The directory is created when the first file is written.
-    ///
-    /// # Errors
-    /// Fails if a temporary file left by a crash cannot be removed.
     pub fn open(folder: PathBuf) -> io::Result<DiskFileStore> {
         remove_if_exists(&folder.join(NEW))?;
         Ok(DiskFileStore {

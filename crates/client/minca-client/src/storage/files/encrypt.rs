@@ -8,9 +8,6 @@ use super::{FileError, FileStore, SealedFile};
 use crate::identity::randomness::{Randomness, random_bytes};
 
 /// Encrypts `content` with a new key and adds it to `files`.
-///
-/// # Errors
-/// [`FileError`].
 pub fn seal_into(
     files: &mut dyn FileStore,
     content: &mut dyn Read,

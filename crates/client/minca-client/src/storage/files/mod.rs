@@ -54,15 +54,9 @@ pub trait FileStore: Debug + Send {
     ) -> Result<ChunkList, FileError>;
 
     /// Prepares to receive a file's chunks. Chunks that are already stored are kept.
-    ///
-    /// # Errors
-    /// Fails if the chunk list cannot be written.
     fn begin(&mut self, list: &ChunkList) -> io::Result<()>;
 
     /// Returns the chunk list of a file that was added or begun.
-    ///
-    /// # Errors
-    /// Fails if the list cannot be read.
     fn chunk_list(&self, file: &FileId) -> io::Result<Option<ChunkList>>;
 
     /// Returns whether every chunk of a file is stored.
@@ -70,18 +64,12 @@ pub trait FileStore: Debug + Send {
 
     /// Like [`is_complete`](FileStore::is_complete), but first copies a file that only a mirror
     /// has, so that a damaged mirror does not count.
-    ///
-    /// # Errors
-    /// Fails if the copy cannot be written.
     fn ensure_local(&mut self, file: &FileId) -> io::Result<bool> {
         Ok(self.is_complete(file))
     }
 
     /// Returns whether a chunk is stored. The first call after a restart reads and verifies the
     /// chunk.
-    ///
-    /// # Errors
-    /// Fails if the chunk cannot be read.
     fn has_chunk(&mut self, file: &FileId, index: u32) -> io::Result<bool>;
 
     /// Stores a chunk, which the caller must have verified against the chunk list.
@@ -91,21 +79,12 @@ pub trait FileStore: Debug + Send {
     fn put_chunk(&mut self, file: &FileId, index: u32, chunk: &[u8]) -> io::Result<()>;
 
     /// Returns a chunk if it is stored.
-    ///
-    /// # Errors
-    /// Fails if the chunk cannot be read.
     fn chunk(&mut self, file: &FileId, index: u32) -> io::Result<Option<Vec<u8>>>;
 
     /// Returns the ids of all complete and incomplete files.
-    ///
-    /// # Errors
-    /// Fails if the files cannot be listed.
     fn file_ids(&self) -> io::Result<Vec<FileId>>;
 
     /// Removes a complete or incomplete file.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be removed.
     fn remove(&mut self, file: &FileId) -> io::Result<()>;
 }
 
