@@ -69,9 +69,10 @@ fn shortest(number: f64) -> String {
     let places = digits.replace('.', "").len() - 1;
     // Formatting with a precision rounds the exact value half to even.
     let rounded = format!("{number:.places$e}");
-    match rounded.parse() == Ok(number) {
-        true => rounded,
-        false => shortest,
+    if rounded.parse() == Ok(number) {
+        rounded
+    } else {
+        shortest
     }
 }
 

@@ -253,9 +253,10 @@ async fn assert_resumes(
 
 /// Returns `quick`, or no limit with `HOLDFAST_SLOW_TESTS`.
 fn kill_limit(quick: usize) -> usize {
-    match slow_tests_enabled() {
-        true => usize::MAX,
-        false => quick,
+    if slow_tests_enabled() {
+        usize::MAX
+    } else {
+        quick
     }
 }
 
@@ -328,9 +329,12 @@ fn segment_count(directory: &Path) -> usize {
     let paths = fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path());
-    let count = |path: PathBuf| match path.is_dir() {
-        true => segment_count(&path),
-        false => usize::from(path.extension().is_some_and(|extension| extension == "seg")),
+    let count = |path: PathBuf| {
+        if path.is_dir() {
+            segment_count(&path)
+        } else {
+            usize::from(path.extension().is_some_and(|extension| extension == "seg"))
+        }
     };
     paths.map(count).sum()
 }
@@ -506,9 +510,10 @@ async fn sync_of_a_new_space_and_a_new_key_survives() {
 async fn assert_join_resumes(is_link: bool, kills_sync: bool) {
     let kit = Kit::start_with(FREE_HOSTING).await;
     let owner = Device::subscribed(&kit).await;
-    let output = match is_link {
-        true => create_link(&owner.folder(), &["open", "editor"]).await,
-        false => owner.run(&["invite", "open", "editor"]).await,
+    let output = if is_link {
+        create_link(&owner.folder(), &["open", "editor"]).await
+    } else {
+        owner.run(&["invite", "open", "editor"]).await
     };
     owner.run(&["sync"]).await;
     let join = ["join", output.lines().last().unwrap()];

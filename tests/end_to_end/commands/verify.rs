@@ -256,9 +256,10 @@ async fn bucket_damage_is_detected_and_repaired_from_the_database() {
     for is_deleted in [false, true] {
         let (folder, config) = copy_data(&populated);
         let all = segment_files(folder.path());
-        match is_deleted {
-            true => std::fs::remove_file(&all[0]).unwrap(),
-            false => flip_bit(&all[0]),
+        if is_deleted {
+            std::fs::remove_file(&all[0]).unwrap()
+        } else {
+            flip_bit(&all[0])
         }
         assert_detected_and_repaired(&populated, &config, &segment).await;
     }

@@ -115,9 +115,10 @@ async fn only_the_current_leader_of_a_cluster_exports_totals() {
             .map(|name| text.contains(&format!("minca_host_{name}")))
     };
     eventually!(exports_totals(first).await != exports_totals(second).await);
-    let (old, new) = match metric(&cluster, first, "leader").await > 0.0 {
-        true => (first, second),
-        false => (second, first),
+    let (old, new) = if metric(&cluster, first, "leader").await > 0.0 {
+        (first, second)
+    } else {
+        (second, first)
     };
     eventually_eq!(exports_totals(old).await, [true; 3]);
 

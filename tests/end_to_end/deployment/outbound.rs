@@ -17,9 +17,10 @@ async fn run(folder: &Path, command: &str, variables: &[(&str, &str)]) -> Result
         program.env("HOLDFAST_MEMBER_STATE", "state");
     }
     let output = program.output().await.unwrap();
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(String::from_utf8([output.stdout, output.stderr].concat()).unwrap()),
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
     }
 }
 

@@ -29,9 +29,10 @@ impl Operator {
     pub async fn run(&self, command: &[&str]) -> Result<String, String> {
         let output = run_holdfast(&self.folder, &[&["admin"], command].concat()).await;
         let text = |bytes| String::from_utf8(bytes).unwrap();
-        match output.status.success() {
-            true => Ok(text(output.stdout)),
-            false => Err(text(output.stderr)),
+        if output.status.success() {
+            Ok(text(output.stdout))
+        } else {
+            Err(text(output.stderr))
         }
     }
 

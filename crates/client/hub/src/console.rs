@@ -56,9 +56,10 @@ impl Console {
     /// Prints a result to standard output. This may block, so release the repository first.
     pub(crate) fn print(&self, report: &(impl Serialize + Display)) -> io::Result<()> {
         let mut out = BufWriter::new(io::stdout().lock());
-        match self.json {
-            true => writeln!(out, "{}", serde_json::to_string(report)?)?,
-            false => write!(out, "{report}")?,
+        if self.json {
+            writeln!(out, "{}", serde_json::to_string(report)?)?
+        } else {
+            write!(out, "{report}")?
         }
         out.flush()
     }

@@ -72,9 +72,10 @@ pub fn run<'a>(args: &'a ExplainArgs, config: &'a Config) -> BoxFuture<'a, Resul
             let file_quota = config.files.quota_per_space;
             overview.files =
                 files.map(|files| FileFacts::new(files, MAX_LISTED_FILES, file_quota, now));
-            let text = match args.json {
-                true => pretty(&overview.to_json()),
-                false => overview.to_text(),
+            let text = if args.json {
+                pretty(&overview.to_json())
+            } else {
+                overview.to_text()
             };
             return Ok(ExplainOutput { text, warning });
         };
@@ -93,9 +94,10 @@ pub fn run<'a>(args: &'a ExplainArgs, config: &'a Config) -> BoxFuture<'a, Resul
             }
             bail!("the space has no version with this id here");
         };
-        let text = match args.json {
-            true => pretty(&explanation.to_json()),
-            false => explanation.to_text(),
+        let text = if args.json {
+            pretty(&explanation.to_json())
+        } else {
+            explanation.to_text()
         };
         Ok(ExplainOutput { text, warning })
     })

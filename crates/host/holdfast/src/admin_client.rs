@@ -79,9 +79,10 @@ impl AdminClient {
 
     /// Calls `admin-url`, or else the local process that runs with these settings.
     pub fn from_config(config: &Config) -> AdminClient {
-        match config.admin_url.is_none() && !config.is_stateless() {
-            true => AdminClient::new(&config.data),
-            false => AdminClient(Target::Settings(Box::new(config.clone()))),
+        if config.admin_url.is_none() && !config.is_stateless() {
+            AdminClient::new(&config.data)
+        } else {
+            AdminClient(Target::Settings(Box::new(config.clone())))
         }
     }
 
@@ -151,13 +152,13 @@ impl AdminClient {
             .header(header::CONTENT_TYPE, "application/json")
             .timeout(timeout)
             .body(body);
-        let response = request
-            .send()
-            .await
-            .map_err(|error| match error.is_connect() {
-                true => self.not_listening(format!("{url}: {}", outbound::describe(&error))),
-                false => request_failed(error),
-            })?;
+        let response = request.send().await.map_err(|error| {
+            if error.is_connect() {
+                self.not_listening(format!("{url}: {}", outbound::describe(&error)))
+            } else {
+                request_failed(error)
+            }
+        })?;
         match response.status() {
             status if status.is_success() => Ok(response),
             StatusCode::UNAUTHORIZED => Err(CallError::Unauthorized(url)),

@@ -364,9 +364,12 @@ impl State {
                 .iter()
                 .max_by_key(|(_, session)| queued(session))
         {
-            let victim = self.victim(|connection| match connection.origin.session == longest {
-                true => session.queue.data_bytes(connection.origin.id),
-                false => 0,
+            let victim = self.victim(|connection| {
+                if connection.origin.session == longest {
+                    session.queue.data_bytes(connection.origin.id)
+                } else {
+                    0
+                }
             });
             if let Some(id) = victim {
                 self.evict(id, "the queue to a front-end is full");

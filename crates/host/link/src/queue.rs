@@ -156,9 +156,10 @@ impl<M: Message> SendQueue<M> {
         }
         let id = *self.round.front()?;
         let flow = self.flows.get_mut(&id)?;
-        let lane = match flow.priority.is_empty() {
-            true => &mut flow.ordinary,
-            false => &mut flow.priority,
+        let lane = if flow.priority.is_empty() {
+            &mut flow.ordinary
+        } else {
+            &mut flow.priority
         };
         let (mut message, charged) = lane.pop_front()?;
         let remaining = (cost(&mut message) - OVERHEAD).saturating_sub(max_payload);

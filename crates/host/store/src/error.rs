@@ -56,9 +56,10 @@ pub enum BatchError {
 
 /// The end of the message of [`StoreError::UnknownSchema`].
 fn schema_remedy(found: i64, known: i64) -> &'static str {
-    match found > known {
-        true => "; they are incompatible: run a newer release, or restore an earlier backup",
-        false => "",
+    if found > known {
+        "; they are incompatible: run a newer release, or restore an earlier backup"
+    } else {
+        ""
     }
 }
 

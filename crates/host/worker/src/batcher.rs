@@ -191,9 +191,10 @@ impl Batcher {
         space: ContentId,
     ) -> Result<(), StoreFailure> {
         let is_queued = self.queued.lock().contains_key(&space);
-        match is_queued {
-            true => self.settle(shard).await,
-            false => Ok(()),
+        if is_queued {
+            self.settle(shard).await
+        } else {
+            Ok(())
         }
     }
 
@@ -359,9 +360,10 @@ impl Lane {
             |commit: &mut Commit| self.leases.for_shard(commit.lease.shard) != Some(commit.lease);
         for Commit { lease, reply, .. } in commits.extract_if(.., lacks_valid_lease) {
             let is_paused = self.leases.current().contains(&lease);
-            let _ = reply.send(Err(match is_paused {
-                true => StoreFailure::Unavailable,
-                false => StoreFailure::NotOwner,
+            let _ = reply.send(Err(if is_paused {
+                StoreFailure::Unavailable
+            } else {
+                StoreFailure::NotOwner
             }));
         }
         commits.sort_by_key(|commit| commit.lease.shard);
@@ -407,9 +409,10 @@ impl Lane {
             other.span.follows_from(&span);
         }
         let batches: Vec<_> = group.iter().map(|commit| commit.batch.clone()).collect();
-        let commit = match self.is_express {
-            true => self.store.try_commit(leases, &batches),
-            false => self.store.commit(leases, &batches),
+        let commit = if self.is_express {
+            self.store.try_commit(leases, &batches)
+        } else {
+            self.store.commit(leases, &batches)
         };
         catch_panic(commit.instrument(span)).await
     }

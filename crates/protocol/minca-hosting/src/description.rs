@@ -52,9 +52,10 @@ impl FundOffer {
         let mut out = ObjectWriter::new();
         out.add("perGb", self.pricing.per_gb.to_string());
         out.add("min", self.pricing.min_payment.to_string());
-        let methods = match self.has_checkout {
-            true => r#"["checkout"]"#,
-            false => "[]",
+        let methods = if self.has_checkout {
+            r#"["checkout"]"#
+        } else {
+            "[]"
         };
         out.add_raw("methods", methods);
         out.add("recurring", self.is_recurring);

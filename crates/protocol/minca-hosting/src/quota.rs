@@ -141,9 +141,10 @@ impl Limits {
     }
 
     fn counted_bytes(&self, space: &RequestedSpace) -> u64 {
-        match self.is_self_funded(space) || self.is_stopped(space) {
-            true => 0,
-            false => space.bytes,
+        if self.is_self_funded(space) || self.is_stopped(space) {
+            0
+        } else {
+            space.bytes
         }
     }
 }

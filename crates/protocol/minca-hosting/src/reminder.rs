@@ -203,9 +203,10 @@ impl Progress {
             let is_enforced = until <= now;
             return Step::Send(Reminder::OverQuota { until, is_enforced }, next);
         }
-        match next == self {
-            true => Step::Wait,
-            false => Step::Record(next),
+        if next == self {
+            Step::Wait
+        } else {
+            Step::Record(next)
         }
     }
 

@@ -139,9 +139,12 @@ impl Review {
             changes.push((space.space, change));
         }
         // A deadline that only the retention clock has not reached is polled.
-        let schedule = |at: u64| match at > limits.now {
-            true => at,
-            false => limits.now.saturating_add(HOUR),
+        let schedule = |at: u64| {
+            if at > limits.now {
+                at
+            } else {
+                limits.now.saturating_add(HOUR)
+            }
         };
         // A notice without grace has ended before it is stored. The next review applies it.
         let is_new_and_ended =

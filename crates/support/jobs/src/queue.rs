@@ -160,9 +160,10 @@ impl<K: Key> Queue<K> {
             let backoff = &mut entry.backoff;
             let backoff = backoff.get_or_insert_with(|| Box::new(job.backoff.build()));
             let delay = backoff.next().unwrap_or(MAX_DELAY);
-            match entry.waiting_for_next.is_empty() {
-                true => state.enqueue(key, after(delay), true),
-                false => state.enqueue(key, Instant::now(), false),
+            if entry.waiting_for_next.is_empty() {
+                state.enqueue(key, after(delay), true)
+            } else {
+                state.enqueue(key, Instant::now(), false)
             }
             return state.failing;
         };
@@ -204,9 +205,10 @@ impl<K: Key> State<K> {
                 entry.rerun_at = Some(entry.rerun_at.map_or(due, |at| at.min(due)));
                 return false;
             };
-            let moves = match self.retries.contains_key(&position) {
-                true => skips_backoff,
-                false => due < position.0,
+            let moves = if self.retries.contains_key(&position) {
+                skips_backoff
+            } else {
+                due < position.0
             };
             if !moves {
                 return false;
@@ -222,9 +224,10 @@ impl<K: Key> State<K> {
         self.sequence += 1;
         let position = (due, self.sequence);
         self.entries.entry(key).or_default().position = Some(position);
-        match is_retry {
-            true => self.retries.insert(position, key),
-            false => self.scheduled.insert(position, key),
+        if is_retry {
+            self.retries.insert(position, key)
+        } else {
+            self.scheduled.insert(position, key)
         };
     }
 

@@ -76,9 +76,10 @@ impl Trace {
                 };
                 let count = counts.entry(name).or_insert(0);
                 *count += 1;
-                let is_point = match is_output(line) {
-                    true => !std::mem::replace(&mut has_output, true),
-                    false => self.is_change(line),
+                let is_point = if is_output(line) {
+                    !std::mem::replace(&mut has_output, true)
+                } else {
+                    self.is_change(line)
                 };
                 points.extend(is_point.then(|| format!("{name}:when={count}")));
             }

@@ -98,9 +98,10 @@ impl StripeServer {
 
     /// Creates a session as another client of the account would, and returns the URL of its page.
     pub fn create_session(&self, cents: i64, is_monthly: bool, metadata: (&str, &str)) -> String {
-        let (mode, prefix) = match is_monthly {
-            true => ("subscription", "subscription_data[metadata]"),
-            false => ("payment", "metadata"),
+        let (mode, prefix) = if is_monthly {
+            ("subscription", "subscription_data[metadata]")
+        } else {
+            ("payment", "metadata")
         };
         let params = [
             ("mode", mode),
@@ -175,9 +176,10 @@ impl StripeServer {
     /// Fails the refund or wins the dispute that `event` reported, and returns the new event.
     pub fn reinstate(&self, event: &Value) -> Value {
         let mut object = event["data"]["object"].clone();
-        let (kind, status) = match object["object"] == "refund" {
-            true => ("refund.failed", "failed"),
-            false => ("charge.dispute.funds_reinstated", "won"),
+        let (kind, status) = if object["object"] == "refund" {
+            ("refund.failed", "failed")
+        } else {
+            ("charge.dispute.funds_reinstated", "won")
         };
         object["status"] = json!(status);
         self.account().event(kind, object)

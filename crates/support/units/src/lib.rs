@@ -87,9 +87,10 @@ fn in_range<T: PartialOrd + Copy>(
     range: &RangeInclusive<T>,
     format: fn(T) -> String,
 ) -> Result<T, String> {
-    match range.contains(&value) {
-        true => Ok(value),
-        false => Err(out_of_range(range, format)),
+    if range.contains(&value) {
+        Ok(value)
+    } else {
+        Err(out_of_range(range, format))
     }
 }
 

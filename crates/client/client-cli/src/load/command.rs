@@ -111,9 +111,10 @@ async fn run_phases(args: LoadArgs, interrupt: impl Future<Output = ()>) -> Resu
         () = &mut interrupt => bail!("interrupted before anything was sent"),
     };
     let mut print = |line: Line<'_>| -> Result<()> {
-        match args.json {
-            true => writeln!(out, "{}", serde_json::to_string(&line)?)?,
-            false => write!(out, "{line}")?,
+        if args.json {
+            writeln!(out, "{}", serde_json::to_string(&line)?)?
+        } else {
+            write!(out, "{line}")?
         }
         Ok(out.flush()?)
     };
@@ -156,9 +157,10 @@ pub async fn prepare(
         }
         None => Account::new(&mut SystemRandomness)?,
     };
-    let visibility = match args.private {
-        true => Visibility::Private,
-        false => Visibility::Public,
+    let visibility = if args.private {
+        Visibility::Private
+    } else {
+        Visibility::Public
     };
     let (founder, now) = (account.did().to_string(), UnixTime::now());
     let spaces: Vec<Space> = (0..args.spaces)

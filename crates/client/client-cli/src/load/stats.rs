@@ -203,9 +203,10 @@ fn percentile(sorted: &[u32], percent: usize) -> Option<u32> {
 }
 
 fn rate(count: u64, time: Duration) -> f64 {
-    match time.is_zero() {
-        true => 0.0,
-        false => count as f64 / time.as_secs_f64(),
+    if time.is_zero() {
+        0.0
+    } else {
+        count as f64 / time.as_secs_f64()
     }
 }
 

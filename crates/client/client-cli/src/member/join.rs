@@ -73,9 +73,10 @@ pub(super) async fn join(folder: &FolderArgs, args: &JoinArgs, out: Output<'_>) 
     for node in &nodes {
         writeln!(out, "  host     {}", escape_control(node))?;
     }
-    let option = match nodes.is_empty() && member.active_hosts()?.is_empty() {
-        true => " --node <node URL>",
-        false => "",
+    let option = if nodes.is_empty() && member.active_hosts()?.is_empty() {
+        " --node <node URL>"
+    } else {
+        ""
     };
     let effect = match entry.invite_secret {
         Some(_) => "completes the join",
@@ -90,11 +91,10 @@ pub(super) async fn join(folder: &FolderArgs, args: &JoinArgs, out: Output<'_>) 
 /// Returns the space to add, and the account if the input is a card that includes one.
 async fn read_input(args: &JoinArgs) -> Result<(SpaceEntry, Option<Account>)> {
     let path = Path::new(&args.invite);
-    let text = match path.is_file() {
-        true => {
-            std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?
-        }
-        false => args.invite.clone(),
+    let text = if path.is_file() {
+        std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?
+    } else {
+        args.invite.clone()
     };
     if path.is_file() && text.trim_start().starts_with('{') {
         return read_card(path, &args.node);

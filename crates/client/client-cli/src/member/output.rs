@@ -29,9 +29,10 @@ pub(super) fn print_json(out: Output<'_>, object: &Object) -> Result<()> {
 }
 
 pub(super) fn visibility_label(entry: &SpaceEntry) -> &'static str {
-    match entry.space.is_private() {
-        true => "private",
-        false => "public",
+    if entry.space.is_private() {
+        "private"
+    } else {
+        "public"
     }
 }
 
@@ -116,9 +117,10 @@ pub(super) fn display_error(error: &anyhow::Error) -> String {
 pub fn escape_control(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
-        match character.is_control() {
-            true => escaped.extend(character.escape_default()),
-            false => escaped.push(character),
+        if character.is_control() {
+            escaped.extend(character.escape_default())
+        } else {
+            escaped.push(character)
         }
     }
     escaped

@@ -97,9 +97,10 @@ pub(super) fn list(folder: &MemberFolder, args: &ListArgs, out: Output<'_>) -> R
     let unconfirmed = replica.unconfirmed_writes();
     for record in records {
         let is_confirmed = unconfirmed.binary_search(&record.id).is_err();
-        match args.json {
-            true => print_json(out, &to_json(record, is_confirmed))?,
-            false => print_record(out, &record)?,
+        if args.json {
+            print_json(out, &to_json(record, is_confirmed))?
+        } else {
+            print_record(out, &record)?
         }
     }
     Ok(())

@@ -46,9 +46,10 @@ pub(super) struct SyncArgs {
 pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Result<()> {
     let mut member = member.with_timeout(Duration::from_secs(args.timeout));
     let needs_one_space = args.selector.is_explicit() || args.watch || !args.node.is_empty();
-    let space = match needs_one_space {
-        true => Some(args.selector.find(member.folder())?.space.id()),
-        false => None,
+    let space = if needs_one_space {
+        Some(args.selector.find(member.folder())?.space.id())
+    } else {
+        None
     };
     let outcomes = match space {
         Some(space) => Box::pin(member.sync(space, &args.node)).await,
@@ -80,9 +81,10 @@ pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Re
         writeln!(out, "This member has no spaces to sync.")?;
     }
     for outcome in &outcomes {
-        match args.json {
-            true => print_json(out, &to_json(outcome, take_messages(&mut member)))?,
-            false => print_outcome(&member, outcome, out)?,
+        if args.json {
+            print_json(out, &to_json(outcome, take_messages(&mut member)))?
+        } else {
+            print_outcome(&member, outcome, out)?
         }
     }
     if let Some(space) = space.filter(|_| args.watch) {

@@ -253,9 +253,10 @@ impl FolderArgs {
         };
         // Otherwise every command would ask for the recovery code.
         if !has_passphrase {
-            let notice = match data.open(summary, account.clone())?.add_device_wrap()? {
-                true => NO_PASSPHRASE,
-                false => NO_VAULT,
+            let notice = if data.open(summary, account.clone())?.add_device_wrap()? {
+                NO_PASSPHRASE
+            } else {
+                NO_VAULT
             };
             // A closed standard error must not fail the command.
             let _ = writeln!(out, "{notice}");
@@ -335,9 +336,10 @@ pub(super) fn init(flags: &FolderArgs, args: &JsonArgs, out: Output<'_>) -> Resu
 }
 
 pub(super) fn recovery_code(folder: &MemberFolder, args: &JsonArgs, out: Output<'_>) -> Result<()> {
-    match args.json {
-        true => print_json(out, &recovery_code_json(folder)),
-        false => print_recovery_code(folder, out),
+    if args.json {
+        print_json(out, &recovery_code_json(folder))
+    } else {
+        print_recovery_code(folder, out)
     }
 }
 
@@ -352,12 +354,13 @@ pub(super) fn set_passphrase(
             .context("there is no terminal to prompt on: use --new-passphrase-file")?,
     };
     folder.set_passphrase(non_empty(&passphrase))?;
-    match passphrase.is_empty() {
-        true => writeln!(out, "{NO_PASSPHRASE}")?,
-        false => writeln!(
+    if passphrase.is_empty() {
+        writeln!(out, "{NO_PASSPHRASE}")?
+    } else {
+        writeln!(
             out,
             "Set the passphrase. Every device that uses this folder now needs it."
-        )?,
+        )?
     }
     Ok(())
 }

@@ -34,15 +34,16 @@ impl fmt::Display for SyncReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (recorded, updated) = (count(self.recorded, "change"), count(self.updated, "file"));
         let version = short(&self.version);
-        match self.pinned {
-            true => writeln!(
+        if self.pinned {
+            writeln!(
                 f,
                 "Synced, but pinned at {version}: `hub checkout` returns to head."
-            )?,
-            false => writeln!(
+            )?
+        } else {
+            writeln!(
                 f,
                 "Synced at {version}: recorded {recorded}, updated {updated}."
-            )?,
+            )?
         }
         if self.hosts.is_empty() {
             writeln!(
@@ -222,9 +223,10 @@ pub(super) async fn invite(
         return Err(failure);
     }
     let power = if view_only { "read" } else { "read and change" };
-    let validity = match is_link {
-        true => format!("It expires in {}", format_lifetime(lifetime)),
-        false => "It does not expire".to_owned(),
+    let validity = if is_link {
+        format!("It expires in {}", format_lifetime(lifetime))
+    } else {
+        "It does not expire".to_owned()
     };
     console.notify(&format!(
         "Keep this secret: anyone can {power} the folder with `hub clone INVITE DIR`. {validity}."
@@ -247,15 +249,16 @@ pub(super) struct Reid {
 impl fmt::Display for Reid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (device, changes) = (&self.device, count(self.rescued, "withdrawn change"));
-        match self.dry_run {
-            true => writeln!(
+        if self.dry_run {
+            writeln!(
                 f,
                 "Would replace the device key {device} and restore {changes}."
-            ),
-            false => writeln!(
+            )
+        } else {
+            writeln!(
                 f,
                 "The device key is now {device}. Restored {changes}; run `hub sync`."
-            ),
+            )
         }
     }
 }

@@ -78,9 +78,10 @@ pub(super) fn describe_ref(name: &str, state: &PublishedRef) -> ConflictReport {
     let targets = state.heads.iter().filter_map(|head| head.target.as_ref());
     let show = targets.map(|target| step("one target", format!("hub show {}", short_id(target))));
     let word = shell_word(&path);
-    let description = match state.heads.iter().all(|head| head.target.is_some()) {
-        true => "moved concurrently",
-        false => "deleted while it was changed elsewhere",
+    let description = if state.heads.iter().all(|head| head.target.is_some()) {
+        "moved concurrently"
+    } else {
+        "deleted while it was changed elsewhere"
     };
     ConflictReport {
         kind: "ref-move".to_owned(),
@@ -167,9 +168,10 @@ impl Describer<'_> {
             let command = format!("hub record && {} > {word} && hub record", cat(blob));
             // A redirection would follow a symlink that blocks the path.
             let on_disk = self.worktree.root().join(&path).symlink_metadata();
-            let is_safe = match is_live {
-                true => self.index.node_at(&path) == Some(conflict.node),
-                false => self.is_free(&path) && on_disk.is_err(),
+            let is_safe = if is_live {
+                self.index.node_at(&path) == Some(conflict.node)
+            } else {
+                self.is_free(&path) && on_disk.is_err()
             };
             is_safe.then(|| step("take the other side", command))
         };
@@ -263,8 +265,9 @@ impl Describer<'_> {
 
 /// Quotes a path so that no command mistakes it for an option.
 fn path_word(path: &str) -> String {
-    match path.starts_with('-') {
-        true => shell_word(&format!("./{path}")),
-        false => shell_word(path),
+    if path.starts_with('-') {
+        shell_word(&format!("./{path}"))
+    } else {
+        shell_word(path)
     }
 }

@@ -205,11 +205,12 @@ impl Login {
         }
         let flags = folder_args(&config, account, args, console);
         let is_new = may_create && data.accounts()?.is_empty();
-        let account = match is_new {
-            true => with_notices(console, |out| flags.open_or_create(None, false, out))?
+        let account = if is_new {
+            with_notices(console, |out| flags.open_or_create(None, false, out))?
                 .account()
-                .clone(),
-            false => unlock(&flags, console)?,
+                .clone()
+        } else {
+            unlock(&flags, console)?
         };
         config.account = account.did().to_string();
         let recovery_code = is_new.then(|| account.recovery_code());

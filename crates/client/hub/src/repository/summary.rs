@@ -69,12 +69,11 @@ impl Repository {
     fn summarize(&mut self) -> Result<Summary> {
         let last = self.summary.clone().unwrap_or_default();
         let (target, head) = (self.target(), self.store.head().clone());
-        let tree_conflicts = match last.target.version == target.version {
-            true => last.tree_conflicts,
-            false => {
-                let (tree, worktree) = (self.base_tree()?, self.location().worktree());
-                conflicts::describe_tree(&tree, self.store.history(), worktree, &self.index)
-            }
+        let tree_conflicts = if last.target.version == target.version {
+            last.tree_conflicts
+        } else {
+            let (tree, worktree) = (self.base_tree()?, self.location().worktree());
+            conflicts::describe_tree(&tree, self.store.history(), worktree, &self.index)
         };
         let previous = last.target.version;
         let is_withdrawn = self.store.history().includes(&head, &previous) == Ok(false);

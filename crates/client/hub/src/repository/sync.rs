@@ -85,9 +85,10 @@ impl Repository {
             self.save_caches()?;
             return Err(anyhow!(REMOVED));
         }
-        let updated = match self.index.is_pinned() {
-            true => Ok(0),
-            false => self.checkout(None, false),
+        let updated = if self.index.is_pinned() {
+            Ok(0)
+        } else {
+            self.checkout(None, false)
         };
         let summary = self.save_caches();
         let warn = |error| self.login.console.warn(self.login.console.explain(error));
@@ -119,9 +120,10 @@ impl Repository {
 
     fn record_unless_pinned(&mut self) -> Result<usize> {
         self.resume_checkout()?;
-        match self.index.is_pinned() {
-            true => Ok(0),
-            false => Ok(self.record()?.changes.len()),
+        if self.index.is_pinned() {
+            Ok(0)
+        } else {
+            Ok(self.record()?.changes.len())
         }
     }
 

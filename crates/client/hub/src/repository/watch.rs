@@ -362,9 +362,10 @@ impl Watcher<'_> {
         }
         self.connect_at = Instant::now() + self.backoff.next_delay(reason);
         if self.is_connected.replace(false) != Some(false) {
-            (self.report)(Event::Disconnected(match repository.is_removed() {
-                true => REMOVED.to_owned(),
-                false => self.login.console.explain(error.into()),
+            (self.report)(Event::Disconnected(if repository.is_removed() {
+                REMOVED.to_owned()
+            } else {
+                self.login.console.explain(error.into())
             }));
         }
     }
@@ -404,9 +405,10 @@ impl Watcher<'_> {
             }
             return Ok(());
         }
-        let interval = match is_level {
-            true => HELLO_INTERVAL,
-            false => HELLO_RETRY_INTERVAL,
+        let interval = if is_level {
+            HELLO_INTERVAL
+        } else {
+            HELLO_RETRY_INTERVAL
         };
         if link.last_hello.elapsed() >= interval {
             connection.send_hello(replica);

@@ -116,9 +116,10 @@ impl Record {
             Some(_) => return Err(Defect::UnknownFormat),
             None => return Err(Defect::Malformed),
         };
-        match record.inline.len() < INLINE_LIMIT {
-            true => Ok(Some(record)),
-            false => Err(Defect::Malformed),
+        if record.inline.len() < INLINE_LIMIT {
+            Ok(Some(record))
+        } else {
+            Err(Defect::Malformed)
         }
     }
 
@@ -291,9 +292,10 @@ impl Manifest {
             }
         }
         let distinct: HashSet<&PackFile> = self.packs.iter().collect();
-        match distinct.len() == self.packs.len() {
-            true => Ok(()),
-            false => Err(Defect::InvalidBlob),
+        if distinct.len() == self.packs.len() {
+            Ok(())
+        } else {
+            Err(Defect::InvalidBlob)
         }
     }
 }

@@ -207,9 +207,10 @@ impl<'a> BlobReader<'a> {
             out.write_all(&bytes)?;
             size += u64::from(block.length);
         }
-        match BlobId::from_bytes(hasher.finalize().into()) == *id {
-            true => Ok(size),
-            false => Err(SpaceError::InvalidBlob),
+        if BlobId::from_bytes(hasher.finalize().into()) == *id {
+            Ok(size)
+        } else {
+            Err(SpaceError::InvalidBlob)
         }
     }
 

@@ -214,9 +214,10 @@ impl Store {
         let declared: HashSet<_> = batches.map(Batch::replica).collect();
         let is_declared = |op: &OpId| declared.contains(&op.replica) && self.history.contains(*op);
         let target = manifest.label.iter().flat_map(Label::target);
-        match manifest.base.iter().chain(target).all(is_declared) {
-            true => Ok(()),
-            false => Err(Defect::UndeclaredDependency),
+        if manifest.base.iter().chain(target).all(is_declared) {
+            Ok(())
+        } else {
+            Err(Defect::UndeclaredDependency)
         }
     }
 

@@ -536,9 +536,10 @@ fn a_published_label_keeps_its_withdrawn_target_in_head() {
         editor.pull(&mut removed);
         let Peer { store, replica, .. } = &mut editor;
         let target = store.head().clone();
-        let published = match is_ref {
-            true => store.publish_ref(replica, "release", Some(&target), now()),
-            false => store.publish_checkpoint(replica, &checkpoint(&target), now()),
+        let published = if is_ref {
+            store.publish_ref(replica, "release", Some(&target), now())
+        } else {
+            store.publish_checkpoint(replica, &checkpoint(&target), now())
         };
         published.unwrap();
         founder.write(access::remove(&removed.account(), Object::new()));

@@ -295,9 +295,10 @@ impl Member {
                 break;
             }
         }
-        match places.is_empty() {
-            true => Err(MemberError::NoMailbox(failures)),
-            false => Ok((places, refusals)),
+        if places.is_empty() {
+            Err(MemberError::NoMailbox(failures))
+        } else {
+            Ok((places, refusals))
         }
     }
 

@@ -114,9 +114,10 @@ async fn check_link(entry: &SpaceEntry) -> Result<()> {
             }
         }
     }
-    match is_denied {
-        true => Err(MemberError::LinkOutdated),
-        false => Ok(()),
+    if is_denied {
+        Err(MemberError::LinkOutdated)
+    } else {
+        Ok(())
     }
 }
 
@@ -139,14 +140,15 @@ impl Member {
         let (space, has_role) = (entry.space.id(), entry.invite_secret.is_some());
         self.add_space(entry)?;
         self.sync_with_any_host(space).await?;
-        match !has_role
+        if !has_role
             || self
                 .replica(space)?
                 .readers()
                 .contains(&self.folder.account().did())
         {
-            true => Ok(space),
-            false => Err(MemberError::NotJoined),
+            Ok(space)
+        } else {
+            Err(MemberError::NotJoined)
         }
     }
 

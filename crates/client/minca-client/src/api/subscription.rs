@@ -84,9 +84,10 @@ impl HostInfo {
     /// # Errors
     /// [`MemberError::HostKeyChanged`].
     pub fn check_key(&self, registered: &RegisteredHost) -> Result<()> {
-        match registered.host == self.description.did {
-            true => Ok(()),
-            false => Err(MemberError::HostKeyChanged(registered.url.clone())),
+        if registered.host == self.description.did {
+            Ok(())
+        } else {
+            Err(MemberError::HostKeyChanged(registered.url.clone()))
         }
     }
 }

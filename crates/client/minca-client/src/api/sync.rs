@@ -156,9 +156,10 @@ impl Member {
             if let Ok(stats) = &result
                 && new_nodes.contains(&node)
             {
-                let pinned = match node.contains('#') {
-                    true => node.clone(),
-                    false => format!("{node}#{}", stats.node),
+                let pinned = if node.contains('#') {
+                    node.clone()
+                } else {
+                    format!("{node}#{}", stats.node)
                 };
                 self.update_entry(entry, |entry| {
                     entry.remove_node(&pinned);
@@ -317,10 +318,13 @@ impl Member {
                             ..
                         },
                     ..
-                } => match replica.has_damaged_upload(&node) {
-                    true => MemberError::DamagedFile,
-                    false => MemberError::FilesNotStored,
-                },
+                } => {
+                    if replica.has_damaged_upload(&node) {
+                        MemberError::DamagedFile
+                    } else {
+                        MemberError::FilesNotStored
+                    }
+                }
                 error => error,
             });
         }

@@ -300,9 +300,10 @@ impl Connection {
                     Poll::Ready(Err(error)) => return Poll::Ready(Some(Err(error))),
                     Poll::Pending => false,
                 };
-                let file_message = match is_writable {
-                    true => replica.next_file_message(self.node),
-                    false => None,
+                let file_message = if is_writable {
+                    replica.next_file_message(self.node)
+                } else {
+                    None
                 };
                 let is_serving = file_message.is_some();
                 if let Some(payload) = file_message {

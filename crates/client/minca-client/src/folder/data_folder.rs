@@ -52,9 +52,10 @@ impl DataFolder {
     /// Returns the platform's directory for application state, with `holdfast` appended. Returns
     /// `None` if the user has no home directory.
     pub fn default_state() -> Option<PathBuf> {
-        let in_home = match cfg!(target_os = "macos") {
-            true => "Library/Application Support",
-            false => ".local/state",
+        let in_home = if cfg!(target_os = "macos") {
+            "Library/Application Support"
+        } else {
+            ".local/state"
         };
         Some(base_directory("XDG_STATE_HOME", in_home)?.join("holdfast"))
     }

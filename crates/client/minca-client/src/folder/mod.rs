@@ -321,10 +321,11 @@ impl MemberFolder {
             {
                 continue;
             }
-            match removal.device == device {
-                true => self.remove_space(id)?,
+            if removal.device == device {
+                self.remove_space(id)?
+            } else {
                 // The folder's files may belong to a new membership whose listing is late.
-                false => self.state.remove_space(id, device)?,
+                self.state.remove_space(id, device)?
             }
         }
         Ok(())

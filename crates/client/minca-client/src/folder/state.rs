@@ -216,9 +216,10 @@ impl DeviceState {
         };
         let journal = path.join(JOURNAL);
         let mut writer = self.writer(id, device)?;
-        let is_retired = match journal.exists() {
-            true => LocalStore::open(&journal).map_or(true, has_written),
-            false => writer.has_id(),
+        let is_retired = if journal.exists() {
+            LocalStore::open(&journal).map_or(true, has_written)
+        } else {
+            writer.has_id()
         };
         writer.release(is_retired.then_some(device))?;
         let removed = ignore_not_found(fs::remove_dir_all(&path));

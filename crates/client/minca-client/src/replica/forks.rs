@@ -79,9 +79,10 @@ fn candidate_pairs(replica: &Replica) -> Vec<(&Version, &Version)> {
 }
 
 fn check_pair(replica: &Replica, one: &Version, other: &Version) -> Option<DetectedFork> {
-    let (a, b) = match one.id() < other.id() {
-        true => (one, other),
-        false => (other, one),
+    let (a, b) = if one.id() < other.id() {
+        (one, other)
+    } else {
+        (other, one)
     };
     let (a, b) = (without_body(a), without_body(b));
     let (a_value, b_value) = (Value::from(a.clone()), Value::from(b.clone()));

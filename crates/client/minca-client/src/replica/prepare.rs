@@ -154,9 +154,10 @@ impl Replica {
         if let Some(seen) = seen {
             let seen: Vec<Value> = seen.iter().map(|id| id.to_string().into()).collect();
             // An empty list is left out (02 §3.1).
-            draft = match seen.is_empty() {
-                true => draft.without("seen"),
-                false => draft.set("seen", seen),
+            draft = if seen.is_empty() {
+                draft.without("seen")
+            } else {
+                draft.set("seen", seen)
             };
         }
         if let Some(note) = self.device.note(now, &mut *self.randomness)? {

@@ -112,9 +112,10 @@ impl Replica {
     ) -> Result<Vec<Version>, WriteError> {
         let state = self.gatekeeper().history().current();
         let is_malformed = state.keys.last().is_some_and(|key| self.is_malformed(key));
-        match (is_malformed || self.is_key_exposed()) && self.can_change_key() {
-            true => self.change_key(now),
-            false => Ok(Vec::new()),
+        if (is_malformed || self.is_key_exposed()) && self.can_change_key() {
+            self.change_key(now)
+        } else {
+            Ok(Vec::new())
         }
     }
 

@@ -278,9 +278,10 @@ impl Space {
     /// Returns the key that derives `onePer` record keys (02 §7.3). A private space's requires its
     /// first key.
     pub fn one_per_key(&self) -> Option<OnePerKey> {
-        match self.is_private() {
-            true => self.first_key().map(OnePerKey::from_first_space_key),
-            false => Some(OnePerKey::for_public_space(self.id())),
+        if self.is_private() {
+            self.first_key().map(OnePerKey::from_first_space_key)
+        } else {
+            Some(OnePerKey::for_public_space(self.id()))
         }
     }
 

@@ -232,8 +232,9 @@ impl Directory {
 
 /// Rejects a name that could reach outside its directory (05 §14.4).
 fn checked(name: &str) -> io::Result<&[u8]> {
-    match matches!(name, "" | "." | "..") || name.contains(['/', '\\', '\0']) {
-        true => Err(io::ErrorKind::InvalidFilename.into()),
-        false => Ok(name.as_bytes()),
+    if matches!(name, "" | "." | "..") || name.contains(['/', '\\', '\0']) {
+        Err(io::ErrorKind::InvalidFilename.into())
+    } else {
+        Ok(name.as_bytes())
     }
 }

@@ -58,9 +58,10 @@ impl WriterState {
     /// Retires a key that a copy of this device has used. That copy also has the store writer id,
     /// which is therefore replaced.
     pub(crate) fn retire(&mut self, device: Did) -> Result<(), StorageError> {
-        match self.is_retired(device) {
-            true => Ok(()),
-            false => self.save(Some(new_id()?), Some(device.to_string())),
+        if self.is_retired(device) {
+            Ok(())
+        } else {
+            self.save(Some(new_id()?), Some(device.to_string()))
         }
     }
 

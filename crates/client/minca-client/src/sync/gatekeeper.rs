@@ -202,9 +202,10 @@ impl Gatekeeper {
             };
         }
         let previous = version.prev().and_then(|prev| store.get(&prev));
-        match previous.is_some_and(|previous| self.is_chain_refused(previous, store)) {
-            true => Verdict::Refused,
-            false => self.record_verdict(version, store),
+        if previous.is_some_and(|previous| self.is_chain_refused(previous, store)) {
+            Verdict::Refused
+        } else {
+            self.record_verdict(version, store)
         }
     }
 

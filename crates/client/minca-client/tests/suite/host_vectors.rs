@@ -151,9 +151,10 @@ fn authorization(header: &str) {
 /// The example's ids are shortened, so they are replaced before signing.
 fn status(mut example: Value) {
     let host = identity_key(&[1; 32]);
-    let id = match text(&example["subscription"]).starts_with("space:") {
-        true => SubscriptionId::Space(ContentId::of(b"space")),
-        false => SubscriptionId::Account(host.did()),
+    let id = if text(&example["subscription"]).starts_with("space:") {
+        SubscriptionId::Space(ContentId::of(b"space"))
+    } else {
+        SubscriptionId::Account(host.did())
     };
     example["subscription"] = id.to_string().into();
     for name in ["host", "readKey"] {

@@ -183,9 +183,10 @@ impl<R: Read + Seek> ArchiveReader<R> {
                         file,
                     };
                     let list = std::mem::take(&mut list);
-                    match import_file(bucket, &location, &list, &mut entry).await? {
-                        true => stats.files += 1,
-                        false => stats.refused_files += 1,
+                    if import_file(bucket, &location, &list, &mut entry).await? {
+                        stats.files += 1
+                    } else {
+                        stats.refused_files += 1
                     }
                 }
                 _ => {}
@@ -225,9 +226,10 @@ fn read_entry(
     // The declared size is untrusted, so do not preallocate.
     let mut bytes = Vec::new();
     entry.take(max_bytes).read_to_end(&mut bytes)?;
-    match bytes.len() as u64 == size {
-        true => Ok(bytes),
-        false => Err(ArchiveError::Incomplete("an entry is truncated")),
+    if bytes.len() as u64 == size {
+        Ok(bytes)
+    } else {
+        Err(ArchiveError::Incomplete("an entry is truncated"))
     }
 }
 

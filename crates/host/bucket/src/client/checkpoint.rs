@@ -72,9 +72,9 @@ impl Checkpointer {
         if self.is_shared {
             let next = self.store.watermark().await?.checkpoint + 1;
             if bucket.read_slot(next % SLOTS).await? >= Some(next) {
-                let status = bucket.checkpoint_status(&*self.store).await?;
+                let status = bucket.checkpoint_status(&self.store).await?;
                 if status.needs_recovery() {
-                    status.begin_recovery(&*self.store).await?;
+                    status.begin_recovery(&self.store).await?;
                     self.store.check_counters().await?;
                 }
             }
@@ -87,9 +87,9 @@ impl Checkpointer {
             && let Some(found) = bucket.read_slot(slot).await?
             && found >= checkpoint
         {
-            let status = bucket.checkpoint_status(&*self.store).await?;
+            let status = bucket.checkpoint_status(&self.store).await?;
             if found == checkpoint || status.needs_recovery() {
-                status.begin_recovery(&*self.store).await?;
+                status.begin_recovery(&self.store).await?;
             }
             return Ok(self.store.check_counters().await?);
         }

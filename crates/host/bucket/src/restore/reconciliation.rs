@@ -65,9 +65,10 @@ pub async fn forget_missing_segments(
     }
     let (mut backed_up, mut lost) = (HashSet::new(), HashSet::new());
     for row in store.segments(space).await? {
-        match missing.contains(&SegmentKey::from(&row)) {
-            true => lost.extend(row.versions),
-            false => backed_up.extend(row.versions),
+        if missing.contains(&SegmentKey::from(&row)) {
+            lost.extend(row.versions)
+        } else {
+            backed_up.extend(row.versions)
         }
     }
     let lost: Vec<ContentId> = lost.difference(&backed_up).copied().collect();

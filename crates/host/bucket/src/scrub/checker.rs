@@ -47,9 +47,10 @@ impl VersionChecker {
     pub(super) fn new(constitution: Constitution, access: &[StoredVersion]) -> VersionChecker {
         let (space, mut validator) = (constitution.id(), Validator::default());
         let is_valid = |stored| validate(&mut validator, space, &encode_version(stored)).is_ok();
-        let judge = match access.iter().all(is_valid) {
-            true => Judge::open(constitution, access).ok(),
-            false => None,
+        let judge = if access.iter().all(is_valid) {
+            Judge::open(constitution, access).ok()
+        } else {
+            None
         };
         VersionChecker {
             space,

@@ -78,9 +78,10 @@ async fn compare(
     });
     let has_all;
     (*index, row.versions, has_all) = join_check(comparison).await?;
-    Ok(match has_all {
-        false => Some(SegmentFault::Versions),
-        true => (!length_matches).then_some(SegmentFault::Length),
+    Ok(if has_all {
+        (!length_matches).then_some(SegmentFault::Length)
+    } else {
+        Some(SegmentFault::Versions)
     })
 }
 

@@ -83,9 +83,10 @@ impl Scrubber<'_> {
         index.exclude_removed(store.removed_versions(space).await?);
         for segment in scan_segments(self, &checker, &mut index, rows).await? {
             // The segment may contain the only trace of a lost version, so it must be kept.
-            match segment.versions.iter().any(|id| index.is_lost(id)) {
-                true => report.add(segment.kind, RepairSource::Devices),
-                false => report.add(segment.kind, RepairSource::Store),
+            if segment.versions.iter().any(|id| index.is_lost(id)) {
+                report.add(segment.kind, RepairSource::Devices)
+            } else {
+                report.add(segment.kind, RepairSource::Store)
             }
         }
         let unflushed: HashSet<ContentId> = counters.unflushed.into_iter().collect();
@@ -129,9 +130,10 @@ fn fingerprint(counters: &SpaceCounters, rows: &[SegmentRow]) -> u64 {
 fn choose_repair_source(kind: &InconsistencyKind, index: &VersionIndex) -> RepairSource {
     match kind {
         InconsistencyKind::Corrupt { version, .. } | InconsistencyKind::NotInStore { version } => {
-            match index.is_restorable(version) {
-                true => RepairSource::Bucket,
-                false => RepairSource::Devices,
+            if index.is_restorable(version) {
+                RepairSource::Bucket
+            } else {
+                RepairSource::Devices
             }
         }
         InconsistencyKind::NotInBucket { .. }

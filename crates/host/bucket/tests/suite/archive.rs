@@ -359,9 +359,10 @@ fn append_raw(tar: &mut Builder<Vec<u8>>, path: &str, bytes: &[u8]) {
     header.set_size(bytes.len() as u64);
     // Write the path directly, bypassing the `tar` crate's validation.
     let name = &mut header.as_ustar_mut().unwrap().name;
-    let (prefix, rest) = match path.len() > name.len() {
-        true => path.rsplit_once('/').unwrap(),
-        false => ("", path),
+    let (prefix, rest) = if path.len() > name.len() {
+        path.rsplit_once('/').unwrap()
+    } else {
+        ("", path)
     };
     name[..rest.len()].copy_from_slice(rest.as_bytes());
     header.as_ustar_mut().unwrap().prefix[..prefix.len()].copy_from_slice(prefix.as_bytes());

@@ -36,7 +36,7 @@ async fn checkpoints_are_coalesced_and_stop_every_process_after_a_postgres_rollb
         .zip(buckets)
         .map(|(n, bucket)| bucket.put_segment(&space, &[1; 16], n, "a"));
     try_join_all(puts).await.unwrap();
-    let status = plain.checkpoint_status(&*store).await.unwrap();
+    let status = plain.checkpoint_status(&store).await.unwrap();
     assert_eq!(status.watermark().checkpoint, 4);
     assert!(!status.needs_recovery());
 

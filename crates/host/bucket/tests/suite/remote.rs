@@ -326,9 +326,12 @@ fn invalid_secret_is_rejected_without_being_echoed() {
 fn count_files(folder: &std::path::Path) -> usize {
     let entries = std::fs::read_dir(folder).unwrap().map(Result::unwrap);
     entries
-        .map(|entry| match entry.path().is_dir() {
-            true => count_files(&entry.path()),
-            false => 1,
+        .map(|entry| {
+            if entry.path().is_dir() {
+                count_files(&entry.path())
+            } else {
+                1
+            }
         })
         .sum()
 }

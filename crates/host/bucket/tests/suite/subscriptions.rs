@@ -190,9 +190,12 @@ impl Setup {
 /// Lets a future issue one more request. True once it has finished.
 async fn step(mut future: Pin<&mut impl Future>) -> bool {
     let mut is_polled = false;
-    std::future::poll_fn(|context| match std::mem::replace(&mut is_polled, true) {
-        true => Poll::Ready(false),
-        false => future.as_mut().poll(context).map(|_| true),
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut is_polled, true) {
+            Poll::Ready(false)
+        } else {
+            future.as_mut().poll(context).map(|_| true)
+        }
     })
     .await
 }

@@ -166,9 +166,10 @@ async fn set_draining(
         if draining && is_last {
             return Err(AdminError::new(StatusCode::CONFLICT, LAST_WORKER));
         }
-        match store.set_draining(id, draining).await? {
-            true => Ok(()),
-            false => Err(AdminError::not_found(UNKNOWN_WORKER)),
+        if store.set_draining(id, draining).await? {
+            Ok(())
+        } else {
+            Err(AdminError::not_found(UNKNOWN_WORKER))
         }
     });
     update.await?;

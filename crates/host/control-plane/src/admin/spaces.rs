@@ -256,13 +256,15 @@ pub(super) async fn remove_space(
     }
     let control = admin.control.clone();
     let removed = admin.audited(event, async move {
-        let was_hosted = match query.delete {
-            true => control.delete(space).await?,
-            false => control.unhost_space(space).await?,
+        let was_hosted = if query.delete {
+            control.delete(space).await?
+        } else {
+            control.unhost_space(space).await?
         };
-        match was_hosted {
-            true => Ok(StatusCode::NO_CONTENT),
-            false => Err(AdminError::not_found("the space is not hosted here")),
+        if was_hosted {
+            Ok(StatusCode::NO_CONTENT)
+        } else {
+            Err(AdminError::not_found("the space is not hosted here"))
         }
     });
     removed.await

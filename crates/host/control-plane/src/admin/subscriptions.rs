@@ -192,7 +192,7 @@ impl Admin {
             return Ok(None);
         };
         let (usage, report) =
-            quota_usage(&*self.store, policy, &referrer_id, (self.clock)()).await?;
+            quota_usage(&self.store, policy, &referrer_id, (self.clock)()).await?;
         let is_suspended = match (&subscription.carry, subscription.id) {
             (Some(Carry { account, .. }), _) => {
                 let account = SuspensionTarget::Account(*account);

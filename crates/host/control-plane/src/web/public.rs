@@ -78,17 +78,18 @@ async fn home(State(site): State<Arc<Site>>, method: Method, headers: HeaderMap)
 /// confirm a payment.
 async fn paid(State(site): State<Arc<Site>>, RawQuery(query): RawQuery) -> Response {
     let query = query.unwrap_or_default();
-    let (title, text) = match query.split('&').any(|pair| pair == "cancelled=1") {
-        true => (
+    let (title, text) = if query.split('&').any(|pair| pair == "cancelled=1") {
+        (
             "Checkout cancelled",
             "You left the checkout before completing it. You can close this tab, and start again \
              from your app at any time.",
-        ),
-        false => (
+        )
+    } else {
+        (
             "Return to your app",
             "If you completed the checkout, your app will show the new balance once the payment \
              provider confirms the payment. You can close this tab.",
-        ),
+        )
     };
     let notice = Notice {
         host_name: &site.settings.name,

@@ -348,7 +348,7 @@ impl Host {
     /// Writes a subscription to the bucket only, as if the database had lost it.
     pub(super) async fn put_backup(&self, subscription: &Subscription, secret: &BucketSecret) {
         let bucket = self.bucket().await;
-        let put = back_up_subscription(&*self.store, &bucket, secret, [1; 12], subscription);
+        let put = back_up_subscription(&self.store, &bucket, secret, [1; 12], subscription);
         assert!(put.await.unwrap());
     }
 }
@@ -368,7 +368,7 @@ async fn none_and_lapsed_are_not_signed_while_the_bucket_is_ahead() {
     host.store.write_subscription(&rolled_back).await.unwrap();
     assert_error(&host.status(&subscriber, &subscriber, NOW).await, 503);
     restore_subscriptions(
-        &*host.store,
+        &host.store,
         &host.bucket().await,
         &secret(),
         &Policy::paid(),

@@ -163,9 +163,9 @@ async fn only_the_current_leader_runs_jobs_and_any_instance_sweeps_on_request() 
     assert!(old.service.sweep().await.unwrap().ran);
     old.store.write_subscription(&insert).await.unwrap();
 
-    let stale = super::acquire_leadership(&*old.store).await;
+    let stale = super::acquire_leadership(&old.store).await;
     old.store.release_leases(&[*stale.lease()]).await.unwrap();
-    let current = super::acquire_leadership(&*new.store).await;
+    let current = super::acquire_leadership(&new.store).await;
     old.leadership.send_replace(Some(stale));
     let failing = || {
         ["sweep", "subscription_backup", "prune_rate_limits"].map(|job| old.metrics.failing(job))

@@ -59,7 +59,7 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
         Policy::paid(),
         now,
     ));
-    let (_leadership, lease) = watch::channel(Some(super::acquire_leadership(&*store).await));
+    let (_leadership, lease) = watch::channel(Some(super::acquire_leadership(&store).await));
     let metrics = JobMetrics::register(&instrumentation::Registry::new()).unwrap();
     let jobs = LeaderJobs::start(Arc::clone(&service), lease, metrics);
     eventually!(objects.broken_puts() > 0);

@@ -125,7 +125,7 @@ impl World {
 
     async fn restore(&self, node: &Node) {
         let report =
-            restore_subscriptions(&*node.store, &self.bucket, &secret(), &self.policy, now()).await;
+            restore_subscriptions(&node.store, &self.bucket, &secret(), &self.policy, now()).await;
         assert_eq!(report.unwrap().unreadable, 0);
     }
 
@@ -152,7 +152,7 @@ impl Node {
     }
 
     async fn become_leader(&self) -> Term {
-        self.lead(acquire_leadership(&*self.store).await)
+        self.lead(acquire_leadership(&self.store).await)
     }
 
     /// Sends a request from the client address `192.0.2.<client>`.
@@ -463,7 +463,7 @@ async fn a_failed_login_or_tls_handshake_sends_nothing_and_drops_no_address() {
     node.set_paid_until(now() + DAY).await;
     world.enroll(&node, 1, "ann@a.example").await;
     let (lease, plain) = (
-        acquire_leadership(&*node.store).await,
+        acquire_leadership(&node.store).await,
         SmtpServer::start(Security::None),
     );
     for url in [
@@ -604,7 +604,7 @@ async fn two_leaders_and_leader_changes_on_postgres_send_each_mail_once() {
             .enroll(node, number, &format!("{number}@a.example"))
             .await;
     }
-    let lease = acquire_leadership(&*nodes[0].store).await;
+    let lease = acquire_leadership(&nodes[0].store).await;
     let sent = || {
         nodes
             .iter()

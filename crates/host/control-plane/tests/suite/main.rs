@@ -115,7 +115,7 @@ impl Host {
 
     async fn become_leader(&self) {
         self.leadership
-            .send_replace(Some(acquire_leadership(&*self.store).await));
+            .send_replace(Some(acquire_leadership(&self.store).await));
     }
 
     async fn start_follower(

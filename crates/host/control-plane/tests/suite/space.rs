@@ -251,7 +251,7 @@ async fn a_restored_space_survives_an_unreadable_document_or_pass() {
     for (sealed_with, unreadable) in [(BucketSecret::from_host_seed(&[9; 32]), 1), (secret(), 0)] {
         host.put_backup(&subscription, &sealed_with).await;
         let restored = restore_subscriptions(
-            &*host.store,
+            &host.store,
             &host.bucket().await,
             &secret(),
             &Policy::paid(),

@@ -107,9 +107,10 @@ impl Judge {
         access: &[StoredVersion],
     ) -> Result<Judge, CorruptAccessError> {
         let mut judge = Judge {
-            body_access: match constitution.is_private() {
-                true => BodyAccess::Blind,
-                false => BodyAccess::Public(TagKey::for_public_space(constitution.id())),
+            body_access: if constitution.is_private() {
+                BodyAccess::Blind
+            } else {
+                BodyAccess::Public(TagKey::for_public_space(constitution.id()))
             },
             history: History::new(&constitution),
             constitution,

@@ -169,9 +169,10 @@ impl ReadAccess {
         }
         if matches!(state, PeerState::Silent | PeerState::Gone) {
             let account = peer.account();
-            let expires_at = match account == peer.session && !judge.names(&account) {
-                true => now + ANONYMOUS_BAR,
-                false => Millis::MAX,
+            let expires_at = if account == peer.session && !judge.names(&account) {
+                now + ANONYMOUS_BAR
+            } else {
+                Millis::MAX
             };
             let bar = Bar {
                 account,
@@ -213,9 +214,10 @@ impl ReadAccess {
 
     pub(crate) fn on_commit_failed(&mut self, may_have_written_key: bool) {
         if self.key_state != KeyState::Unknown {
-            self.key_state = match may_have_written_key {
-                true => KeyState::Unknown,
-                false => KeyState::Unchecked,
+            self.key_state = if may_have_written_key {
+                KeyState::Unknown
+            } else {
+                KeyState::Unchecked
             };
         }
     }
@@ -246,9 +248,10 @@ impl Membership for Members<'_> {
     }
 
     fn is_reader(&mut self, account: &Did) -> bool {
-        match self.peer.read_key == self.read_key {
-            true => self.judge.is_member(account),
-            false => may_use_earlier_key(self.judge, &self.read_key, &self.peer.session, account),
+        if self.peer.read_key == self.read_key {
+            self.judge.is_member(account)
+        } else {
+            may_use_earlier_key(self.judge, &self.read_key, &self.peer.session, account)
         }
     }
 

@@ -69,9 +69,10 @@ impl Engine {
         let commit = self.ingest.pipeline().in_flight();
         let Err(failure) = outcome else {
             // In a private space, only the replay can tell which peers may still read.
-            return match self.access.is_private() && commit.is_some_and(Commit::changes_access) {
-                true => self.ingest.await_replay(job),
-                false => self.publish(job, now),
+            return if self.access.is_private() && commit.is_some_and(Commit::changes_access) {
+                self.ingest.await_replay(job)
+            } else {
+                self.publish(job, now)
             };
         };
         let is_in_doubt = failure == StoreFailure::Unavailable;

@@ -120,14 +120,17 @@ impl Fetch {
     /// `None` if the file's size is invalid.
     pub(super) fn new(file: &PendingFile) -> Option<Fetch> {
         let count = u32::try_from(chunk_count(file.file_ref.size)?).ok()?;
-        let parts =
-            (0..count.div_ceil(PART_CHUNKS)).map(|part| match file.stored_parts.contains(&part) {
-                true => PartState::Stored,
-                false => PartState::Missing,
-            });
-        let list = match file.stored_parts.is_empty() {
-            true => ListState::Missing,
-            false => ListState::InBucket,
+        let parts = (0..count.div_ceil(PART_CHUNKS)).map(|part| {
+            if file.stored_parts.contains(&part) {
+                PartState::Stored
+            } else {
+                PartState::Missing
+            }
+        });
+        let list = if file.stored_parts.is_empty() {
+            ListState::Missing
+        } else {
+            ListState::InBucket
         };
         Some(Fetch {
             file_ref: file.file_ref,
@@ -464,9 +467,10 @@ impl Fetch {
         let Some(part) = self.parts.iter_mut().find(is_uploading) else {
             return false;
         };
-        *part = match is_stored {
-            true => PartState::Stored,
-            false => PartState::Missing,
+        *part = if is_stored {
+            PartState::Stored
+        } else {
+            PartState::Missing
         };
         true
     }

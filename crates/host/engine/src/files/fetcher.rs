@@ -134,9 +134,10 @@ impl Fetcher {
         }
         self.rescan.on_new_files();
         // If the senders are connected, other peers are asked only when a sender lacks its file.
-        match are_senders_connected {
-            true => self.restart_scan(),
-            false => self.rescan(),
+        if are_senders_connected {
+            self.restart_scan()
+        } else {
+            self.rescan()
         }
     }
 

@@ -89,9 +89,10 @@ impl Listing {
             self.state = State::More(None);
             return None;
         };
-        self.state = match page.files.len() < page_size {
-            true => State::Done,
-            false => State::More(page.files.last().cloned()),
+        self.state = if page.files.len() < page_size {
+            State::Done
+        } else {
+            State::More(page.files.last().cloned())
         };
         let is_pending = |file: &PendingFile| !self.stored_during_read.contains(&file.file_ref);
         self.queue.extend(page.files.into_iter().filter(is_pending));

@@ -281,9 +281,10 @@ impl Sources {
         let mut expired = Vec::new();
         for (peer, source) in &mut self.sources {
             if source.deadline(config).is_some_and(|at| at <= now) {
-                let cooldown = match has_input(*peer) {
-                    true => config.response_timeout,
-                    false => config.slow_peer_cooldown,
+                let cooldown = if has_input(*peer) {
+                    config.response_timeout
+                } else {
+                    config.slow_peer_cooldown
                 };
                 source.cooldown_until = Some(now + cooldown);
                 source.requests.clear();

@@ -92,9 +92,10 @@ impl Candidate {
     }
 
     fn lane(&self) -> Lane {
-        match self.is_access_change() || self.version().deleted() {
-            true => Lane::Change,
-            false => Lane::Bulk,
+        if self.is_access_change() || self.version().deleted() {
+            Lane::Change
+        } else {
+            Lane::Bulk
         }
     }
 }

@@ -38,9 +38,12 @@ fn decide_as_new(
     judge: &mut Judge,
 ) -> Decision {
     let (checked, version) = (&candidate.validated.checked, candidate.version());
-    let is_duplicate = |stored: &VersionMeta| match candidate.is_withheld() {
-        true => !stored.whole,
-        false => !would_complete(version, stored, view),
+    let is_duplicate = |stored: &VersionMeta| {
+        if candidate.is_withheld() {
+            !stored.whole
+        } else {
+            !would_complete(version, stored, view)
+        }
     };
     if view.version(&version.id()).is_some_and(is_duplicate) {
         return Decision::Duplicate;

@@ -278,9 +278,10 @@ impl Ingest {
             job,
             principal: sender.requester.principal,
             peer: sender.peer,
-            lane: match claims::are_all_changes(&versions) {
-                true => Lane::Change,
-                false => lane,
+            lane: if claims::are_all_changes(&versions) {
+                Lane::Change
+            } else {
+                lane
             },
             in_carry_space: is_from_peer && self.filter.is_carry_space(),
             versions,

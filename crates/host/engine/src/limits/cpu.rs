@@ -139,9 +139,10 @@ impl CpuLimiter {
         }
         let exempt = self.exempt_changes.entry(requester.principal);
         let exempt = exempt.or_insert_with(|| RateLimiter::per_minute(EXEMPT_CHANGES_PER_MINUTE));
-        match exempt.try_acquire(self.now) {
-            true => Ok(()),
-            false => Err(Throttled::Cpu(Some(exempt.free_at()))),
+        if exempt.try_acquire(self.now) {
+            Ok(())
+        } else {
+            Err(Throttled::Cpu(Some(exempt.free_at())))
         }
     }
 
@@ -174,9 +175,10 @@ impl CpuLimiter {
             let addresses = queue
                 .iter()
                 .map(|(address, _)| self.address_free_at(*address));
-            let throttled_until = match self.throttled_addresses.is_empty() {
-                true => 0,
-                false => addresses.min().unwrap_or_default(),
+            let throttled_until = if self.throttled_addresses.is_empty() {
+                0
+            } else {
+                addresses.min().unwrap_or_default()
             };
             self.budgets.free_at(principal).max(throttled_until)
         });

@@ -59,8 +59,9 @@ impl RequestLimiter {
 }
 
 fn acquire(limiter: &mut RateLimiter, now: Millis) -> Result<(), Throttled> {
-    match limiter.try_acquire(now) {
-        true => Ok(()),
-        false => Err(Throttled::Requests(limiter.free_at())),
+    if limiter.try_acquire(now) {
+        Ok(())
+    } else {
+        Err(Throttled::Requests(limiter.free_at()))
     }
 }

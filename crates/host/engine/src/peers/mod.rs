@@ -57,12 +57,13 @@ impl Peer {
     }
 
     fn next_wake(&self) -> Option<Millis> {
-        let timers = match self.connection.is_open() {
-            true => [
+        let timers = if self.connection.is_open() {
+            [
                 Some(self.sync.next_wake(!self.inbox.is_empty())),
                 self.downloads.next_wake(),
-            ],
-            false => [self.connection.presence().next_wake(), None],
+            ]
+        } else {
+            [self.connection.presence().next_wake(), None]
         };
         timers
             .into_iter()

@@ -99,9 +99,10 @@ impl Hellos {
     pub(super) fn tick_level(&mut self, io: &mut PeerIo<'_>, config: &EngineConfig) {
         if self.level_at.is_some_and(|at| at <= io.now()) {
             // Avoid filling a slow link with hellos.
-            match io.backlog() > config.offer_bytes {
-                true => self.level_at = Some(io.now() + config.level_hello_interval),
-                false => io.wake(),
+            if io.backlog() > config.offer_bytes {
+                self.level_at = Some(io.now() + config.level_hello_interval)
+            } else {
+                io.wake()
             }
         }
     }
@@ -285,9 +286,10 @@ impl PeerSync {
         } else if self.next_reply(has_input).is_some_and(|at| at <= now) {
             self.send_hello(true, io, sets, ingest);
         } else if self.next_announcement(has_input) <= now {
-            match io.backlog() > self.config.max_backlog_bytes {
-                true => self.hellos.announce_at = now + self.config.hello_after_skip,
-                false => self.send_hello(false, io, sets, ingest),
+            if io.backlog() > self.config.max_backlog_bytes {
+                self.hellos.announce_at = now + self.config.hello_after_skip
+            } else {
+                self.send_hello(false, io, sets, ingest)
             }
         }
     }
@@ -319,9 +321,10 @@ impl PeerSync {
     /// The time of the first pause in the transfer at or after `due`, capped at `due + max_delay`.
     fn next_pause(&self, due: Millis, max_delay: Millis, has_input: bool) -> Millis {
         let deadline = due.saturating_add(max_delay);
-        match self.is_quiet() && !has_input {
-            true => self.hellos.busy_until.clamp(due, deadline),
-            false => deadline,
+        if self.is_quiet() && !has_input {
+            self.hellos.busy_until.clamp(due, deadline)
+        } else {
+            deadline
         }
     }
 }

@@ -235,9 +235,10 @@ impl ItemSets {
     }
 
     pub(crate) fn next_wake(&self) -> Option<Millis> {
-        match self.resumable.is_empty() {
-            true => self.cache.expires_at(self.config.item_cache_ttl),
-            false => Some(0),
+        if self.resumable.is_empty() {
+            self.cache.expires_at(self.config.item_cache_ttl)
+        } else {
+            Some(0)
         }
     }
 

@@ -181,9 +181,10 @@ fn fixed_fields_are_checked_against_an_in_flight_or_stored_first_version() {
         let delete = founder.write_with_seen(&Draft::after(&same, None), &seen);
         let not_retained = founder.write_with_seen(&note("c"), &seen);
         let versions = [define, first, same, other, delete, not_retained];
-        let stored: usize = match in_one_message {
-            true => push(&mut host, &versions),
-            false => versions.chunks(1).map(|one| push(&mut host, one)).sum(),
+        let stored: usize = if in_one_message {
+            push(&mut host, &versions)
+        } else {
+            versions.chunks(1).map(|one| push(&mut host, one)).sum()
         };
         assert_eq!(
             stored, 4,

@@ -426,12 +426,13 @@ fn stored_before_throttling(config: EngineConfig, has_notes: bool) -> usize {
         let name = format!("r{n}");
         let draft = Draft::first(&name, "one");
         let device = key(50 + n);
-        let version = match has_notes {
-            true => VersionSigner::new(device.clone(), &host.space).write_with(&draft, |version| {
+        let version = if has_notes {
+            VersionSigner::new(device.clone(), &host.space).write_with(&draft, |version| {
                 version.insert("key", format!("{owner}.{name}"));
                 version.insert("proof", note(&account, &device.did(), "/record"));
-            }),
-            false => signer.write(&draft),
+            })
+        } else {
+            signer.write(&draft)
         };
         host.push(1, &version);
         while host.step() {}

@@ -76,9 +76,10 @@ impl Explainer {
     fn change_facts(&mut self, event: &Event) -> ChangeFacts {
         let id = &event.id;
         let judged = self.history.explain_event(id);
-        let seen_but_struck = match judged.is_some() {
-            true => self.history.struck_in_view(&event.seen),
-            false => Vec::new(),
+        let seen_but_struck = if judged.is_some() {
+            self.history.struck_in_view(&event.seen)
+        } else {
+            Vec::new()
         };
         let waits_for = self.missing_dependencies(event);
         let struck_by = self.history.struck_by(id);

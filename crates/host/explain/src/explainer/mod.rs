@@ -50,9 +50,10 @@ impl Explainer {
     /// preferred. Values without an id are skipped.
     pub fn new(constitution: Constitution, versions: impl IntoIterator<Item = Value>) -> Explainer {
         let space = constitution.id();
-        let body_access = match constitution.is_private() {
-            true => BodyAccess::Blind,
-            false => BodyAccess::Public(TagKey::for_public_space(space)),
+        let body_access = if constitution.is_private() {
+            BodyAccess::Blind
+        } else {
+            BodyAccess::Public(TagKey::for_public_space(space))
         };
         let mut access = BTreeMap::new();
         let mut verified: BTreeMap<ContentId, VerifiedVersion> = BTreeMap::new();

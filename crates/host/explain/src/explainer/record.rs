@@ -100,9 +100,10 @@ impl Explainer {
         facts.missing = self.change_refs(&judged.missing);
         facts.withdrawn_by = judged.withdrawn_by.map(|by| self.change_ref(&by));
         let first = first.map_or_else(FirstVersion::default, |first| (&first.version).into());
-        let violation = match judged.missing.is_empty() {
-            true => self.check_definition(checked, first, judged.verdict, facts),
-            false => None,
+        let violation = if judged.missing.is_empty() {
+            self.check_definition(checked, first, judged.verdict, facts)
+        } else {
+            None
         };
         violation.unwrap_or_else(|| Self::from_history(&judged))
     }

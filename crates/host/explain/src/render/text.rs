@@ -44,9 +44,10 @@ impl Overview {
         let counts = self.counts.iter();
         let counts = counts.map(|(verdict, count)| format!("{count} {}", verdict.as_str()));
         let counts: Vec<String> = counts.collect();
-        let counts = match counts.is_empty() {
-            true => "none".to_owned(),
-            false => counts.join(", "),
+        let counts = if counts.is_empty() {
+            "none".to_owned()
+        } else {
+            counts.join(", ")
         };
         out.line(0, &format!("Access changes: {counts}"));
         match self.key_due {
@@ -237,12 +238,13 @@ fn version_lines(version: &VersionFacts, out: &mut Lines) {
             version.line_position
         ),
     );
-    match version.seen.is_empty() {
-        true => out.line(1, "the writer had seen only the constitution"),
-        false => out.line(
+    if version.seen.is_empty() {
+        out.line(1, "the writer had seen only the constitution")
+    } else {
+        out.line(
             1,
             "the writer had seen these access changes and their ancestors:",
-        ),
+        )
     }
     for seen in &version.seen {
         out.line(2, &format_change_ref(seen));

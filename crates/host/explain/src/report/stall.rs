@@ -87,12 +87,13 @@ impl StallReport {
         }
         let row = self.waiting.iter().find(|row| row.id == *id)?;
         let missing: Vec<_> = row.missing.iter().map(ToString::to_string).collect();
-        Some(match missing.is_empty() {
-            true => "waiting for an access change that names its account".to_owned(),
-            false => format!(
+        Some(if missing.is_empty() {
+            "waiting for an access change that names its account".to_owned()
+        } else {
+            format!(
                 "waiting for {}; run without --id for the root cause",
                 missing.join(", ")
-            ),
+            )
         })
     }
 }

@@ -108,9 +108,10 @@ where
     };
     let nonce = generate_nonce().ok_or(Disconnect::close(Close::InternalError))?;
     let space = lookup_id(&requested);
-    let policy = match shared.hide_read_key {
-        true => None,
-        false => Some(hold(peer, progress, deadline, router.lookup(space, &[])).await?),
+    let policy = if shared.hide_read_key {
+        None
+    } else {
+        Some(hold(peer, progress, deadline, router.lookup(space, &[])).await?)
     };
     let read_key = match policy {
         Some(ReadPolicy::Private { read_key }) => Some(read_key),

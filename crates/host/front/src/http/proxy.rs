@@ -77,9 +77,12 @@ impl TrustedProxy {
         let lines = headers.get_all(&self.header).iter().rev();
         let mut hops = lines
             .flat_map(|line| rsplit_unquoted(line.as_bytes(), b','))
-            .map_while(|entry| match self.header == FORWARDED {
-                true => parse_address(forwarded_for(entry)?),
-                false => parse_address(entry),
+            .map_while(|entry| {
+                if self.header == FORWARDED {
+                    parse_address(forwarded_for(entry)?)
+                } else {
+                    parse_address(entry)
+                }
             });
         let mut client = peer;
         while self.trusts(client)

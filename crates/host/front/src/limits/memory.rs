@@ -134,9 +134,10 @@ impl MemoryBudget {
         // Backpressure can pause a legitimate upload in mid-message. It resumes once the backlog
         // drains, so it is not evicted.
         let will_drain = |usage: &AddressUsage| {
-            let (retained, limit) = match inner.total >= self.limit {
-                true => (inner.total - inner.backlog, self.limit),
-                false => (usage.bytes - usage.backlog, self.limit_per_address),
+            let (retained, limit) = if inner.total >= self.limit {
+                (inner.total - inner.backlog, self.limit)
+            } else {
+                (usage.bytes - usage.backlog, self.limit_per_address)
             };
             usage.incomplete > usage.other_pinned && retained < limit / 4 * 3
         };
@@ -146,9 +147,10 @@ impl MemoryBudget {
             .and_then(AddressUsage::eviction_candidate);
         if let Some((connection, inbox)) = victim {
             inner.evicting = Some(connection);
-            let limit = match inner.total >= self.limit {
-                true => "message_memory",
-                false => "message_memory_per_address",
+            let limit = if inner.total >= self.limit {
+                "message_memory"
+            } else {
+                "message_memory_per_address"
             };
             drop(inner);
             inbox.close(CloseCommand::Drop);
@@ -169,9 +171,12 @@ impl Inner {
         self.total = (self.total + to.bytes()).saturating_sub(from.bytes());
         let per_address = self.addresses.entry(address).or_default();
         per_address.bytes = (per_address.bytes + to.bytes()).saturating_sub(from.bytes());
-        let backlog = |usage: MemoryUsage| match usage.other_pinned() < share.memory.fair_share {
-            true => usage.in_flight,
-            false => 0,
+        let backlog = |usage: MemoryUsage| {
+            if usage.other_pinned() < share.memory.fair_share {
+                usage.in_flight
+            } else {
+                0
+            }
         };
         self.backlog = self.backlog + backlog(to) - backlog(from);
         per_address.backlog = per_address.backlog + backlog(to) - backlog(from);

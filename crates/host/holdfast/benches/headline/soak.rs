@@ -183,9 +183,10 @@ impl Soak<'_> {
             if Instant::now() >= end {
                 break;
             }
-            *in_flight = Some(match tenant.records.len() > LIVE_RECORDS {
-                true => tenant.push_delete(),
-                false => tenant.push(1),
+            *in_flight = Some(if tenant.records.len() > LIVE_RECORDS {
+                tenant.push_delete()
+            } else {
+                tenant.push(1)
             });
         }
         // The other sessions end without a close frame.

@@ -59,9 +59,10 @@ fn settings_row(setting: &Arg) -> String {
         .iter()
         .map(|choice| format!("`{}`", choice.get_name()))
         .collect();
-    let value = match choices.is_empty() {
-        true => setting.get_value_names().unwrap()[0].to_lowercase(),
-        false => choices.join(", "),
+    let value = if choices.is_empty() {
+        setting.get_value_names().unwrap()[0].to_lowercase()
+    } else {
+        choices.join(", ")
     };
     format!(
         "| `{}` | {value} | {default} | {description}. |\n",

@@ -67,9 +67,10 @@ pub async fn run(command: CarryCommand, config: &Config) -> Result<()> {
         }
         CarryCommand::Remove { space, delete, .. } => {
             remove(config, &space, delete).await?;
-            print_line(match delete {
-                true => "Space removed. Its data is being deleted.",
-                false => "Space removed. Its data is kept.",
+            print_line(if delete {
+                "Space removed. Its data is being deleted."
+            } else {
+                "Space removed. Its data is kept."
             })
         }
     }

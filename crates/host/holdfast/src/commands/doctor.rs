@@ -143,12 +143,13 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
         database: database.flatten(),
         bucket: bucket.flatten(),
     });
-    match both_work {
-        true => report.line(
+    if both_work {
+        report.line(
             "consistency",
             with_timeout(Arc::clone(&storage).consistency()).await,
-        )?,
-        false => report.skip("consistency")?,
+        )?
+    } else {
+        report.skip("consistency")?
     }
     report.line(
         "key",
@@ -201,11 +202,12 @@ async fn check_ports(config: &Config) -> Result<Finding> {
             Ok(listener) => bound.push(listener),
             Err(HostError::Listen { source, .. }) if source.kind() == ErrorKind::AddrInUse => {
                 drop(bound);
-                return Ok(match is_running(config).await {
-                    true => Finding::Ok("in use, as expected while the host runs".to_owned()),
-                    false => Finding::Warn(format!(
+                return Ok(if is_running(config).await {
+                    Finding::Ok("in use, as expected while the host runs".to_owned())
+                } else {
+                    Finding::Warn(format!(
                         "{address} is in use: free it before the host starts, or choose another port"
-                    )),
+                    ))
                 });
             }
             Err(error) => bail!("{error}; choose an address of this machine and a port above 1023"),
@@ -308,7 +310,7 @@ impl Storage {
             .await?
             .check(&self.config, OpenMode::Serve)?;
         if let (Some(database), Some(opened)) = (&self.database, &self.bucket) {
-            let status = opened.bucket.checkpoint_status(&**database.store()).await?;
+            let status = opened.bucket.checkpoint_status(database.store()).await?;
             // `database` may be a snapshot from before a running host's latest checkpoint.
             let current = Database::open_unlocked(&self.config).await?;
             let watermark = current.store().watermark().await;
@@ -347,10 +349,7 @@ impl Storage {
         let Some(database) = &self.database else {
             return Ok(Finding::Ok("no database to compare with".to_owned()));
         };
-        match store::check_clock(&**database.store(), now)
-            .await?
-            .problem()
-        {
+        match store::check_clock(database.store(), now).await?.problem() {
             None => Ok(Finding::Ok("agrees with the database".to_owned())),
             Some(skew @ store::ClockProblem::Skew(_)) => bail!(skew),
             Some(problem) => Ok(Finding::Warn(problem.to_string())),

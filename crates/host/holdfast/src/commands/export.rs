@@ -77,9 +77,10 @@ pub async fn run(args: &ExportArgs, config: &Config) -> Result<bool> {
                 plural(files.missing, "file")
             );
         }
-        match args.is_to_stdout() {
-            true => eprint_line(summary),
-            false => print_line(summary)?,
+        if args.is_to_stdout() {
+            eprint_line(summary)
+        } else {
+            print_line(summary)?
         }
     }
     Ok(is_intact)
@@ -140,14 +141,13 @@ async fn write_archive<W: Write>(
         let versions = reader.all_versions(space).await?;
         let versions = archive.add_space(&hosted.row, writer, versions).await?;
         // The bucket is opened only if the space has files.
-        let files = match archive.has_file_references() {
-            true => {
-                let opened = CommandBucket::open(config).await?;
-                let added = archive.add_files(&opened.bucket, space, writer).await;
-                opened.close().await;
-                added?
-            }
-            false => FileExportStats::default(),
+        let files = if archive.has_file_references() {
+            let opened = CommandBucket::open(config).await?;
+            let added = archive.add_files(&opened.bucket, space, writer).await;
+            opened.close().await;
+            added?
+        } else {
+            FileExportStats::default()
         };
         exported.push(Exported {
             space: *space,

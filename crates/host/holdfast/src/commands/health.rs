@@ -26,9 +26,10 @@ pub struct HealthArgs {
 /// The request failed or timed out, or the status is not 2xx.
 pub async fn run(args: &HealthArgs) -> Result<String> {
     let url = &args.url;
-    let client = match args.insecure {
-        true => reqwest::Client::builder().tls_danger_accept_invalid_certs(true),
-        false => outbound::client_builder(&[])?,
+    let client = if args.insecure {
+        reqwest::Client::builder().tls_danger_accept_invalid_certs(true)
+    } else {
+        outbound::client_builder(&[])?
     };
     let client = client.no_proxy().timeout(TIMEOUT).build()?;
     let failed = |error: reqwest::Error| anyhow!("{url}: {}", outbound::describe(&error));

@@ -65,9 +65,10 @@ pub async fn run(args: &ImportArgs, config: &Config) -> Result<()> {
             plural(uploaded.versions, "version")
         ))?;
     }
-    print_line(match imported.is_running {
-        true => "The host is importing the spaces; `holdfast carry list` shows its progress.",
-        false => "Start the host (`holdfast serve`) to finish the import.",
+    print_line(if imported.is_running {
+        "The host is importing the spaces; `holdfast carry list` shows its progress."
+    } else {
+        "Start the host (`holdfast serve`) to finish the import."
     })?;
     Ok(())
 }

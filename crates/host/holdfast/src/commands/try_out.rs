@@ -106,18 +106,17 @@ async fn with_host(config: &Config, address: SocketAddr, records: u16) -> Result
     let mut print_result = Ok(());
     let hosted_ref = &hosted;
     let host_space = async |account: &Account, space: &Space| {
-        let trial = match config.hosting.is_free_for_all() {
-            true => Some(subscribe(address, &url, account, space).await?),
-            false => {
-                // A canonical form is always UTF-8.
-                let space = space.constitution_json().canonical();
-                let request = serde_json::to_vec(&CarryRequest {
-                    space: String::from_utf8_lossy(&space).into_owned(),
-                    read_key: None,
-                })?;
-                let _: CarriedView = client.call(Method::POST, "/admin/spaces", request).await?;
-                None
-            }
+        let trial = if config.hosting.is_free_for_all() {
+            Some(subscribe(address, &url, account, space).await?)
+        } else {
+            // A canonical form is always UTF-8.
+            let space = space.constitution_json().canonical();
+            let request = serde_json::to_vec(&CarryRequest {
+                space: String::from_utf8_lossy(&space).into_owned(),
+                read_key: None,
+            })?;
+            let _: CarriedView = client.call(Method::POST, "/admin/spaces", request).await?;
+            None
         };
         *hosted_ref.borrow_mut() = Some((space.id(), trial));
         Ok(())

@@ -31,9 +31,12 @@ async fn metrics_and_health_are_served_until_shutdown() {
 
     let is_ready = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&is_ready);
-    let ready = Arc::new(move || match flag.load(Ordering::SeqCst) {
-        true => Ok(()),
-        false => Err(NotReady("the database is not responding".to_owned())),
+    let ready = Arc::new(move || {
+        if flag.load(Ordering::SeqCst) {
+            Ok(())
+        } else {
+            Err(NotReady("the database is not responding".to_owned()))
+        }
     });
 
     let server = MetricsServer::bind("127.0.0.1:0".parse().unwrap())

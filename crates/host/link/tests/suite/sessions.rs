@@ -409,9 +409,10 @@ async fn queued_messages_are_delivered_before_the_session_ends() {
         let last = |id| [download(id, 4 * MIB), download(id, 1), close(id, 1001)];
         send(&front, [upload(A, MAX_MESSAGE_BYTES)]);
         send(&worker.end, last(a));
-        match drops_worker {
-            true => drop(worker.end),
-            false => worker.shutdown.cancel(),
+        if drops_worker {
+            drop(worker.end)
+        } else {
+            worker.shutdown.cancel()
         }
         expect(&mut front, last(A)).await;
         assert_eq!(front.recv().await, None);

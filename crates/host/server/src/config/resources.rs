@@ -224,9 +224,10 @@ impl LoadedConfig {
 
     fn fit_memory(&mut self, limit: u64) {
         let spare = limit.saturating_sub(memory_needed(&self.config, |budget| {
-            match self.is_default(budget.key) {
-                true => budget.floor,
-                false => (budget.get)(&self.config),
+            if self.is_default(budget.key) {
+                budget.floor
+            } else {
+                (budget.get)(&self.config)
             }
         }));
         let shares: u64 = budgets(&self.config)
@@ -242,10 +243,11 @@ impl LoadedConfig {
 
     fn fit_descriptors(&mut self, limit: u64) -> Result<LimitReport, DescriptorLimitError> {
         let for_bucket = (limit / 8).min(1_024);
-        let for_postgres = match self.config.uses_postgres() {
+        let for_postgres = if self.config.uses_postgres() {
             // A TLS connection is relayed through a socket pair.
-            true => 3 * u64::from(self.config.store.connections),
-            false => 0,
+            3 * u64::from(self.config.store.connections)
+        } else {
+            0
         };
         let reserve = BASE_DESCRIPTORS + for_bucket + for_postgres;
         if limit < reserve + MIN_CONNECTIONS {
@@ -280,9 +282,10 @@ impl LoadedConfig {
         }
         let overrides_operator =
             (!default_sockets && sockets < wanted_sockets) || (!default_http && http < wanted_http);
-        Ok(match overrides_operator || sockets < wanted_sockets / 2 {
-            true => LimitReport::Insufficient(text),
-            false => LimitReport::Sufficient(text),
+        Ok(if overrides_operator || sockets < wanted_sockets / 2 {
+            LimitReport::Insufficient(text)
+        } else {
+            LimitReport::Sufficient(text)
         })
     }
 
@@ -326,11 +329,12 @@ impl LoadedConfig {
     fn cpu_report(&self, cpus: u32) -> LimitReport {
         let threads = self.config.verify_threads();
         let text = format!("the CPU limit is {cpus} and `verify-threads` is {threads}");
-        match threads <= cpus {
-            true => LimitReport::Sufficient(text),
-            false => LimitReport::Insufficient(format!(
+        if threads <= cpus {
+            LimitReport::Sufficient(text)
+        } else {
+            LimitReport::Insufficient(format!(
                 "{text}: set `verify-threads` to at most {cpus}, or raise the limit"
-            )),
+            ))
         }
     }
 }

@@ -49,9 +49,10 @@ impl FrontRole {
         let (directory, refresher) = ShardDirectory::start(store, connector, lease).await;
         let extra_routes = services.subscriptions.clone().map(|service| {
             let routes = control_plane::hosting::routes(service, services.key.clone(), api);
-            match config.hosting.is_free_for_all() {
-                true => control_plane::hosting::local_only(routes),
-                false => routes,
+            if config.hosting.is_free_for_all() {
+                control_plane::hosting::local_only(routes)
+            } else {
+                routes
             }
         });
         let pages = services.policy.clone().map(|policy| {

@@ -56,12 +56,13 @@ impl Metrics {
                  minute. Aggregate with max.",
             )
         });
-        let worker = match role.has_worker() {
-            true => Some((
+        let worker = if role.has_worker() {
+            Some((
                 WorkerMetrics::register(registry)?,
                 TotalsMetrics::register(registry)?,
-            )),
-            false => None,
+            ))
+        } else {
+            None
         };
         Ok(Metrics {
             store: StoreMetrics::register(registry)?,

@@ -88,7 +88,7 @@ impl Services {
 
         if let Some(policy) = &mut policy {
             // A clock that was set back must not shorten the grace period.
-            let clock = store::check_clock(&**store, unix_seconds()).await?;
+            let clock = store::check_clock(store, unix_seconds()).await?;
             policy.charges_since = store
                 .record_billing_mode(policy.is_free, clock.latest())
                 .await?;
@@ -115,7 +115,7 @@ impl Services {
         let addresses = AddressList::load(Arc::clone(store), move |all| shared.set(all));
         let addresses = Arc::new(addresses.await?);
         let jobs = Runner::new(metrics.jobs.clone());
-        addresses.spawn_reload(&jobs, &**store);
+        addresses.spawn_reload(&jobs, store);
         let mut mail = None;
         if let Some(stored_bytes) = metrics.mailbox_bytes.clone() {
             let opened = DatabaseMailStore::open(Arc::clone(store), config.mailbox.storage).await?;

@@ -173,12 +173,11 @@ pub async fn connect_to_worker(
         || address
             .parse()
             .is_ok_and(|address: SocketAddr| address.ip().is_loopback());
-    let remedy = match is_loopback {
-        true => {
-            ". This is a loopback address: if the worker runs on another machine or in another \
+    let remedy = if is_loopback {
+        ". This is a loopback address: if the worker runs on another machine or in another \
                  container, start it with `--link-listen 0.0.0.0:4443`"
-        }
-        false => "",
+    } else {
+        ""
     };
     let session = link::grpc::connect(address, &worker.id.0, credentials).await;
     session.map_err(|error| anyhow!("worker {} at {address}: {error}{remedy}", worker.name))

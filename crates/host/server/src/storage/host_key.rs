@@ -155,9 +155,10 @@ pub fn exposure_warning(path: &Path) -> Option<String> {
 fn foreign_access(metadata: &Metadata) -> u32 {
     let mut groups = getgroups().unwrap_or_default();
     groups.push(getegid());
-    match groups.iter().any(|group| group.as_raw() == metadata.gid()) {
-        true => metadata.mode() & 0o007,
-        false => metadata.mode() & 0o077,
+    if groups.iter().any(|group| group.as_raw() == metadata.gid()) {
+        metadata.mode() & 0o007
+    } else {
+        metadata.mode() & 0o077
     }
 }
 
@@ -225,9 +226,10 @@ fn read(path: &Path) -> Result<Option<[u8; SEED_BYTES]>, HostKeyError> {
         statvfs(path).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY));
     // Kubernetes mounts secrets as 0644 by default. Only the file's owner can change the mode, so a
     // file owned by another user may be world-readable.
-    let forbidden = match metadata.uid() == geteuid().as_raw() {
-        true => 0o066,
-        false => 0o022,
+    let forbidden = if metadata.uid() == geteuid().as_raw() {
+        0o066
+    } else {
+        0o022
     };
     if !is_read_only && foreign_access(&metadata) & forbidden != 0 {
         return Err(HostKeyError::Permissions {

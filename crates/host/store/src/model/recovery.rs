@@ -58,11 +58,12 @@ impl RollbackDetector {
         if !is_current {
             self.has_tripped.store(true, Ordering::Relaxed);
         }
-        match self.has_tripped() {
-            true => Err(unavailable(
+        if self.has_tripped() {
+            Err(unavailable(
                 "it was rolled back to an earlier state; the host recovers automatically",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

@@ -89,9 +89,10 @@ pub(crate) trait FromColumn<'r>: Sized {
 
 impl<'r, T: FromColumn<'r>> FromColumn<'r> for Option<T> {
     fn from_column(row: &'r Row, index: usize) -> StoreResult<Self> {
-        match row.is_null(index)? {
-            true => Ok(None),
-            false => row.get(index).map(Some),
+        if row.is_null(index)? {
+            Ok(None)
+        } else {
+            row.get(index).map(Some)
         }
     }
 }

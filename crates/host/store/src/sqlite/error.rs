@@ -14,9 +14,10 @@ pub(super) fn store_error(error: Error) -> StoreError {
 
 /// Why SQLite rejected the rows of a batch, or `None` if the rows were not at fault.
 pub(super) fn batch_rejection(error: &Error) -> Option<&'static str> {
-    match error.as_database_error()?.is_unique_violation() {
-        true => Some(WriteError::ALREADY_STORED),
-        false => (extended_code(error)? & 0xff == 19).then_some(WriteError::VALUE_REJECTED),
+    if error.as_database_error()?.is_unique_violation() {
+        Some(WriteError::ALREADY_STORED)
+    } else {
+        (extended_code(error)? & 0xff == 19).then_some(WriteError::VALUE_REJECTED)
     }
 }
 

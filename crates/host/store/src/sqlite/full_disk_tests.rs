@@ -82,7 +82,7 @@ async fn a_commit_on_a_full_disk_writes_nothing_and_the_next_one_succeeds() {
     let folder = tempfile::tempdir().unwrap();
     let (store, writer) = open(folder.path()).await;
     let space = ContentId::of(b"space");
-    let lease = host(&*store, space).await;
+    let lease = host(&store, space).await;
     let before = store.hosted_spaces(None, 1).await.unwrap();
 
     allow_pages(&writer, 40).await;
@@ -116,7 +116,7 @@ async fn a_commit_on_a_full_disk_writes_nothing_and_the_next_one_succeeds() {
 async fn the_store_recovers_from_a_full_disk_in_a_single_row_statement() {
     let folder = tempfile::tempdir().unwrap();
     let (store, writer) = open(folder.path()).await;
-    let lease = host(&*store, ContentId::of(b"space")).await;
+    let lease = host(&store, ContentId::of(b"space")).await;
     let large_space = NewSpace {
         space: ContentId::of(b"another"),
         constitution: vec![b'c'; 200_000],

@@ -204,14 +204,14 @@ pub(crate) async fn kill_repeatedly(
         // These writes wait for any transaction that the server is still running for the killed
         // child.
         for number in 0..SPACES {
-            host_space(&*store, number).await;
+            host_space(&store, number).await;
         }
-        let complete = complete_batches(&*store).await;
+        let complete = complete_batches(&store).await;
         assert!(
             complete > reported,
             "batch {reported} was committed but is missing"
         );
-        check_subscription(&*store, reported, complete).await;
+        check_subscription(&store, reported, complete).await;
         for batch in applied..complete {
             for model in &mut models {
                 model.apply(&nth_batch(batch));
@@ -219,7 +219,7 @@ pub(crate) async fn kill_repeatedly(
         }
         applied = complete;
         for (number, model) in (0..).zip(&models) {
-            model.check(&*store, space(number)).await;
+            model.check(&store, space(number)).await;
         }
         let unflushed = store
             .unflushed_versions(&space(0), usize::MAX)

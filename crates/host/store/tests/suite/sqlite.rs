@@ -33,11 +33,11 @@ async fn a_reopened_store_has_the_same_data() {
     use crate::conformance::model::{Model, commit, insert_batch, version};
 
     let Fixture { store, folder } = setup().await;
-    let (space_id, lease) = conformance::host_space(&*store, 1).await;
+    let (space_id, lease) = conformance::host_space(&store, 1).await;
     let batch = insert_batch((0..3_000).map(version).collect());
     let mut model = Model::default();
     model.apply(&batch);
-    commit(&*store, &lease, space_id, batch).await;
+    commit(&store, &lease, space_id, batch).await;
     let hosted = store.hosted_spaces(None, 10).await.unwrap();
     let runs = store
         .runs(&space_id, &["notes".to_owned()], Depth::Full)
@@ -55,7 +55,7 @@ async fn a_reopened_store_has_the_same_data() {
             .unwrap(),
         runs
     );
-    model.check(&*store, space_id).await;
+    model.check(&store, space_id).await;
 }
 
 #[tokio::test]
@@ -63,7 +63,7 @@ async fn opening_a_folder_revokes_the_previous_lease_immediately() {
     use store::{AcquireOutcome, Holder, StoreError};
 
     let Fixture { store, folder } = setup().await;
-    let (_, before) = conformance::host_space(&*store, 1).await;
+    let (_, before) = conformance::host_space(&store, 1).await;
     store.close().await;
     drop(store);
 
@@ -123,10 +123,10 @@ async fn a_reader_sees_a_snapshot_and_does_not_block_a_running_host() {
     use store::SqliteReader;
 
     let Fixture { store, folder } = setup().await;
-    let (space_id, lease) = conformance::host_space(&*store, 1).await;
+    let (space_id, lease) = conformance::host_space(&store, 1).await;
     let (first, second) = (version(1), version(2));
     let ids = [first.id, second.id];
-    commit(&*store, &lease, space_id, insert_batch(vec![first.clone()])).await;
+    commit(&store, &lease, space_id, insert_batch(vec![first.clone()])).await;
 
     let reader = SqliteReader::open(folder.path())
         .await
@@ -135,13 +135,7 @@ async fn a_reader_sees_a_snapshot_and_does_not_block_a_running_host() {
     let opened = reader.open_space(&space_id).await.unwrap();
     assert_eq!(opened, store.open_space(&space_id).await.unwrap());
     assert!(opened.is_some());
-    commit(
-        &*store,
-        &lease,
-        space_id,
-        insert_batch(vec![second.clone()]),
-    )
-    .await;
+    commit(&store, &lease, space_id, insert_batch(vec![second.clone()])).await;
     let before = reader.versions(&space_id, &ids, usize::MAX).await.unwrap();
     assert_eq!(before, [stored(&first)]);
     reader.close().await;
@@ -166,9 +160,9 @@ async fn a_reader_neither_modifies_a_stopped_hosts_folder_nor_blocks_a_start() {
     use store::SqliteReader;
 
     let Fixture { store, folder } = setup().await;
-    let (space_id, lease) = conformance::host_space(&*store, 1).await;
+    let (space_id, lease) = conformance::host_space(&store, 1).await;
     let first = version(1);
-    commit(&*store, &lease, space_id, insert_batch(vec![first.clone()])).await;
+    commit(&store, &lease, space_id, insert_batch(vec![first.clone()])).await;
     store.close().await;
     drop(store);
     let database = folder.path().join("holdfast.sqlite");
@@ -184,8 +178,8 @@ async fn a_reader_neither_modifies_a_stopped_hosts_folder_nor_blocks_a_start() {
         .unwrap();
     assert_eq!(read, [stored(&first)]);
     let host = open(folder.path()).await;
-    let lease = conformance::lease_for(&*host, space_id).await;
-    commit(&*host, &lease, space_id, insert_batch(vec![version(2)])).await;
+    let lease = conformance::lease_for(&host, space_id).await;
+    commit(&host, &lease, space_id, insert_batch(vec![version(2)])).await;
     let read = reader
         .versions(&space_id, &[version(2).id], usize::MAX)
         .await
@@ -223,9 +217,9 @@ async fn a_reader_sees_commits_left_in_the_wal_by_a_killed_host() {
     use store::SqliteReader;
 
     let Fixture { store, folder } = setup().await;
-    let (space_id, lease) = conformance::host_space(&*store, 1).await;
+    let (space_id, lease) = conformance::host_space(&store, 1).await;
     let first = version(1);
-    commit(&*store, &lease, space_id, insert_batch(vec![first.clone()])).await;
+    commit(&store, &lease, space_id, insert_batch(vec![first.clone()])).await;
     let crashed = tempfile::tempdir().unwrap();
     for name in ["holdfast.sqlite", "holdfast.sqlite-wal"] {
         std::fs::copy(folder.path().join(name), crashed.path().join(name)).unwrap();
@@ -249,7 +243,7 @@ async fn a_reader_sees_commits_left_in_the_wal_by_a_killed_host() {
 #[tokio::test]
 async fn a_reader_streams_a_consistent_snapshot() {
     let Fixture { store, folder } = setup().await;
-    conformance::snapshot_reader::a_reader_streams_a_consistent_snapshot(&*store, async || {
+    conformance::snapshot_reader::a_reader_streams_a_consistent_snapshot(&store, async || {
         store::SqliteReader::open(folder.path()).await.unwrap()
     })
     .await;
@@ -264,9 +258,10 @@ async fn deletion_and_pruning_leave_no_dangling_foreign_keys() {
     // Deletion runs without foreign key checks.
     for is_pruned in [true, false] {
         let Fixture { store, folder } = setup().await;
-        match is_pruned {
-            true => prune::pruning_stops_when_the_space_is_referenced_again(&*store).await,
-            false => deletion::an_unhosted_space_is_deleted_and_others_are_not(&*store).await,
+        if is_pruned {
+            prune::pruning_stops_when_the_space_is_referenced_again(&store).await
+        } else {
+            deletion::an_unhosted_space_is_deleted_and_others_are_not(&store).await
         }
         store.close().await;
         let database = folder.path().join("holdfast.sqlite");

@@ -105,9 +105,10 @@ impl Parser {
         };
         let admission = async {
             let reservation = self.reserve(from, excess).await?;
-            let thread = match is_large {
-                true => Some(self.large_parses.acquire(from, length).await),
-                false => None,
+            let thread = if is_large {
+                Some(self.large_parses.acquire(from, length).await)
+            } else {
+                None
             };
             Ok((reservation, thread))
         };

@@ -152,7 +152,7 @@ impl Router {
                 let permit = Arc::clone(&self.lookups).acquire_owned();
                 tokio::spawn(async move {
                     let policy = match timeout(LOOKUP_QUEUE_TIMEOUT, permit).await {
-                        Ok(_permit) => read_policy(&*store, &space, &read_keys)
+                        Ok(_permit) => read_policy(&store, &space, &read_keys)
                             .await
                             .unwrap_or(ReadPolicy::Unavailable),
                         Err(_) => ReadPolicy::Unavailable,

@@ -123,9 +123,10 @@ impl Download {
         } = &*self.downloader;
         let space = self.from.space;
         let file = store.stored_file(&space, &self.want.file).await.ok()??;
-        let cached = match FileCache::is_cacheable(file.file_ref.size) {
-            true => Some(ok_or_log(read_cached(cache, bucket, space, &file).await)??),
-            false => None,
+        let cached = if FileCache::is_cacheable(file.file_ref.size) {
+            Some(ok_or_log(read_cached(cache, bucket, space, &file).await)??)
+        } else {
+            None
         };
         Some(FoundFile {
             location: FileLocation {
@@ -251,9 +252,10 @@ impl ChunkReader {
 
     /// A partly sent chunk counts as unsent. The file's last chunk may be short.
     fn first_unsent_chunk(&self) -> u32 {
-        let chunk = match self.offset == self.end {
-            true => self.offset.div_ceil(CHUNK_SIZE),
-            false => self.offset / CHUNK_SIZE,
+        let chunk = if self.offset == self.end {
+            self.offset.div_ceil(CHUNK_SIZE)
+        } else {
+            self.offset / CHUNK_SIZE
         };
         u32::try_from(chunk).unwrap_or(u32::MAX)
     }

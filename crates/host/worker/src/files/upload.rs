@@ -175,9 +175,10 @@ impl Upload {
     ) -> Result<UploadOutcome, StoreFailure> {
         let pieces: Vec<Bytes> = pieces.into_iter().map(Bytes::from).collect();
         let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
-        let put = match bytes == self.file.size {
-            true => UploadStep::Whole(pieces),
-            false => UploadStep::Part(index, pieces),
+        let put = if bytes == self.file.size {
+            UploadStep::Whole(pieces)
+        } else {
+            UploadStep::Part(index, pieces)
         };
         let outcome = self.put_with_retry(&put).await;
         if outcome == Ok(UploadOutcome::Stored) {
@@ -300,9 +301,10 @@ impl Upload {
         let is_wanted =
             self.store()
                 .finish_file_upload(&self.lease, &self.space, &self.file, writer);
-        Ok(match is_wanted.await? {
-            true => UploadOutcome::Stored,
-            false => UploadOutcome::NotWanted,
+        Ok(if is_wanted.await? {
+            UploadOutcome::Stored
+        } else {
+            UploadOutcome::NotWanted
         })
     }
 
@@ -370,7 +372,7 @@ impl Upload {
     }
 
     fn store(&self) -> &Store {
-        &*self.uploader.store
+        &self.uploader.store
     }
 
     fn bucket(&self) -> &Bucket {

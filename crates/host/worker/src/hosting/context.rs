@@ -49,12 +49,12 @@ impl HostingContext {
         &self,
         space: &ContentId,
     ) -> Result<Option<u64>, StoreError> {
-        remaining_quota(&*self.store, &self.policy, space, self.now()).await
+        remaining_quota(&self.store, &self.policy, space, self.now()).await
     }
 
     /// Wrap each call in [`HostingContext::read`] or [`HostingContext::write`].
     pub(super) fn store(&self) -> &Store {
-        &*self.store
+        &self.store
     }
 
     pub(super) fn policy(&self) -> &Policy {
@@ -74,7 +74,7 @@ impl HostingContext {
     /// The time to compare retention deadlines with; `None` while references may be incomplete.
     pub(super) async fn expiry_cutoff(&self) -> Result<Option<u64>, StoreError> {
         let now = self.retention.read().await?.trusted();
-        let are_known = self.read(are_references_known(&*self.store, now)).await?;
+        let are_known = self.read(are_references_known(&self.store, now)).await?;
         Ok(are_known.then_some(now))
     }
 

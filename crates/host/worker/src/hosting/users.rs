@@ -195,9 +195,10 @@ impl UserTracker {
             }
         }
         for (account, is_history) in std::mem::take(&mut self.writers) {
-            let action = match is_history {
-                true => UserAction::WriteHistory,
-                false => UserAction::Write,
+            let action = if is_history {
+                UserAction::WriteHistory
+            } else {
+                UserAction::Write
             };
             if judge.is_member(&account) {
                 self.push(&account.to_string(), action);

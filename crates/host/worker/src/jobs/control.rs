@@ -61,7 +61,7 @@ pub(super) struct Outbox {
 impl Outbox {
     pub(super) fn spawn(self, runner: &Runner, queue: &Queue) {
         let outbox = Arc::new(self);
-        spawn_listener(runner, &*outbox.store, Topic::Control, queue);
+        spawn_listener(runner, &outbox.store, Topic::Control, queue);
         let job = control_job("disconnect").concurrency(16);
         let job = job.timeout(Duration::from_secs(15));
         runner.spawn(job, &outbox.disconnects, outbox.clone(), Self::disconnect);
@@ -151,7 +151,7 @@ impl MaintenanceRequests {
     pub(super) fn spawn(self, runner: &Runner, flushes: &Queue) {
         let (requests, pauses) = (Arc::new(self), Queue::default());
         for queue in [flushes, &pauses] {
-            spawn_listener(runner, &*requests.store, Topic::Maintenance, queue);
+            spawn_listener(runner, &requests.store, Topic::Maintenance, queue);
         }
         let job = control_job("flush_request");
         runner.spawn(job, flushes, Arc::clone(&requests), Self::flush);

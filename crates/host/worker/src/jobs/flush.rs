@@ -107,9 +107,10 @@ impl Flusher {
         let spaces = self.store.spaces_to_flush(shard, usize::MAX).await?;
         let is_inherited = self.queue.mark_scanned(shard) && lease.term > 1;
         for space in spaces {
-            match is_inherited {
-                true => self.queue.expedite(space),
-                false => self.queue.record_commit(space, 0),
+            if is_inherited {
+                self.queue.expedite(space)
+            } else {
+                self.queue.record_commit(space, 0)
             }
         }
         Ok(Next::After(
@@ -132,9 +133,10 @@ impl Flusher {
         let backlog = self.store.flush_backlog(&space).await?;
         let is_oversized =
             backlog.is_some_and(|backlog| backlog.first_bytes > self.policy.max_bytes);
-        let _permit = match is_oversized {
-            true => Some(oversized.acquire().await?),
-            false => None,
+        let _permit = if is_oversized {
+            Some(oversized.acquire().await?)
+        } else {
+            None
         };
         let write = Box::pin(self.write_segment(&lease, space));
         let Some(flushed) = self.leases.while_valid(lease, write).await.transpose()? else {

@@ -107,9 +107,10 @@ impl SpaceJob for SpaceDeletion {
     }
 
     async fn find(&self, lease: &Lease, limit: usize) -> ScanResult {
-        match self.0.defer_for_restore(lease.shard).await? {
-            true => Ok(Vec::new()),
-            false => self.0.store.spaces_to_delete(lease.shard, limit).await,
+        if self.0.defer_for_restore(lease.shard).await? {
+            Ok(Vec::new())
+        } else {
+            self.0.store.spaces_to_delete(lease.shard, limit).await
         }
     }
 
@@ -120,7 +121,7 @@ impl SpaceJob for SpaceDeletion {
             return Ok(Next::Continue);
         };
         let _repair = gc.repairs.guard(lease, space);
-        let deletion = delete_space(&*gc.store, &gc.bucket, lease, &space, unix_seconds());
+        let deletion = delete_space(&gc.store, &gc.bucket, lease, &space, unix_seconds());
         // A pause cancels the deletion instead of waiting: a large space takes too long, and
         // deletion can resume at any point.
         let Some(result) = gc.pause.unless_paused(deletion).await else {
@@ -167,7 +168,7 @@ impl SpaceJob for FileDeletion {
             return Ok(Next::Continue);
         };
         let cutoff = gc.file_cutoff().await?;
-        let has_more = delete_dropped_files(&*gc.store, &gc.bucket, lease, &space, cutoff).await;
+        let has_more = delete_dropped_files(&gc.store, &gc.bucket, lease, &space, cutoff).await;
         // A deleted file that is still referenced is now pending.
         gc.router.rescan_files(space).await;
         Ok(if has_more? {

@@ -54,7 +54,7 @@ impl SpaceJob for MetadataBackup {
             return Ok(Next::Done);
         };
         let _repair = self.repairs.guard(lease, space);
-        let write = back_up_metadata(&*self.store, &self.bucket, lease, &pending);
+        let write = back_up_metadata(&self.store, &self.bucket, lease, &pending);
         self.breaker.call(Box::pin(write)).await?;
         Ok(Next::Done)
     }

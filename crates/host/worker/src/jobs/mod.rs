@@ -267,7 +267,7 @@ impl Jobs {
             monitor.probe_interval(),
             (monitor, store),
             |(monitor, store)| async move {
-                monitor.probe(&*store).await;
+                monitor.probe(&store).await;
                 Ok(())
             },
         );

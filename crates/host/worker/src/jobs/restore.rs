@@ -27,7 +27,7 @@ impl Restorer {
     pub(super) async fn restore_stale(&self, space: ContentId) -> Result<(), StoreError> {
         tracing::warn!("the bucket holds versions that the database lacks; restoring the space");
         let lease = self.leases.for_space(&space).ok_or(StoreError::Fenced)?;
-        schedule_restore(&*self.store, &lease, &space).await?;
+        schedule_restore(&self.store, &lease, &space).await?;
         let cause = DisconnectCause::RestoreNeeded;
         self.router.disconnect(space, cause).await;
         self.queue.scan(lease.shard);

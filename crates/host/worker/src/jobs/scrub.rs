@@ -122,17 +122,19 @@ impl Scrubber {
         let counters = store.space_counters(space).await?.unwrap_or_default();
         let memory = self.space_memory as u64 / MEMORY_DIVISOR;
         let is_too_large = counters.versions.saturating_mul(VERSION_BYTES) > memory;
-        let mut success = match is_too_large {
-            true => ScrubOutcome::FilesOnly,
-            false => ScrubOutcome::Intact,
+        let mut success = if is_too_large {
+            ScrubOutcome::FilesOnly
+        } else {
+            ScrubOutcome::Intact
         };
         let progress = ScrubProgress::default();
         let scrub = || async {
-            match is_too_large {
-                true => scrub_files_only(store, bucket, space, THROTTLE, &progress)
+            if is_too_large {
+                scrub_files_only(store, bucket, space, THROTTLE, &progress)
                     .await
-                    .map(Some),
-                false => scrub_space(store, bucket, space, THROTTLE, &progress).await,
+                    .map(Some)
+            } else {
+                scrub_space(store, bucket, space, THROTTLE, &progress).await
             }
         };
         let mut report = scrub().await?;

@@ -132,9 +132,10 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
             }
         }
         // Hysteresis, so that backpressure does not flap.
-        let threshold = match self.is_exhausted {
-            true => self.limit - self.limit / 16,
-            false => self.limit,
+        let threshold = if self.is_exhausted {
+            self.limit - self.limit / 16
+        } else {
+            self.limit
         };
         let is_exhausted = remaining > threshold;
         (is_exhausted != self.is_exhausted).then(|| {

@@ -104,9 +104,10 @@ impl Executor {
                 Arc::clone(&services.upload_budget),
             ),
             in_flight: FuturesUnordered::new(),
-            passes: match stored.policy.is_carry_space {
-                true => Passes::Unchanged,
-                false => Passes::NotACarrySpace,
+            passes: if stored.policy.is_carry_space {
+                Passes::Unchanged
+            } else {
+                Passes::NotACarrySpace
             },
             trace: WriteTrace::default(),
         }
@@ -289,8 +290,9 @@ impl Executor {
 }
 
 fn cost_of<'a>(mut collections: impl Iterator<Item = &'a String>) -> Cost {
-    match collections.any(|name| name.len() > MAX_EXPRESS_NAME_BYTES) {
-        true => Cost::Unbounded,
-        false => Cost::Bounded,
+    if collections.any(|name| name.len() > MAX_EXPRESS_NAME_BYTES) {
+        Cost::Unbounded
+    } else {
+        Cost::Bounded
     }
 }

@@ -82,7 +82,7 @@ impl SpaceStorage {
 
     /// For small reads, which need no permit.
     pub(super) fn store(&self) -> &Store {
-        &*self.store
+        &self.store
     }
 
     /// Loads a space. `lease` predates the first read, so the result is current for as long as it

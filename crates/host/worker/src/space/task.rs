@@ -350,9 +350,10 @@ impl SpaceTask {
         while self.bucket_reader.needs_restore()
             && (!can_admit || started_at.elapsed() < RESTORE_POLL_INTERVAL)
         {
-            let poll_at = match can_admit {
-                true => started_at + RESTORE_POLL_INTERVAL,
-                false => Instant::now() + RESTORE_POLL_INTERVAL,
+            let poll_at = if can_admit {
+                started_at + RESTORE_POLL_INTERVAL
+            } else {
+                Instant::now() + RESTORE_POLL_INTERVAL
             };
             let wake = self.next_deadline().map_or(poll_at, |at| at.min(poll_at));
             let event = tokio::select! {
@@ -417,9 +418,10 @@ impl SpaceTask {
         for input in waiting {
             match input {
                 Input::Join(AuthenticatedPeer { connection, .. }) => {
-                    match self.guard.is_admitting() {
-                        true => self.peers.refuse(connection, Close::TryAgainLater).await,
-                        false => self.peers.send(ToFront::NotOwner { connection }).await,
+                    if self.guard.is_admitting() {
+                        self.peers.refuse(connection, Close::TryAgainLater).await
+                    } else {
+                        self.peers.send(ToFront::NotOwner { connection }).await
                     }
                 }
                 // Answered when the restore finishes.

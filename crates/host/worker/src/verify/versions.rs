@@ -58,9 +58,10 @@ impl VersionVerifier {
         versions: Vec<Value>,
         micros: u64,
     ) -> Outcomes {
-        let check: Check = match in_carry_space {
-            true => Validator::validate_in_carry_space,
-            false => Validator::validate,
+        let check: Check = if in_carry_space {
+            Validator::validate_in_carry_space
+        } else {
+            Validator::validate
         };
         let (count, _timer) = (versions.len(), self.duration.start_timer());
         let Some(outcomes) = run_checks(&self.pool, check, from, versions, micros).await else {

@@ -210,16 +210,15 @@ fn crash_at_each_step(file: &[u8], at_store: bool) -> usize {
 async fn run_until_crash(file: &[u8], crash: CrashPoint) -> (tempfile::TempDir, bool) {
     let mut fixture = Fixture::start(config(), &[file.to_vec()]).await;
     let (store, provider) = (Arc::clone(&fixture.host.store), fixture.provider.clone());
-    match crash.at_store {
-        true => {
-            let last = &store.middleware.last_takes_effect;
-            last.store(crash.takes_effect, Ordering::SeqCst);
-            store
-                .middleware
-                .steps_left
-                .store(crash.steps, Ordering::SeqCst);
-        }
-        false => provider.hang_after(crash.steps, crash.takes_effect),
+    if crash.at_store {
+        let last = &store.middleware.last_takes_effect;
+        last.store(crash.takes_effect, Ordering::SeqCst);
+        store
+            .middleware
+            .steps_left
+            .store(crash.steps, Ordering::SeqCst);
+    } else {
+        provider.hang_after(crash.steps, crash.takes_effect)
     }
     let names = [named_file(file)];
     fixture.reference("a", &names).await;
@@ -539,9 +538,10 @@ async fn a_damaged_or_missing_file_is_fetched_again_from_a_connected_device() {
         fixture.wait_until_stored(&[file]).await;
         let mut objects = files(fixture.host.folder.path().join("bucket")).into_iter();
         let object = objects.find(|path| std::fs::read(path).is_ok_and(|it| it == contents[0]));
-        match is_missing {
-            true => std::fs::remove_file(object.unwrap()).unwrap(),
-            false => std::fs::write(object.unwrap(), [0; 1_000]).unwrap(),
+        if is_missing {
+            std::fs::remove_file(object.unwrap()).unwrap()
+        } else {
+            std::fs::write(object.unwrap(), [0; 1_000]).unwrap()
         }
         let chunks = fixture.source.chunks;
         let is_done = async |source: &FileSource| source.chunks > chunks;

@@ -96,7 +96,7 @@ async fn a_flush_ends_although_the_space_commits_during_every_upload() {
         () = commit_during_uploads => panic!("the flush chases new commits"),
     }
     assert_eq!(
-        (host.segments(), busy.unflushed(&*host.store.handle).await),
+        (host.segments(), busy.unflushed(&host.store.handle).await),
         (1, 1)
     );
 }
@@ -111,10 +111,10 @@ async fn a_failing_panicking_or_hanging_space_delays_no_other_and_recovers() {
         broken.write(&mut host.front, 1).await;
         eventually!(bucket.broken_puts() > 0);
         healthy.write(&mut host.front, 1).await;
-        eventually_eq!(healthy.unflushed(&*host.store.handle).await, 0);
-        assert_eq!(broken.unflushed(&*host.store.handle).await, 1, "{fault:?}");
+        eventually_eq!(healthy.unflushed(&host.store.handle).await, 0);
+        assert_eq!(broken.unflushed(&host.store.handle).await, 1, "{fault:?}");
         bucket.release();
-        eventually_eq!(broken.unflushed(&*host.store.handle).await, 0);
+        eventually_eq!(broken.unflushed(&host.store.handle).await, 0);
     }
 }
 
@@ -128,13 +128,13 @@ async fn shutdown_flushes_the_healthy_spaces_and_reports_the_failing_one() {
     broken.write(&mut host.front, 9_000).await;
     eventually_eq!(host.metrics.jobs.failing("flush"), 1);
     assert_eq!(
-        healthy.unflushed(&*host.store.handle).await,
+        healthy.unflushed(&host.store.handle).await,
         1,
         "the flush is not due yet"
     );
     let (is_flushed, store, _folder) = host.stop().await;
     assert!(!is_flushed);
-    assert_eq!(healthy.unflushed(&*store.handle).await, 0);
+    assert_eq!(healthy.unflushed(&store.handle).await, 0);
 }
 
 #[tokio::test]
@@ -178,7 +178,7 @@ async fn hanging_compaction_and_deletion_block_only_their_own_spaces() {
 
     compacted.write(&mut host.front, 1).await;
     healthy.write(&mut host.front, 1).await;
-    eventually_eq!(healthy.unflushed(&*host.store.handle).await, 0);
+    eventually_eq!(healthy.unflushed(&host.store.handle).await, 0);
     assert!(host.control.delete(healthy.space).await.unwrap());
     eventually_eq!(host.metrics.deletions.count(bucket::DeletionKind::Space), 1);
     assert_eq!(
@@ -187,7 +187,7 @@ async fn hanging_compaction_and_deletion_block_only_their_own_spaces() {
         "a flush overlapped its space's compaction"
     );
     bucket.release();
-    eventually_eq!(compacted.unflushed(&*host.store.handle).await, 0);
+    eventually_eq!(compacted.unflushed(&host.store.handle).await, 0);
     eventually_eq!(host.metrics.deletions.count(bucket::DeletionKind::Space), 2);
 }
 

@@ -74,7 +74,7 @@ async fn offline_changes_reach_the_bucket_at_the_next_start() {
     let (added, removed) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
     host.host_space(&removed).await;
     let (_, store, folder) = host.stop().await;
-    let lease = acquire_lease(&*store.handle).await;
+    let lease = acquire_lease(&store.handle).await;
     store.unhost_space(&lease, &removed.id()).await.unwrap();
     let new = NewSpace {
         space: added.id(),
@@ -103,7 +103,7 @@ async fn outdated_backups_are_rewritten_concurrently_and_once_each() {
     }
     let (flushed, store, folder) = host.stop().await;
     assert!(flushed);
-    let lease = acquire_lease(&*store.handle).await;
+    let lease = acquire_lease(&store.handle).await;
     for space in &spaces {
         // Marks the backup as outdated.
         store

@@ -110,7 +110,7 @@ async fn a_pause_suspends_compaction_and_deletion_until_resumed() {
     let bucket = Bucket::new(backend, "").unwrap();
     let progress = ScrubProgress::default();
     let report = scrub_space(
-        &*host.store.handle,
+        &host.store.handle,
         &bucket,
         &hosted.id(),
         ScrubThrottle::unlimited(),

@@ -65,7 +65,7 @@ async fn concurrent_writes_cause_no_false_differences() {
         let (id, bucket) = (space.id(), bucket.clone());
         let scrub = tokio::spawn(async move {
             scrub_space(
-                &*store.handle,
+                &store.handle,
                 &bucket,
                 &id,
                 ScrubThrottle::unlimited(),
@@ -145,7 +145,7 @@ async fn a_quarantined_copy_is_deleted_after_restore_and_scrub() {
     let bucket = Bucket::new(objects(&folder).await, "").unwrap();
     let (id, progress) = (space.id(), ScrubProgress::default());
     let report = scrub_space(
-        &*store.handle,
+        &store.handle,
         &bucket,
         &id,
         ScrubThrottle::unlimited(),

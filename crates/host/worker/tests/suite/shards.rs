@@ -164,7 +164,7 @@ struct Device {
 
 impl Device {
     async fn join(host: &mut TestWorker, shard: u32) -> Device {
-        let (founder, space) = space_in(&*host.store.handle, Shard(shard));
+        let (founder, space) = space_in(&host.store.handle, Shard(shard));
         host.host_space(&space).await;
         let signer = VersionSigner::new(founder, &space);
         let mut device = Device {
@@ -425,7 +425,7 @@ async fn a_database_outage_longer_than_the_lease_moves_no_shard() {
 #[tokio::test]
 async fn a_failing_store_refuses_no_handshake() {
     let mut host = TestWorker::start(config(HOUR)).await;
-    let (_, space) = space_in(&*host.store.handle, Shard(0));
+    let (_, space) = space_in(&host.store.handle, Shard(0));
     host.host_space(&space).await;
     host.store
         .middleware
@@ -448,7 +448,7 @@ async fn a_failing_store_refuses_no_handshake() {
 #[tokio::test]
 async fn a_socket_is_replaced_across_front_ends() {
     let host = TestWorker::start(config(HOUR)).await;
-    let (_, space) = space_in(&*host.store.handle, Shard(0));
+    let (_, space) = space_in(&host.store.handle, Shard(0));
     host.host_space(&space).await;
     let (_, store, folder) = host.stop().await;
     let stores = Arc::clone(&store.handle).into();

@@ -173,15 +173,17 @@ fn bench_large_history(builder: &Builder) {
             _ => history.assign(ADMINS + 1 + (number * 7) % 1_900, "member", true),
         };
         let is_concurrent = number % 10 == 9;
-        let seen = match is_concurrent {
-            true => vec![ids[number - 5]],
-            false => heads.clone(),
+        let seen = if is_concurrent {
+            vec![ids[number - 5]]
+        } else {
+            heads.clone()
         };
         let id = history.add(by, &seen, kind);
         ids.push(id);
-        match is_concurrent {
-            true => heads.push(id),
-            false => heads = vec![id],
+        if is_concurrent {
+            heads.push(id)
+        } else {
+            heads = vec![id]
         }
     }
     let before = resident_bytes();

@@ -93,9 +93,10 @@ fn replay_file(args: &ReplayArgs) -> Result<String, ReplayError> {
         return Ok(String::new());
     }
     let outcome = Value::from(replay(&bytes)?);
-    Ok(match args.compact {
-        true => compact(&outcome),
-        false => pretty(&outcome),
+    Ok(if args.compact {
+        compact(&outcome)
+    } else {
+        pretty(&outcome)
     })
 }
 
@@ -116,9 +117,10 @@ pub(crate) fn check(bytes: &[u8]) -> Result<(), ReplayError> {
     let case = parse_case(bytes)?;
     let expected = case.expect.as_ref().ok_or(ReplayError::NoExpectation)?;
     let differences = differences(expected, &case.outcome());
-    match differences.is_empty() {
-        true => Ok(()),
-        false => Err(ReplayError::Differs(differences)),
+    if differences.is_empty() {
+        Ok(())
+    } else {
+        Err(ReplayError::Differs(differences))
     }
 }
 
@@ -139,9 +141,10 @@ fn read(path: &Path) -> Result<Vec<u8>, ReplayError> {
 fn read_all(reader: impl Read) -> Result<Vec<u8>, ReplayError> {
     let mut bytes = Vec::new();
     reader.take(MAX_CASE_BYTES + 1).read_to_end(&mut bytes)?;
-    match bytes.len() as u64 > MAX_CASE_BYTES {
-        true => Err(ReplayError::TooLong),
-        false => Ok(bytes),
+    if bytes.len() as u64 > MAX_CASE_BYTES {
+        Err(ReplayError::TooLong)
+    } else {
+        Ok(bytes)
     }
 }
 

@@ -189,9 +189,10 @@ impl LedgerState {
         let threshold = old.micros().unsigned_abs() / SIGNIFICANT_CHANGE_DIVISOR;
         let is_significant = old.micros().abs_diff(new.micros()) >= threshold
             || terms.grace_seconds != self.terms.grace_seconds;
-        Some(match is_significant {
-            true => now,
-            false => now.max(self.metered_at.saturating_add(DAY_SECONDS)),
+        Some(if is_significant {
+            now
+        } else {
+            now.max(self.metered_at.saturating_add(DAY_SECONDS))
         })
     }
 

@@ -101,9 +101,10 @@ pub fn document_name(id: &SubscriptionId) -> String {
 /// database recorded a backup of the lower one. Otherwise the two may have diverged after a
 /// database rollback, and the result has the later `paid_until`.
 pub fn merge(row: &Subscription, backup: &Subscription, is_linear: bool) -> Subscription {
-    let (newer, older) = match backup.revision > row.revision {
-        true => (backup, row),
-        false => (row, backup),
+    let (newer, older) = if backup.revision > row.revision {
+        (backup, row)
+    } else {
+        (row, backup)
     };
     let is_tie = row.revision == backup.revision;
     let mut merged = newer.clone();

@@ -160,9 +160,10 @@ impl<'a> Parser<'a> {
 
     fn finish(mut self, value: Value) -> Result<Value, JsonError> {
         self.skip_whitespace();
-        match self.pos == self.bytes.len() {
-            true => Ok(value),
-            false => Err(self.error(JsonErrorKind::Trailing)),
+        if self.pos == self.bytes.len() {
+            Ok(value)
+        } else {
+            Err(self.error(JsonErrorKind::Trailing))
         }
     }
 
@@ -260,11 +261,12 @@ impl<'a> Parser<'a> {
     }
 
     fn check_capacity(&self, len: usize) -> Result<(), JsonError> {
-        match len < MAX_OPEN_ITEMS {
-            true => Ok(()),
-            false => Err(self.error(JsonErrorKind::TooMany {
+        if len < MAX_OPEN_ITEMS {
+            Ok(())
+        } else {
+            Err(self.error(JsonErrorKind::TooMany {
                 allowed: MAX_OPEN_ITEMS,
-            })),
+            }))
         }
     }
 

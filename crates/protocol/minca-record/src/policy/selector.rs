@@ -142,18 +142,20 @@ fn step<'a>(selection: Selection<'a>, step: &Step) -> Option<Selection<'a>> {
 /// Resolves `index` to a position. A negative index counts from the end.
 fn element_position(index: i64, length: usize) -> Option<usize> {
     let from_end = usize::try_from(index.unsigned_abs()).ok()?;
-    match index < 0 {
-        true => length.checked_sub(from_end),
-        false => (from_end < length).then_some(from_end),
+    if index < 0 {
+        length.checked_sub(from_end)
+    } else {
+        (from_end < length).then_some(from_end)
     }
 }
 
 fn slice_range(from: Option<i64>, to: Option<i64>, length: usize) -> std::ops::Range<usize> {
     let clamped = |end: i64| {
         let distance = usize::try_from(end.unsigned_abs()).unwrap_or(usize::MAX);
-        match end < 0 {
-            true => length.saturating_sub(distance),
-            false => distance.min(length),
+        if end < 0 {
+            length.saturating_sub(distance)
+        } else {
+            distance.min(length)
         }
     };
     let from = from.map_or(0, clamped);

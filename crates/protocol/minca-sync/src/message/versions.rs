@@ -24,9 +24,10 @@ pub struct PushUpdate {
 
 impl Versions {
     pub(super) fn from_json(object: &mut Object) -> Result<Self, MessageError> {
-        let id = match object.contains("id") {
-            true => Some(parse_request_id(object)?),
-            false => None,
+        let id = if object.contains("id") {
+            Some(parse_request_id(object)?)
+        } else {
+            None
         };
         let Some(Value::Array(mut versions)) = object.remove("versions") else {
             return Err(MessageError::InvalidVersions);

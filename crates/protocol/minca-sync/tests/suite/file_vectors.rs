@@ -111,13 +111,14 @@ fn single_chunk_file_needs_no_chunk_list() {
     for (bytes, is_valid) in [(stored.clone(), true), (b"another chunk!".to_vec(), false)] {
         let (want, sent) = one_chunk(list.id(), &bytes);
         let mut fetch = FileFetch::new(want, stored.len() as u64);
-        let expected = match is_valid {
-            true => FetchProgress::Complete {
+        let expected = if is_valid {
+            FetchProgress::Complete {
                 part: Part::Chunk(0),
                 digest: minca_record::hash::sha256(&bytes),
                 pieces: vec![bytes],
-            },
-            false => FetchProgress::Corrupt(Part::Chunk(0)),
+            }
+        } else {
+            FetchProgress::Corrupt(Part::Chunk(0))
         };
         assert_eq!(fetch.receive(sent, None), expected);
         assert_eq!(fetch.summary().received.len(), usize::from(is_valid));

@@ -30,9 +30,10 @@ fn key(number: u8) -> SigningKey {
 }
 
 fn frame(text: bool, bytes: &[u8]) -> Frame<'_> {
-    match text {
-        true => Frame::Text(bytes),
-        false => Frame::Binary(bytes),
+    if text {
+        Frame::Text(bytes)
+    } else {
+        Frame::Binary(bytes)
     }
 }
 
@@ -109,9 +110,10 @@ proptest! {
             space: "bspace",
             access: SpaceAccess::Private { current_read_key: current },
         };
-        let expected = match (is_named || key_lag <= 4) && key_lag < read_keys.len() {
-            true => Ok(Admitted { client, read_key: Some(current) }),
-            false => Err(Close::NotAReader),
+        let expected = if (is_named || key_lag <= 4) && key_lag < read_keys.len() {
+            Ok(Admitted { client, read_key: Some(current) })
+        } else {
+            Err(Close::NotAReader)
         };
         prop_assert_eq!(prepare_proof(&hello, &host).verify(), expected);
         for space in ["bspace", "bother"] {

@@ -211,9 +211,10 @@ impl Message {
     }
 
     pub(crate) fn frame(&self) -> Frame<'_> {
-        match self.is_text {
-            true => Frame::Text(&self.bytes),
-            false => Frame::Binary(&self.bytes),
+        if self.is_text {
+            Frame::Text(&self.bytes)
+        } else {
+            Frame::Binary(&self.bytes)
         }
     }
 }

@@ -74,9 +74,10 @@ async fn create(
 ) -> Result<()> {
     let space = args.common.selector.find(member.folder())?.space.id();
     let lifetime = args.expires.unwrap_or(DEFAULT_LINK_LIFETIME);
-    let invite = match args.link {
-        true => Box::pin(member.invite_link(space, role, lifetime)).await,
-        false => member.invite(space, role),
+    let invite = if args.link {
+        Box::pin(member.invite_link(space, role, lifetime)).await
+    } else {
+        member.invite(space, role)
     };
     print_notices(member, args.common.json, out)?;
     let invite = invite?;
@@ -126,9 +127,10 @@ fn close(member: &mut Member, args: &CloseArgs, out: Output<'_>) -> Result<()> {
             ),
         ),
     };
-    match args.common.json {
-        true => print_json(out, &Object::from([("outcome", outcome)])),
-        false => Ok(writeln!(out, "{message}")?),
+    if args.common.json {
+        print_json(out, &Object::from([("outcome", outcome)]))
+    } else {
+        Ok(writeln!(out, "{message}")?)
     }
 }
 

@@ -76,16 +76,18 @@ fn revoke(folder: &mut MemberFolder, args: &RevokeArgs, out: Output<'_>) -> Resu
     if let Some(owner) = warnings::foreign_key_owner(&editor.replica, &key, &account) {
         bail!(
             "only this account's keys can be revoked, and {key} is {}",
-            match owner == key {
-                true => "another account".to_owned(),
-                false => format!("a key of {owner}"),
+            if owner == key {
+                "another account".to_owned()
+            } else {
+                format!("a key of {owner}")
             }
         );
     }
     editor.warn(warnings::for_revocation(&editor.replica, &key, &account));
-    let cutoff = match args.without_cutoff {
-        true => Object::new(),
-        false => cutoff::for_key(&editor.replica, &key),
+    let cutoff = if args.without_cutoff {
+        Object::new()
+    } else {
+        cutoff::for_key(&editor.replica, &key)
     };
     let write = access::revoke(&key, &account, cutoff);
     let action = Action::new("Revoked", "revoking", key);

@@ -61,9 +61,10 @@ pub(crate) fn remove(folder: &MemberFolder, args: &RemoveArgs, out: Output<'_>) 
         account != folder.account().did(),
         "cannot remove your own account: use `holdfast member leave`"
     );
-    let cutoff = match args.without_cutoff {
-        true => Object::new(),
-        false => cutoff::for_account(&editor.replica, &account),
+    let cutoff = if args.without_cutoff {
+        Object::new()
+    } else {
+        cutoff::for_account(&editor.replica, &account)
     };
     let result = editor
         .replica

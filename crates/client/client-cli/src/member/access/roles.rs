@@ -157,9 +157,10 @@ fn assign(folder: &MemberFolder, args: &AssignArgs, out: Output<'_>) -> Result<(
 fn unassign(folder: &MemberFolder, args: &UnassignArgs, out: Output<'_>) -> Result<()> {
     let mut editor = SpaceEditor::open(folder, &args.common)?;
     let account = parse_account(folder, &args.account)?;
-    let cutoff = match args.without_cutoff {
-        true => Object::new(),
-        false => cutoff::for_account(&editor.replica, &account),
+    let cutoff = if args.without_cutoff {
+        Object::new()
+    } else {
+        cutoff::for_account(&editor.replica, &account)
     };
     let result = editor
         .replica

@@ -213,9 +213,10 @@ fn print_space_keys(state: &State, replica: &Replica, out: Output<'_>) -> Result
         };
         let is_last = index + 1 == state.keys.len();
         let current = if is_last { ", current" } else { "" };
-        let malformed = match malformed.contains(&key.event) {
-            true => ", malformed: earlier keys cannot be decrypted, so change the key again",
-            false => "",
+        let malformed = if malformed.contains(&key.event) {
+            ", malformed: earlier keys cannot be decrypted, so change the key again"
+        } else {
+            ""
         };
         writeln!(
             out,
@@ -340,9 +341,10 @@ fn print_heading(out: Output<'_>, heading: &str, is_empty: bool) -> Result<()> {
 /// Formats a role name. A role called `founder` is marked, because it does not make its holder a
 /// founder.
 fn display_role(role: &Text) -> String {
-    match *role == "founder" {
-        true => "founder (role name only)".to_owned(),
-        false => display_text(role),
+    if *role == "founder" {
+        "founder (role name only)".to_owned()
+    } else {
+        display_text(role)
     }
 }
 

@@ -109,8 +109,9 @@ pub(super) fn foreign_key_owner(replica: &Replica, key: &Did, account: &Did) -> 
     let mut owners: Vec<Did> = signed
         .filter_map(|version| author_account(version))
         .collect();
-    match owners.contains(account) {
-        true => None,
-        false => owners.pop(),
+    if owners.contains(account) {
+        None
+    } else {
+        owners.pop()
     }
 }

@@ -210,11 +210,12 @@ async fn get(member: &Member, args: &GetArgs, out: Output<'_>) -> Result<()> {
 /// Returns the space's hosts, including those from an invite.
 fn host_urls(entry: &SpaceEntry, replica: &Replica) -> Result<Vec<String>> {
     let nodes = nodes_to_dial(entry, replica);
-    match nodes.is_empty() {
-        true => bail!(
+    if nodes.is_empty() {
+        bail!(
             "the data folder lacks part of the file, and this space has no host: add one with `holdfast member sync --node`"
-        ),
-        false => Ok(nodes),
+        )
+    } else {
+        Ok(nodes)
     }
 }
 

@@ -85,9 +85,10 @@ impl<'a> FileProgress<'a> {
 
     /// Prints a line above the bar, unless the output is JSON.
     pub(super) fn println(&mut self, line: &str) -> std::io::Result<()> {
-        match self.json {
-            true => Ok(()),
-            false => self.bar.suspend(|| writeln!(self.out, "{line}")),
+        if self.json {
+            Ok(())
+        } else {
+            self.bar.suspend(|| writeln!(self.out, "{line}"))
         }
     }
 }

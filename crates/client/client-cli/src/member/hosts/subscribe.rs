@@ -31,9 +31,10 @@ pub(super) async fn use_host(member: Member, args: &UseArgs, out: Output<'_>) ->
     let synced = print_space_summaries(&member, &outcomes?, args.json, out);
     let host = member.host(&info.origin)?;
     let status = member.host_status(&host).await?;
-    match args.json {
-        true => print_outcome(&host, &StatusOutcome::Fresh(status), true, out)?,
-        false => print_status(&host, &status, UnixTime::now().seconds(), out)?,
+    if args.json {
+        print_outcome(&host, &StatusOutcome::Fresh(status), true, out)?
+    } else {
+        print_status(&host, &status, UnixTime::now().seconds(), out)?
     }
     synced
 }

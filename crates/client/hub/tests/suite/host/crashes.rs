@@ -14,9 +14,10 @@ use super::fixture::{Device, Host, noise, text};
 #[allow(clippy::print_stdout, reason = "shown when a test fails")]
 fn kill_repeatedly(kills: usize, mut round: impl FnMut(usize, Option<&str>) -> Trace) {
     let limit = 3 * kills;
-    let kills = match testkit::slow_tests_enabled() {
-        true => kills,
-        false => kills / 5,
+    let kills = if testkit::slow_tests_enabled() {
+        kills
+    } else {
+        kills / 5
     };
     let mut points = round(1, None).kill_points();
     // The number of opens varies too much between runs, and a write follows each new file anyway.

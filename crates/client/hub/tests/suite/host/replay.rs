@@ -49,9 +49,10 @@ impl Source {
             steps.truncate(RECENT_COMMITS);
         }
         steps.reverse();
-        match has_git {
-            true => println!("replaying {} commits from {}", steps.len(), steps[0]),
-            false => println!("too little git history; adding the crates {steps:?} instead"),
+        if has_git {
+            println!("replaying {} commits from {}", steps.len(), steps[0])
+        } else {
+            println!("too little git history; adding the crates {steps:?} instead")
         }
         fs::create_dir(&directory).unwrap();
         Source {

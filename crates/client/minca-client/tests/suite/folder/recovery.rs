@@ -90,9 +90,10 @@ fn lost_journal_retires_the_device_key() {
         write_note(&mut shared.replica("a"), "may be on a host");
         fs::remove_dir_all(shared.stored("spaces")).unwrap();
         let state = space_state(&shared, "a");
-        match is_directory_lost {
-            true => fs::remove_dir_all(state).unwrap(),
-            false => fs::remove_file(state.join("versions.jsonl")).unwrap(),
+        if is_directory_lost {
+            fs::remove_dir_all(state).unwrap()
+        } else {
+            fs::remove_file(state.join("versions.jsonl")).unwrap()
         }
         for _ in 0..2 {
             assert!(shared.replica("a").needs_key_rotation());

@@ -117,9 +117,10 @@ fn removal_keeps_only_the_versions_its_cutoff_covers() {
         write_note(&mut editor, "one");
         write_note(&mut editor, "two");
         sync_pair(&mut founder, &mut editor);
-        let cutoff = match with_cutoff {
-            true => cutoff::for_account(&founder, &account_did(&editor)),
-            false => Object::new(),
+        let cutoff = if with_cutoff {
+            cutoff::for_account(&founder, &account_did(&editor))
+        } else {
+            Object::new()
         };
         apply_change(&mut founder, access::remove(&account_id(&editor), cutoff));
         write_note(&mut editor, "three");

@@ -160,7 +160,7 @@ async fn interrupted_file_gc_resumes(backend: Backend) {
             let (lease, space) = (host.lease, host.space);
             let delete = async || {
                 let deleted =
-                    delete_dropped_files(&*host.store, &host.bucket, &lease, &space, u64::MAX);
+                    delete_dropped_files(&host.store, &host.bucket, &lease, &space, u64::MAX);
                 deleted.await
             };
             host.faults.fail_at(step, timing);
@@ -227,7 +227,7 @@ async fn file_faults_are_detected_and_repaired(backend: Backend) {
     let scrub = async || {
         let progress = ScrubProgress::default();
         let report = scrub_space(
-            &*host.store,
+            &host.store,
             &host.bucket,
             space,
             ScrubThrottle::unlimited(),
@@ -277,9 +277,9 @@ async fn file_faults_are_detected_and_repaired(backend: Backend) {
         );
     }
 
-    let repaired = repair_files(&*host.store, &host.bucket, lease, space, &report).await;
+    let repaired = repair_files(&host.store, &host.bucket, lease, space, &report).await;
     assert_eq!(repaired.unwrap(), 4);
-    while delete_dropped_files(&*host.store, &host.bucket, lease, space, u64::MAX)
+    while delete_dropped_files(&host.store, &host.bucket, lease, space, u64::MAX)
         .await
         .unwrap()
     {}
@@ -316,7 +316,7 @@ async fn files_in_the_bucket_are_adopted(backend: Backend) {
     put.await.unwrap();
 
     let (lease, space) = (&host.lease, &host.space);
-    let adopted = adopt_files(&*host.store, &host.bucket, lease, space, 1).await;
+    let adopted = adopt_files(&host.store, &host.bucket, lease, space, 1).await;
     assert_eq!(adopted.unwrap(), 1);
     let stored = host.store.stored_files(space, None, 9).await.unwrap();
     assert_eq!(stored, [present.to_stored()]);

@@ -122,7 +122,7 @@ impl Host {
         let bucket = Bucket::new(Arc::new(faulty), "backup/host-1").unwrap();
 
         let space = constitution().id();
-        let lease = acquire_lease(&*store, &space, 1).await;
+        let lease = acquire_lease(&store, &space, 1).await;
         let new_space = NewSpace {
             space,
             constitution: b"{}".to_vec(),
@@ -148,7 +148,7 @@ impl Host {
         assert!(self.folder.path().exists());
         self.store.release_lease(&self.lease).await.unwrap();
         self.terms += 1;
-        self.lease = acquire_lease(&*self.store, &self.space, self.terms).await;
+        self.lease = acquire_lease(&self.store, &self.space, self.terms).await;
     }
 
     pub(crate) async fn commit(&self, numbers: Range<usize>) {
@@ -215,7 +215,7 @@ impl Host {
     }
 
     pub(crate) async fn delete(&self) -> Result<bool, BackupError> {
-        delete_space(&*self.store, &self.bucket, &self.lease, &self.space, NOW).await
+        delete_space(&self.store, &self.bucket, &self.lease, &self.space, NOW).await
     }
 
     /// Starts hosting the space again.
@@ -242,7 +242,7 @@ impl Host {
     pub(crate) async fn flush_under(&self, lease: &Lease) -> Result<FlushStats, BackupError> {
         let new_writer_id = [0x10 + self.terms; 16];
         flush_space(
-            &*self.store,
+            &self.store,
             &self.bucket,
             lease,
             &self.space,
@@ -260,7 +260,7 @@ impl Host {
             .pending_metadata_backups(self.lease.shard, 99)
             .await?
         {
-            back_up_metadata(&*self.store, &self.bucket, &self.lease, &pending).await?;
+            back_up_metadata(&self.store, &self.bucket, &self.lease, &pending).await?;
         }
         Ok(())
     }

@@ -45,9 +45,10 @@ async fn interrupted_metadata_backup_resumes(backend: Backend) {
                 host.back_up_all_metadata().await.unwrap();
                 let context = format!("step {step}, {timing:?}");
                 let metadata = host.bucket.get_metadata(&new.space).await;
-                match is_hosted {
-                    true => assert_eq!(metadata.unwrap().revision, first.revision + 2, "{context}"),
-                    false => assert!(matches!(metadata, Err(BucketError::NotFound)), "{context}"),
+                if is_hosted {
+                    assert_eq!(metadata.unwrap().revision, first.revision + 2, "{context}")
+                } else {
+                    assert!(matches!(metadata, Err(BucketError::NotFound)), "{context}")
                 }
                 let remaining = host
                     .store
@@ -86,7 +87,7 @@ async fn metadata_newer_than_the_database_is_not_deleted(backend: Backend) {
         .iter()
         .find(|entry| entry.row.space == new.space)
         .unwrap();
-    back_up_metadata(&*host.store, &host.bucket, &host.lease, pending)
+    back_up_metadata(&host.store, &host.bucket, &host.lease, pending)
         .await
         .unwrap();
     assert_eq!(host.bucket.get_metadata(&new.space).await.unwrap(), later);

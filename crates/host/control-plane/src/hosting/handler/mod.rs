@@ -118,9 +118,10 @@ impl Handler {
             allowed => allowed.err(),
         };
         let is_unsigned = is_space_request(&request);
-        let result = match is_unsigned {
-            true => self.handle_space(client, request).await,
-            false => self.handle_account(client, request).await,
+        let result = if is_unsigned {
+            self.handle_space(client, request).await
+        } else {
+            self.handle_account(client, request).await
         };
         // Signature failures have their own limit.
         let is_failure = |error: &ApiError| {
@@ -211,7 +212,7 @@ impl Handler {
         let service = &*self.service;
         let (store, policy, now) = (&service.store, &service.policy, (service.clock)());
         let (usage, report) = match found.as_ref().and_then(|found| found.referrer_id()) {
-            Some(referrer) => Some(quota_usage(&**store, policy, &referrer, now).await?),
+            Some(referrer) => Some(quota_usage(store, policy, &referrer, now).await?),
             None => None,
         }
         .unzip();

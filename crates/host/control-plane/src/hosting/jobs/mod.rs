@@ -127,9 +127,10 @@ async fn run_term(service: &SubscriptionService, lease: Option<LeaderLease>, run
 }
 
 async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Error> {
-    Ok(Next::After(match service.sweep().await?.ran {
-        true => SWEEP_INTERVAL,
-        false => BLOCKED_RETRY_DELAY,
+    Ok(Next::After(if service.sweep().await?.ran {
+        SWEEP_INTERVAL
+    } else {
+        BLOCKED_RETRY_DELAY
     }))
 }
 

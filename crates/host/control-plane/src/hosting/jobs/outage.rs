@@ -45,9 +45,10 @@ impl SubscriptionService {
         let outage = [Entry {
             at: from,
             sequence: 0,
-            key: match from == until {
-                true => format!("resume:{from}"),
-                false => format!("outage:{from}"),
+            key: if from == until {
+                format!("resume:{from}")
+            } else {
+                format!("outage:{from}")
             },
             event: Event::Outage { until },
         }];
@@ -56,9 +57,10 @@ impl SubscriptionService {
             let page = self.store.subscriptions(last.as_ref(), PAGE_SIZE).await?;
             for subscription in &page {
                 let ledger = &subscription.ledger;
-                let is_affected = match from == until {
-                    true => ledger.is_paused(until),
-                    false => ledger.balance().lapses_at() > from,
+                let is_affected = if from == until {
+                    ledger.is_paused(until)
+                } else {
+                    ledger.balance().lapses_at() > from
                 };
                 if is_affected {
                     self.store

@@ -35,7 +35,7 @@ impl SubscriptionService {
     /// If a database operation fails. Deletions that have completed are not rolled back.
     pub async fn sweep(&self) -> Result<SweepReport, StoreError> {
         let (store, now) = (&self.store, self.retention.read().await?.trusted());
-        let references_known = are_references_known(&**store, now).await?;
+        let references_known = are_references_known(store, now).await?;
         let mut report = SweepReport {
             ran: SweepAction::may_run(
                 references_known,

@@ -132,7 +132,7 @@ async fn step(context: Context, id: ContentId) -> Result<Next, Error> {
     let mut notice_until = None;
     if let Some(carry) = subscription.as_ref().and_then(|found| found.carry.as_ref()) {
         let (usage, report) =
-            quota_usage(&*service.store, &service.policy, &carry.space, now).await?;
+            quota_usage(&service.store, &service.policy, &carry.space, now).await?;
         notice_until = usage
             .notice
             .filter(|_| report.needs_notice)

@@ -219,10 +219,13 @@ pub(in crate::hosting) async fn serve_page(
             }
         }
         // Our tokens and the reference host's. A truncated link must not appear to have worked.
-        (_, Some(token)) if matches!(token.len(), 24 | 32) => match is_post {
-            true => Box::pin(unsubscribe(service, token)).await,
-            false => Ok(Page::Stop),
-        },
+        (_, Some(token)) if matches!(token.len(), 24 | 32) => {
+            if is_post {
+                Box::pin(unsubscribe(service, token)).await
+            } else {
+                Ok(Page::Stop)
+            }
+        }
         _ => Ok(Page::Invalid),
     };
     let shown = shown.unwrap_or_else(|error| {

@@ -137,9 +137,9 @@ impl SubscriptionService {
             );
         }
         let now = self.latest_time().await?;
-        let mut is_changed = merge_backup(&*self.store, id, &backup, now).await?;
+        let mut is_changed = merge_backup(&self.store, id, &backup, now).await?;
         if self.policy.pricing.is_some() {
-            let merged = merge_ledger(&*self.store, &self.bucket, &self.secret, id).await?;
+            let merged = merge_ledger(&self.store, &self.bucket, &self.secret, id).await?;
             if merged.unreadable > 0 {
                 return Err(
                     "a ledger entry in the bucket is damaged or has a newer format: upgrade \

@@ -24,7 +24,7 @@ impl SubscriptionService {
         let recorded = subscription.as_ref().map(|found| found.ledger.terms());
         let bytes = match subscription.and_then(|subscription| subscription.referrer_id()) {
             Some(referrer) => {
-                quota_usage(&*self.store, &self.policy, &referrer, now)
+                quota_usage(&self.store, &self.policy, &referrer, now)
                     .await?
                     .1
                     .bytes

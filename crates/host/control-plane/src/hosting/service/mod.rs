@@ -164,6 +164,6 @@ impl SubscriptionService {
     /// slow clock in this process cannot shorten a retention period.
     pub(super) async fn latest_time(&self) -> Result<u64, StoreError> {
         let now = (self.clock)();
-        Ok(now.max(check_clock(&*self.store, now).await?.latest()))
+        Ok(now.max(check_clock(&self.store, now).await?.latest()))
     }
 }

@@ -128,9 +128,10 @@ impl PaymentProvider for Stripe {
         let (id, host) = (checkout.subscription.to_string(), checkout.host.to_string());
         let cents = checkout.request.amount.cents().to_string();
         // Invoices inherit the metadata of Stripe's subscription, not that of the session.
-        let (mode, metadata) = match checkout.request.is_monthly {
-            true => ("subscription", "subscription_data[metadata]"),
-            false => ("payment", "metadata"),
+        let (mode, metadata) = if checkout.request.is_monthly {
+            ("subscription", "subscription_data[metadata]")
+        } else {
+            ("payment", "metadata")
         };
         let [fund_key, host_key] = [FUND_KEY, HOST_KEY].map(|key| format!("{metadata}[{key}]"));
         let mut form: Vec<(&str, &str)> = vec![

@@ -89,7 +89,7 @@ async fn a_webhook_fails_until_it_is_backed_up_and_the_leader_completes_the_back
         assert_eq!(host.cents(space(1)).await, Some(1_000));
     }
     host.objects.release();
-    run_term(&host, acquire_leadership(&*host.store).await).await;
+    run_term(&host, acquire_leadership(&host.store).await).await;
     let (id, secret) = (space(1), secret());
     let known = host.store.ledger_entries(&id).await.unwrap();
     let difference = host.bucket.ledger_backup(&id, known, &secret).await;
@@ -122,7 +122,7 @@ async fn a_gap_of_over_an_hour_between_heartbeats_is_not_charged() {
     let mut host = Host::start().await;
     let payment = host.charge(space(1), 1_000, false);
     host.deliver_all(&payment.events).await;
-    let lease = acquire_leadership(&*host.store).await;
+    let lease = acquire_leadership(&host.store).await;
     let paid_until = START + 1_000 * DAY;
     for (gap, excluded) in [(0, 0), (3_600, 0), (5 * DAY, 5 * DAY), (0, 5 * DAY)] {
         advance(gap);
@@ -138,7 +138,7 @@ async fn a_gap_of_over_an_hour_between_heartbeats_is_not_charged() {
     let (last_heartbeat, before) = (now(), host.status(space(1)).await);
     advance(2 * DAY);
     host.recover(new_folder()).await;
-    let lease = acquire_leadership(&*host.store).await;
+    let lease = acquire_leadership(&host.store).await;
     for _ in 0..2 {
         put_heartbeat(&host, last_heartbeat, &secret()).await;
         host.store
@@ -162,7 +162,7 @@ async fn funded_host() -> (Host, LeaderLease) {
     let host = Host::start().await;
     host.deliver_all(&host.charge(space(1), 1_000, false).events)
         .await;
-    let lease = acquire_leadership(&*host.store).await;
+    let lease = acquire_leadership(&host.store).await;
     (host, lease)
 }
 

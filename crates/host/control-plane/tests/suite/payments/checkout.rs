@@ -49,9 +49,10 @@ async fn upstreams_pay_examples_pass() {
 
         let body = case["body"].to_string();
         let path = format!("/host/subscriptions/{}/pay", account());
-        let (status, _) = match case["signed"] == true {
-            true => host.call("POST", account(), "/pay", body).await,
-            false => host.request("POST", &path, NO_HEADER, body).await,
+        let (status, _) = if case["signed"] == true {
+            host.call("POST", account(), "/pay", body).await
+        } else {
+            host.request("POST", &path, NO_HEADER, body).await
         };
         assert_eq!(case["expect"]["status"], status);
         let cents = host.stripe.take_requests().pop().map(|request| {

@@ -188,7 +188,7 @@ impl Host {
         self.folder = folder;
         self.restart();
         let restored =
-            restore_subscriptions(&*self.store, &self.bucket, &secret(), &self.policy, now()).await;
+            restore_subscriptions(&self.store, &self.bucket, &secret(), &self.policy, now()).await;
         restored.unwrap()
     }
 

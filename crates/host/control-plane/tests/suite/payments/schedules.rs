@@ -125,9 +125,10 @@ impl Schedule {
     fn reverse(&mut self, host: &Host) {
         let payment = self.payments.choose(&mut self.rng).unwrap();
         let part = self.rng.random_range(1..=payment.cents);
-        let (kind, cents, event) = match self.rng.random() {
-            true => ("refund", part, host.stripe.refund(payment, part)),
-            false => ("dispute", payment.cents, host.stripe.dispute(payment)),
+        let (kind, cents, event) = if self.rng.random() {
+            ("refund", part, host.stripe.refund(payment, part))
+        } else {
+            ("dispute", payment.cents, host.stripe.dispute(payment))
         };
         let key = format!("{kind}:{}", text(&event["data"]["object"]["id"]));
         let mut changes = vec![credit(payment), money(key.clone(), -cents)];

@@ -175,13 +175,12 @@ impl FakeFileStore {
             FileEffect::CompleteUpload { file, list } => {
                 let parts = self.parts.remove(&file).unwrap_or_default();
                 let content = parts.into_values().collect::<Vec<_>>().concat();
-                let outcome = match self.named.contains_key(&file) {
-                    true => {
-                        assert_eq!(ChunkList::from_file(&content).as_ref(), Some(&*list));
-                        self.insert(&content);
-                        Ok(UploadOutcome::Stored)
-                    }
-                    false => Ok(UploadOutcome::NotWanted),
+                let outcome = if self.named.contains_key(&file) {
+                    assert_eq!(ChunkList::from_file(&content).as_ref(), Some(&*list));
+                    self.insert(&content);
+                    Ok(UploadOutcome::Stored)
+                } else {
+                    Ok(UploadOutcome::NotWanted)
                 };
                 FileEvent::UploadCompleted { file, outcome }
             }

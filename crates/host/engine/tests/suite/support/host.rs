@@ -159,10 +159,13 @@ impl Host {
                     self.handled_bytes += bytes;
                     *self.handled_by_peer.entry(peer).or_default() += bytes;
                 }
-                Effect::Throttled { peer, is_throttled } => match is_throttled {
-                    true => self.throttled.push(peer),
-                    false => self.throttled.retain(|throttled| *throttled != peer),
-                },
+                Effect::Throttled { peer, is_throttled } => {
+                    if is_throttled {
+                        self.throttled.push(peer)
+                    } else {
+                        self.throttled.retain(|throttled| *throttled != peer)
+                    }
+                }
                 Effect::CpuUsed { address, micros } => {
                     *self.cpu_micros.entry(address).or_default() += micros;
                 }
@@ -294,9 +297,10 @@ impl Host {
                 ..
             } => {
                 let space = self.space.id();
-                let validate = match in_carry_space {
-                    true => Validator::validate_in_carry_space,
-                    false => Validator::validate,
+                let validate = if in_carry_space {
+                    Validator::validate_in_carry_space
+                } else {
+                    Validator::validate
                 };
                 let outcomes = versions.into_iter();
                 let outcomes =

@@ -129,12 +129,13 @@ impl Decoder {
     /// Memory used by an incomplete message. For a large one only received bytes count, because
     /// untouched pages are not resident.
     pub(crate) fn buffered_bytes(&self) -> usize {
-        self.message
-            .as_ref()
-            .map_or(0, |open| match open.buffer.len() < FULL_RESERVE_THRESHOLD {
-                true => open.buffer.capacity(),
-                false => open.buffer.len(),
-            })
+        self.message.as_ref().map_or(0, |open| {
+            if open.buffer.len() < FULL_RESERVE_THRESHOLD {
+                open.buffer.capacity()
+            } else {
+                open.buffer.len()
+            }
+        })
     }
 
     /// Buffer capacity of an incomplete message.
@@ -257,9 +258,10 @@ impl Decoder {
         if message.is_text && !message.utf8.feed(part) {
             return Err(FrameError::NotUtf8);
         }
-        let keep = match message.is_text {
-            true => self.keep_text,
-            false => self.keep_binary,
+        let keep = if message.is_text {
+            self.keep_text
+        } else {
+            self.keep_binary
         };
         if !keep {
             return Ok(());
@@ -268,18 +270,19 @@ impl Decoder {
         if buffer.capacity() - buffer.len() < part.len() {
             // Double the capacity, so that many small frames do not each reallocate. Stop at the
             // end of the final frame, or at the limit if more frames follow.
-            let max_growth = match frame.is_final {
-                true => part.len() + frame.remaining,
-                false => self
-                    .max_message_size
+            let max_growth = if frame.is_final {
+                part.len() + frame.remaining
+            } else {
+                self.max_message_size
                     .saturating_sub(buffer.len())
-                    .max(part.len()),
+                    .max(part.len())
             };
-            let additional = match buffer.len() + part.len() < FULL_RESERVE_THRESHOLD {
-                true => (buffer.len() + 2 * part.len())
+            let additional = if buffer.len() + part.len() < FULL_RESERVE_THRESHOLD {
+                (buffer.len() + 2 * part.len())
                     .max(INITIAL_CAPACITY)
-                    .min(FULL_RESERVE_THRESHOLD - buffer.len()),
-                false => max_growth,
+                    .min(FULL_RESERVE_THRESHOLD - buffer.len())
+            } else {
+                max_growth
             };
             buffer.reserve_exact(additional.min(max_growth));
         }
@@ -305,9 +308,10 @@ impl Decoder {
         // A fragmented message may have excess capacity.
         buffer.shrink_to_fit();
         let bytes = Bytes::from(buffer);
-        Ok(Some(match message.is_text {
-            true => Incoming::Text(bytes),
-            false => Incoming::Binary(bytes),
+        Ok(Some(if message.is_text {
+            Incoming::Text(bytes)
+        } else {
+            Incoming::Binary(bytes)
         }))
     }
 }

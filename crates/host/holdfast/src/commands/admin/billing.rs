@@ -47,12 +47,13 @@ pub(super) async fn credit(client: &AdminClient, args: &CreditArgs) -> Result<Su
             CallError::Refused(status, _) => status.is_server_error(),
             other => matches!(other, CallError::Failed(_)),
         };
-        match may_be_applied {
-            true => anyhow!(
+        if may_be_applied {
+            anyhow!(
                 "{error}. To credit only once, retry with `--key {}`",
                 request.key
-            ),
-            false => error.into(),
+            )
+        } else {
+            error.into()
         }
     })
 }

@@ -138,9 +138,10 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
         AdminCommand::Cluster(_) => runner.call::<ClusterView>(Method::GET, "cluster").await,
         AdminCommand::Drain { worker, undo, .. } => {
             let path = format!("cluster/draining/{}", url_encode(worker));
-            match undo {
-                true => runner.call::<WorkerView>(Method::DELETE, &path).await,
-                false => runner.print(&cluster::drain(&runner.client, &path).await?),
+            if *undo {
+                runner.call::<WorkerView>(Method::DELETE, &path).await
+            } else {
+                runner.print(&cluster::drain(&runner.client, &path).await?)
             }
         }
         AdminCommand::Subscriptions(_) => {
@@ -248,9 +249,10 @@ impl CommandRunner {
     }
 
     fn print<T: Render>(&self, response: &T) -> Result<()> {
-        print_line(match self.as_json {
-            true => serde_json::to_string(response)?,
-            false => response.render(),
+        print_line(if self.as_json {
+            serde_json::to_string(response)?
+        } else {
+            response.render()
         })
     }
 }

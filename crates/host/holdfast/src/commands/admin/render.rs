@@ -137,9 +137,10 @@ fn space_line(space: &SpaceUsageView) -> String {
 
 impl Render for SpaceView {
     fn render(&self) -> String {
-        let mut out = match self.is_hosted {
-            true => format!("{}  hosted", self.space),
-            false => format!("{}  not hosted", self.space),
+        let mut out = if self.is_hosted {
+            format!("{}  hosted", self.space)
+        } else {
+            format!("{}  not hosted", self.space)
         };
         if self.is_suspended {
             out += "\n  Suspended by the operator.";
@@ -155,9 +156,10 @@ impl Render for SpaceView {
                 }
                 false => "Named by a pass of subscription",
             };
-            let waiting = match reference.is_waiting_for_quota {
-                true => " (waiting for quota, or withheld)",
-                false => "",
+            let waiting = if reference.is_waiting_for_quota {
+                " (waiting for quota, or withheld)"
+            } else {
+                ""
             };
             let _ = write!(out, "\n  {relation} {}{waiting}.", reference.subscription);
         }

@@ -31,9 +31,10 @@ pub(super) async fn set(config: &Config, is_paused: bool) -> Result<bool> {
     }
     let database = open_existing_database(config).await?;
     let control = Control::new(Arc::clone(database.store()));
-    match is_paused {
-        true => control.pause().await?,
-        false => control.resume().await?,
+    if is_paused {
+        control.pause().await?
+    } else {
+        control.resume().await?
     }
     let cluster = database.store().cluster_snapshot().await?;
     database.close().await;

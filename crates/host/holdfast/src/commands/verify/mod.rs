@@ -76,9 +76,10 @@ pub async fn run(
             config.data.display()
         );
     }
-    let opened = match config.uses_postgres() {
-        true => Database::open_unlocked(config).await,
-        false => Database::open(config).await,
+    let opened = if config.uses_postgres() {
+        Database::open_unlocked(config).await
+    } else {
+        Database::open(config).await
     };
     let database = match opened {
         Err(
@@ -131,7 +132,7 @@ impl Verifier<'_> {
             return self.report_migration().await;
         }
         let recovery = self.database.store();
-        let status = self.bucket.checkpoint_status(&**recovery).await?;
+        let status = self.bucket.checkpoint_status(recovery).await?;
         self.report.rolled_back = status.needs_recovery() && !self.should_repair;
         if self.should_repair {
             ensure_no_workers(self.database).await?;
@@ -233,7 +234,7 @@ impl Verifier<'_> {
     }
 
     fn store(&self) -> &Store {
-        &**self.database.store()
+        self.database.store()
     }
 
     /// Verifies a space, and repairs it if requested. False if it is not hosted.
@@ -254,9 +255,10 @@ impl Verifier<'_> {
                     && !(is_pending && difference.kind == InconsistencyKind::MissingMetadata)
             });
         }
-        let repaired = match self.should_repair && !result.inconsistencies.is_empty() {
-            true => Some(self.repair(space, &result).await?),
-            false => None,
+        let repaired = if self.should_repair && !result.inconsistencies.is_empty() {
+            Some(self.repair(space, &result).await?)
+        } else {
+            None
         };
         self.report.add(*space, &result, repaired.as_ref());
         Ok(true)

@@ -43,9 +43,10 @@ pub(super) async fn verify(
                 continue;
             }
             let nonce = random()?;
-            match should_repair && back_up_subscription(store, bucket, &secret, nonce, row).await? {
-                true => report.repaired_subscription_backups += 1,
-                false => report.missing_subscription_backups += 1,
+            if should_repair && back_up_subscription(store, bucket, &secret, nonce, row).await? {
+                report.repaired_subscription_backups += 1
+            } else {
+                report.missing_subscription_backups += 1
             }
         }
         page = store.subscriptions(Some(&last), PAGE_SIZE).await?;

@@ -192,9 +192,10 @@ impl Config {
         });
         let accounts = accounts.collect::<Result<BTreeSet<_>, _>>()?;
         let allowlist = Some(accounts).filter(|accounts| !accounts.is_empty());
-        let policy = match hosting.free {
-            true => Policy::free(allowlist),
-            false => Policy {
+        let policy = if hosting.free {
+            Policy::free(allowlist)
+        } else {
+            Policy {
                 allowlist,
                 grace_seconds: hosting.grace_period.as_secs(),
                 // Storage that is paid for by size needs no default quota.
@@ -202,7 +203,7 @@ impl Config {
                 pricing,
                 free_tier,
                 ..Policy::paid()
-            },
+            }
         };
         policy
             .check(self.is_reachable_remotely())

@@ -205,9 +205,10 @@ impl Config {
 
     /// Name of the selected store, as recorded in the data folder and the bucket.
     pub fn store_kind(&self) -> &'static str {
-        match self.uses_postgres() {
-            true => "Postgres",
-            false => "SQLite",
+        if self.uses_postgres() {
+            "Postgres"
+        } else {
+            "SQLite"
         }
     }
 
@@ -237,9 +238,10 @@ impl Config {
 
 fn parse_admin_url(text: &str) -> Result<String, &'static str> {
     let url = reqwest::Url::parse(text);
-    match text.is_empty() || url.is_ok_and(|url| matches!(url.scheme(), "http" | "https")) {
-        true => Ok(text.to_owned()),
-        false => Err("expected a URL such as http://10.0.0.5:4442"),
+    if text.is_empty() || url.is_ok_and(|url| matches!(url.scheme(), "http" | "https")) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected a URL such as http://10.0.0.5:4442")
     }
 }
 

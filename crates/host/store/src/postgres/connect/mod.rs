@@ -241,10 +241,9 @@ fn combine(mut failures: Vec<(String, OpenError)>) -> Option<OpenError> {
         .iter()
         .map(|(label, error)| format!("[{label}] {error}"))
         .collect();
-    Some(
-        match failures.iter().all(|(_, error)| error.is_transient()) {
-            true => OpenError::NotReady(causes.join(" ")),
-            false => OpenError::Rejected(causes.join(" ")),
-        },
-    )
+    Some(if failures.iter().all(|(_, error)| error.is_transient()) {
+        OpenError::NotReady(causes.join(" "))
+    } else {
+        OpenError::Rejected(causes.join(" "))
+    })
 }

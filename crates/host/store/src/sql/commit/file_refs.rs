@@ -69,9 +69,10 @@ impl FileLookup {
         for row in tx.fetch_rows(&self.statement()).await? {
             let file = decode_file(&row)?;
             let file = files.entry((row.get(0)?, file.file_ref)).or_insert(file);
-            match row.get(3)? {
-                true => file.added += 1,
-                false => file.removed += 1,
+            if row.get(3)? {
+                file.added += 1
+            } else {
+                file.removed += 1
             }
         }
         let mut by_space: HashMap<i64, Vec<TouchedFile>> = HashMap::new();

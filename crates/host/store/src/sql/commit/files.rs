@@ -125,9 +125,10 @@ impl TouchedFile {
     /// The stage at the given reference count, or `None` if the row must be deleted.
     fn next_stage(&self, ref_count: i64) -> Option<Stage> {
         let Some(row) = self.row else {
-            return Some(match self.is_wrong_size {
-                true => Stage::WrongSize,
-                false => Stage::ToFetch,
+            return Some(if self.is_wrong_size {
+                Stage::WrongSize
+            } else {
+                Stage::ToFetch
             });
         };
         match row.stage {

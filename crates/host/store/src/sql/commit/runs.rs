@@ -194,9 +194,10 @@ impl RunWrites {
             self.deleted.push((old.collection, old.run));
         }
         for run in new {
-            match run.first == old.run.first {
-                true => self.updated.push((old.collection, run)),
-                false => self.inserted.push((old.collection, run)),
+            if run.first == old.run.first {
+                self.updated.push((old.collection, run))
+            } else {
+                self.inserted.push((old.collection, run))
             }
         }
     }

@@ -260,9 +260,10 @@ impl Store {
 
 impl FromRow for SpaceChange {
     fn from_row(row: Row) -> StoreResult<SpaceChange> {
-        let state = match row.is_null(2)? {
-            true => None,
-            false => Some(hosting_state::decode(&row)?),
+        let state = if row.is_null(2)? {
+            None
+        } else {
+            Some(hosting_state::decode(&row)?)
         };
         let kind = match row.get::<i64>(6)? {
             0 => ChangeKind::Hosting,

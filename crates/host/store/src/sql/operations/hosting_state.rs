@@ -166,9 +166,10 @@ impl References {
         let by_subscription = is_carry_space || self.has_pass;
         let is_unclaimed = self.previous.is_unclaimed && !by_subscription;
         let as_carry_space = (self.attachment_is_active == Some(true)).then_some(SYSTEM_ONLY);
-        let ingest_mode = match self.by_operator || is_unclaimed {
-            true => Some(ALL),
-            false => self.ingest_mode_by_pass.or(as_carry_space),
+        let ingest_mode = if self.by_operator || is_unclaimed {
+            Some(ALL)
+        } else {
+            self.ingest_mode_by_pass.or(as_carry_space)
         };
         let is_hosted = ingest_mode.is_some() && !self.is_suspended && !self.is_being_deleted;
         // A suspension never leads to deletion or pruning, so suspended accounts' references count.

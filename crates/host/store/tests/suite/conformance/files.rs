@@ -440,9 +440,12 @@ fn random_batch(rng: &mut StdRng, model: &Model, next: &mut u64) -> Batch {
     let random_files = |rng: &mut StdRng| {
         let files = (1..5).filter(|_| rng.random_bool(0.3));
         let files: Vec<u8> = files.collect();
-        let size = |number| match rng.random_bool(0.2) {
-            true => with_wrong_size(file(number)),
-            false => file(number),
+        let size = |number| {
+            if rng.random_bool(0.2) {
+                with_wrong_size(file(number))
+            } else {
+                file(number)
+            }
         };
         files.into_iter().map(size).collect::<Vec<_>>()
     };
@@ -452,9 +455,10 @@ fn random_batch(rng: &mut StdRng, model: &Model, next: &mut u64) -> Batch {
             batch.drop_bodies.push(row.id);
         } else if row.body.is_none() && rng.random_bool(0.1) {
             batch.add_bodies.push((row.id, b"back".to_vec()));
-            match rng.random_bool(0.3) {
-                true => batch.withheld.push(row.id),
-                false => batch.files.push(version_files(row.id, &random_files(rng))),
+            if rng.random_bool(0.3) {
+                batch.withheld.push(row.id)
+            } else {
+                batch.files.push(version_files(row.id, &random_files(rng)))
             }
         } else if rng.random_bool(0.2) {
             batch
@@ -465,9 +469,10 @@ fn random_batch(rng: &mut StdRng, model: &Model, next: &mut u64) -> Batch {
     for _ in 0..rng.random_range(0..3) {
         let row = version(*next);
         *next += 1;
-        match rng.random_bool(0.3) {
-            true => batch.withheld.push(row.id),
-            false => batch.files.push(version_files(row.id, &random_files(rng))),
+        if rng.random_bool(0.3) {
+            batch.withheld.push(row.id)
+        } else {
+            batch.files.push(version_files(row.id, &random_files(rng)))
         }
         batch.inserts.push(row);
     }

@@ -53,9 +53,10 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &Store) {
             leader.prune_rate_limits(NOW).await.map(drop),
         ];
         for result in results {
-            match lease == stale {
-                true => assert!(matches!(result, Err(StoreError::Fenced)), "{result:?}"),
-                false => result.unwrap(),
+            if lease == stale {
+                assert!(matches!(result, Err(StoreError::Fenced)), "{result:?}")
+            } else {
+                result.unwrap()
             }
         }
         assert_eq!(

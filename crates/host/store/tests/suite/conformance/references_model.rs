@@ -336,9 +336,10 @@ async fn random_change(
                 .set_suspended(&SuspensionTarget::Account(account), is_suspended)
                 .await;
             let suspended = &mut model.accounts_suspended;
-            let expected = match is_suspended {
-                true => suspended.insert(account),
-                false => suspended.remove(&account),
+            let expected = if is_suspended {
+                suspended.insert(account)
+            } else {
+                suspended.remove(&account)
             };
             assert_eq!(changed.unwrap(), expected);
         }
@@ -348,9 +349,10 @@ async fn random_change(
                 .set_suspended(&SuspensionTarget::Space(space(number)), is_suspended)
                 .await;
             let suspended = &mut model.spaces_suspended;
-            let expected = match is_suspended {
-                true => suspended.insert(number),
-                false => suspended.remove(&number),
+            let expected = if is_suspended {
+                suspended.insert(number)
+            } else {
+                suspended.remove(&number)
             };
             assert_eq!(changed.unwrap(), expected);
         }

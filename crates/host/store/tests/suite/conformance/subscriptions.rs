@@ -424,9 +424,10 @@ pub(crate) async fn random_subscription_writes_match_the_model(store: &Store) {
         let number = rng.random_range(0..IDS);
         let existing = model.subscriptions.get(&id(number).to_string());
         let existing = existing.map(|entry| entry.revision);
-        let replaces = match rng.random_bool(0.9) {
-            true => existing,
-            false => [None, Some(0), Some(1)][rng.random_range(0..3_usize)],
+        let replaces = if rng.random_bool(0.9) {
+            existing
+        } else {
+            [None, Some(0), Some(1)][rng.random_range(0..3_usize)]
         };
         let revision = existing.map_or(0, |entry| entry + rng.random_range(0..3));
         let subscription = random_subscription(rng, number, revision);

@@ -25,7 +25,7 @@ async fn coordination_works_within_the_budget_while_stuck_commits_fill_the_pool(
     let url = format!("{}?user=tls_user", server.url());
     let store =
         open_store(&PostgresOptions::new(&url, RESERVED_CONNECTIONS + 2, AN_HOUR).unwrap()).await;
-    let (space, lease) = host_space(&*store, 1).await;
+    let (space, lease) = host_space(&store, 1).await;
     // Commits stall at their very end, holding all their row locks.
     let mut session = SqlSession::connect(&server).await;
     session
@@ -47,10 +47,10 @@ async fn coordination_works_within_the_budget_while_stuck_commits_fill_the_pool(
 
     let mut listener = store.listen(Topic::Cluster, AN_HOUR);
     wait_for_notification(&mut listener).await;
-    let leases = acquire(&*store, 1, &ALL).await;
+    let leases = acquire(&store, 1, &ALL).await;
     wait_for_notification(&mut listener).await;
     let snapshots = join_all((0..8).map(|_| store.cluster_snapshot()));
-    let (snapshots, renewed) = tokio::join!(snapshots, heartbeat(&*store, 1, &leases));
+    let (snapshots, renewed) = tokio::join!(snapshots, heartbeat(&store, 1, &leases));
     assert!(snapshots.iter().all(Result::is_ok));
     assert_eq!(renewed, [lease, leases[1]]);
     store.release_leases(&leases).await.unwrap();
@@ -73,8 +73,8 @@ async fn coordination_keeps_its_connections_when_the_server_accepts_no_more() {
     );
     let url = format!("{}&user=limited", server.url());
     let store = open_store(&PostgresOptions::new(&url, 12, AN_HOUR).unwrap()).await;
-    let leases = acquire(&*store, 1, &ALL).await;
-    heartbeat(&*store, 1, &leases).await;
+    let leases = acquire(&store, 1, &ALL).await;
+    heartbeat(&store, 1, &leases).await;
 
     let mut session = SqlSession::connect(&server).await;
     session.run("BEGIN; LOCK TABLE host_properties").await;
@@ -86,7 +86,7 @@ async fn coordination_keeps_its_connections_when_the_server_accepts_no_more() {
     let full = "SELECT count(*) = 3 AND bool_or(wait_event_type = 'Lock') IS TRUE
         FROM pg_stat_activity WHERE usename = 'limited'";
     eventually!(observer.is_true(full).await);
-    assert_eq!(heartbeat(&*store, 1, &leases).await.len(), leases.len());
+    assert_eq!(heartbeat(&store, 1, &leases).await.len(), leases.len());
     store.release_leases(&leases).await.unwrap();
 }
 
@@ -112,8 +112,8 @@ async fn a_takeover_terminates_frozen_sessions_and_does_not_wait_for_them() {
     let server = Server::start();
     let store = migrate_and_open(&server, 4).await;
     let shards = [0, 1, 2, 3].map(Shard);
-    let old = acquire(&*store, 1, &shards).await;
-    expire(&*store, 1, &old[..3]).await;
+    let old = acquire(&store, 1, &shards).await;
+    expire(&store, 1, &old[..3]).await;
 
     // Shard 3 has a live owner. Shard 0's owner froze in a COPY, and shard 1's in a renewal.
     let mut live = SqlSession::connect(&server).await;
@@ -130,7 +130,7 @@ async fn a_takeover_terminates_frozen_sessions_and_does_not_wait_for_them() {
         .await;
 
     let take_over = async || -> Vec<_> {
-        let leases = acquire(&*store, 2, &shards).await;
+        let leases = acquire(&store, 2, &shards).await;
         leases
             .iter()
             .map(|lease| (lease.shard.0, lease.term))
@@ -150,7 +150,7 @@ async fn racing_workers_never_share_a_shard_and_dead_ones_are_pruned() {
     for _ in 0..10 {
         let mut leases = Vec::new();
         while leases.len() < shards.len() {
-            let racers = (1..=4).map(|number| acquire(&*store, number, &shards));
+            let racers = (1..=4).map(|number| acquire(&store, number, &shards));
             let again = join_all(racers).await.concat();
             leases.retain(|lease| !again.contains(lease));
             leases.extend(again);
@@ -158,12 +158,12 @@ async fn racing_workers_never_share_a_shard_and_dead_ones_are_pruned() {
         leases.sort_by_key(|lease| lease.shard);
         assert!(leases.iter().map(|lease| &lease.shard).eq(&shards));
         assert!(leases.iter().all(|lease| lease.term == leases[0].term));
-        expire(&*store, 1, &leases).await;
+        expire(&store, 1, &leases).await;
     }
 
     server.run_sql("UPDATE workers SET renewed_at = renewed_at - interval '2 hours'");
-    expire(&*store, 2, &[]).await;
-    heartbeat(&*store, 3, &[]).await;
+    expire(&store, 2, &[]).await;
+    heartbeat(&store, 3, &[]).await;
     assert!(!store.set_draining(holder(1), true).await.unwrap());
     assert!(store.set_draining(holder(2), true).await.unwrap());
 }

@@ -17,12 +17,12 @@ fn options(url: &str) -> PostgresOptions {
 async fn round_trip(url: &str) {
     migrate(&options(url), Some(1)).await.unwrap();
     let store = open_store(&options(url)).await;
-    let (space, lease) = host_space(&*store, 1).await;
+    let (space, lease) = host_space(&store, 1).await;
     let batch = insert_batch((0..2_000).map(version).collect());
     let mut model = Model::default();
     model.apply(&batch);
-    commit(&*store, &lease, space, batch).await;
-    model.check(&*store, space).await;
+    commit(&store, &lease, space, batch).await;
+    model.check(&store, space).await;
 }
 
 async fn fails_with(store: &Store, cause: &str) -> bool {
@@ -100,12 +100,12 @@ async fn new_connections_use_rotated_secrets() {
         server.run_sql(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app'",
         );
-        eventually!(fails_with(&*store, "refused the login").await);
+        eventually!(fails_with(&store, "refused the login").await);
         server.write_secret(file, &format!("{prefix}{password}\n"));
         eventually!(store.probe().await.is_ok());
     }
     server.restart_with_certificate("other");
-    eventually!(fails_with(&*store, "trusted authority").await);
+    eventually!(fails_with(&store, "trusted authority").await);
     trust("other.crt");
     eventually!(store.probe().await.is_ok());
 }
@@ -135,7 +135,7 @@ async fn connections_to_a_demoted_primary_are_replaced_after_one_failure() {
     all_reach("old").await;
     old.run_sql("ALTER SYSTEM SET default_transaction_read_only = on");
     old.run_sql("SELECT pg_reload_conf()");
-    eventually!(fails_with(&*store, "read-only").await);
+    eventually!(fails_with(&store, "read-only").await);
     all_reach("new").await;
 }
 
@@ -148,7 +148,7 @@ async fn an_interrupted_probe_leaves_no_row() {
     for step in [1, 2] {
         store.probe().await.unwrap();
         proxy.cut_at(step, Cut::After);
-        assert!(fails_with(&*store, "was lost").await);
+        assert!(fails_with(&store, "was lost").await);
     }
     let count = "SELECT count(*) FROM host_properties WHERE name LIKE 'probe%'";
     assert_eq!(

@@ -22,7 +22,7 @@ fn is_unavailable<T>(result: &Result<T, StoreError>) -> bool {
 #[tokio::test]
 async fn a_connection_terminated_mid_commit_writes_nothing_and_the_retry_succeeds() {
     let Fixture { store, server } = setup().await;
-    let (space_id, lease) = host_space(&*store, 1).await;
+    let (space_id, lease) = host_space(&store, 1).await;
     let mut session = SqlSession::connect(&server).await;
     session.block_commits().await;
     let committing = tokio::spawn({
@@ -41,12 +41,12 @@ async fn a_connection_terminated_mid_commit_writes_nothing_and_the_retry_succeed
     assert!(is_unavailable(&result), "{result:?}");
     session.unblock_commits().await;
 
-    Model::default().check(&*store, space_id).await;
+    Model::default().check(&store, space_id).await;
     let batch = insert_batch(vec![version(1)]);
     let mut model = Model::default();
     model.apply(&batch);
-    commit(&*store, &lease, space_id, batch).await;
-    model.check(&*store, space_id).await;
+    commit(&store, &lease, space_id, batch).await;
+    model.check(&store, space_id).await;
 }
 
 /// Retries until the server is reachable. Each stale connection must fail once before the pool
@@ -92,18 +92,18 @@ async fn commit_with_retry(
 async fn acknowledged_commits_survive_a_server_crash() {
     const ROUNDS: u64 = 4;
     let Fixture { store, mut server } = setup().await;
-    let (space_id, lease) = host_space(&*store, 1).await;
+    let (space_id, lease) = host_space(&store, 1).await;
     let mut model = Model::default();
     for round in 0..ROUNDS {
         // Crash between commits.
         let batch = insert_batch((0..50).map(|n| version(round * 1_000 + n)).collect());
         model.apply(&batch);
-        commit(&*store, &lease, space_id, batch).await;
+        commit(&store, &lease, space_id, batch).await;
         server.crash();
         let result = store.host_property("any").await;
         assert!(is_unavailable(&result), "{result:?}");
         server.start_again();
-        wait_for_reconnect(&*store).await;
+        wait_for_reconnect(&store).await;
 
         // Crash during commits.
         let last = insert_batch(vec![version(round * 1_000 + 999)]);
@@ -112,9 +112,9 @@ async fn acknowledged_commits_survive_a_server_crash() {
             async move {
                 for number in 100..140 {
                     let batch = insert_batch(vec![version(round * 1_000 + number)]);
-                    commit_with_retry(&*store, &lease, space_id, &batch, async |_| {}).await;
+                    commit_with_retry(&store, &lease, space_id, &batch, async |_| {}).await;
                 }
-                commit_with_retry(&*store, &lease, space_id, &last, async |_| {}).await;
+                commit_with_retry(&store, &lease, space_id, &last, async |_| {}).await;
             }
         });
         let seen = version(round * 1_000 + 100 + round * 5).id;
@@ -131,11 +131,11 @@ async fn acknowledged_commits_survive_a_server_crash() {
             model.apply(&insert_batch(vec![version(round * 1_000 + number)]));
         }
         model.apply(&last);
-        wait_for_reconnect(&*store).await;
+        wait_for_reconnect(&store).await;
         for _ in 0..CONNECTIONS {
             let _ = store.host_property("any").await;
         }
-        model.check(&*store, space_id).await;
+        model.check(&store, space_id).await;
     }
 }
 
@@ -145,7 +145,7 @@ async fn an_exhausted_pool_is_a_transient_error() {
     let options = PostgresOptions::new(&server.url(), 1, AN_HOUR).unwrap();
     migrate(&options, None).await.unwrap();
     let store = open_store(&options).await;
-    let (space_id, lease) = host_space(&*store, 1).await;
+    let (space_id, lease) = host_space(&store, 1).await;
     let mut session = SqlSession::connect(&server).await;
     session.block_commits().await;
     let committing = tokio::spawn({
@@ -202,7 +202,7 @@ async fn unresponsive_connections_are_replaced() {
     let lease = Duration::from_secs(1);
     let options = PostgresOptions::new(&proxy.url(), CONNECTIONS, lease).unwrap();
     let store = open_store(&options).await;
-    let (space_id, lease) = host_space(&*store, 1).await;
+    let (space_id, lease) = host_space(&store, 1).await;
     let read = async |concurrency| {
         let reads = (0..concurrency).map(|_| store.host_property("any"));
         futures::future::join_all(reads).await
@@ -216,7 +216,7 @@ async fn unresponsive_connections_are_replaced() {
     assert!(is_unavailable(&committed), "{committed:?}");
     assert!(others.iter().all(is_unavailable), "{others:?}");
     assert!(read(UNRESERVED).await.iter().all(Result::is_ok));
-    commit(&*store, &lease, space_id, insert_batch(vec![version(1)])).await;
+    commit(&store, &lease, space_id, insert_batch(vec![version(1)])).await;
 }
 
 #[tokio::test]
@@ -241,8 +241,8 @@ async fn a_value_that_only_postgres_rejects_fails_only_its_batch() {
         store,
         server: _server,
     } = setup().await;
-    let (space_id, lease) = host_space(&*store, 1).await;
-    let (other, _) = host_space(&*store, 2).await;
+    let (space_id, lease) = host_space(&store, 1).await;
+    let (other, _) = host_space(&store, 2).await;
     // Postgres text cannot contain U+0000. No valid version has one in its key.
     let refused = VersionRow {
         key: "no\0tes".to_owned(),
@@ -263,6 +263,6 @@ async fn a_value_that_only_postgres_rejects_fails_only_its_batch() {
     model.apply(&good[0]);
     model.apply(&good[2]);
     other_model.apply(&good[1]);
-    model.check(&*store, space_id).await;
-    other_model.check(&*store, other).await;
+    model.check(&store, space_id).await;
+    other_model.check(&store, other).await;
 }

@@ -20,7 +20,7 @@ pub(crate) async fn expire_leases(session: &mut SqlSession) {
 #[tokio::test]
 async fn a_commit_in_flight_at_release_completes_before_the_next_term_or_never() {
     let fixture = setup().await;
-    let (space_id, old) = host_space(&*fixture.store, 1).await;
+    let (space_id, old) = host_space(&fixture.store, 1).await;
     let mut session = SqlSession::connect(&fixture.server).await;
     let successor = open_store(&options(&fixture.server)).await;
 
@@ -34,7 +34,7 @@ async fn a_commit_in_flight_at_release_completes_before_the_next_term_or_never()
     });
     session.wait_for_blocked_commit().await;
     fixture.store.release_leases(&[old]).await.unwrap();
-    assert_eq!(acquire(&*successor, 2, &[old.shard]).await, []);
+    assert_eq!(acquire(&successor, 2, &[old.shard]).await, []);
 
     session.unblock_commits().await;
     let mut model = Model::default();
@@ -42,23 +42,23 @@ async fn a_commit_in_flight_at_release_completes_before_the_next_term_or_never()
     if committing.await.unwrap().is_ok() {
         model.apply(&insert_batch(vec![version(1)]));
     }
-    let new = lease_for_holder(&*successor, space_id, holder(2)).await;
+    let new = lease_for_holder(&successor, space_id, holder(2)).await;
     assert_eq!(new.term, old.term + 1);
-    model.check(&*successor, space_id).await;
+    model.check(&successor, space_id).await;
 
     let late = batch_for(space_id, insert_batch(vec![version(2)]));
     let refused = fixture.store.commit(&[old], &late).await;
     assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
     let batch = insert_batch(vec![version(3)]);
     model.apply(&batch);
-    commit(&*successor, &new, space_id, batch).await;
-    model.check(&*successor, space_id).await;
+    commit(&successor, &new, space_id, batch).await;
+    model.check(&successor, space_id).await;
 }
 
 #[tokio::test]
 async fn a_commit_that_starts_during_a_takeover_is_fenced() {
     let fixture = setup().await;
-    let (space_id, old) = host_space(&*fixture.store, 1).await;
+    let (space_id, old) = host_space(&fixture.store, 1).await;
     let mut session = SqlSession::connect(&fixture.server).await;
     expire_leases(&mut session).await;
 
@@ -82,21 +82,21 @@ async fn a_commit_that_starts_during_a_takeover_is_fenced() {
     assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
 
     // An earlier transaction blocks the takeover, which still revokes the lease.
-    let old = lease_for_holder(&*fixture.store, space_id, holder(1)).await;
+    let old = lease_for_holder(&fixture.store, space_id, holder(1)).await;
     expire_leases(&mut session).await;
     session
         .run("BEGIN; SELECT pg_advisory_xact_lock_shared(x'73687264'::int, 0)")
         .await;
-    assert_eq!(acquire(&*fixture.store, 2, &[old.shard]).await, []);
+    assert_eq!(acquire(&fixture.store, 2, &[old.shard]).await, []);
     let refused = fixture.store.commit(&[old], &batches).await;
     assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
-    Model::default().check(&*fixture.store, space_id).await;
+    Model::default().check(&fixture.store, space_id).await;
 }
 
 #[tokio::test]
 async fn a_failed_acquisition_does_not_block_writers() {
     let fixture = setup().await;
-    let (_, lease) = host_space(&*fixture.store, 1).await;
+    let (_, lease) = host_space(&fixture.store, 1).await;
     let mut writer = SqlSession::connect(&fixture.server).await;
     writer
         .run("BEGIN; SELECT pg_advisory_xact_lock_shared(x'73687264'::int, 0)")
@@ -117,7 +117,7 @@ async fn a_failed_acquisition_does_not_block_writers() {
 async fn a_lease_renewed_in_the_future_is_taken_over_and_late_metadata_backups_are_redone() {
     let fixture = setup().await;
     let store = &fixture.store;
-    let (space, old) = host_space(&**store, 1).await;
+    let (space, old) = host_space(store, 1).await;
     let mut session = SqlSession::connect(&fixture.server).await;
     session
         .run("UPDATE leases SET renewed_at = renewed_at + '400 days', expires_at = expires_at + '400 days'")

@@ -186,15 +186,15 @@ async fn a_commit_queries_files_only_when_needed() {
     let proxy = Proxy::start(&server);
     let options = PostgresOptions::new(&proxy.url(), 1, AN_HOUR).unwrap();
     let store = open_store(&options).await;
-    let (space_id, lease) = host_space(&*store, 1).await;
+    let (space_id, lease) = host_space(&store, 1).await;
     let insert_and_drop = |number| Batch {
         drop_bodies: vec![version(number - 1).id],
         ..insert_batch(vec![version(number)])
     };
     // A statement's first use on a connection costs an extra round trip, so warm up first.
-    commit(&*store, &lease, space_id, batch_with_files(1, &[file(1)])).await;
+    commit(&store, &lease, space_id, batch_with_files(1, &[file(1)])).await;
     for number in 2..4 {
-        commit(&*store, &lease, space_id, insert_and_drop(number)).await;
+        commit(&store, &lease, space_id, insert_and_drop(number)).await;
     }
     for (case, batch, round_trips) in [
         ("inserts a version", insert_batch(vec![version(4)]), 10),
@@ -207,7 +207,7 @@ async fn a_commit_queries_files_only_when_needed() {
         ("drops the body that references it", insert_and_drop(7), 13),
     ] {
         proxy.cut_at(round_trips + 1, Cut::Before);
-        commit(&*store, &lease, space_id, batch).await;
+        commit(&store, &lease, space_id, batch).await;
         assert!(!proxy.take_has_cut(), "{case}");
     }
 }

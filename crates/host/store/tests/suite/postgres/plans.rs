@@ -547,22 +547,22 @@ async fn every_data_table_is_accessed_by_index() {
     let server = Server::start();
     let store = migrate_and_open(&server, 1).await;
     let mut session = SqlSession::connect(&server).await;
-    let (space_id, lease) = host_space(&*store, 1).await;
-    exercise_spaces(&*store, space_id, &lease, 0, 1_500).await;
-    exercise_files(&*store, space_id, &lease, 5_000, 20).await;
-    exercise_subscriptions(&*store, 0, 20).await;
-    exercise_recipients(&*store).await;
-    exercise_ledgers(&*store, 100, 20).await;
-    exercise_audit_log(&*store, 20).await;
-    exercise_mailbox(&*store, 0, 20).await;
-    exercise_hosting(&*store, 6_000, 20).await;
+    let (space_id, lease) = host_space(&store, 1).await;
+    exercise_spaces(&store, space_id, &lease, 0, 1_500).await;
+    exercise_files(&store, space_id, &lease, 5_000, 20).await;
+    exercise_subscriptions(&store, 0, 20).await;
+    exercise_recipients(&store).await;
+    exercise_ledgers(&store, 100, 20).await;
+    exercise_audit_log(&store, 20).await;
+    exercise_mailbox(&store, 0, 20).await;
+    exercise_hosting(&store, 6_000, 20).await;
     store.unhost_space(&lease, &space_id).await.unwrap();
     store.release_lease(&lease).await.unwrap();
     store
         .acquire_lease(lease.shard, holder(2), AN_HOUR)
         .await
         .unwrap();
-    flush_statistics(&*store, &mut session).await;
+    flush_statistics(&store, &mut session).await;
     let searched = sqlx::query(
         "SELECT relname::text, seq_scan, idx_scan FROM pg_stat_user_tables
          WHERE relname NOT IN ('deployment', 'watermark', '_sqlx_migrations',
@@ -612,25 +612,25 @@ async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
     migrate(&options, Some(1)).await.unwrap();
     let store = open_store(&options).await;
     let mut session = SqlSession::connect(&server).await;
-    let (space_id, lease) = host_space(&*store, 1).await;
+    let (space_id, lease) = host_space(&store, 1).await;
     for other in 2..200 {
         store.host_space(&lease, &new_space(other)).await.unwrap();
     }
     for round in 0..2 {
-        exercise_spaces(&*store, space_id, &lease, round * 100, TOUCHED).await;
-        exercise_files(&*store, space_id, &lease, 500 + round * 100, TOUCHED).await;
+        exercise_spaces(&store, space_id, &lease, round * 100, TOUCHED).await;
+        exercise_files(&store, space_id, &lease, 500 + round * 100, TOUCHED).await;
     }
-    exercise_subscriptions(&*store, 0, 2_000).await;
-    exercise_ledgers(&*store, 7_000, 200).await;
-    exercise_mailbox(&*store, 1_000, 200).await;
-    exercise_hosting(&*store, 5_000, TOUCHED as u32).await;
+    exercise_subscriptions(&store, 0, 2_000).await;
+    exercise_ledgers(&store, 7_000, 200).await;
+    exercise_mailbox(&store, 1_000, 200).await;
+    exercise_hosting(&store, 5_000, TOUCHED as u32).await;
     // Add background data: one carry space with passes for 200 spaces.
-    let lease_of_many = attach_and_lease(&*store, 6_000, 6_000).await;
+    let lease_of_many = attach_and_lease(&store, 6_000, 6_000).await;
     for passed in 6_001..6_201 {
-        add_pass(&*store, &lease_of_many, 6_000, &pass_target(passed)).await;
+        add_pass(&store, &lease_of_many, 6_000, &pass_target(passed)).await;
     }
     commit(
-        &*store,
+        &store,
         &lease,
         space_id,
         batch_with_files(1_000..1_000 + STORED),
@@ -642,23 +642,23 @@ async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
         waiting: waiting_writes(50, 2_000),
         ..insert_batch(numbers.map(version).collect())
     };
-    let (other, _) = host_space(&*store, 2).await;
-    commit(&*store, &lease, other, rarely_used_tables).await;
+    let (other, _) = host_space(&store, 2).await;
+    commit(&store, &lease, other, rarely_used_tables).await;
     // Pending statistics are flushed by the first statement that runs at least a second later.
     tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
     store.host_property("did").await.unwrap();
     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     session.run("SELECT pg_stat_reset()").await;
-    exercise_spaces(&*store, space_id, &lease, 10_000, TOUCHED).await;
-    exercise_files(&*store, space_id, &lease, 11_000, TOUCHED).await;
-    exercise_subscriptions(&*store, 3_000, TOUCHED as u32).await;
-    exercise_ledgers(&*store, 8_000, TOUCHED as u32).await;
-    exercise_mailbox(&*store, 2_000, TOUCHED as i64).await;
-    exercise_hosting(&*store, 5_500, TOUCHED as u32).await;
+    exercise_spaces(&store, space_id, &lease, 10_000, TOUCHED).await;
+    exercise_files(&store, space_id, &lease, 11_000, TOUCHED).await;
+    exercise_subscriptions(&store, 3_000, TOUCHED as u32).await;
+    exercise_ledgers(&store, 8_000, TOUCHED as u32).await;
+    exercise_mailbox(&store, 2_000, TOUCHED as i64).await;
+    exercise_hosting(&store, 5_500, TOUCHED as u32).await;
     for passed in 6_100..6_100 + TOUCHED as u32 {
-        add_pass(&*store, &lease_of_many, 6_000, &pass_target(passed)).await;
+        add_pass(&store, &lease_of_many, 6_000, &pass_target(passed)).await;
     }
-    flush_statistics(&*store, &mut session).await;
+    flush_statistics(&store, &mut session).await;
     let read: Vec<(String, i64)> = sqlx::query_as(
         "SELECT indexrelname::text, idx_tup_read FROM pg_stat_user_indexes WHERE idx_scan > 0",
     )

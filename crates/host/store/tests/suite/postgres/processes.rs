@@ -62,7 +62,7 @@ async fn a_process_stopped_mid_commit_is_taken_over_and_fenced() {
     let server = Server::start();
     migrate(&options(&server.url()), None).await.unwrap();
     let store = open_store(&options(&server.url())).await;
-    let (space_id, old) = host_space(&*store, 1).await;
+    let (space_id, old) = host_space(&store, 1).await;
     let mut session = SqlSession::connect(&server).await;
     expire_leases(&mut session).await;
 
@@ -93,7 +93,7 @@ async fn a_process_stopped_mid_commit_is_taken_over_and_fenced() {
     let batch = insert_batch(vec![version(1), version(7)]);
     let mut model = Model::default();
     model.apply(&batch);
-    commit(&*store, &new, space_id, batch).await;
+    commit(&store, &new, space_id, batch).await;
 
     signal::send(child.id().unwrap(), "-CONT");
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -105,7 +105,7 @@ async fn a_process_stopped_mid_commit_is_taken_over_and_fenced() {
     }
     assert_eq!(reports, ["unavailable", "fenced"]);
     assert!(child.wait().await.unwrap().success());
-    model.check(&*store, space_id).await;
+    model.check(&store, space_id).await;
 }
 
 #[tokio::test]

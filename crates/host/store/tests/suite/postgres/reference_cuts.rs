@@ -133,9 +133,10 @@ async fn applying_a_pass_is_atomic_when_cut() {
                         .await
                 },
                 async |store, lease| {
-                    let (expected, remaining) = match is_added {
-                        true => (vec![1, 6, 7, 9], changed_pass(1, 7, 1)),
-                        false => (vec![1, 6], changed_pass(1, 9, 2)),
+                    let (expected, remaining) = if is_added {
+                        (vec![1, 6, 7, 9], changed_pass(1, 7, 1))
+                    } else {
+                        (vec![1, 6], changed_pass(1, 9, 2))
                     };
                     assert_eq!(hosted_numbers(store).await, expected);
                     let changed = store.changed_passes(lease.shard, 9).await.unwrap();

@@ -75,12 +75,13 @@ async fn random_operation(store: &Store, lease: &Lease, seed: u64) -> Result<(),
         }
         7 => {
             let spaces = [space(number)];
-            let change = match flag {
-                true => PassChange::Withhold {
+            let change = if flag {
+                PassChange::Withhold {
                     bytes: 0,
                     keep_until: 1,
-                },
-                false => PassChange::Resume,
+                }
+            } else {
+                PassChange::Resume
             };
             let carry_space = space(carry_space);
             store.set_quota_state(&carry_space, &spaces, flag).await?;
@@ -89,9 +90,10 @@ async fn random_operation(store: &Store, lease: &Lease, seed: u64) -> Result<(),
                 .await?;
         }
         8 => {
-            let target = match rng.random_bool(0.5) {
-                true => SuspensionTarget::Account(did(number as usize)),
-                false => SuspensionTarget::Space(space(number)),
+            let target = if rng.random_bool(0.5) {
+                SuspensionTarget::Account(did(number as usize))
+            } else {
+                SuspensionTarget::Space(space(number))
             };
             store.set_suspended(&target, flag).await?;
         }
@@ -220,15 +222,15 @@ async fn concurrent_changes_keep_hosting_consistent_with_references() {
         migrate_and_open(&server, 1).await,
         open_store(&options(&server)).await,
     ];
-    let lease = lease_for(&*stores[0], space(0)).await;
+    let lease = lease_for(&stores[0], space(0)).await;
     for round in 0..200 {
         let steps = (0..8).map(|step| {
             let store = &stores[step % 2];
-            random_operation(&**store, &lease, round * 8 + step as u64)
+            random_operation(store, &lease, round * 8 + step as u64)
         });
         for result in join_all(steps).await {
             result.unwrap();
         }
-        check(&*stores[0], &lease).await;
+        check(&stores[0], &lease).await;
     }
 }

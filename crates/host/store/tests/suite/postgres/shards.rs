@@ -32,11 +32,11 @@ async fn the_shard_is_derived_from_the_id_prefix_and_all_shards_are_used() {
 async fn a_lease_cannot_write_to_another_shard() {
     let server = Server::start();
     let store = migrate_and_open(&server, SHARDS).await;
-    let (space_id, lease) = host_space(&*store, 1).await;
+    let (space_id, lease) = host_space(&store, 1).await;
     let elsewhere = (2..)
         .find(|number| store.shard_of(&space(*number)) != lease.shard)
         .unwrap();
-    let other = lease_for_holder(&*store, space(elsewhere), holder(2)).await;
+    let other = lease_for_holder(&store, space(elsewhere), holder(2)).await;
     let refused = store.host_space(&lease, &new_space(elsewhere)).await;
     assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
     store
@@ -53,15 +53,15 @@ async fn a_lease_cannot_write_to_another_shard() {
     let results = store.commit(&[lease], &batches).await.unwrap();
     assert!(results[0].is_ok());
     assert!(matches!(results[1], Err(BatchError::Conflict(_))));
-    Model::default().check(&*store, space(elsewhere)).await;
+    Model::default().check(&store, space(elsewhere)).await;
     let writer = store.store_writer(&lease, &space(elsewhere), [1; 16]).await;
     assert!(matches!(writer, Err(StoreError::Fenced)), "{writer:?}");
 
-    commit(&*store, &other, space(elsewhere), batch.clone()).await;
+    commit(&store, &other, space(elsewhere), batch.clone()).await;
     let mut model = Model::default();
     model.apply(&batch);
-    model.check(&*store, space_id).await;
-    model.check(&*store, space(elsewhere)).await;
+    model.check(&store, space_id).await;
+    model.check(&store, space(elsewhere)).await;
     for (lease, space) in [(lease, space_id), (other, space(elsewhere))] {
         let to_flush = store.spaces_to_flush(lease.shard, 10).await.unwrap();
         assert_eq!(to_flush, [space]);
@@ -77,7 +77,7 @@ async fn a_commit_across_shards_needs_every_lease_and_is_counted_in_every_shard(
     // Enough rows for COPY, and several spaces per shard.
     let (mut leases, mut batches) = (BTreeMap::new(), Vec::new());
     for number in 0..150 {
-        let (space_id, lease) = host_space(&*store, number).await;
+        let (space_id, lease) = host_space(&store, number).await;
         leases.insert(lease.shard, lease);
         batches.extend(batch_for(space_id, batch.clone()));
     }
@@ -90,13 +90,13 @@ async fn a_commit_across_shards_needs_every_lease_and_is_counted_in_every_shard(
         let refused = store.commit(&with_stale, &batches).await;
         assert!(matches!(refused, Err(StoreError::Fenced)), "{refused:?}");
     }
-    model.check(&*store, batches[0].space).await;
+    model.check(&store, batches[0].space).await;
 
     let results = store.commit(&leases, &batches).await.unwrap();
     assert!(results.iter().all(Result::is_ok), "{results:?}");
     model.apply(&batch);
     for batch in batches.iter().step_by(30) {
-        model.check(&*store, batch.space).await;
+        model.check(&store, batch.space).await;
     }
 
     // The store notices that the last shard alone has lost the commit.
@@ -115,7 +115,7 @@ async fn a_commit_across_shards_blocks_the_takeover_of_each() {
     let mut session = SqlSession::connect(&server).await;
     let (mut leases, mut batches) = (Vec::new(), Vec::new());
     for number in 0..3 {
-        let (space_id, lease) = host_space(&*store, number).await;
+        let (space_id, lease) = host_space(&store, number).await;
         leases.push(lease);
         batches.extend(batch_for(space_id, insert_batch(vec![version(1)])));
     }
@@ -126,7 +126,7 @@ async fn a_commit_across_shards_blocks_the_takeover_of_each() {
     let _ = tokio::join!(store.commit(&leases, &batches), async {
         session.wait_for_blocked_commit().await;
         store.release_leases(&leases).await.unwrap();
-        assert_eq!(acquire(&*store, 2, &shards).await, []);
+        assert_eq!(acquire(&store, 2, &shards).await, []);
         session.unblock_commits().await;
     });
 }

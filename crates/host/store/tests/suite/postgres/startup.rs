@@ -19,11 +19,11 @@ async fn open_error(server: &Server) -> OpenError {
 #[tokio::test]
 async fn a_reopened_store_has_the_same_data() {
     let Fixture { store, server } = setup().await;
-    let (space_id, lease) = host_space(&*store, 1).await;
+    let (space_id, lease) = host_space(&store, 1).await;
     let batch = insert_batch((0..3_000).map(version).collect());
     let mut model = Model::default();
     model.apply(&batch);
-    commit(&*store, &lease, space_id, batch).await;
+    commit(&store, &lease, space_id, batch).await;
     let runs = store
         .runs(&space_id, &["notes".to_owned()], Depth::Full)
         .await
@@ -43,7 +43,7 @@ async fn a_reopened_store_has_the_same_data() {
             .unwrap(),
         runs
     );
-    model.check(&*store, space_id).await;
+    model.check(&store, space_id).await;
     // Leases outlive the store instance that acquired them.
     store.renew_lease(&lease, AN_HOUR).await.unwrap();
 }
@@ -259,7 +259,7 @@ async fn an_unreachable_server_is_a_transient_error_that_hides_the_url() {
 async fn a_reader_streams_a_consistent_snapshot() {
     let Fixture { store, server } = setup().await;
     crate::conformance::snapshot_reader::a_reader_streams_a_consistent_snapshot(
-        &*store,
+        &store,
         async || PostgresReader::open(&options(&server)).await.unwrap(),
     )
     .await;

@@ -74,9 +74,10 @@ impl Model {
                 return Some(Action::Shrink(space));
             }
         }
-        let is_exhausted = match self.is_exhausted {
-            true => remaining(self) > LIMIT / 16 * 15,
-            false => remaining(self) > LIMIT,
+        let is_exhausted = if self.is_exhausted {
+            remaining(self) > LIMIT / 16 * 15
+        } else {
+            remaining(self) > LIMIT
         };
         let changed = is_exhausted != self.is_exhausted;
         self.is_exhausted = is_exhausted;

@@ -53,7 +53,7 @@ async fn pull_all(feed: &Feed) -> Result<(), BackupError> {
     let Feed { source, space, .. } = feed;
     // List first: the host marks its own store writers before they write a segment.
     let mut listed = source.bucket.list_segments(space).await?;
-    let own = own_writers(&*source.store, &source.bucket, space, 0).await?;
+    let own = own_writers(&source.store, &source.bucket, space, 0).await?;
     listed.retain(|segment| !own.contains_key(&segment.writer));
     let mut known = source.store.segment_keys(space).await?;
     known.retain(|segment| !own.contains_key(&segment.writer));
@@ -61,8 +61,7 @@ async fn pull_all(feed: &Feed) -> Result<(), BackupError> {
     let missing = known.iter().filter(|key| !present.contains(key)).cloned();
     let missing: HashSet<SegmentKey> = missing.collect();
     if !missing.is_empty() {
-        forget_missing_segments(&*source.store, &source.bucket, &feed.lease, space, missing)
-            .await?;
+        forget_missing_segments(&source.store, &source.bucket, &feed.lease, space, missing).await?;
         source.flush_queue.record_commit(*space, 0);
     }
     // If a writer reused a counter, the first segment read under it wins.

@@ -78,7 +78,7 @@ async fn unreferenced_collections_are_pruned_from_the_database_and_the_bucket() 
     assert!(segments(&bucket, &hosted).await.contains("sys.pass"));
     let progress = ScrubProgress::default();
     let report = scrub_space(
-        &*store,
+        &store,
         &bucket,
         &hosted,
         ScrubThrottle::unlimited(),

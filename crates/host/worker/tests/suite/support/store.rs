@@ -124,7 +124,7 @@ impl Deref for FaultyStore {
     type Target = Store;
 
     fn deref(&self) -> &Store {
-        &*self.handle
+        &self.handle
     }
 }
 
@@ -164,9 +164,10 @@ impl Middleware for Faults {
             }
             _ => {}
         }
-        match CRASH_POINTS.contains(&operation.name) {
-            true => self.step(next).await,
-            false => next.await,
+        if CRASH_POINTS.contains(&operation.name) {
+            self.step(next).await
+        } else {
+            next.await
         }
     }
 }

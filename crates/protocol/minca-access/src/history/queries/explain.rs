@@ -246,9 +246,10 @@ fn requirement(view: View<'_>, event: &PlacedEvent, work: &mut Work) -> Requirem
         Change::Succeed => requires(SPACE_SUCCEED, Object::new()),
         Change::Invite { invite, role, open } => {
             let existing = view.invite(*invite).map(|invite| invite.role);
-            let role = match open {
-                true => *role,
-                false => existing.unwrap_or(*role),
+            let role = if *open {
+                *role
+            } else {
+                existing.unwrap_or(*role)
             };
             requires(ROLE_ASSIGN, target_arguments(view, Some(role), false, &[]))
         }

@@ -221,9 +221,10 @@ impl<'a> Search<'a> {
             if let Some(definitions) = role_definitions(self.arena, state, name) {
                 let (arena, invocation) = (self.arena, self.invocation);
                 let fits = self.matcher.fits(arena, definitions, invocation, work);
-                let nests = match fits {
-                    true => Cow::default(),
-                    false => shared_nests(self.arena, definitions, work),
+                let nests = if fits {
+                    Cow::default()
+                } else {
+                    shared_nests(self.arena, definitions, work)
                 };
                 // Skip the definer checks if the role cannot hold the invocation.
                 if fits || !nests.is_empty() {
@@ -440,9 +441,10 @@ fn policy_holds(grant: &InternedGrant, invocation: Invocation<'_>, work: &mut Wo
             return grant.pol.holds_for_any_body(without_body);
         }
     }
-    let (arguments, values) = match grant.reads_body {
-        true => invocation.arguments.with_body(),
-        false => (without_body, 1),
+    let (arguments, values) = if grant.reads_body {
+        invocation.arguments.with_body()
+    } else {
+        (without_body, 1)
     };
     let elements = arguments.iter().map(|(_, value)| match value {
         Value::Array(elements) => elements.len() as u64,

@@ -179,9 +179,10 @@ fn check(view: View<'_>, event: &PlacedEvent, work: &mut Work) -> Result<(), Ref
                 None if !open => return Err(Refusal::InviteUnknown),
                 None => {}
             }
-            match open {
-                true => check_assigns(view, account, *role, work),
-                false => Ok(()),
+            if *open {
+                check_assigns(view, account, *role, work)
+            } else {
+                Ok(())
             }
         }
         Change::Revoke { .. } | Change::Fork { .. } => check_member(view, account, work),
