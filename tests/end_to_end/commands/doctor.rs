@@ -5,9 +5,7 @@ use std::process::Command;
 
 use testkit::postgres_server::Server;
 
-use crate::support::{
-    Kit, expect_success, holdfast, migrate_with_shards, run_command, slow_tests_enabled,
-};
+use crate::support::{Kit, expect_success, holdfast, migrate_with_shards, run_command};
 
 /// Asserts that every check printed one line and that exactly `failing` failed.
 #[track_caller]
@@ -70,9 +68,6 @@ async fn doctor_reports_every_fault_and_does_not_migrate_postgres() {
 
 #[test]
 fn a_check_that_blocks_times_out() {
-    if !slow_tests_enabled() {
-        return;
-    }
     let data = tempfile::tempdir().unwrap();
     let pipe = data.path().join("pipe");
     expect_success(Command::new("mkfifo").arg(&pipe));

@@ -30,7 +30,7 @@ use testkit::strace::{Threads, Trace};
 
 use crate::support::{
     BINARY, FREE_HOSTING, Kit, create_link, folder_flags, member, now, open_folder, recover,
-    slow_tests_enabled, state_dir,
+    state_dir,
 };
 
 /// A data folder, its state directory and any input files, in the commands' working directory.
@@ -251,9 +251,9 @@ async fn assert_resumes(
     kill_at_changes(prepare, arguments, kill_limit(4), check).await;
 }
 
-/// Returns `quick`, or no limit with `HOLDFAST_SLOW_TESTS`.
+/// Returns `quick`, or no limit with `HOLDFAST_EXHAUSTIVE_TESTS`.
 fn kill_limit(quick: usize) -> usize {
-    if slow_tests_enabled() {
+    if testkit::is_exhaustive() {
         usize::MAX
     } else {
         quick

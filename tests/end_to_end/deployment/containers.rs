@@ -61,18 +61,11 @@ fn pod(root: &Path, uid: u32, command: &str) -> Command {
 }
 
 #[test]
-fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key() {
+#[ignore = "needs root"]
+fn a_restricted_pod_stores_batches_changes_uid_and_reads_a_mounted_key_as_root() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
     let run = |script: &str| expect_success(&mut shell(root, script));
-    if !shell(root, "unshare -m setpriv --reuid 54321 true")
-        .status()
-        .unwrap()
-        .success()
-    {
-        eprintln!("skipped: needs permission to create a mount namespace and change uid");
-        return;
-    }
     run(
         "chmod 755 .; touch holdfast; mkdir -m 777 data bucket; mkdir -m 700 data/lost+found bucket/lost+found",
     );
@@ -213,11 +206,9 @@ impl Drop for Cgroup {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits() {
-    let Some(cgroup) = Cgroup::with_limit(256 << 20) else {
-        eprintln!("skipped: needs permission to create a memory cgroup");
-        return;
-    };
+#[ignore = "needs root"]
+async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits_as_root() {
+    let cgroup = Cgroup::with_limit(256 << 20).expect("permission to create a memory cgroup");
     let data = tempfile::tempdir().unwrap();
     let data = data.path();
     let script = format!(

@@ -58,11 +58,9 @@ async fn serve_and_migrate_wait_for_a_database_that_is_down_and_then_read_only()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic() {
-    let Some((server, disk)) = Server::with_small_disk() else {
-        // Mounting needs privileges.
-        return;
-    };
+#[ignore = "needs root"]
+async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic_as_root() {
+    let (server, disk) = Server::with_small_disk();
     migrate_with_shards(&server, 1).await;
     server.run_sql(&format!(
         "CREATE TABLESPACE small LOCATION '{}'",

@@ -13,7 +13,7 @@ use testkit::{eventually, eventually_eq};
 
 use crate::support::{
     FileFixture, Initiator, Kit, WAIT, body, content, delete_database, flip_bit,
-    new_account_with_space, now, restart_after_sql, slow_tests_enabled, verify,
+    new_account_with_space, now, restart_after_sql, verify,
 };
 
 /// Counts the file bytes written to the bucket.
@@ -221,9 +221,6 @@ async fn an_unreferenced_file_is_deleted_from_the_bucket() {
 /// The maximum file size is 2 GiB, as stored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_largest_file_round_trips() {
-    if !slow_tests_enabled() {
-        return;
-    }
     let mut fixture = FileFixture::start(&[]).await;
     let folder = tempfile::tempdir().unwrap();
     let store_files_in = |device: &mut Replica, name: &str| {

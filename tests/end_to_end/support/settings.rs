@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use server::config::{Config, LoadedConfig};
 pub use testkit::host_process::link_override;
-pub use testkit::slow_tests_enabled;
 
 /// Timeout for operations that should complete quickly.
 pub const WAIT: Duration = Duration::from_secs(20);
 
 /// The number of kills per test.
 pub fn kill_count() -> usize {
-    if slow_tests_enabled() { 200 } else { 12 }
+    if testkit::is_exhaustive() { 200 } else { 12 }
 }
 
 /// Flags for a host on which every subscription counts as paid.

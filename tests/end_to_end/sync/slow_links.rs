@@ -14,7 +14,7 @@ use testkit::wan_proxy::{WanProxy, WanTraffic};
 
 use crate::support::{
     FileFixture, Initiator, Kit, WAIT, body, content, diverged_stores, new_account_with_space, now,
-    replica, slow_tests_enabled, texts,
+    replica, texts,
 };
 
 const LATENCY: Duration = Duration::from_millis(50);
@@ -183,9 +183,6 @@ async fn one_version_among_two_thousand_costs_less_than_eight_kilobytes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn twenty_mebibytes_and_a_second_file_download_over_three_megabits() {
-    if !slow_tests_enabled() {
-        return;
-    }
     let mut host = FileFixture::start(&[]).await;
     let film = host.upload(&content(20 << 20)).await.reference;
     let thumbnail = host.upload(&content(50_000)).await.reference;

@@ -65,14 +65,8 @@ pub struct Garage {
 /// # Panics
 /// Panics if Garage is not installed or fails to start.
 pub fn garage() -> &'static Garage {
-    services::assert_declared("garage");
+    services::require("Garage");
     SERVER.get_or_init(Garage::start)
-}
-
-/// Like [`garage`], but returns `None` if `./test` runs without Garage. For tests that also cover
-/// other backends.
-pub fn garage_unless_skipped() -> Option<&'static Garage> {
-    (!services::is_skipped("garage")).then(|| SERVER.get_or_init(Garage::start))
 }
 
 static SERVER: OnceLock<Garage> = OnceLock::new();

@@ -4,7 +4,7 @@
 //! - Buckets: [`s3_server`] and [`garage_server`], and the wrappers [`flaky_bucket`] and
 //!   [`metered_bucket`].
 //! - Other processes: [`host_process`], [`postgres_server`], [`smtp_server`] and [`cluster`].
-//!   [`services`] checks that a test declares the programs it needs.
+//!   [`services`] keeps them out of the fast tier.
 //! - Faults: [`strace`] for crashes, and [`small_disk`].
 //! - Payments: [`stripe_server`].
 //! - Network: [`wan_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid
@@ -39,9 +39,9 @@ pub mod stripe_server;
 pub mod tls_proxy;
 pub mod wan_proxy;
 
-/// Whether to run the tests that take minutes.
-pub fn slow_tests_enabled() -> bool {
-    std::env::var_os("HOLDFAST_SLOW_TESTS").is_some()
+/// Whether randomized and crash tests run many more rounds than usual. It never skips a test.
+pub fn is_exhaustive() -> bool {
+    std::env::var_os("HOLDFAST_EXHAUSTIVE_TESTS").is_some()
 }
 
 /// All files below `folder`, sorted. Empty if the folder does not exist.

@@ -18,8 +18,9 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts a disk at `folder`. Returns `None` if this process may not mount file systems.
-    pub fn mount(folder: PathBuf, mebibytes: u32) -> Option<SmallDisk> {
+    /// Mounts a disk at `folder`. Needs root.
+    pub fn mount(folder: PathBuf, mebibytes: u32) -> SmallDisk {
+        crate::services::require("root");
         std::fs::create_dir_all(&folder).unwrap();
         let mut holder = Command::new("unshare")
             .args(["--mount", "sh", "-c", MOUNT_SCRIPT])
@@ -27,13 +28,13 @@ impl SmallDisk {
             .arg(format!("{mebibytes}m"))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::null())
             .spawn()
-            .ok()?;
-        let bytes_read = holder.stdout.as_mut()?.read(&mut [0]);
+            .unwrap();
+        let bytes_read = holder.stdout.as_mut().unwrap().read(&mut [0]);
         let disk = SmallDisk { holder, folder };
         // The script exits without output if mounting is not permitted.
-        bytes_read.is_ok_and(|bytes| bytes == 1).then_some(disk)
+        assert_eq!(bytes_read.unwrap(), 1, "mounting a disk needs root");
+        disk
     }
 
     /// The mount point inside the namespace.

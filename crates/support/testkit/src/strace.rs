@@ -38,7 +38,7 @@ impl Trace {
     /// # Panics
     /// If the program fails without being killed.
     pub fn run(program: &Command, root: &Path, threads: Threads, kill_at: Option<&str>) -> Trace {
-        crate::services::assert_declared("strace");
+        crate::services::require("strace");
         let folder = tempfile::tempdir().unwrap();
         let mut strace = Command::new("strace");
         strace.arg("-o").arg(folder.path().join("trace"));

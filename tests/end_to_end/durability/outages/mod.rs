@@ -15,9 +15,10 @@ use minca_sync::handshake::Nonce;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use testkit::postgres_server::Server;
 
-use crate::support::{Initiator, WAIT, body, captured_logs, now, slow_tests_enabled};
+use crate::support::{Initiator, WAIT, body, captured_logs, now};
 use fixture::{OUTAGE_LOG, OutageFixture, logged_warnings};
 
+const FULL: &str = "Postgres' disk is full";
 const PAUSED: &str = "leases could not be renewed in time";
 const TERMINATE_HOST_CONNECTIONS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
     WHERE application_name = 'holdfast'";
@@ -38,9 +39,6 @@ async fn writes_resume_after_a_database_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_resume_after_an_outage_longer_than_the_lease() {
-    if !slow_tests_enabled() {
-        return;
-    }
     let mut fixture = OutageFixture::start(&[]).await;
     let begin = async |fixture: &mut OutageFixture| fixture.server.crash();
     let end = async |fixture: &mut OutageFixture| {
@@ -56,9 +54,6 @@ async fn writes_resume_after_an_outage_longer_than_the_lease() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_database_is_tolerated_and_a_frozen_one_pauses_writes() {
-    if !slow_tests_enabled() {
-        return;
-    }
     let mut fixture = OutageFixture::start(&[]).await;
     fixture.proxy.set_delay(Duration::from_millis(30));
     fixture.write().await;
@@ -153,9 +148,6 @@ async fn a_commit_is_retried_after_a_deadlock_or_serialization_failure() {
     let end = async |fixture: &mut OutageFixture| fixture.run_sql("ROLLBACK").await;
     fixture.run_outage(&["40P01"], begin, end).await;
 
-    if !slow_tests_enabled() {
-        return fixture.finish(1, &[]).await;
-    }
     // The host's transactions never cause a serialization failure, so one is injected.
     let begin = async |fixture: &mut OutageFixture| fixture.fail_commits("40001").await;
     let end = async |fixture: &mut OutageFixture| fixture.run_sql(STOP_FAILING_COMMITS).await;
@@ -165,15 +157,17 @@ async fn a_commit_is_retried_after_a_deadlock_or_serialization_failure() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_resume_after_the_database_disk_was_full() {
-    const FULL: &str = "Postgres' disk is full";
-    let Some((server, disk)) = Server::with_small_disk() else {
-        // Without permission to mount, inject the error instead.
-        let mut fixture = OutageFixture::start(&[]).await;
-        let begin = async |fixture: &mut OutageFixture| fixture.fail_commits("53100").await;
-        let end = async |fixture: &mut OutageFixture| fixture.run_sql(STOP_FAILING_COMMITS).await;
-        fixture.run_outage(&[FULL], begin, end).await;
-        return fixture.finish(1, &[]).await;
-    };
+    let mut fixture = OutageFixture::start(&[]).await;
+    let begin = async |fixture: &mut OutageFixture| fixture.fail_commits("53100").await;
+    let end = async |fixture: &mut OutageFixture| fixture.run_sql(STOP_FAILING_COMMITS).await;
+    fixture.run_outage(&[FULL], begin, end).await;
+    fixture.finish(1, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
+async fn writes_resume_after_a_real_disk_was_full_as_root() {
+    let (server, disk) = Server::with_small_disk();
     let mut fixture = OutageFixture::start_on(server).await;
     let disk = disk.to_str().unwrap();
     let create = format!("CREATE TABLESPACE small LOCATION '{disk}'");
@@ -193,11 +187,9 @@ async fn writes_resume_after_the_database_disk_was_full() {
 
 /// Postgres shuts down when its WAL disk is full, and cannot start until space is freed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_resume_after_the_wal_disk_was_full() {
-    let Some(server) = Server::with_wal_on_small_disk() else {
-        // Mounting needs privileges.
-        return;
-    };
+#[ignore = "needs root"]
+async fn writes_resume_after_the_wal_disk_was_full_as_root() {
+    let server = Server::with_wal_on_small_disk();
     let mut fixture = OutageFixture::start_on(server).await;
     let begin = async |fixture: &mut OutageFixture| {
         fixture.server.fill_small_disk();

@@ -7,5 +7,6 @@ mod commands;
 mod demo;
 mod folder;
 mod host_vectors;
+mod memory;
 mod replica;
 mod support;

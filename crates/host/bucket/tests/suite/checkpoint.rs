@@ -23,6 +23,7 @@ async fn process(server: &Server, bucket: &Bucket) -> (Arc<Store>, Bucket) {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn checkpoints_are_coalesced_and_stop_every_process_after_a_postgres_rollback() {
     let mut server = Server::start();
     let objects = Arc::new(FlakyBucket::without_faults(Arc::new(InMemory::new())));

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::support::{in_folder, on_garage_unless_skipped, on_server};
+use crate::backends::{Backends, in_process_and_on_garage};
+use crate::support::{in_folder, on_garage, on_server};
 use bucket::{Bucket, BucketError, FILE_PART_BYTES, FileLocation, ListedFile, ObjectBackend};
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -84,25 +85,28 @@ async fn read(
 }
 
 struct Setup {
+    backends: Backends,
     folder: tempfile::TempDir,
     server: S3Server,
 }
 
 impl Setup {
-    async fn new() -> Setup {
+    async fn new(backends: Backends) -> Setup {
         Setup {
+            backends,
             folder: tempfile::tempdir().unwrap(),
             server: S3Server::start().await,
         }
     }
 
     async fn backends(&self) -> Vec<(&'static str, Arc<dyn ObjectBackend>)> {
-        let mut backends = vec![
-            ("folder", in_folder(self.folder.path()).await),
-            ("s3", on_server(&self.server)),
-        ];
-        backends.extend(on_garage_unless_skipped().map(|objects| ("garage", objects)));
-        backends
+        match self.backends {
+            Backends::InProcess => vec![
+                ("folder", in_folder(self.folder.path()).await),
+                ("s3", on_server(&self.server)),
+            ],
+            Backends::Garage => vec![("garage", on_garage())],
+        }
     }
 
     /// The backends that support multipart uploads. The in-process S3 server derives upload file
@@ -114,9 +118,8 @@ impl Setup {
     }
 }
 
-#[tokio::test]
-async fn single_part_file_is_stored_next_to_its_chunk_list() {
-    let setup = Setup::new().await;
+async fn single_part_file_is_stored_next_to_its_chunk_list(backends: Backends) {
+    let setup = Setup::new(backends).await;
     let mut backends = setup.backends().await;
     backends.push(("memory", Arc::new(InMemory::new())));
     for (backend, objects) in backends {
@@ -158,9 +161,8 @@ async fn single_part_file_is_stored_next_to_its_chunk_list() {
     }
 }
 
-#[tokio::test]
-async fn multipart_upload_is_resumed_by_another_process() {
-    let setup = Setup::new().await;
+async fn multipart_upload_is_resumed_by_another_process(backends: Backends) {
+    let setup = Setup::new(backends).await;
     let file = TestFile::new(1, 2 * PART + 12_345);
     let mut parts = file.parts();
     parts.shuffle(&mut StdRng::seed_from_u64(2));
@@ -211,9 +213,8 @@ async fn multipart_upload_is_resumed_by_another_process() {
     }
 }
 
-#[tokio::test]
-async fn missing_upload_is_distinguished_from_a_bucket_failure() {
-    let setup = Setup::new().await;
+async fn missing_upload_is_distinguished_from_a_bucket_failure(backends: Backends) {
+    let setup = Setup::new(backends).await;
     let file = TestFile::new(3, PART + 1);
     for (backend, objects) in setup.multipart_backends().await {
         let bucket = Bucket::new(Arc::clone(&objects), "").unwrap();
@@ -241,9 +242,8 @@ async fn missing_upload_is_distinguished_from_a_bucket_failure() {
     }
 }
 
-#[tokio::test]
-async fn missing_or_truncated_file_reads_as_none() {
-    let setup = Setup::new().await;
+async fn missing_or_truncated_file_reads_as_none(backends: Backends) {
+    let setup = Setup::new(backends).await;
     let file = TestFile::new(4, 2 * CHUNK_SIZE as usize + 5);
     let (size, location) = (file.bytes.len() as u64, &file.location);
     for (backend, objects) in setup.backends().await {
@@ -273,9 +273,8 @@ async fn missing_or_truncated_file_reads_as_none() {
     }
 }
 
-#[tokio::test]
-async fn files_are_listed_and_deleted_with_their_lists() {
-    let setup = Setup::new().await;
+async fn files_are_listed_and_deleted_with_their_lists(backends: Backends) {
+    let setup = Setup::new(backends).await;
     for (backend, objects) in setup.backends().await {
         let bucket = Bucket::new(Arc::clone(&objects), "").unwrap();
         let mut files: Vec<TestFile> = (10..14).map(|seed| TestFile::new(seed, 10)).collect();
@@ -327,9 +326,8 @@ async fn corrupt_chunk_list_read_is_retried() {
     assert_eq!(found, Some(file.list));
 }
 
-#[tokio::test]
-async fn upload_completes_despite_provider_faults() {
-    let setup = Setup::new().await;
+async fn upload_completes_despite_provider_faults(backends: Backends) {
+    let setup = Setup::new(backends).await;
     for (backend, objects) in setup.multipart_backends().await {
         for seed in 0..6 {
             let _seed_guard = SeedGuard(seed);
@@ -379,3 +377,12 @@ async fn try_upload(bucket: &Bucket, file: &TestFile, uploads_started: &mut usiz
         }
     }
 }
+
+in_process_and_on_garage!(
+    single_part_file_is_stored_next_to_its_chunk_list,
+    multipart_upload_is_resumed_by_another_process,
+    missing_upload_is_distinguished_from_a_bucket_failure,
+    missing_or_truncated_file_reads_as_none,
+    files_are_listed_and_deleted_with_their_lists,
+    upload_completes_despite_provider_faults,
+);

@@ -93,6 +93,7 @@ async fn raw_request(client: &HttpClient, method: &str, key: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs Garage"]
 async fn markers_and_unparsable_keys_on_garage_are_ignored_and_kept() {
     let client = outbound::client_builder(&[]).unwrap().no_proxy().build();
     let client = HttpClient::new(client.unwrap());

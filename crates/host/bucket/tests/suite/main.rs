@@ -7,6 +7,7 @@
 )]
 
 mod archive;
+mod backends;
 mod backup;
 mod checkpoint;
 mod files;

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::support::{in_folder, on_garage_unless_skipped, on_server};
+use crate::backends::{Backends, in_process_and_on_garage};
+use crate::support::{in_folder, on_garage, on_server};
 use bucket::{Bucket, BucketError, FolderStore, ObjectBackend, ProbeStep, SpaceMetadata};
 use futures::StreamExt;
 use minca_record::content_id::ContentId;
@@ -23,15 +24,17 @@ struct Setup {
     stores: Vec<Arc<dyn ObjectBackend>>,
 }
 
-async fn setup() -> Setup {
+async fn setup(backends: Backends) -> Setup {
     let folder = tempfile::tempdir().unwrap();
     let server = S3Server::start().await;
-    let mut stores = vec![
-        in_folder(folder.path()).await,
-        on_server(&server),
-        Arc::new(InMemory::new()),
-    ];
-    stores.extend(on_garage_unless_skipped());
+    let stores = match backends {
+        Backends::InProcess => vec![
+            in_folder(folder.path()).await,
+            on_server(&server),
+            Arc::new(InMemory::new()),
+        ],
+        Backends::Garage => vec![on_garage()],
+    };
     Setup {
         stores,
         _folder: folder,
@@ -67,12 +70,11 @@ async fn put(store: &dyn ObjectStore, key: &str, bytes: &str) {
         .unwrap();
 }
 
-#[tokio::test]
-async fn segment_keys_match_the_test_vectors() {
+async fn segment_keys_match_the_test_vectors(backends: Backends) {
     let vectors = vectors();
     let cases = vectors["segments"].as_array().unwrap();
     assert_eq!(cases.len(), 3);
-    for store in setup().await.stores {
+    for store in setup(backends).await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
         for case in cases {
             let (text, counter) = (
@@ -104,9 +106,8 @@ async fn segment_keys_match_the_test_vectors() {
     }
 }
 
-#[tokio::test]
-async fn segment_with_a_hash_mismatch_is_rejected() {
-    for store in setup().await.stores {
+async fn segment_with_a_hash_mismatch_is_rejected(backends: Backends) {
+    for store in setup(backends).await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
         let name = bucket
             .put_segment(&space(), &WRITER, 1, "{\"v\":8,\"versions\":[]}")
@@ -127,9 +128,8 @@ async fn segment_with_a_hash_mismatch_is_rejected() {
     }
 }
 
-#[tokio::test]
-async fn listing_skips_non_segments_and_other_spaces() {
-    for store in setup().await.stores {
+async fn listing_skips_non_segments_and_other_spaces(backends: Backends) {
+    for store in setup(backends).await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
         let name = "000001-10773071eecc244b.seg";
         let space_id = space();
@@ -148,9 +148,8 @@ async fn listing_skips_non_segments_and_other_spaces() {
     }
 }
 
-#[tokio::test]
-async fn writer_marker_is_stored_under_the_host_prefix() {
-    for store in setup().await.stores {
+async fn writer_marker_is_stored_under_the_host_prefix(backends: Backends) {
+    for store in setup(backends).await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
         bucket
             .put_writer_marker(&space(), &WRITER, 1_790_000_000)
@@ -179,9 +178,8 @@ fn sample_metadata(number: usize, revision: u64) -> (SpaceMetadata, Value) {
     (metadata, constitution_json)
 }
 
-#[tokio::test]
-async fn space_metadata_round_trips() {
-    for store in setup().await.stores {
+async fn space_metadata_round_trips(backends: Backends) {
+    for store in setup(backends).await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
         let ((public, public_json), (private, private_json)) =
             (sample_metadata(0, 1), sample_metadata(1, 7));
@@ -249,9 +247,8 @@ async fn bit_flip_never_yields_different_metadata() {
     );
 }
 
-#[tokio::test]
-async fn metadata_revision_never_decreases() {
-    for store in setup().await.stores {
+async fn metadata_revision_never_decreases(backends: Backends) {
+    for store in setup(backends).await.stores {
         let bucket = Bucket::new(store, "").unwrap();
         let (newer, _) = sample_metadata(1, 5);
         let (mut older, _) = sample_metadata(1, 4);
@@ -263,9 +260,8 @@ async fn metadata_revision_never_decreases() {
     }
 }
 
-#[tokio::test]
-async fn unreadable_metadata_does_not_end_the_listing() {
-    for store in setup().await.stores {
+async fn unreadable_metadata_does_not_end_the_listing(backends: Backends) {
+    for store in setup(backends).await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
         let ((good, space_json), (other, _)) = (sample_metadata(0, 1), sample_metadata(1, 1));
         let key = format!("host/carried/{}.json", good.space);
@@ -302,9 +298,8 @@ async fn unreadable_metadata_does_not_end_the_listing() {
     }
 }
 
-#[tokio::test]
-async fn missing_revision_defaults_to_zero() {
-    for store in setup().await.stores {
+async fn missing_revision_defaults_to_zero(backends: Backends) {
+    for store in setup(backends).await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "").unwrap();
         let (mut good, space_json) = sample_metadata(0, 0);
         let key = format!("host/carried/{}.json", good.space);
@@ -320,9 +315,8 @@ async fn missing_revision_defaults_to_zero() {
     }
 }
 
-#[tokio::test]
-async fn bucket_is_empty_until_the_host_writes_to_it() {
-    for store in setup().await.stores {
+async fn bucket_is_empty_until_the_host_writes_to_it(backends: Backends) {
+    for store in setup(backends).await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "mine").unwrap();
         assert!(bucket.is_empty().await.unwrap());
         put(&store, "other/thing", "x").await;
@@ -342,9 +336,8 @@ async fn bucket_is_empty_until_the_host_writes_to_it() {
     }
 }
 
-#[tokio::test]
-async fn all_keys_are_below_the_prefix() {
-    for store in setup().await.stores {
+async fn all_keys_are_below_the_prefix(backends: Backends) {
+    for store in setup(backends).await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "hosts/one").unwrap();
         let name = bucket.put_segment(&space(), &WRITER, 1, "x").await.unwrap();
         assert!(
@@ -368,9 +361,8 @@ async fn all_keys_are_below_the_prefix() {
     }
 }
 
-#[tokio::test]
-async fn probe_passes_and_cleans_up() {
-    for store in setup().await.stores {
+async fn probe_passes_and_cleans_up(backends: Backends) {
+    for store in setup(backends).await.stores {
         let bucket = Bucket::new(Arc::clone(&store), "mine").unwrap();
         bucket.probe().await.unwrap();
         bucket.probe().await.unwrap();
@@ -442,3 +434,17 @@ async fn an_unreadable_or_outdated_purge_marker_is_ignored() {
         );
     }
 }
+
+in_process_and_on_garage!(
+    segment_keys_match_the_test_vectors,
+    segment_with_a_hash_mismatch_is_rejected,
+    listing_skips_non_segments_and_other_spaces,
+    writer_marker_is_stored_under_the_host_prefix,
+    space_metadata_round_trips,
+    metadata_revision_never_decreases,
+    unreadable_metadata_does_not_end_the_listing,
+    missing_revision_defaults_to_zero,
+    bucket_is_empty_until_the_host_writes_to_it,
+    all_keys_are_below_the_prefix,
+    probe_passes_and_cleans_up,
+);

@@ -128,6 +128,7 @@ async fn serve_fixed_response(response: &'static str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs Garage"]
 async fn each_failure_has_its_own_diagnosis_on_garage() {
     use garage_server::{BUCKET, OWNER as KEY, REGION};
     let server = S3Server::start().await;
@@ -258,6 +259,7 @@ async fn s3_server_passes_every_check_and_is_left_empty() {
 }
 
 #[tokio::test]
+#[ignore = "needs Garage"]
 async fn garage_passes_every_check_and_is_left_empty() {
     let garage = remote_at_garage(garage_server::OWNER);
     assert_passes_every_check(garage.clone()).await;
@@ -266,6 +268,7 @@ async fn garage_passes_every_check_and_is_left_empty() {
 }
 
 #[tokio::test]
+#[ignore = "needs Garage"]
 async fn garage_errors_include_its_message_without_ids() {
     let wrong_secret = put_error(&remote_at_garage((garage_server::OWNER.0, "another"))).await;
     assert!(

@@ -247,6 +247,7 @@ async fn a_leader_stalled_at_any_request_cannot_undo_its_successor() {
 }
 
 #[tokio::test]
+#[ignore = "needs Garage"]
 async fn a_subscription_recreated_below_its_tombstone_is_renumbered_on_garage() {
     let mut setup = Setup::new().await;
     setup.bucket = Bucket::new(crate::support::on_garage(), "").unwrap();

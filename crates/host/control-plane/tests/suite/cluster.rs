@@ -75,6 +75,7 @@ fn now() -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn limits_are_shared_survive_a_restart_and_ignore_unknown_keys() {
     let cluster = Cluster::start().await;
     let settings = Settings {
@@ -132,6 +133,7 @@ async fn limits_are_shared_survive_a_restart_and_ignore_unknown_keys() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_request_writes_its_backup_without_a_leader_and_replays_have_no_effect_anywhere() {
     let (cluster, settings) = (Cluster::start().await, settings());
     let add_host = || cluster.add_host(&settings, Policy::free(None), || NOW);
@@ -153,6 +155,7 @@ async fn a_request_writes_its_backup_without_a_leader_and_replays_have_no_effect
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn only_the_current_leader_runs_jobs_and_any_instance_sweeps_on_request() {
     let (cluster, settings) = (Cluster::start().await, settings());
     let add_host = || cluster.add_host(&settings, Policy::paid(), now);
@@ -192,6 +195,7 @@ async fn only_the_current_leader_runs_jobs_and_any_instance_sweeps_on_request() 
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn an_operators_flush_and_the_last_workers_stop_include_subscriptions() {
     let cluster = Cluster::start().await;
     let host = cluster.add_host(&settings(), Policy::paid(), now).await;
@@ -239,6 +243,7 @@ async fn an_operators_flush_and_the_last_workers_stop_include_subscriptions() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_late_backup_does_not_undo_a_shortened_paid_period() {
     let cluster = Cluster::start().await;
     let host = cluster.add_host(&settings(), Policy::paid(), now).await;

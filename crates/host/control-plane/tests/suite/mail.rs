@@ -256,6 +256,7 @@ fn unsubscribe_link(mail: &ReceivedMail) -> &str {
 }
 
 #[tokio::test]
+#[ignore = "needs Mailpit"]
 async fn each_stage_is_mailed_once_and_the_address_is_deleted_after_the_last() {
     let world = World::new(Security::StartTls).await;
     let node = world.node("data").await;
@@ -313,6 +314,7 @@ async fn each_stage_is_mailed_once_and_the_address_is_deleted_after_the_last() {
 }
 
 #[tokio::test]
+#[ignore = "needs Mailpit"]
 async fn a_scanner_changes_nothing_and_a_post_confirms_or_unsubscribes() {
     let world = World::new(Security::Tls).await;
     let node = world.node("data").await;
@@ -359,6 +361,7 @@ async fn a_scanner_changes_nothing_and_a_post_confirms_or_unsubscribes() {
 }
 
 #[tokio::test]
+#[ignore = "needs Mailpit"]
 async fn requests_cannot_flood_a_mailbox_fill_a_list_or_probe_addresses() {
     let world = World::new(Security::None).await;
     let node = world.node("data").await;
@@ -399,6 +402,7 @@ async fn requests_cannot_flood_a_mailbox_fill_a_list_or_probe_addresses() {
 }
 
 #[tokio::test]
+#[ignore = "needs Mailpit"]
 async fn unknown_subscriptions_have_their_own_daily_total() {
     let world = World::new(Security::None).await;
     let node = world.node("data").await;
@@ -424,6 +428,7 @@ async fn unknown_subscriptions_have_their_own_daily_total() {
 }
 
 #[tokio::test]
+#[ignore = "needs Mailpit"]
 async fn a_host_with_an_allowlist_mails_only_its_subscribers() {
     let mut world = World::new(Security::None).await;
     world.policy = Policy::free(Some([key("account").did()].into()));
@@ -438,6 +443,7 @@ async fn a_host_with_an_allowlist_mails_only_its_subscribers() {
 }
 
 #[tokio::test]
+#[ignore = "needs Mailpit"]
 async fn confirmations_open_a_bounded_number_of_connections() {
     let world = World::new(Security::None).await;
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -457,6 +463,7 @@ async fn confirmations_open_a_bounded_number_of_connections() {
 }
 
 #[tokio::test]
+#[ignore = "needs Mailpit"]
 async fn a_failed_login_or_tls_handshake_sends_nothing_and_drops_no_address() {
     let world = World::new(Security::StartTls).await;
     let node = world.node("data").await;
@@ -485,6 +492,7 @@ async fn a_failed_login_or_tls_handshake_sends_nothing_and_drops_no_address() {
 }
 
 #[tokio::test]
+#[ignore = "needs Mailpit"]
 async fn an_outage_is_retried_and_only_an_unknown_mailbox_is_dropped() {
     let world = World::new(Security::None).await;
     let node = world.node("data").await;
@@ -560,6 +568,7 @@ async fn faulty_relay(server: SocketAddr) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs Mailpit"]
 async fn a_lost_reply_repeats_the_message_id_and_a_slow_recipient_blocks_no_other() {
     let world = World::new(Security::None).await;
     let node = world.node("data").await;
@@ -586,6 +595,7 @@ async fn a_lost_reply_repeats_the_message_id_and_a_slow_recipient_blocks_no_othe
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres and Mailpit"]
 async fn two_leaders_and_leader_changes_on_postgres_send_each_mail_once() {
     let (world, server) = (
         World::new(Security::None).await,
@@ -625,6 +635,7 @@ async fn two_leaders_and_leader_changes_on_postgres_send_each_mail_once() {
 }
 
 #[tokio::test]
+#[ignore = "needs Mailpit"]
 async fn a_restore_repeats_no_mail_and_revives_no_unsubscribed_address() {
     let world = World::new(Security::None).await;
     let (node, rolled_back) = (world.node("data").await, world.node("old").await);
@@ -662,6 +673,7 @@ async fn a_restore_repeats_no_mail_and_revives_no_unsubscribed_address() {
 }
 
 #[tokio::test]
+#[ignore = "needs Mailpit"]
 async fn the_reference_hosts_confirmed_addresses_and_unsubscribe_links_are_imported() {
     let world = World::new(Security::None).await;
     let node = world.node("data").await;
@@ -695,6 +707,7 @@ async fn the_reference_hosts_confirmed_addresses_and_unsubscribe_links_are_impor
 }
 
 #[tokio::test]
+#[ignore = "needs Mailpit"]
 async fn a_quota_notice_is_mailed_once_and_only_while_the_account_is_over_its_quota() {
     let mut world = World::new(Security::None).await;
     let dollar = minca_hosting::billing::Money::from_cents(100);

@@ -66,6 +66,7 @@ fn claim_versions(host: &mut Host, peer: u64, collection: &str, count: u64) {
 
 /// A host keeps many spaces open, so any preallocated capacity is multiplied.
 #[test]
+#[ignore = "measures memory, so it needs its own process"]
 fn a_space_with_one_peer_uses_little_memory() {
     const SPACES: usize = 2_000;
     let founder = key(1);
@@ -84,6 +85,7 @@ fn a_space_with_one_peer_uses_little_memory() {
 }
 
 #[test]
+#[ignore = "measures memory, so it needs its own process"]
 fn the_memory_estimate_is_close_to_actual_usage() {
     let founder = key(1);
     let constitution = space(&[&founder], &[]);

@@ -10,4 +10,6 @@ mod bucket;
 mod config;
 mod host_key;
 mod metrics_server;
+#[cfg(feature = "client")]
+mod smoke;
 mod telemetry;

@@ -27,8 +27,6 @@ const CHILD: &str = "HOLDFAST_TEST_CHILD_STORE";
 const TEST: &str = "processes::committed_data_survives_a_killed_process";
 const REPORT: &str = "committed ";
 const SPACES: u32 = 2;
-/// Set this variable to run more iterations.
-const SLOW_TESTS: &str = "HOLDFAST_SLOW_TESTS";
 
 /// The versions of batch number `batch`. Their count varies between batches.
 fn batch_versions(batch: u64) -> Vec<VersionRow> {
@@ -66,11 +64,6 @@ async fn complete_batches(store: &Store) -> u64 {
     }
     assert_eq!(counted, versions, "a batch was partially committed");
     batches
-}
-
-/// Whether slow tests are enabled.
-pub(crate) fn slow_tests_enabled() -> bool {
-    std::env::var_os(SLOW_TESTS).is_some()
 }
 
 /// The store location, if this process is a child.
@@ -144,7 +137,12 @@ pub(crate) fn start_child(location: &str) -> (Child, BufReader<ChildStdout>) {
         "sqlite"
     };
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "--nocapture", &format!("{backend}::{TEST}")])
+        .args([
+            "--include-ignored",
+            "--exact",
+            "--nocapture",
+            &format!("{backend}::{TEST}"),
+        ])
         .env(CHILD, location)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

@@ -96,10 +96,8 @@ async fn evicting_spaces_loses_no_data() {
 
 /// An hour's load at ten opens per second.
 #[tokio::test]
+#[ignore = "measures memory, so it needs its own process"]
 async fn an_hour_of_churn_leaks_no_memory() {
-    if std::env::var_os("HOLDFAST_SLOW_TESTS").is_none() {
-        return;
-    }
     let mut host = start(BUDGET).await;
     let rss = churn(&mut host, 1_000, 36).await;
     // By round 20 the database's cache is full.
@@ -210,11 +208,13 @@ async fn assert_estimate_matches_rss(joins: impl Iterator<Item = (ContentId, u64
 }
 
 #[tokio::test]
+#[ignore = "measures memory, so it needs its own process"]
 async fn the_memory_estimate_for_spaces_is_within_a_factor_of_two() {
     assert_estimate_matches_rss((1..=1_000).map(|number| (numbered_space(number).id(), 1))).await;
 }
 
 #[tokio::test]
+#[ignore = "measures memory, so it needs its own process"]
 async fn the_memory_estimate_for_peers_is_within_a_factor_of_two() {
     assert_estimate_matches_rss((1..=1_000).map(|peer| (numbered_space(1).id(), peer))).await;
 }

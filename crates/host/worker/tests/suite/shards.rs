@@ -211,6 +211,7 @@ impl Device {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn shards_and_leadership_follow_joins_drains_and_stops() {
     let cluster = Cluster::new(HOUR).await;
     // An offline command holds one shard.
@@ -244,6 +245,7 @@ async fn shards_and_leadership_follow_joins_drains_and_stops() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_handover_acknowledges_commits_in_flight_and_the_new_owner_flushes_them() {
     let cluster = Cluster::new(HOUR).await;
     let mut first = cluster.start(1).await;
@@ -278,6 +280,7 @@ async fn a_handover_acknowledges_commits_in_flight_and_the_new_owner_flushes_the
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_stop_hands_over_although_a_commit_and_the_bucket_hang() {
     let cluster = Cluster::new(HOUR).await;
     let (mut first, faults) = cluster.start_faulty(1).await;
@@ -309,6 +312,7 @@ async fn a_stop_hands_over_although_a_commit_and_the_bucket_hang() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn shards_released_to_a_worker_that_stops_too_are_flushed() {
     let cluster = Cluster::new(HOUR).await;
     let mut host = cluster.start(1).await;
@@ -343,6 +347,7 @@ async fn shards_released_to_a_worker_that_stops_too_are_flushed() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn an_expired_owner_serves_nothing_leaves_the_bucket_intact_and_rejoins() {
     let cluster = Cluster::new(SHORT_LEASE).await;
     let bucket = Bucket::new(cluster.objects.clone(), "").unwrap();
@@ -394,6 +399,7 @@ async fn an_expired_owner_serves_nothing_leaves_the_bucket_intact_and_rejoins() 
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_database_outage_longer_than_the_lease_moves_no_shard() {
     let cluster = Cluster::new(SHORT_LEASE).await;
     let proxies = [(); 2].map(|()| Proxy::start(&cluster.server));
@@ -423,6 +429,7 @@ async fn a_database_outage_longer_than_the_lease_moves_no_shard() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_failing_store_refuses_no_handshake() {
     let mut host = TestWorker::start(config(HOUR)).await;
     let (_, space) = space_in(&host.store.handle, Shard(0));
@@ -446,6 +453,7 @@ async fn a_failing_store_refuses_no_handshake() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_socket_is_replaced_across_front_ends() {
     let host = TestWorker::start(config(HOUR)).await;
     let (_, space) = space_in(&host.store.handle, Shard(0));

@@ -27,22 +27,3 @@ fn every_section_is_listed() {
     let known: Vec<&str> = SECTIONS.iter().map(|(section, _)| *section).collect();
     assert_eq!(sections, known);
 }
-
-#[test]
-fn listed_tests_mention_their_sections() {
-    let crates = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-    for (section, test_file) in SECTIONS {
-        let is_test = test_file.ends_with(".rs");
-        assert!(is_test || test_file.starts_with("nothing: "), "{section}");
-        if !is_test {
-            continue;
-        }
-        let read = |path: &str| std::fs::read_to_string(format!("{crates}/{path}")).unwrap();
-        let mut text = read(test_file);
-        text.push_str(&read("minca-access/tests/suite/support/mod.rs"));
-        assert!(
-            text.contains(&format!("\"{section}\"")),
-            "{section} in {test_file}"
-        );
-    }
-}

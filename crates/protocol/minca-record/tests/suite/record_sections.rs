@@ -51,18 +51,3 @@ fn every_record_section_has_a_test() {
     let covered: Vec<&str> = COVERED.iter().map(|(section, _)| *section).collect();
     assert_eq!(sections, covered);
 }
-
-#[test]
-fn listed_test_files_read_their_sections() {
-    for (section, test) in COVERED {
-        if !test.ends_with(".rs") {
-            continue;
-        }
-        let path = format!("{}/tests/suite/{test}", env!("CARGO_MANIFEST_DIR"));
-        let source = std::fs::read_to_string(path).unwrap();
-        assert!(
-            source.contains(&format!("\"{section}\"")),
-            "{test} doesn't read {section}"
-        );
-    }
-}

@@ -4,6 +4,7 @@
 mod backup;
 mod pgbouncer;
 pub mod proxy;
+mod shared;
 mod tls;
 
 use std::ffi::OsStr;
@@ -17,6 +18,7 @@ use crate::small_disk::SmallDisk;
 use tempfile::TempDir;
 
 pub use pgbouncer::PgBouncer;
+pub use shared::new_database;
 pub use tls::free_port;
 
 /// The environment variable that overrides the directory of the Postgres binaries.
@@ -81,22 +83,21 @@ impl Server {
     }
 
     /// Like [`Server::start`], with an additional 4 MiB disk. Also returns the disk's mount point
-    /// as the server sees it. Returns `None` if this process may not mount file systems.
-    pub fn with_small_disk() -> Option<(Server, PathBuf)> {
+    /// as the server sees it. Needs root.
+    pub fn with_small_disk() -> (Server, PathBuf) {
         let mut server = Server::prepare(&[]);
-        let disk = SmallDisk::mount(server.folder.path().join(SMALL_DISK), 4)?;
+        let disk = SmallDisk::mount(server.folder.path().join(SMALL_DISK), 4);
         chown_to_postgres(&disk.outside_path());
         let folder = disk.folder().to_owned();
         server.small_disk = Some(disk);
         server.start_again();
-        Some((server, folder))
+        (server, folder)
     }
 
-    /// Like [`Server::start`], with the WAL on a 16 MiB disk. Returns `None` if this process may
-    /// not mount file systems.
-    pub fn with_wal_on_small_disk() -> Option<Server> {
+    /// Like [`Server::start`], with the WAL on a 16 MiB disk. Needs root.
+    pub fn with_wal_on_small_disk() -> Server {
         let mut server = Server::prepare(&["max_wal_size=4MB", "min_wal_size=2MB"]);
-        let disk = SmallDisk::mount(server.folder.path().join(SMALL_DISK), 16)?;
+        let disk = SmallDisk::mount(server.folder.path().join(SMALL_DISK), 16);
         chown_to_postgres(&disk.outside_path());
         let wal = data_dir(server.folder.path()).join("pg_wal");
         run(Command::new("cp")
@@ -107,7 +108,7 @@ impl Server {
         std::os::unix::fs::symlink(disk.folder().join("pg_wal"), &wal).unwrap();
         server.small_disk = Some(disk);
         server.start_again();
-        Some(server)
+        server
     }
 
     /// Fills the small disk completely.
@@ -275,7 +276,7 @@ fn data_dir(folder: &Path) -> PathBuf {
 
 /// Locates the directory of the Postgres binaries.
 fn find_bin_dir() -> PathBuf {
-    crate::services::assert_declared("postgres");
+    crate::services::require("Postgres");
     let configured = std::env::var_os(BIN_DIR_VAR).map(PathBuf::from);
     let folder = configured
         .or_else(newest_debian_bin_dir)

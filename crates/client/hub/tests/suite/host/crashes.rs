@@ -1,5 +1,5 @@
 //! Kills `record`, `sync` and `checkout` just before file system changes: 200 times in total with
-//! `HOLDFAST_SLOW_TESTS`, and otherwise 40 times.
+//! `HOLDFAST_EXHAUSTIVE_TESTS`, and otherwise 40 times.
 //!
 //! Each test keeps using the same device, so damage from one kill would also affect later rounds.
 
@@ -14,7 +14,7 @@ use super::fixture::{Device, Host, noise, text};
 #[allow(clippy::print_stdout, reason = "shown when a test fails")]
 fn kill_repeatedly(kills: usize, mut round: impl FnMut(usize, Option<&str>) -> Trace) {
     let limit = 3 * kills;
-    let kills = if testkit::slow_tests_enabled() {
+    let kills = if testkit::is_exhaustive() {
         kills
     } else {
         kills / 5
@@ -58,6 +58,7 @@ fn change_files(device: &Device, directory: &str, round: usize) {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_killed_record_is_recorded_exactly_once() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
@@ -86,6 +87,7 @@ fn a_killed_record_is_recorded_exactly_once() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_killed_sync_converges_with_the_next_one() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
@@ -124,6 +126,7 @@ fn a_killed_sync_converges_with_the_next_one() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_killed_checkout_is_completed_and_never_recorded() {
     let host = Host::start(&[]);
     let alice = host.init("alice");

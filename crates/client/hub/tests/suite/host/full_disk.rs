@@ -5,12 +5,10 @@ use testkit::small_disk::SmallDisk;
 use super::fixture::{Device, Host, noise, output};
 
 #[test]
-fn record_sync_and_checkout_fail_on_a_full_disk_and_succeed_afterwards() {
+#[ignore = "needs root"]
+fn record_sync_and_checkout_fail_on_a_full_disk_and_succeed_afterwards_as_root() {
     let host = Host::start(&[]);
-    let Some(disk) = SmallDisk::mount(host.path("disk"), 16) else {
-        // Mounting needs privileges.
-        return;
-    };
+    let disk = SmallDisk::mount(host.path("disk"), 16);
     let alice = host.init("alice");
     alice.write("film", noise("first", 200_000));
     let (first, first_tree) = (alice.sync(), alice.tree());

@@ -1,80 +1,65 @@
-//! Three accounts replay this repository's history through a host, and then survive a copied device,
+//! Three accounts replay a project's history through a host, and then survive a copied device,
 //! a removed member and the loss of the host's database.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use super::fixture::{
     Device, Host, Tree, copy_directory, failure, hub_binary, noise, output, text,
 };
 
-/// The number of recent commits to replay without `HOLDFAST_SLOW_TESTS`.
-const RECENT_COMMITS: usize = 12;
+/// The files that the project starts with.
+const FILES: usize = 600;
 /// The number of old versions to check out at the end, at least.
 const SAMPLES: usize = 4;
 /// The directory for the tests' own files, beside those of the history.
 const NOTES: &str = "replay-notes";
 
-/// A sequence of real trees, which appear one after another in `directory`.
+/// A fixed sequence of trees, which appear one after another in `directory`.
 struct Source {
-    repository: PathBuf,
-    has_git: bool,
-    /// Commits or, without git, the crates to add.
-    steps: Vec<String>,
+    steps: usize,
     directory: PathBuf,
     tree: Tree,
 }
 
 impl Source {
-    #[allow(clippy::print_stdout, reason = "shown when a test fails")]
     fn new(directory: PathBuf) -> Source {
-        let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
-        let mut git = Command::new("git");
-        git.arg("--git-dir").arg(repository.join(".git"));
-        let log = git.args(["rev-list", "--first-parent", "HEAD"]).output();
-        let log = log.map_or(Vec::new(), |log| log.stdout);
-        let log = String::from_utf8(log).unwrap();
-        let mut steps: Vec<_> = log.lines().map(str::to_owned).collect();
-        // A shallow clone may have too few commits to give each device a turn.
-        let has_git = steps.len() >= RECENT_COMMITS;
-        if !has_git {
-            let crates = fs::read_dir(repository.join("crates")).unwrap();
-            steps = crates
-                .map(|entry| entry.unwrap().file_name().into_string().unwrap())
-                .collect();
-            steps.sort();
-        }
-        if !testkit::slow_tests_enabled() {
-            steps.truncate(RECENT_COMMITS);
-        }
-        steps.reverse();
-        if has_git {
-            println!("replaying {} commits from {}", steps.len(), steps[0])
-        } else {
-            println!("too little git history; adding the crates {steps:?} instead")
-        }
-        fs::create_dir(&directory).unwrap();
         Source {
-            repository,
-            has_git,
-            steps,
+            steps: if testkit::is_exhaustive() { 500 } else { 12 },
             directory,
             tree: Tree::default(),
         }
     }
 
-    /// Advances to `step`, and makes the same changes in the working directory of `device`.
-    fn apply(&mut self, step: &str, device: &Device) {
-        if self.has_git {
-            let mut git = Command::new("git");
-            git.env("GIT_INDEX_FILE", self.directory.with_extension("index"));
-            git.arg("--git-dir").arg(self.repository.join(".git"));
-            git.arg("--work-tree").arg(&self.directory);
-            output(git.args(["read-tree", "--reset", "-u", step]));
-        } else {
-            copy_directory(&self.repository.join("crates").join(step), &self.directory);
+    /// Edits, adds, moves and deletes files, as one commit to a project would.
+    fn change(&self, step: usize) {
+        let at = |path: String| self.directory.join(path);
+        let write = |path: PathBuf, number: usize| {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            let length = number * 7_919 % 20_000;
+            fs::write(path, noise(&format!("{step} {number}"), length)).unwrap();
+        };
+        let edited = (0..FILES).filter(|number| step == 0 || (number + step).is_multiple_of(40));
+        for number in edited {
+            write(at(format!("src/{}/{number}.rs", number % 17)), number);
         }
+        for number in 0..5 {
+            write(at(format!("new/{step}/part {number}/ü.md")), number);
+        }
+        if let Some(moved) = step.checked_sub(1) {
+            fs::rename(at(format!("new/{moved}")), at(format!("moved-{moved}"))).unwrap();
+        }
+        // A file takes the place of a directory.
+        if let Some(deleted) = step.checked_sub(4) {
+            fs::remove_dir_all(at(format!("moved-{deleted}"))).unwrap();
+            write(at(format!("moved-{deleted}")), step);
+        }
+    }
+
+    /// Advances to `step`, and makes the same changes in the working directory of `device`.
+    fn apply(&mut self, step: usize, device: &Device) {
+        self.change(step);
         let old = std::mem::replace(&mut self.tree, Tree::read(&self.directory));
         let paths = old.differences(&self.tree);
         for path in paths.iter().rev() {
@@ -136,9 +121,9 @@ fn resolve_conflict(device: &Device, sides: [&str; 2]) {
 /// Lets the devices take turns, so that each is two commits behind when its turn begins. Returns
 /// some of the versions, with their files.
 fn replay(source: &mut Source, devices: [&Device; 3]) -> Vec<(String, Tree)> {
-    let (steps, shared) = (source.steps.clone(), note("shared"));
+    let (steps, shared) = (source.steps, note("shared"));
     let mut samples = Vec::new();
-    for (turn, step) in steps.iter().enumerate() {
+    for turn in 0..steps {
         let device = devices[turn % 3];
         let has_conflict = turn % 5 == 4;
         let [theirs, ours] = [turn.saturating_sub(1), turn].map(|turn| format!("turn {turn}"));
@@ -154,19 +139,19 @@ fn replay(source: &mut Source, devices: [&Device; 3]) -> Vec<(String, Tree)> {
             resolve_conflict(device, [&theirs, &ours]);
         }
         source.assert_matches(device);
-        source.apply(step, device);
+        source.apply(turn, device);
         // The next device edits this file too, without having seen this edit.
         if turn % 5 == 3 {
             device.write(&shared, &ours);
         }
         let version = device.sync();
-        if turn % (steps.len() / SAMPLES) == 0 {
+        if turn % (steps / SAMPLES) == 0 {
             samples.push((version, source.assert_matches(device)));
         }
     }
     let tree = converge(&devices);
     source.assert_matches(devices[0]);
-    for turn in 1..steps.len() {
+    for turn in 1..steps {
         assert!(tree.0.contains_key(&note(&format!("offline-{turn}"))));
     }
     samples

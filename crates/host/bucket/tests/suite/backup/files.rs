@@ -143,9 +143,6 @@ pub(crate) async fn is_upload_aborted(host: &Host, (file, upload): &(TestFile, S
 }
 
 async fn interrupted_file_gc_resumes(backend: Backend) {
-    if !supports_files(backend) {
-        return;
-    }
     for timing in [FaultTiming::Before, FaultTiming::After] {
         for step in 0.. {
             let mut host = Host::new(backend).await;
@@ -186,9 +183,6 @@ async fn interrupted_file_gc_resumes(backend: Backend) {
 }
 
 async fn file_faults_are_detected_and_repaired(backend: Backend) {
-    if !supports_files(backend) {
-        return;
-    }
     let host = Host::new(backend).await;
     put_writer_marker(&host).await;
     let names = [
@@ -297,9 +291,6 @@ async fn file_faults_are_detected_and_repaired(backend: Backend) {
 }
 
 async fn files_in_the_bucket_are_adopted(backend: Backend) {
-    if !supports_files(backend) {
-        return;
-    }
     let host = Host::new(backend).await;
     put_writer_marker(&host).await;
     let names = ["present", "wrong list", "foreign", "unreferenced"];
@@ -330,6 +321,7 @@ async fn files_in_the_bucket_are_adopted(backend: Backend) {
 }
 
 on_every_backend!(
+    with_files:
     interrupted_file_gc_resumes,
     file_faults_are_detected_and_repaired,
     files_in_the_bucket_are_adopted,

@@ -1,27 +1,28 @@
 //! Flush, compaction and deletion against a real store, with faults injected at every step. This
 //! file has the flush tests.
 
-/// Runs each `async fn(Backend)` as one test per backend.
+/// Runs each `async fn(Backend)` as one test per backend. Tests `with_files` leave out the in-process
+/// S3 server, which cannot store them.
 macro_rules! on_every_backend {
+    (with_files: $($test:ident),+ $(,)?) => {
+        $(mod $test {
+            on_every_backend!(@case $test, folder, Folder);
+            on_every_backend!(@case $test, garage, Garage, ignore = "needs Garage");
+        })+
+    };
     ($($test:ident),+ $(,)?) => {
         $(mod $test {
-            use super::Backend;
-
-            #[tokio::test]
-            async fn folder() {
-                super::$test(Backend::Folder).await;
-            }
-
-            #[tokio::test]
-            async fn s3_server() {
-                super::$test(Backend::S3Server).await;
-            }
-
-            #[tokio::test]
-            async fn garage() {
-                super::$test(Backend::Garage).await;
-            }
+            on_every_backend!(@case $test, folder, Folder);
+            on_every_backend!(@case $test, s3_server, S3Server);
+            on_every_backend!(@case $test, garage, Garage, ignore = "needs Garage");
         })+
+    };
+    (@case $test:ident, $name:ident, $backend:ident $(, $attribute:meta)?) => {
+        #[tokio::test]
+        $(#[$attribute])?
+        async fn $name() {
+            super::$test(super::Backend::$backend).await;
+        }
     };
 }
 

@@ -27,11 +27,6 @@ pub(crate) fn on_garage() -> Arc<dyn ObjectBackend> {
     fresh_store(garage())
 }
 
-/// Like [`on_garage`], for a test that also covers other backends.
-pub(crate) fn on_garage_unless_skipped() -> Option<Arc<dyn ObjectBackend>> {
-    garage_server::garage_unless_skipped().map(fresh_store)
-}
-
 fn fresh_store(server: &Garage) -> Arc<dyn ObjectBackend> {
     use garage_server::{BUCKET, OWNER, REGION};
     let all = s3_config(&server.endpoint(), BUCKET, Some(REGION), OWNER);

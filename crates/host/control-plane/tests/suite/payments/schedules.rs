@@ -298,8 +298,11 @@ async fn run_batch(batch: u64) {
 
 #[tokio::test]
 async fn random_schedules_credit_each_payment_once_and_match_the_model() {
-    let is_slow = std::env::var_os("HOLDFAST_SLOW_TESTS").is_some_and(|value| !value.is_empty());
-    let count = if is_slow { 10_000 } else { 200 };
+    let count = if testkit::is_exhaustive() {
+        10_000
+    } else {
+        200
+    };
     for batch in 0..count / BATCH_SIZE {
         Box::pin(run_batch(batch)).await;
     }

@@ -9,8 +9,9 @@ use tokio::process::Command;
 use super::{Host, account, key};
 
 #[tokio::test]
+#[ignore = "needs Stripe's SDK"]
 async fn the_sdk_sends_the_same_requests_and_accepts_the_responses_and_webhooks() {
-    testkit::services::assert_declared("stripe");
+    testkit::services::require("Stripe's SDK");
     let host = Host::start().await;
     let stripe = &host.stripe;
     let once = stripe.complete_delayed(&host.checkout(account(), false).await);

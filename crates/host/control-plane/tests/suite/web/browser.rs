@@ -130,8 +130,9 @@ async fn seed(port: &AdminPort) {
 }
 
 #[tokio::test]
+#[ignore = "needs Chromium"]
 async fn the_pages_work_in_chromium() {
-    testkit::services::assert_declared("chromium");
+    testkit::services::require("Chromium");
     let port = AdminPort::start(with_free_tier(), || NOW).await;
     seed(&port).await;
     let site = Site {

@@ -44,19 +44,24 @@ use std::time::Duration;
 use minca_record::content_id::ContentId;
 use store::{AcquireOutcome, Holder, Lease, NewSpace, Store};
 
-/// Generates one test per check, each with its own store from `$new_store`.
+/// Generates one test per check, each with its own store from `$new_store`, and optionally with
+/// an attribute.
 #[macro_export]
 macro_rules! conformance_tests {
-    ($new_store:path: $($module:ident::$check:ident,)+) => {
+    ($new_store:path, #$attribute:tt: $($module:ident::$check:ident,)+) => {
         $(#[tokio::test]
+        #$attribute
         async fn $check() {
             let fixture = $new_store().await;
-            $crate::conformance::$module::$check(&*fixture.store).await;
+            $crate::conformance::$module::$check(&fixture.store).await;
             fixture.store.close().await;
         })+
     };
     ($new_store:path) => {
-        $crate::conformance_tests! { $new_store:
+        $crate::conformance_tests!($new_store, #[cfg(test)]);
+    };
+    ($new_store:path, #$attribute:tt) => {
+        $crate::conformance_tests! { $new_store, #$attribute:
             leases::a_lease_is_exclusive_until_it_is_released,
             leases::an_expired_lease_can_be_acquired_by_any_holder,
             leases::an_expired_lease_can_be_renewed_until_it_is_taken_over,

@@ -4,6 +4,7 @@ use super::cuts::CutHarness;
 use crate::conformance::audit::{call, outcome};
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn audit_writes_are_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness

@@ -63,6 +63,7 @@ async fn unhosted_space(store: &Store) -> Lease {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn restore_and_quarantine_writes_are_atomic_when_cut() {
     let assert_needs_restore = async |store: &Store, expected| {
         let opened = store.open_space(&space(1)).await.unwrap().unwrap();
@@ -123,6 +124,7 @@ async fn restore_and_quarantine_writes_are_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn compaction_writes_are_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness
@@ -187,6 +189,7 @@ async fn compaction_writes_are_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn each_deletion_step_is_atomic_when_cut() {
     let assert_deleting = async |store: &Store, lease: &Lease, expected: bool| {
         let deleting = store.spaces_to_delete(lease.shard, 9).await.unwrap();

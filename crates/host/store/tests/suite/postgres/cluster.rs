@@ -19,6 +19,7 @@ use crate::conformance::model::{insert_batch, version};
 use crate::conformance::{AN_HOUR, holder, host_space};
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn coordination_works_within_the_budget_while_stuck_commits_fill_the_pool() {
     let server = Server::with_tls();
     migrate_and_open(&server, 1).await.close().await;
@@ -65,6 +66,7 @@ async fn coordination_works_within_the_budget_while_stuck_commits_fill_the_pool(
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn coordination_keeps_its_connections_when_the_server_accepts_no_more() {
     let Fixture { server, .. } = setup().await;
     server.run_sql(
@@ -91,6 +93,7 @@ async fn coordination_keeps_its_connections_when_the_server_accepts_no_more() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_process_frozen_while_advancing_the_checkpoint_blocks_no_other() {
     let Fixture { server, .. } = setup().await;
     let store = Store::open_postgres(&options(&server)).await.unwrap();
@@ -108,6 +111,7 @@ async fn a_process_frozen_while_advancing_the_checkpoint_blocks_no_other() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_takeover_terminates_frozen_sessions_and_does_not_wait_for_them() {
     let server = Server::start();
     let store = migrate_and_open(&server, 4).await;
@@ -143,6 +147,7 @@ async fn a_takeover_terminates_frozen_sessions_and_does_not_wait_for_them() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn racing_workers_never_share_a_shard_and_dead_ones_are_pruned() {
     let server = Server::start();
     let store = migrate_and_open(&server, 64).await;
@@ -169,6 +174,7 @@ async fn racing_workers_never_share_a_shard_and_dead_ones_are_pruned() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn listeners_wake_after_a_half_open_connection_and_a_restart() {
     let Fixture { mut server, .. } = setup().await;
     let proxy = Proxy::start(&server);
@@ -187,6 +193,7 @@ async fn listeners_wake_after_a_half_open_connection_and_a_restart() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn registry_changes_cut_at_any_statement_are_atomic() {
     let mut harness = CutHarness::start().await;
     harness

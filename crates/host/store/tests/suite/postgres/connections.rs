@@ -33,6 +33,7 @@ async fn fails_with(store: &Store, cause: &str) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn data_passes_over_tls_and_dropped_connections_are_closed() {
     let server = Server::with_tls();
     round_trip(&format!("{}?user=tls_user", server.url())).await;
@@ -41,6 +42,7 @@ async fn data_passes_over_tls_and_dropped_connections_are_closed() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres and PgBouncer"]
 async fn pgbouncer_works_in_session_mode_and_is_refused_in_the_others() {
     let server = Server::start();
     let refusal = async |url: &str| Store::open_postgres(&options(url)).await.err().unwrap();
@@ -76,6 +78,7 @@ async fn pgbouncer_works_in_session_mode_and_is_refused_in_the_others() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn new_connections_use_rotated_secrets() {
     let mut server = Server::with_tls();
     migrate_and_open(&server, 1).await;
@@ -111,6 +114,7 @@ async fn new_connections_use_rotated_secrets() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn connections_to_a_demoted_primary_are_replaced_after_one_failure() {
     let (old, new) = (Server::start(), Server::start());
     for (server, name) in [(&old, "old"), (&new, "new")] {
@@ -140,6 +144,7 @@ async fn connections_to_a_demoted_primary_are_replaced_after_one_failure() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn an_interrupted_probe_leaves_no_row() {
     let server = Server::start();
     migrate_and_open(&server, 1).await;

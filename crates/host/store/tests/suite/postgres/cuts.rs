@@ -225,16 +225,15 @@ async fn cut_commits(existing: u64) {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_commit_is_atomic_when_cut() {
     cut_commits(0).await;
 }
 
 /// Uses enough versions to split a run, which takes a few more statements.
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_commit_that_splits_runs_is_atomic_when_cut() {
-    if std::env::var_os("HOLDFAST_SLOW_TESTS").is_none() {
-        return;
-    }
     cut_commits(minca_sync::run::MAX_RUN_ITEMS as u64).await;
 }
 
@@ -249,6 +248,7 @@ async fn assert_hosted(store: &Store, expected: Option<&NewSpace>) {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn hosting_and_unhosting_are_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness
@@ -279,6 +279,7 @@ async fn hosting_and_unhosting_are_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn creating_and_announcing_a_store_writer_are_atomic_when_cut() {
     let assert_writer = async |store: &Store, lease: &Lease, announced| {
         let found = store.store_writer(lease, &space(1), [6; 16]).await.unwrap();
@@ -309,6 +310,7 @@ async fn creating_and_announcing_a_store_writer_are_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_cut_while_recording_a_segment_loses_no_unflushed_version() {
     let segment = SegmentRow {
         writer: WRITER,
@@ -369,6 +371,7 @@ fn assert_equal<T: PartialEq + Debug>(found: T, expected: T) {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn lease_operations_are_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness
@@ -413,6 +416,7 @@ async fn lease_operations_are_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn writing_a_host_property_is_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness

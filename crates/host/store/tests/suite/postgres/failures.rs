@@ -20,6 +20,7 @@ fn is_unavailable<T>(result: &Result<T, StoreError>) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_connection_terminated_mid_commit_writes_nothing_and_the_retry_succeeds() {
     let Fixture { store, server } = setup().await;
     let (space_id, lease) = host_space(&store, 1).await;
@@ -89,6 +90,7 @@ async fn commit_with_retry(
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn acknowledged_commits_survive_a_server_crash() {
     const ROUNDS: u64 = 4;
     let Fixture { store, mut server } = setup().await;
@@ -140,6 +142,7 @@ async fn acknowledged_commits_survive_a_server_crash() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn an_exhausted_pool_is_a_transient_error() {
     let server = Server::start();
     let options = PostgresOptions::new(&server.url(), 1, AN_HOUR).unwrap();
@@ -162,6 +165,7 @@ async fn an_exhausted_pool_is_a_transient_error() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn refused_connections_are_retried_briefly_and_then_reported_as_unavailable() {
     let Fixture {
         store: _store,
@@ -192,6 +196,7 @@ async fn refused_connections_are_retried_briefly_and_then_reported_as_unavailabl
 
 /// Simulates a machine that disappears while another takes over its address.
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn unresponsive_connections_are_replaced() {
     let Fixture {
         store: _store,
@@ -220,6 +225,7 @@ async fn unresponsive_connections_are_replaced() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_server_at_its_connection_limit_is_unavailable() {
     let server = Server::with_settings(&["max_connections=2", "superuser_reserved_connections=0"]);
     let url = server.url();
@@ -236,6 +242,7 @@ async fn a_server_at_its_connection_limit_is_unavailable() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_value_that_only_postgres_rejects_fails_only_its_batch() {
     let Fixture {
         store,

@@ -18,6 +18,7 @@ pub(crate) async fn expire_leases(session: &mut SqlSession) {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_commit_in_flight_at_release_completes_before_the_next_term_or_never() {
     let fixture = setup().await;
     let (space_id, old) = host_space(&fixture.store, 1).await;
@@ -56,6 +57,7 @@ async fn a_commit_in_flight_at_release_completes_before_the_next_term_or_never()
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_commit_that_starts_during_a_takeover_is_fenced() {
     let fixture = setup().await;
     let (space_id, old) = host_space(&fixture.store, 1).await;
@@ -94,6 +96,7 @@ async fn a_commit_that_starts_during_a_takeover_is_fenced() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_failed_acquisition_does_not_block_writers() {
     let fixture = setup().await;
     let (_, lease) = host_space(&fixture.store, 1).await;
@@ -114,6 +117,7 @@ async fn a_failed_acquisition_does_not_block_writers() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_lease_renewed_in_the_future_is_taken_over_and_late_metadata_backups_are_redone() {
     let fixture = setup().await;
     let store = &fixture.store;

@@ -57,6 +57,7 @@ async fn with_stored_file(store: &Store) -> (Lease, Model) {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn upload_progress_writes_are_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness
@@ -97,6 +98,7 @@ async fn upload_progress_writes_are_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn finishing_an_upload_and_marking_a_file_lost_are_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness
@@ -129,6 +131,7 @@ async fn finishing_an_upload_and_marking_a_file_lost_are_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn file_deletion_steps_are_atomic_when_cut() {
     let dropped = async |store: &Store| {
         let (lease, mut model) = with_stored_file(store).await;
@@ -180,6 +183,7 @@ async fn file_deletion_steps_are_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_commit_queries_files_only_when_needed() {
     let server = Server::start();
     migrate_and_open(&server, 1).await.close().await;

@@ -8,6 +8,7 @@ use crate::conformance::mailbox::{
 use crate::conformance::space;
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn mailbox_writes_are_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     let mail = mail("a", "1", 1);

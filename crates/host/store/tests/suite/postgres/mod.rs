@@ -1,9 +1,9 @@
-//! Runs the conformance suite against Postgres, and holds the fixtures for the Postgres-specific
-//! tests.
+//! The tests on Postgres, and the fixtures of those that need their own server.
 
 mod audit_cuts;
 mod bucket_cuts;
 mod cluster;
+mod conformance;
 mod connections;
 mod cuts;
 mod failures;
@@ -111,5 +111,3 @@ impl SqlSession {
         }
     }
 }
-
-crate::conformance_tests!(setup);

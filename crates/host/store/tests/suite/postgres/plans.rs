@@ -543,6 +543,7 @@ async fn flush_statistics(store: &Store, session: &mut SqlSession) {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn every_data_table_is_accessed_by_index() {
     let server = Server::start();
     let store = migrate_and_open(&server, 1).await;
@@ -600,6 +601,7 @@ fn migration_scans(table: &str) -> i64 {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
     const TOUCHED: u64 = 10;
     const STORED: u64 = 5_000;

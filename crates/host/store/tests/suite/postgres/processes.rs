@@ -14,9 +14,7 @@ use super::fencing::expire_leases;
 use super::{CONNECTIONS, SqlSession, batch_for, open_store};
 use crate::conformance::model::{Model, commit, insert_batch, version};
 use crate::conformance::{AN_HOUR, holder, host_space, space};
-use crate::crash::{
-    child_store_location, commit_until_killed, kill_repeatedly, slow_tests_enabled,
-};
+use crate::crash::{child_store_location, commit_until_killed, kill_repeatedly};
 use testkit::postgres_server::Server;
 use testkit::signal;
 
@@ -55,6 +53,7 @@ async fn commit_twice(url: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_process_stopped_mid_commit_is_taken_over_and_fenced() {
     if let Ok(url) = std::env::var(CHILD) {
         return commit_twice(&url).await;
@@ -68,7 +67,7 @@ async fn a_process_stopped_mid_commit_is_taken_over_and_fenced() {
 
     session.block_commits().await;
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "--nocapture"])
+        .args(["--include-ignored", "--exact", "--nocapture"])
         .arg("postgres::processes::a_process_stopped_mid_commit_is_taken_over_and_fenced")
         .env(CHILD, server.url())
         .env(TERM, old.term.to_string())
@@ -109,6 +108,7 @@ async fn a_process_stopped_mid_commit_is_taken_over_and_fenced() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn committed_data_survives_a_killed_process() {
     let open = async |url: &str| {
         let options = PostgresOptions::new(url, CONNECTIONS, AN_HOUR).unwrap();
@@ -120,6 +120,6 @@ async fn committed_data_survives_a_killed_process() {
     let server = Server::start();
     let url = server.url();
     migrate(&options(&url), Some(1)).await.unwrap();
-    let kills = if slow_tests_enabled() { 50 } else { 6 };
+    let kills = if testkit::is_exhaustive() { 50 } else { 6 };
     kill_repeatedly(kills, &url, async || open(&url).await).await;
 }

@@ -6,6 +6,7 @@ use super::cuts::CutHarness;
 use crate::conformance::recipients::{LIMITS, recipient};
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn recipient_writes_are_atomic_when_cut() {
     let row = recipient(1);
     let mut harness = CutHarness::start().await;

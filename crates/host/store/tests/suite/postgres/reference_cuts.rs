@@ -43,6 +43,7 @@ async fn with_passes(store: &Store) -> Lease {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn attaching_a_carry_space_and_queueing_its_passes_is_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness
@@ -70,6 +71,7 @@ async fn attaching_a_carry_space_and_queueing_its_passes_is_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn replacing_or_detaching_a_carry_space_is_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     for (next, expected) in [(Some(2), vec![2]), (None, vec![])] {
@@ -108,6 +110,7 @@ async fn replacing_or_detaching_a_carry_space_is_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn applying_a_pass_is_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     for is_added in [true, false] {
@@ -148,6 +151,7 @@ async fn applying_a_pass_is_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn withholding_a_space_is_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness
@@ -168,6 +172,7 @@ async fn withholding_a_space_is_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn recording_usage_is_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness
@@ -180,6 +185,7 @@ async fn recording_usage_is_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn setting_the_quota_state_is_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness
@@ -200,6 +206,7 @@ async fn setting_the_quota_state_is_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn suspending_an_account_is_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     let account = SuspensionTarget::Account(account_of(&space(1)));
@@ -222,6 +229,7 @@ async fn suspending_an_account_is_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn deleting_and_rehosting_an_orphan_are_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness
@@ -260,6 +268,7 @@ async fn deleting_and_rehosting_an_orphan_are_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn restoring_references_is_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     let backed_up = BackedUpSpace {
@@ -305,6 +314,7 @@ async fn restoring_references_is_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn the_time_of_reaching_the_quota_survives_a_cut_at_any_statement() {
     let mut harness = CutHarness::start().await;
     harness
@@ -330,6 +340,7 @@ async fn the_time_of_reaching_the_quota_survives_a_cut_at_any_statement() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn an_interrupted_operator_change_commits_with_its_outbox_row_or_not_at_all() {
     let mut harness = CutHarness::start().await;
     for (operation, changed, hosted) in [

@@ -216,6 +216,7 @@ async fn check(store: &Store, lease: &Lease) {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn concurrent_changes_keep_hosting_consistent_with_references() {
     let server = Server::start();
     let stores = [

@@ -14,6 +14,7 @@ use testkit::postgres_server::Server;
 const SHARDS: u32 = 64;
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn the_shard_is_derived_from_the_id_prefix_and_all_shards_are_used() {
     let server = Server::start();
     let store = migrate_and_open(&server, SHARDS).await;
@@ -29,6 +30,7 @@ async fn the_shard_is_derived_from_the_id_prefix_and_all_shards_are_used() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_lease_cannot_write_to_another_shard() {
     let server = Server::start();
     let store = migrate_and_open(&server, SHARDS).await;
@@ -69,6 +71,7 @@ async fn a_lease_cannot_write_to_another_shard() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_commit_across_shards_needs_every_lease_and_is_counted_in_every_shard() {
     let server = Server::start();
     let store = migrate_and_open(&server, SHARDS).await;
@@ -109,6 +112,7 @@ async fn a_commit_across_shards_needs_every_lease_and_is_counted_in_every_shard(
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_commit_across_shards_blocks_the_takeover_of_each() {
     let server = Server::start();
     let store = migrate_and_open(&server, SHARDS).await;

@@ -8,6 +8,7 @@ use crate::conformance::shared_space_limit::{events, limit, status};
 use crate::conformance::space;
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn limit_writes_are_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     let writers = events(1, UserAction::Write, &[1, 2]);

@@ -17,6 +17,7 @@ async fn open_error(server: &Server) -> OpenError {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_reopened_store_has_the_same_data() {
     let Fixture { store, server } = setup().await;
     let (space_id, lease) = host_space(&store, 1).await;
@@ -49,6 +50,7 @@ async fn a_reopened_store_has_the_same_data() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_schema_older_or_newer_than_the_programs_is_refused_with_both_versions() {
     let server = Server::start();
     let empty = open_error(&server).await;
@@ -93,6 +95,7 @@ async fn a_schema_older_or_newer_than_the_programs_is_refused_with_both_versions
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_program_runs_and_restarts_after_an_expand_migration_but_not_after_a_contract() {
     let Fixture { store, server } = setup().await;
     let apply = |number: i64, oldest_program: i64| {
@@ -129,6 +132,7 @@ async fn a_program_runs_and_restarts_after_an_expand_migration_but_not_after_a_c
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn concurrent_and_repeated_migrations_are_idempotent() {
     let server = Server::start();
     let options = options(&server);
@@ -152,6 +156,7 @@ async fn concurrent_and_repeated_migrations_are_idempotent() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn migration_sets_backend_flush_after_unless_it_is_configured() {
     let server = Server::start();
     migrate(&options(&server), None).await.unwrap();
@@ -179,6 +184,7 @@ async fn migration_sets_backend_flush_after_unless_it_is_configured() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_role_that_does_not_own_the_database_can_migrate_it() {
     let server = Server::start();
     let mut session = SqlSession::connect(&server).await;
@@ -191,6 +197,7 @@ async fn a_role_that_does_not_own_the_database_can_migrate_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_server_with_unsafe_durability_settings_is_refused() {
     let Fixture { store, server } = setup().await;
     drop(store);
@@ -223,6 +230,7 @@ async fn a_server_with_unsafe_durability_settings_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_setting_that_changes_while_the_store_is_open_makes_it_unavailable() {
     let Fixture { store, server } = setup().await;
     let mut session = SqlSession::connect(&server).await;
@@ -244,6 +252,7 @@ async fn a_setting_that_changes_while_the_store_is_open_makes_it_unavailable() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn an_unreachable_server_is_a_transient_error_that_hides_the_url() {
     let url = "postgres://somebody:secret@localhost/there?host=/nonexistent";
     let options = PostgresOptions::new(url, 1, AN_HOUR).unwrap();
@@ -256,6 +265,7 @@ async fn an_unreachable_server_is_a_transient_error_that_hides_the_url() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_reader_streams_a_consistent_snapshot() {
     let Fixture { store, server } = setup().await;
     crate::conformance::snapshot_reader::a_reader_streams_a_consistent_snapshot(
@@ -267,6 +277,7 @@ async fn a_reader_streams_a_consistent_snapshot() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn an_incompatible_migration_is_refused_while_a_worker_holds_a_lease() {
     let server = Server::start();
     let mut session = SqlSession::connect(&server).await;

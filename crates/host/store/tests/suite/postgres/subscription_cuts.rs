@@ -7,6 +7,7 @@ use crate::conformance::ledger::{balance, pay};
 use crate::conformance::subscriptions::{at_revision, id, request, write};
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn writing_a_subscription_and_its_request_is_atomic_when_cut() {
     let accepted = request(1, 0);
     for replaces in [None, Some(1)] {
@@ -39,6 +40,7 @@ async fn writing_a_subscription_and_its_request_is_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn accepting_a_request_is_atomic_when_cut() {
     let accepted = request(1, 0);
     let mut harness = CutHarness::start().await;
@@ -52,6 +54,7 @@ async fn accepting_a_request_is_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn marking_a_subscription_backed_up_is_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness
@@ -71,6 +74,7 @@ async fn marking_a_subscription_backed_up_is_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn rate_limit_and_backlog_writes_are_atomic_when_cut() {
     let limit = RateLimit::per_day(1);
     let mut harness = CutHarness::start().await;
@@ -101,6 +105,7 @@ async fn rate_limit_and_backlog_writes_are_atomic_when_cut() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_payment_is_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness

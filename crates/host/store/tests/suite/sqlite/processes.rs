@@ -5,8 +5,7 @@ use std::sync::Arc;
 use store::{OpenError, Store};
 
 use crate::crash::{
-    child_store_location, commit_until_killed, kill_repeatedly, next_report, slow_tests_enabled,
-    start_child,
+    child_store_location, commit_until_killed, kill_repeatedly, next_report, start_child,
 };
 
 #[tokio::test]
@@ -15,7 +14,7 @@ async fn committed_data_survives_a_killed_process() {
         let store = Store::open_sqlite(folder.as_ref()).await.unwrap();
         return commit_until_killed(&store).await;
     }
-    let folders = if slow_tests_enabled() { 15 } else { 1 };
+    let folders = if testkit::is_exhaustive() { 15 } else { 1 };
     for _ in 0..folders {
         let folder = tempfile::tempdir().unwrap();
         let open = async || {

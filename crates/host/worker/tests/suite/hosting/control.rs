@@ -93,6 +93,7 @@ impl Cluster {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn passes_suspension_and_detach_reach_another_workers_peers() {
     let cluster = Cluster::new().await;
     let (store, control) = (&cluster.store, &cluster.control);
@@ -143,6 +144,7 @@ async fn passes_suspension_and_detach_reach_another_workers_peers() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_dead_owner_delays_only_its_own_shard_and_its_successor_finishes_the_work() {
     let cluster = Cluster::new().await;
     let (store, control) = (&cluster.store, &cluster.control);
@@ -176,6 +178,7 @@ async fn a_dead_owner_delays_only_its_own_shard_and_its_successor_finishes_the_w
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn flush_and_pause_cover_all_workers_and_a_hung_flush_delays_no_other_change() {
     let cluster = Cluster::new().await;
     let (store, control) = (&cluster.store, &cluster.control);

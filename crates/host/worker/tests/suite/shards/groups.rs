@@ -43,6 +43,7 @@ async fn push_together(host: &mut TestWorker, devices: &mut [Device]) -> Vec<Con
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn writes_to_several_shards_share_a_transaction() {
     let cluster = Cluster::new(HOUR).await;
     let (mut host, mut devices) = start(&cluster).await;
@@ -57,6 +58,7 @@ async fn writes_to_several_shards_share_a_transaction() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_lost_lease_or_a_corrupt_space_does_not_fail_the_rest_of_a_group() {
     let cluster = Cluster::new(HOUR).await;
     let (mut host, mut devices) = start(&cluster).await;
@@ -81,6 +83,7 @@ async fn a_lost_lease_or_a_corrupt_space_does_not_fail_the_rest_of_a_group() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_locked_space_delays_no_small_write_and_no_opening() {
     let cluster = Cluster::new(HOUR).await;
     let (mut host, mut devices) = start(&cluster).await;
@@ -102,6 +105,7 @@ async fn a_locked_space_delays_no_small_write_and_no_opening() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn large_and_expensive_commits_run_beside_small_ones() {
     let cluster = Cluster::new(HOUR).await;
     let (mut host, mut devices) = start(&cluster).await;

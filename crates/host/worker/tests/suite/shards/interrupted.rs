@@ -10,6 +10,7 @@ use testkit::{eventually, eventually_eq};
 use super::{Cluster, Device, HOUR, MOVING, counts};
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_successor_interrupts_the_final_flush() {
     let cluster = Cluster::new(HOUR).await;
     let (mut first, faults) = cluster.start_faulty(1).await;
@@ -28,6 +29,7 @@ async fn a_successor_interrupts_the_final_flush() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn the_new_owner_repairs_metadata_after_a_late_delete_by_an_exited_worker() {
     let cluster = Cluster::new(HOUR).await;
     let bucket = Bucket::new(cluster.objects.clone(), "").unwrap();
@@ -51,6 +53,7 @@ async fn the_new_owner_repairs_metadata_after_a_late_delete_by_an_exited_worker(
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn the_new_owner_finishes_a_restore() {
     let lost = Cluster::new(HOUR).await;
     let mut host = lost.start(9).await;
@@ -83,6 +86,7 @@ async fn the_new_owner_finishes_a_restore() {
 }
 
 #[tokio::test]
+#[ignore = "needs Postgres"]
 async fn the_new_owner_finishes_a_deletion() {
     let cluster = Cluster::new(HOUR).await;
     let bucket = Bucket::new(cluster.objects.clone(), "").unwrap();

@@ -1,7 +1,6 @@
 //! Checks that files are streamed, never fully loaded, when encrypted, served, fetched and read.
 
 #![cfg(target_os = "linux")]
-#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::io::{self, Read};
 
@@ -53,6 +52,7 @@ fn exchange(pair: &mut [Replica; 2], mut effects: [Vec<Effect>; 2]) {
 }
 
 #[test]
+#[ignore = "measures memory, so it needs its own process"]
 fn large_file_transfer_uses_bounded_memory() {
     let folder = tempfile::tempdir().unwrap();
     let account = Account::from_seed([5; 16]);
