@@ -1,4 +1,4 @@
-//! Fault tests of a cluster of real processes. CONTRIBUTING.md explains how to run them.
+//! Fault tests of a cluster of real processes. README.md.
 #![allow(clippy::print_stderr, reason = "the timeline explains a failure")]
 
 mod audit;
