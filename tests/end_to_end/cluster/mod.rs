@@ -1,4 +1,4 @@
-//! Fault tests of a cluster of real processes. README.md.
+//! Fault tests of a cluster of real processes. README.md explains how to run longer ones.
 #![allow(clippy::print_stderr, reason = "the timeline explains a failure")]
 
 mod audit;

@@ -252,6 +252,7 @@ async fn assert_passes_every_check(mut remote: RemoteBucket) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn s3_server_passes_every_check_and_is_left_empty() {
     let server = S3Server::start().await;
     assert_passes_every_check(remote(&server, OWNER)).await;
@@ -289,6 +290,7 @@ async fn garage_errors_include_its_message_without_ids() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn google_client_passes_every_check_against_an_s3_server() {
     let server = S3Server::start_without_auth().await;
     let mut google = remote(&server, OWNER);

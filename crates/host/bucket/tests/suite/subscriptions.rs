@@ -202,6 +202,7 @@ async fn step(mut future: Pin<&mut impl Future>) -> bool {
 
 /// The bucket is checked after every late request, which also covers a crash at that point.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_leader_stalled_at_any_request_cannot_undo_its_successor() {
     let (mut leader, mut former) = (Setup::new().await, Setup::new().await);
     // The delay makes every request a point at which to stall.

@@ -203,6 +203,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 120, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn rows_and_verdicts_are_independent_of_order_and_failures(
         seed in any::<u64>(),
         length in 1usize..40,

@@ -271,6 +271,7 @@ fn new_files_do_not_postpone_the_retry_of_an_unavailable_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_device_that_lacks_the_newest_files_is_asked_for_the_older_ones_later() {
     let (old, new) = (file_content(300, 1), file_content(300, 2));
     let mut fixture = Fixture::new(EngineConfig::default());

@@ -160,6 +160,7 @@ fn the_reply_to_an_opening_hello_leaves_time_for_the_first_sessions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_peers_of_every_kind_cause_no_store_operation_for_a_day() {
     for (initiates, depth, holds) in [true, false].into_iter().flat_map(|initiates| {
         [

@@ -71,6 +71,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn answers_match_the_store_despite_concurrent_commits(
         seed in any::<u64>(),
         count in 1usize..200,

@@ -280,6 +280,7 @@ proptest! {
     /// applied. The final rows must match in-order delivery to a healthy store, sums must match the
     /// rows, and every connected peer must get all its credit back.
     #[test]
+    #[ignore = "slow"]
     fn nothing_is_lost_despite_disconnects_and_store_failures(
         seed in any::<u64>(),
         records in 1u64..14,

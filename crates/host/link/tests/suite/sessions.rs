@@ -423,6 +423,7 @@ async fn queued_messages_are_delivered_before_the_session_ends() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn both_ends_detect_a_partition_and_tolerate_a_pause() {
     let mut worker = Worker::start(64 * MIB).await;
     let mut sessions = Vec::new();

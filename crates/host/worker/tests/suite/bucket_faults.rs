@@ -35,6 +35,7 @@ fn config() -> WorkerConfig {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_restore_recovers_all_commits_and_no_deleted_space() {
     for seed in SEEDS {
         let _seed_guard = SeedGuard(seed);

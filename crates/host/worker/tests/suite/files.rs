@@ -258,6 +258,7 @@ async fn check_recovery(folder: tempfile::TempDir, file: &[u8], crash: CrashPoin
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_small_upload_survives_a_crash_at_any_step() {
     let file = file_contents(300_000, 1);
     assert!(crash_at_each_step(&file, true) >= 3);
@@ -265,11 +266,13 @@ fn a_small_upload_survives_a_crash_at_any_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_multipart_upload_survives_a_crash_at_any_store_write() {
     assert!(crash_at_each_step(&file_contents(PART + 1, 2), true) >= 6);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_multipart_upload_survives_a_crash_at_any_bucket_request() {
     assert!(crash_at_each_step(&file_contents(PART + 1, 3), false) >= 6);
 }
@@ -345,6 +348,7 @@ async fn metrics_report_the_count_and_age_of_waiting_files() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_bucket_outage_blocks_no_versions_and_uploads_stay_within_budget() {
     let all: Vec<Vec<u8>> = (0..20).map(|seed| file_contents(1 << 20, seed)).collect();
     let names: Vec<FileRef> = all.iter().map(|file| named_file(file)).collect();
@@ -372,6 +376,7 @@ async fn a_bucket_outage_blocks_no_versions_and_uploads_stay_within_budget() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn uploads_complete_despite_bucket_faults() {
     for seed in 0..2 {
         let _seed_guard = SeedGuard(seed);
@@ -393,6 +398,7 @@ async fn uploads_complete_despite_bucket_faults() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_upload_that_the_bucket_lost_is_restarted() {
     let file = file_contents(3 * PART, 4);
     let mut fixture = Fixture::start(config(), std::slice::from_ref(&file)).await;

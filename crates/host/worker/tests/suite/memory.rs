@@ -87,6 +87,7 @@ async fn churn(host: &mut TestWorker, count: u64, rounds: usize) -> Vec<i64> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn evicting_spaces_loses_no_data() {
     let mut host = start(BUDGET).await;
     churn(&mut host, 150, 2).await;

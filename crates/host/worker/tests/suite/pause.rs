@@ -63,6 +63,7 @@ async fn wait_until(mut condition: impl FnMut() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_pause_suspends_compaction_and_deletion_until_resumed() {
     let folder = tempfile::tempdir().unwrap();
     let counted = MeteredBucket::new(objects(&folder).await);

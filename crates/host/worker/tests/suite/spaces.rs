@@ -429,6 +429,7 @@ async fn a_paused_lease_delays_commits_and_keeps_peers_connected() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_long_lease_pause_disconnects_peers() {
     let (mut host, _, _) = start_with_lease_ttl(Duration::from_millis(600)).await;
     host.store

@@ -101,6 +101,7 @@ fn config() -> WorkerConfig {
 }
 
 #[test]
+#[ignore = "slow"]
 fn files_of_a_reinstated_version_are_fetched_despite_a_crash_at_any_step() {
     let scenario = Scenario::new();
     for steps in 0.. {

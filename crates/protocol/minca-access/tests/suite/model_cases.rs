@@ -10,6 +10,7 @@ fn case_count_matches_the_readme() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn model_matches_every_case() {
     let mut failures = Vec::new();
     for (name, case) in cases() {

@@ -66,6 +66,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
     #[test]
+    #[ignore = "slow"]
     fn parsers_never_panic(value in mutated_json(), text in ARBITRARY_TEXT) {
         let bytes = value.canonical();
         if let Ok(pass) = Pass::from_json(&value) {

@@ -230,6 +230,7 @@ fn depth_limit_is_enforced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn open_item_limit_is_enforced_and_fits_the_largest_version() {
     let error = |text: String| {
         json::from_slice(text.as_bytes(), 2)

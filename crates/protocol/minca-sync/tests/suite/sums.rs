@@ -34,6 +34,7 @@ fn id() -> impl Strategy<Value = [u8; 32]> {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn sum_matches_bytewise_addition(ids in proptest::collection::vec(id(), 0..40)) {
         let sum: Sum = ids.iter().collect();
         prop_assert_eq!(sum.value(), add_bytewise(&ids));

@@ -52,6 +52,7 @@ fn check(kind: &str, files: &[&str], lines: [&str; 2], outcomes: &[&[&str]]) -> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn concurrent_edits_of_a_file_with_a_hostile_name() {
     for name in ["-it's $(here)", "it's\n\\é"] {
         let lines = [
@@ -91,6 +92,7 @@ fn concurrent_moves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_move_and_a_delete_in_either_order() {
     check(
         "same-node-move",
@@ -107,6 +109,7 @@ fn a_move_and_a_delete_in_either_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_edit_or_a_move_out_of_a_deleted_directory() {
     let lines = ["rm -r d", "printf 2 > d/a"];
     check("edit-revived", &["d/a"], lines, &[&["d/a=2"], &[]]);

@@ -45,6 +45,7 @@ fn forge_batch(device: &Device, paths: &[&[&str]]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hostile_names_are_never_written() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
@@ -96,6 +97,7 @@ fn hostile_names_are_never_written() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn local_symlinks_are_never_written_through() {
     let host = Host::start(&[]);
     let alice = host.init("alice");

@@ -41,6 +41,7 @@ fn hub_uses_the_account_and_the_host_that_member_recovers() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_viewer_with_local_edits_receives_updates_and_can_become_an_editor() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
@@ -87,6 +88,7 @@ async fn a_viewer_with_local_edits_receives_updates_and_can_become_an_editor() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removed_member_cannot_decrypt_the_next_change_of_sync_or_watch() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
@@ -120,6 +122,7 @@ fn a_removed_member_cannot_decrypt_the_next_change_of_sync_or_watch() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn withdrawn_changes_stay_with_their_author_and_readable_for_their_receivers() {
     let host = Host::start(&[]);
     let alice = host.init("alice");

@@ -237,7 +237,8 @@ fn restore_from_bucket(host: &mut Host) {
 }
 
 #[tokio::test]
-async fn three_devices_converge_on_the_history_of_this_repository() {
+#[ignore = "slow"]
+async fn three_devices_converge_on_the_history_of_a_project() {
     let mut host = Host::start(&[]);
     let alice = host.init("alice");
     alice.write(&note("shared"), "initial");

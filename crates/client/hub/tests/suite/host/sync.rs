@@ -8,6 +8,7 @@ use testkit::{eventually, eventually_eq};
 use super::fixture::{Device, Host, copy_directory, failure, noise, numbered_path, output, packs};
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn ten_thousand_small_files_take_at_most_fifty_bucket_writes() {
     let host = Host::start(&[]);
     let before = host.bucket_writes().await;
@@ -23,6 +24,7 @@ async fn ten_thousand_small_files_take_at_most_fifty_bucket_writes() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn watch_carries_edits_both_ways_and_across_a_host_restart() {
     let mut host = Host::start(&[]);
     let alice = host.init("alice");
@@ -65,6 +67,7 @@ fn zero(file: impl AsRef<Path>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_pack_is_uploaded_from_the_data_folder_or_reported() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
@@ -86,6 +89,7 @@ fn a_damaged_pack_is_uploaded_from_the_data_folder_or_reported() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn sync_and_a_resuming_watch_download_a_damaged_pack_again() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
@@ -125,6 +129,7 @@ async fn sync_and_a_resuming_watch_download_a_damaged_pack_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_working_directory_copied_on_one_machine_keeps_the_edits_of_both() {
     let host = Host::start(&[]);
     let original = host.init("alice");
@@ -146,6 +151,7 @@ fn a_working_directory_copied_on_one_machine_keeps_the_edits_of_both() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_device_restored_from_a_backup_keeps_what_it_had_synced_since() {
     let host = Host::start(&[]);
     let alice = host.init("alice");

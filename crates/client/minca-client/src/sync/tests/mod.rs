@@ -174,6 +174,7 @@ fn populate(writer: &mut Replica) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn late_joiner_receives_everything_in_either_did_order() {
     for visibility in [Visibility::Public, Visibility::Private] {
         for writer in 0..2 {

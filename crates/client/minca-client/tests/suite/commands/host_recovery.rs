@@ -159,6 +159,7 @@ async fn assert_left(folder: &Path) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn leave_resumes_after_any_failed_call() {
     for fault in [
         Fault::DropRequest,

@@ -79,6 +79,7 @@ async fn has_club(device: &Path) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn space_joined_on_one_device_is_writable_on_the_other() {
     let fixture = Fixture::start().await;
     let second = &fixture.devices[1];
@@ -106,6 +107,7 @@ async fn space_joined_on_one_device_is_writable_on_the_other() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn device_that_missed_key_changes_gets_the_key_from_the_registry() {
     // This host admits only the current key.
     let fixture = Fixture::start().await;
@@ -122,6 +124,7 @@ async fn device_that_missed_key_changes_gets_the_key_from_the_registry() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn leaving_reaches_the_other_device_and_a_later_join_is_not_undone() {
     let fixture = Fixture::start().await;
     let [first, second] = &fixture.devices;
@@ -140,6 +143,7 @@ async fn leaving_reaches_the_other_device_and_a_later_join_is_not_undone() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn other_device_delivers_the_removal_after_a_forced_offline_leave() {
     let fixture = Fixture::start().await;
     let [first, second] = &fixture.devices;
@@ -172,6 +176,7 @@ async fn only_member_must_force_leaving() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn leaving_a_space_that_this_device_never_synced_removes_the_account() {
     let fixture = Fixture::start().await;
     let third = fixture.temp_dir.path().join("third");

@@ -198,11 +198,11 @@ async fn unparsable_segment_is_kept(backend: Backend) {
 on_every_backend!(
     unparsable_segment_is_kept,
     compaction_removes_dropped_bodies,
-    large_space_is_compacted_in_finitely_many_steps,
     small_segments_are_merged,
     own_unrecorded_segment_is_deleted_and_foreign_segment_is_kept,
     segment_newer_than_the_store_is_kept,
     missing_segment_is_rewritten,
     fenced_worker_deletes_nothing,
-    interrupted_compaction_loses_nothing_and_resumes,
 );
+
+on_every_backend!(slow: interrupted_compaction_loses_nothing_and_resumes, large_space_is_compacted_in_finitely_many_steps);

@@ -115,6 +115,7 @@ async fn unreadable_metadata_blocks_deletion(backend: Backend) {
 
 on_every_backend!(
     unreadable_metadata_blocks_deletion,
-    interrupted_deletion_resumes,
     space_that_is_hosted_again_is_not_deleted,
 );
+
+on_every_backend!(slow: interrupted_deletion_resumes);

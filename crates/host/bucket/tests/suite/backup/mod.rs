@@ -10,6 +10,13 @@ macro_rules! on_every_backend {
             on_every_backend!(@case $test, garage, Garage, ignore = "needs Garage");
         })+
     };
+    (slow: $($test:ident),+ $(,)?) => {
+        $(mod $test {
+            on_every_backend!(@case $test, folder, Folder, ignore = "slow");
+            on_every_backend!(@case $test, s3_server, S3Server, ignore = "slow");
+            on_every_backend!(@case $test, garage, Garage, ignore = "needs Garage");
+        })+
+    };
     ($($test:ident),+ $(,)?) => {
         $(mod $test {
             on_every_backend!(@case $test, folder, Folder);
@@ -238,5 +245,6 @@ on_every_backend!(
     backlog_fills_all_segments_but_the_last,
     each_lease_term_has_its_own_writer_and_counter,
     fenced_worker_records_nothing,
-    interrupted_flush_loses_nothing,
 );
+
+on_every_backend!(slow: interrupted_flush_loses_nothing);

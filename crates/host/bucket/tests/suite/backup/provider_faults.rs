@@ -182,10 +182,11 @@ async fn run(backend: Backend, seed: u64) -> Vec<&'static str> {
 }
 
 on_every_backend!(
-    random_provider_faults_lose_nothing_and_deletions_complete,
     compaction_covers_segments_missing_from_a_stale_listing,
     compaction_covers_segments_that_share_a_counter,
     deleted_segments_in_a_stale_listing_are_not_reported_as_newer,
     deletion_terminates_despite_a_stale_listing,
     corrupt_segment_read_is_retried,
 );
+
+on_every_backend!(slow: random_provider_faults_lose_nothing_and_deletions_complete);

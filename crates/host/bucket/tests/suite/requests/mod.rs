@@ -17,6 +17,7 @@ async fn active_space_stays_within_its_daily_put_budget() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn large_space_deletion_stays_within_its_request_budget() {
     let requests = workloads::space_deletion_requests().await;
     assert!(requests > 10, "{requests}");
@@ -24,6 +25,7 @@ async fn large_space_deletion_stays_within_its_request_budget() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn compaction_bounds_space_amplification() {
     let (before, after) = workloads::space_amplification().await;
     assert!(before > 1.3, "the workload must need compaction: {before}");

@@ -297,6 +297,7 @@ async fn run_batch(batch: u64) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn random_schedules_credit_each_payment_once_and_match_the_model() {
     let count = if testkit::is_exhaustive() {
         10_000
@@ -309,6 +310,7 @@ async fn random_schedules_credit_each_payment_once_and_match_the_model() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_crash_at_any_step_of_a_webhook_loses_and_repeats_nothing() {
     for is_database_lost in [false, true] {
         let (mut host, mut schedules) = (start_host().await, Vec::new());

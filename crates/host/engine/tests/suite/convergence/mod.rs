@@ -140,6 +140,7 @@ fn check(shape: Shape) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_record_with_2000_versions() {
     for clock in Clock::ALL {
         check(Shape {
@@ -151,6 +152,7 @@ fn one_record_with_2000_versions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn interleaved_records() {
     for (records, edits) in [(300, 7), (20, 149)] {
         check(Shape {
@@ -162,6 +164,7 @@ fn interleaved_records() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_chain_of_1500_access_changes() {
     for clock in Clock::ALL {
         check(Shape {
@@ -173,6 +176,7 @@ fn a_chain_of_1500_access_changes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn thousands_of_writers() {
     check(Shape {
         writers: 2_000,
@@ -181,6 +185,7 @@ fn thousands_of_writers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn thousands_of_collections() {
     // The body stands in for the note that real versions carry.
     for collections in [1_000, 2_500] {
@@ -194,6 +199,7 @@ fn thousands_of_collections() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_registry_of_20000_versions_with_6000_on_one_key() {
     check(Shape {
         chain: 6_000,
@@ -205,6 +211,7 @@ fn a_registry_of_20000_versions_with_6000_on_one_key() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn more_versions_than_a_session_or_the_waiting_set_holds() {
     let small_sessions = EngineConfig {
         ids_per_peer: 500,
@@ -260,6 +267,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 12, max_shrink_iters: 16, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn any_honest_history(
         clock in proptest::sample::select(&Clock::ALL[..]),
         (chain, writers) in (100..1_200usize, 0..120usize),

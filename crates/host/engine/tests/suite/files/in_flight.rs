@@ -112,6 +112,7 @@ fn overdue_chunks_are_hedged_to_an_idle_peer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stalled_peer_does_not_block_a_large_file() {
     let video = file_content(40 << 20, 1);
     let (mut fixture, _) = stalled_fetch(&video);

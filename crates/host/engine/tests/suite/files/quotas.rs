@@ -145,6 +145,7 @@ fn a_partly_stored_file_reserves_quota_for_its_full_size() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_peer_with_many_files_reserves_only_the_memory_it_can_fill() {
     let files: Vec<Vec<u8>> = (0..30).map(|seed| file_content(6 << 20, seed)).collect();
     let named_files: Vec<FileRef> = files.iter().map(|file| named_file(file)).collect();
@@ -165,6 +166,7 @@ fn a_peer_with_many_files_reserves_only_the_memory_it_can_fill() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_space_stays_within_its_share_of_the_memory_budget() {
     let files: Vec<Vec<u8>> = (0..12).map(|seed| file_content(6 << 20, seed)).collect();
     let mut fixture = Fixture::new(EngineConfig::default());

@@ -170,6 +170,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn arbitrary_input_never_panics_or_exceeds_the_limit(
         bytes in prop::collection::vec(
             prop_oneof![Just(0x82u8), Just(0x02), Just(0x80), Just(0x00), Just(0x81), any::<u8>()],

@@ -47,6 +47,7 @@ async fn a_folder_bucket_passes_and_is_left_empty() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_s3_bucket_passes_with_one_json_object_per_check() {
     let server = S3Server::start().await;
     let (all_passed, output) = check(&server_config(&server, OWNER), true).await;

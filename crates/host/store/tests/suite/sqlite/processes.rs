@@ -9,6 +9,7 @@ use crate::crash::{
 };
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn committed_data_survives_a_killed_process() {
     if let Some(folder) = child_store_location() {
         let store = Store::open_sqlite(folder.as_ref()).await.unwrap();

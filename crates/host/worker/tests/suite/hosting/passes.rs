@@ -134,6 +134,7 @@ async fn every_form_of_pass_admits_readers_on_the_constitutions_key() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_space_is_served_as_soon_as_its_pass_is_acknowledged() {
     let mut fixture = Fixture::start().await;
     for n in 1..=100 {

@@ -79,6 +79,7 @@ async fn pausing_or_resuming_files_disconnects_peers_and_never_blocks_records() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn polling_finds_a_change_that_was_not_notified() {
     // With continuous flushing, and with none.
     for flush_after in [Duration::from_millis(10), Duration::from_secs(3_600)] {

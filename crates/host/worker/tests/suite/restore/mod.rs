@@ -185,6 +185,7 @@ async fn a_segment_corrupted_in_transit_is_read_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_resumes_after_a_crash_at_any_step() {
     for step in 0.. {
         // Shutting down the runtime simulates a crash.

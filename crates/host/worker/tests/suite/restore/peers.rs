@@ -127,6 +127,7 @@ async fn no_peer_is_admitted_while_the_access_history_is_unreadable() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn no_peer_is_admitted_while_an_unread_segment_may_hold_a_removal() {
     let (folder, lost) = simulate_database_loss().await;
     let provider = FlakyBucket::without_faults(objects(&folder).await);
@@ -146,6 +147,7 @@ async fn no_peer_is_admitted_while_an_unread_segment_may_hold_a_removal() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_pending_restore_blocks_deletion() {
     let (folder, lost) = simulate_database_loss().await;
     let config = WorkerConfig {
