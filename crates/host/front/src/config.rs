@@ -32,8 +32,8 @@ impl HostIdentity {
 #[derive(Clone, Debug, Default)]
 pub struct FrontConfig {
     /// Routes besides `/health` and `/peer`, without a fallback. Requests carry the client's
-    /// [`AddressKey`](crate::AddressKey) as an extension, and responses may carry a
-    /// [`RouteLabel`](crate::RouteLabel).
+    /// [`AddressKey`](limits::AddressKey) as an extension, and responses may carry a
+    /// [`RouteLabel`](instrumentation::RouteLabel).
     pub extra_routes: Option<axum::Router>,
     /// Serves TLS instead of plain HTTP.
     pub tls: Option<Tls>,
