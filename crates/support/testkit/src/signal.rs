@@ -9,8 +9,9 @@ use crate::poll::{INTERVAL, TIMEOUT};
 /// Sends a signal, such as `-CONT`. For `-STOP` it also waits until all threads have stopped,
 /// because they keep running until the kernel has scheduled the one that receives the signal.
 pub fn send(process: u32, signal: &str) {
-    let sent = Command::new("kill")
-        .args([signal, &process.to_string()])
+    // The shell's own `kill`, because minimal systems lack the program.
+    let sent = Command::new("sh")
+        .args(["-c", &format!("kill {signal} {process}")])
         .status();
     assert!(sent.unwrap().success());
     let started = Instant::now();

@@ -190,6 +190,12 @@ fn a_checkout_resumes_from_every_step_and_keeps_edits_made_in_between() {
 fn files_are_copied_if_staged_on_another_file_system() {
     let mut tree = Fixture::new("a=1");
     let other = tempfile::tempdir_in("/dev/shm").unwrap();
+    let device = |path: &std::path::Path| path.metadata().unwrap().dev();
+    assert_ne!(
+        device(other.path()),
+        device(&tree.path("a")),
+        "TMPDIR must not be in /dev/shm"
+    );
     symlink(other.path(), tree.path(".hub/tmp")).unwrap();
     tree.switch("a=2 d/b=3").unwrap();
     assert_eq!(
