@@ -54,6 +54,6 @@ pub enum ConfigError {
 fn hint(suggestion: Option<&str>) -> String {
     match suggestion {
         Some(name) => format!("did you mean `{name}`?"),
-        None => "`holdfast serve --help` lists all settings".to_owned(),
+        None => "docs/reference/settings.md lists all settings".to_owned(),
     }
 }

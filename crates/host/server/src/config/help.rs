@@ -6,7 +6,8 @@ use clap::{Arg, Command};
 
 use super::keys;
 
-/// The headings of `serve --help` and the reference in order, each with key prefixes. The longest match applies.
+/// The headings of `serve --help` and the reference in order, each with key prefixes. The longest
+/// match applies.
 const HEADINGS: &[(&str, &[&str])] = &[
     ("General", &[""]),
     ("TLS and proxies", &["tls.", "proxy."]),
