@@ -3,6 +3,7 @@
 use anyhow::{Result, anyhow};
 
 use super::output::{Output, escape_control, format_date, format_error, write_hint};
+use super::program::Advice;
 use minca_client::api::{Notice, Subscriber};
 use minca_client::hosts::api::CallError;
 use minca_client::{Member, MemberError};
@@ -54,7 +55,7 @@ pub(super) fn print_notices(member: &mut Member, json: bool, out: Output<'_>) ->
 /// Control characters are escaped, since an error may quote a host.
 fn with_hint(message: &str, error: &MemberError) -> String {
     escape_control(&match hint(error) {
-        Some(hint) => format!("{message}. {hint}"),
+        Some(hint) => format!("{message}. {}", Advice(&hint)),
         None => message.to_owned(),
     })
 }

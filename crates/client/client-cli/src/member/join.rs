@@ -23,7 +23,7 @@ use minca_client::{Member, MemberError};
 /// `holdfast member join`
 #[derive(Clone, Debug, Args)]
 pub(super) struct JoinArgs {
-    /// An invite or a short link, or a file that contains one or a card from `holdfast member card`.
+    /// An invite or a short link, or a file that contains one or a card from `member card`.
     #[arg(allow_hyphen_values = true)]
     invite: String,
     /// Node URL of a host to use, in addition to those in the invite or card.

@@ -44,6 +44,16 @@ impl MemberArgs {
         let folder = self.folder.or(defaults);
         MemberArgs { folder, ..self }
     }
+
+    /// Whether `--folder` was given.
+    pub fn has_folder(&self) -> bool {
+        self.folder.has_folder()
+    }
+
+    /// Whether the command adds an account to the data folder, so that `--account` is a new name.
+    pub fn adds_account(&self) -> bool {
+        matches!(self.command, Command::Init(_) | Command::Recover(_))
+    }
 }
 
 /// Subcommands of `holdfast member`.

@@ -31,7 +31,7 @@ pub(super) struct FoundArgs {
     /// Node URL of a host to sync with.
     #[arg(long)]
     node: Vec<String>,
-    /// The id of the space that this one replaces. Run `holdfast member succeed` there afterwards.
+    /// The id of the space that this one replaces. Run `member succeed` there afterwards.
     #[arg(long)]
     succeeds: Option<String>,
     /// Print only the space's constitution as JSON, for `holdfast carry add`.

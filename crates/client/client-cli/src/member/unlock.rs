@@ -93,6 +93,10 @@ impl FolderArgs {
         }
     }
 
+    pub(super) fn has_folder(&self) -> bool {
+        self.folder.is_some()
+    }
+
     pub(super) fn or(self, defaults: FolderArgs) -> FolderArgs {
         FolderArgs {
             folder: self.folder.or(defaults.folder),

@@ -12,7 +12,7 @@ use crate::repository::Location;
 
 /// Manage the account: its members, keys, hosts and recovery.
 ///
-/// In a working directory, this uses the data folder of that directory's account.
+/// In a working directory, this uses that directory's account unless --folder is given.
 #[derive(Parser)]
 #[command(name = "hub member", bin_name = "hub member", no_binary_name = true)]
 struct MemberCli {
@@ -21,16 +21,30 @@ struct MemberCli {
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result<()> {
-    let json = session.console.is_json().then(|| OsString::from("--json"));
-    let cli = MemberCli::parse_from(arguments.iter().cloned().chain(json));
-    let config = Location::discover().and_then(|location| location.config());
-    let (folder, state) = config.map_or((None, None), |it| (Some(it.folder), it.state));
+    let mut arguments = arguments.to_vec();
+    if session.console.is_json() && !arguments.contains(&"--json".into()) {
+        let end_of_flags = arguments.iter().take_while(|it| *it != "--").count();
+        arguments.insert(end_of_flags, "--json".into());
+    }
     let flags = session.account;
-    let defaults = FolderArgs::new(
-        flags.folder.clone().or(folder),
-        flags.state.clone().or(state),
+    let mut args = MemberCli::parse_from(arguments).args.or(FolderArgs::new(
+        flags.folder.clone(),
+        flags.state.clone(),
         flags.account.clone(),
         flags.passphrase_file.clone(),
-    );
-    member::run(cli.args.or(defaults), &mut stdout()).await
+    ));
+    if !args.has_folder()
+        && let Ok(location) = Location::discover()
+    {
+        // A damaged configuration is an error, because the default account may be another one.
+        let config = location.config()?;
+        let account = (!args.adds_account()).then_some(config.account);
+        args = args.or(FolderArgs::new(
+            Some(config.folder),
+            config.state,
+            account,
+            None,
+        ));
+    }
+    member::run(args, &mut stdout()).await
 }

@@ -27,7 +27,7 @@ pub(crate) struct Config {
     /// The state directory that unlocks the account, unless it is the default one.
     pub(crate) state: Option<PathBuf>,
     /// The account's DID.
-    account: String,
+    pub(crate) account: String,
     space: String,
 }
 

@@ -47,7 +47,7 @@ pub(crate) struct CreateArgs {
 /// `holdfast member invite close`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CloseArgs {
-    /// The invite or link, or its key as listed by `holdfast member access`.
+    /// The invite or link, or its key as listed by `member access`.
     #[arg(allow_hyphen_values = true)]
     invite: String,
     #[command(flatten)]

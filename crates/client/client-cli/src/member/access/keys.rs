@@ -22,7 +22,7 @@ pub(crate) enum KeyCommand {
     Share(CommonArgs),
     /// Revoke one of this account's keys in a space.
     ///
-    /// This stops only a key whose holder lacks the account's seed. Every `holdfast member` device
+    /// This stops only a key whose holder lacks the account's seed. Every `member` device
     /// has the seed and can authorize a new key. If the seed may be exposed, remove the account
     /// from the space and change the space's key.
     Revoke(RevokeArgs),

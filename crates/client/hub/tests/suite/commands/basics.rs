@@ -262,3 +262,16 @@ fn reid_replaces_the_device_key_unless_it_is_a_dry_run() {
     assert_eq!(first.sync(), second.sync());
     assert_eq!(second.json(&["warnings"]), json!({"warnings": []}));
 }
+
+#[test]
+fn member_commands_use_the_working_directorys_account_and_name_hub() {
+    let directory = Directory::new();
+    let space = text(&directory.json(&["init"])["space"]);
+    let created = directory.run(&["member", "init", "--account", "Work"]);
+    assert_contains(&created, "`hub member found");
+    assert!(!created.contains("`holdfast"), "{created}");
+    assert_contains(&directory.run(&["--json", "member", "spaces"]), &space);
+
+    directory.write(".hub/config", "damaged");
+    assert_contains(&directory.error(&["member", "spaces"]), "damaged");
+}
