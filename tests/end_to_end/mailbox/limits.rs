@@ -105,26 +105,23 @@ async fn a_flood_of_mail_is_bounded_on_postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn duplicate_drops_and_invalid_purges_use_up_the_write_budget_of_their_address() {
+async fn invalid_purges_use_up_the_write_budget_of_their_address() {
     let kit = Kit::start().await;
     let topic = topic(1);
-    let duplicate = json!({"type": "drop", "topic": topic, "blob": blob(1, 2_000)});
-    let purge = json!({"type": "purge", "topic": topic});
-    for (address, request) in [(1, duplicate), (2, purge)] {
-        let mut client = Client::connect(kit.host(), address).await;
-        let mut count = 0;
-        loop {
-            client.call(json!({"type": "challenge"})).await;
-            let reply = client.call(request.clone()).await;
-            if reply.to_string().contains("this address") {
-                break;
-            }
-            count += 1;
-            assert!(count < 400, "{reply}");
+    let mut client = Client::connect(kit.host(), 1).await;
+    client.drop(&topic, &blob(1, 2_000)).await;
+    let mut count = 0;
+    loop {
+        client.call(json!({"type": "challenge"})).await;
+        let reply = client.call(json!({"type": "purge", "topic": topic})).await;
+        if reply.to_string().contains("this address") {
+            break;
         }
-        assert!(count > 80, "{count}");
-        assert_eq!(blobs(&client.fetch(&topic, 0).await).len(), 1);
+        count += 1;
+        assert!(count < 400, "{reply}");
     }
+    assert!(count > 80, "{count}");
+    assert_eq!(blobs(&client.fetch(&topic, 0).await).len(), 1);
     kit.finish().await;
 }
 

@@ -66,7 +66,9 @@ async fn a_slow_database_is_tolerated_and_a_frozen_one_pauses_writes() {
         fixture.until_logged(PAUSED, 1).await;
         fixture.proxy.thaw();
     };
-    fixture.run_outage(&["did not answer", "timed out"], begin, end).await;
+    fixture
+        .run_outage(&["did not answer", "timed out"], begin, end)
+        .await;
     fixture.finish(1, &[PAUSED]).await;
 }
 
