@@ -1,5 +1,6 @@
 //! The memory budget, with more spaces than fit in it.
 
+use std::alloc::System;
 use std::collections::HashSet;
 use std::time::Duration;
 
@@ -7,9 +8,15 @@ use crate::support::TestWorker;
 use link::{ConnectionId, ToFront};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
+use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
+
+/// Counts live allocations. The resident set would also count the allocator's fragmentation and
+/// SQLite's page cache, which vary from run to run.
+#[global_allocator]
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Fits a few spaces at their initial estimate, and many at their real size.
 const BUDGET: usize = 1 << 20;
@@ -48,17 +55,18 @@ async fn wait_for_waiters(host: &TestWorker, count: i64) {
     eventually_eq!(host.metrics.waiting_for_memory.get(), count);
 }
 
-/// In each round a peer joins each space, checks its data, writes and leaves. Returns the resident
-/// set size after each round.
+/// In each round a peer joins each space, checks its data, writes and leaves. Returns the size of
+/// the heap after each round.
 async fn churn(host: &mut TestWorker, count: u64, rounds: usize) -> Vec<i64> {
     let spaces = host_spaces(host, count).await;
-    let mut stored: Vec<Vec<ContentId>> = vec![Vec::new(); spaces.len()];
+    let mut stored: Vec<Vec<ContentId>> =
+        spaces.iter().map(|_| Vec::with_capacity(rounds)).collect();
     let mut signers: Vec<VersionSigner> = spaces
         .iter()
         .map(|space| VersionSigner::new(key(1), space))
         .collect();
     let mut connection = 0;
-    let mut rss = Vec::new();
+    let mut heap = Vec::new();
     for round in 0..rounds {
         for ((space, stored), signer) in spaces.iter().zip(&mut stored).zip(&mut signers) {
             connection += 1;
@@ -72,7 +80,7 @@ async fn churn(host: &mut TestWorker, count: u64, rounds: usize) -> Vec<i64> {
             let counted = host.metrics.memory.get();
             assert!(counted <= BUDGET as i64, "{counted} bytes in use");
         }
-        rss.push(resident_bytes());
+        heap.push(heap_bytes());
     }
     for (space, stored) in spaces.iter().zip(&stored) {
         assert_eq!(stored.len(), rounds);
@@ -83,7 +91,7 @@ async fn churn(host: &mut TestWorker, count: u64, rounds: usize) -> Vec<i64> {
             "an acknowledged version was lost"
         );
     }
-    rss
+    heap
 }
 
 #[tokio::test]
@@ -95,15 +103,17 @@ async fn evicting_spaces_loses_no_data() {
     assert!(closed.get() >= 250, "{} closed", closed.get());
 }
 
-/// An hour's load at ten opens per second.
 #[tokio::test]
 #[ignore = "measures memory, so it needs its own process"]
-async fn an_hour_of_churn_leaks_no_memory() {
+async fn opening_and_closing_spaces_leaks_no_memory() {
     let mut host = start(BUDGET).await;
-    let rss = churn(&mut host, 1_000, 36).await;
-    // By round 20 the database's cache is full.
-    let (early, late) = (rss[20], rss[35]);
-    assert!(late < early + (4 << 20), "{rss:?}");
+    let heap = churn(&mut host, 200, 24).await;
+    // The minimum of four rounds discounts the allocations of work in progress.
+    let least = |rounds: &[i64]| *rounds.iter().min().unwrap();
+    let growth = least(&heap[20..]) - least(&heap[4..8]);
+    // A leaked space or connection would cost kilobytes.
+    let opens = 200 * 16;
+    assert!(growth < 200 * opens, "{heap:?}");
 }
 
 #[tokio::test]
@@ -172,6 +182,11 @@ async fn a_worker_stops_while_a_space_waits_for_memory() {
     wait_for_waiters(&host, 1).await;
     let (flushed, _, _) = host.stop().await;
     assert!(flushed);
+}
+
+fn heap_bytes() -> i64 {
+    let stats = ALLOCATOR.stats();
+    stats.bytes_allocated as i64 - stats.bytes_deallocated as i64
 }
 
 /// Resident set size in bytes.
