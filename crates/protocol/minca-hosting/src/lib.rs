@@ -8,13 +8,13 @@
 //! - [`attach`] attaches a carry space to a [`subscription`]. The resulting [`carry_space`] reader
 //!   decodes each [`pass`] in it.
 //! - [`self_funded`] accepts the pass of a space that has its own subscription.
-//! - [`quota`] decides which of the requested spaces are hosted. [`references`] defines why a space
-//!   is hosted and how long it is retained afterwards.
-//! - [`review`] issues quota notices and withholds spaces once they end.
+//! - [`quota`] decides which of the requested spaces are hosted, and [`references`] why.
+//! - [`lifecycle`] stops and resumes a subscription's service.
+//! - [`review`] withholds spaces and finds every end of service. [`retention`] gives each its
+//!   deletion date.
 //! - [`shared_space_limit`] decides when a shared space on the free tier must pay for itself.
 //! - [`description`] serializes the host's public description, and [`device`] parses it.
 //! - [`payment`] validates a request to pay into a balance.
-//! - [`sweep`] expires unpaid and idle subscriptions.
 //! - [`reminder`] decides which email is due.
 //! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
 //! - [`migration`] converts the reference host's balances.
@@ -40,4 +40,4 @@ pub mod subscription;
 
 pub use auth::{replay, request};
 pub use carry::{attach, carry_space};
-pub use subscription::{document, policy, references, self_funded, status, sweep};
+pub use subscription::{document, lifecycle, policy, references, retention, self_funded, status};

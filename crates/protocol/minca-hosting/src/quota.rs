@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use minca_record::content_id::ContentId;
 
 use crate::subscription::policy::{DEFAULT_QUOTA_BYTES, Policy};
+use crate::subscription::retention::{Cause, Ending};
 use crate::subscription::{Plan, Subscription};
 
 /// Maximum number of spaces hosted per subscription, excluding its carry space (08 §17.2).
@@ -41,6 +42,10 @@ pub struct RequestedSpace {
     pub state: PassState,
     /// Whether the shared-space limit has stopped the space.
     pub is_stopped: bool,
+    /// Whether the space's access history has removed the account.
+    pub is_removed: bool,
+    /// Whether the operator has suspended the space.
+    pub is_suspended: bool,
     /// The space pays for itself before this time, in Unix seconds. 0 if it never did, and in the
     /// usage of that subscription itself.
     pub self_funded_until: u64,
@@ -55,8 +60,8 @@ pub enum PassState {
     Hosted,
     /// It no longer hosts its space.
     Withheld {
-        /// It retains the data until this time, in Unix seconds. `None` once that has passed.
-        keep_until: Option<u64>,
+        /// The end of its service, while it retains the data. `None` once its notice has come due.
+        retained: Option<Ending>,
     },
 }
 
@@ -91,14 +96,30 @@ pub enum BlockingLimit {
     Spaces,
     /// The shared-space limit has stopped the space.
     SharedSpaceLimit,
+    /// The space's access history has removed the account.
+    Removed,
+}
+
+impl BlockingLimit {
+    /// The cause in the notice about a space that this limit withholds.
+    pub fn cause(self) -> Cause {
+        match self {
+            BlockingLimit::Bytes | BlockingLimit::Spaces => Cause::Quota,
+            BlockingLimit::SharedSpaceLimit => Cause::SharedSpaceLimit,
+            BlockingLimit::Removed => Cause::Removed,
+        }
+    }
 }
 
 impl Limits {
     /// The limits of a carry space at `now`, in Unix seconds, before any notice has ended: the most
-    /// generous among the `subscriptions` that have attached it.
+    /// generous among the `subscriptions` that have attached it. One whose service has ended counts
+    /// only if all have.
     pub fn new(subscriptions: &[Subscription], policy: &Policy, now: u64) -> Limits {
-        let mut quotas = subscriptions.iter().map(|each| each.quota(policy, now));
-        let mut plans = subscriptions.iter().map(|each| each.plan(policy, now));
+        let is_any_served = subscriptions.iter().any(Subscription::is_served);
+        let counted = (subscriptions.iter()).filter(|each| each.is_served() || !is_any_served);
+        let mut quotas = counted.clone().map(|each| each.quota(policy, now));
+        let mut plans = counted.map(|each| each.plan(policy, now));
         let is_free_plan = plans.clone().all(|plan| plan == Some(Plan::Free));
         Limits {
             quota: quotas.try_fold(0, |max: u64, quota| Some(max.max(quota?))),
@@ -136,12 +157,17 @@ impl Limits {
         space.self_funded_until > self.now
     }
 
-    fn is_stopped(&self, space: &RequestedSpace) -> bool {
-        self.is_free_tier && space.is_stopped && !self.is_self_funded(space)
+    /// The reason not to host `space`, whatever the quota.
+    fn exclusion(&self, space: &RequestedSpace) -> Option<BlockingLimit> {
+        if space.is_removed {
+            return Some(BlockingLimit::Removed);
+        }
+        let is_stopped = self.is_free_tier && space.is_stopped && !self.is_self_funded(space);
+        is_stopped.then_some(BlockingLimit::SharedSpaceLimit)
     }
 
     fn counted_bytes(&self, space: &RequestedSpace) -> u64 {
-        if self.is_self_funded(space) || self.is_stopped(space) {
+        if self.is_self_funded(space) || space.is_suspended || self.exclusion(space).is_some() {
             0
         } else {
             space.bytes
@@ -157,6 +183,8 @@ impl RequestedSpace {
             bytes: 0,
             state,
             is_stopped: false,
+            is_removed: false,
+            is_suspended: false,
             self_funded_until: 0,
         }
     }
@@ -164,7 +192,8 @@ impl RequestedSpace {
 
 impl QuotaReport {
     /// Admits spaces until a limit is reached. `requested` must be in the order in which the passes
-    /// were first seen. Only the shared-space limit and the end of a notice remove an admitted space.
+    /// were first seen. Only the shared-space limit, the account's removal and the end of a notice
+    /// withhold an admitted space.
     pub fn evaluate(
         limits: &Limits,
         carry_space_bytes: u64,
@@ -173,7 +202,7 @@ impl QuotaReport {
         let add = |bytes: u64, space| bytes.saturating_add(limits.counted_bytes(space));
         let admitted: Vec<_> = requested
             .iter()
-            .filter(|space| space.state != PassState::Waiting && !limits.is_stopped(space))
+            .filter(|space| space.state != PassState::Waiting && limits.exclusion(space).is_none())
             .collect();
         let mut count = admitted.len();
         let mut bytes = admitted.iter().copied().fold(carry_space_bytes, add);
@@ -185,8 +214,8 @@ impl QuotaReport {
         let mut report = QuotaReport::default();
         for space in requested {
             let is_new = space.state == PassState::Waiting;
-            let limit = if limits.is_stopped(space) {
-                Some(BlockingLimit::SharedSpaceLimit)
+            let limit = if let Some(limit) = limits.exclusion(space) {
+                Some(limit)
             } else if !is_new {
                 excess
                     .contains(&space.space)
@@ -228,7 +257,7 @@ fn select_excess(
     if !limits.has_notice_ended {
         return BTreeSet::new();
     }
-    admitted.retain(|space| !limits.is_self_funded(space));
+    admitted.retain(|space| !limits.is_self_funded(space) && !space.is_suspended);
     // Ties are broken by id to keep the selection deterministic.
     admitted.sort_by_key(|space| Reverse((space.bytes, space.space)));
     let select = |space: &RequestedSpace| {

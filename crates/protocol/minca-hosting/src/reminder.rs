@@ -1,7 +1,8 @@
 //! Email reminders (08 §20): which addresses are accepted, and which mail is due.
 //!
-//! The date at which a balance runs out moves with usage, so mails are deduplicated by [`Stage`]
-//! and not by date. All times are in Unix seconds.
+//! A mail is due when the balance reaches a new [`Stage`], when a notice opens or becomes more
+//! urgent, and when a notice's end of service moves. Every mail states all open notices. Times are
+//! in Unix seconds.
 
 use std::fmt;
 
@@ -10,19 +11,23 @@ use thiserror::Error;
 
 use crate::constants::DAY;
 use crate::policy::Policy;
+use crate::retention::{Cause, Notice};
 use crate::subscription::{Plan, State, Subscription};
 
 /// How long a confirmation link is valid.
 pub const CONFIRMATION_TTL_SECONDS: u64 = 2 * DAY;
 
-/// How long an address is kept before the first payment. It outlasts a notice about the shared-space limit.
-const UNPAID_RETENTION_SECONDS: u64 = 90 * DAY;
-
-/// How long an address outlives its subscription while the final mail cannot be delivered.
-const ORPHAN_RETENTION_SECONDS: u64 = 14 * DAY;
+/// How long an address is kept without a subscription.
+const ORPHAN_RETENTION_SECONDS: u64 = 90 * DAY;
 
 const FIRST_WARNING_SECONDS: u64 = 14 * DAY;
 const LAST_WARNING_SECONDS: u64 = 3 * DAY;
+
+/// The final warning is due this long before a deletion.
+const FINAL_WARNING_SECONDS: u64 = 7 * DAY;
+
+/// An end of service that moves later by more than this is announced again.
+const REANNOUNCE_SECONDS: u64 = 7 * DAY;
 
 /// A warning is re-armed once the remaining time exceeds its threshold by this factor.
 const REARM_FACTOR: u64 = 2;
@@ -85,14 +90,15 @@ impl fmt::Debug for EmailAddress {
     }
 }
 
-/// How close a subscription is to its end.
+/// How close a balance is to running out. That date moves with usage, so mails about it are
+/// deduplicated by stage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Stage {
     /// The subscription has not been in service since the address was confirmed.
     #[default]
     New,
-    /// More than 14 days are paid for, or nothing needs paying.
+    /// More than 14 days are paid for, or nobody needs to pay.
     Active,
     /// At most 14 days are paid for.
     FirstWarning,
@@ -100,58 +106,62 @@ pub enum Stage {
     LastWarning,
     /// The subscription is in its grace period, or back on the free plan.
     RanOut,
-    /// The service has ended.
-    Lapsed,
 }
 
-/// A mail, with the dates that it states.
+/// A balance that needs a payment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reminder {
-    /// The paid time runs out soon.
-    Warning {
-        /// When it runs out.
-        runs_out_at: u64,
-        /// When the service ends. `None` if the account returns to the free plan instead.
-        lapses_at: Option<u64>,
-    },
+pub enum LowBalance {
+    /// The paid time is expected to run out at this time.
+    RunsOut(u64),
     /// The paid time has run out, and the grace period has begun.
-    Grace {
-        /// When the service ends.
-        lapses_at: u64,
-    },
-    /// The paid time has run out, and the account is back on the free plan.
-    FreePlan {
-        /// When it ran out.
-        since: u64,
-    },
-    /// The account is over the free quota.
-    OverQuota {
-        /// When its largest spaces stop being hosted.
-        until: u64,
-        /// Whether that date has passed.
-        is_enforced: bool,
-    },
+    Grace,
+    /// The paid time ran out at this time, and the account is back on the free plan.
+    FreePlan(u64),
+}
+
+/// The content of a mail, apart from the subscription's notices.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reminder {
+    /// The state of the balance, if it needs a payment.
+    pub balance: Option<LowBalance>,
+    /// The most urgent of the notices that made the mail due.
+    pub notice: Option<(Notice, Urgency)>,
+    /// Whether an end of service is now earlier than the address was told.
+    pub is_closer: bool,
+    /// Whether a monthly payment has failed.
+    pub is_renewal_failing: bool,
+}
+
+/// How close a notice is to its dates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Urgency {
+    /// The service ends in more than 3 days.
+    Announced,
+    /// The service ends within 3 days.
+    EndsSoon,
     /// The service has ended.
-    Lapsed {
-        /// When it ended, or when the subscription was found deleted.
-        since: u64,
-    },
+    Ended,
+    /// The data is deleted within 7 days.
+    Final,
 }
 
 /// The mails that one address has received.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Progress {
     /// No mail is due for this stage or an earlier one.
-    pub stage: Stage,
-    /// The date of the last quota notice that was mailed since the account last paid.
-    pub notice_until: Option<u64>,
+    stage: Stage,
+    /// The notices as they were last mailed.
+    warnings: Vec<(Notice, Urgency)>,
+    is_renewal_failing: bool,
+    mailed_at: u64,
     /// Since when the subscription has been missing.
-    pub orphaned_at: Option<u64>,
+    orphaned_at: Option<u64>,
 }
 
 /// The next action for one address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Nothing is due.
     Wait,
@@ -163,84 +173,179 @@ pub enum Step {
     Remove,
 }
 
+impl Urgency {
+    fn of(notice: &Notice, now: u64) -> Urgency {
+        if notice.delete_at <= now.saturating_add(FINAL_WARNING_SECONDS) {
+            Urgency::Final
+        } else if notice.ends_at <= now {
+            Urgency::Ended
+        } else if notice.ends_at - now <= LAST_WARNING_SECONDS && notice.cause != Cause::Idle {
+            Urgency::EndsSoon
+        } else {
+            Urgency::Announced
+        }
+    }
+}
+
 impl Progress {
-    /// The next action at `now`. If several stages are due, only the latest is mailed.
-    /// `notice_until` is the date of the account's quota notice, while it is over the quota.
+    /// An address that has received the mails about its balance up to `stage`.
+    pub fn at(stage: Stage) -> Progress {
+        Progress {
+            stage,
+            ..Progress::default()
+        }
+    }
+
+    /// Whether the address has received the final warning about `notice`.
+    pub fn is_warned_of(&self, notice: &Notice) -> bool {
+        let mut warnings = self.warnings.iter();
+        warnings.any(|(told, urgency)| told.covers(notice.ending()) && *urgency == Urgency::Final)
+    }
+
+    /// The next action at `now`. If several mails are due, they become one.
     pub fn next_step(
-        self,
+        &self,
         subscription: Option<&Subscription>,
-        notice_until: Option<u64>,
         policy: &Policy,
         now: u64,
     ) -> Step {
         let Some(subscription) = subscription else {
-            return self.next_step_without_subscription(now);
+            return match self.orphaned_at {
+                Some(since) if now.saturating_sub(since) >= ORPHAN_RETENTION_SECONDS => {
+                    Step::Remove
+                }
+                Some(_) => Step::Wait,
+                None => Step::Record(Progress {
+                    orphaned_at: Some(now),
+                    ..Progress::default()
+                }),
+            };
         };
-        let (stage, reminder) = current_stage(subscription, policy, now);
-        let mut next = Progress {
+        let lifecycle = &subscription.lifecycle;
+        let notices: Vec<Notice> = lifecycle.retention.notices().collect();
+        let balance = low_balance(subscription, policy, now);
+        let (stage, is_stage_due) = self.next_stage(subscription, balance, policy, now);
+        let is_failing = lifecycle.renewals.iter().any(|renewal| renewal.is_failing);
+        let mut reminder = Reminder {
+            balance,
+            notice: None,
+            is_closer: false,
+            is_renewal_failing: is_failing && lifecycle.left_at.is_none(),
+        };
+        let mut warnings = Vec::new();
+        for notice in &notices {
+            let (told, urgency) = (self.told_of(notice, &notices), Urgency::of(notice, now));
+            reminder.is_closer |= told.is_some_and(|(told, _)| is_closer(notice, &told));
+            match told.filter(|told| !self.is_outdated(*told, notice, now)) {
+                // A postponed notice is mailed again when it becomes urgent again.
+                Some((told, sent)) => warnings.push((told, sent.min(urgency))),
+                None if reminder.notice.is_some_and(|(_, other)| other >= urgency) => {}
+                None => reminder.notice = Some((*notice, urgency)),
+            }
+        }
+        // A notice that is withdrawn and reopened with the same dates is not mailed again.
+        let is_dormant = |(told, _): &&(Notice, Urgency)| {
+            told.ends_at > now && notices.iter().all(|open| open.cause != told.cause)
+        };
+        let dormant = self.warnings.iter().filter(is_dormant).copied();
+        let has_new_failure = reminder.is_renewal_failing && !self.is_renewal_failing;
+        let is_due = is_stage_due || has_new_failure || reminder.notice.is_some();
+        if is_due {
+            let current = |notice: &Notice| (*notice, Urgency::of(notice, now));
+            warnings = notices.iter().map(current).collect();
+        }
+        warnings.extend(dormant);
+        let next = Progress {
+            stage,
+            warnings,
+            is_renewal_failing: reminder.is_renewal_failing,
+            mailed_at: if is_due { now } else { self.mailed_at },
             orphaned_at: None,
-            ..self
         };
-        match (self.stage, reminder) {
-            // A new address is not told about events before its confirmation.
-            (Stage::New, Some(Reminder::Lapsed { .. })) => {}
-            (Stage::New, Some(Reminder::FreePlan { .. })) => next.stage = stage,
-            (sent, Some(reminder)) if stage > sent => {
-                return Step::Send(reminder, Progress { stage, ..next });
-            }
-            (Stage::New, _) => next.stage = stage,
-            (sent, _) if stage >= Stage::RanOut => next.stage = sent.min(stage),
-            (sent, _) => {
-                let runs_out_at = runs_out_at(subscription, policy).unwrap_or(u64::MAX);
-                next.stage = sent.min(paid_stage(runs_out_at.saturating_sub(now) / REARM_FACTOR));
-            }
-        }
-        if subscription.plan(policy, now) == Some(Plan::Paid) {
-            // The notice may outlast the paid time, and is then mailed again.
-            next.notice_until = None;
-        } else if let Some(until) = notice_until.filter(|_| notice_until != self.notice_until) {
-            next.notice_until = notice_until;
-            let is_enforced = until <= now;
-            return Step::Send(Reminder::OverQuota { until, is_enforced }, next);
-        }
-        if next == self {
+        if is_due {
+            Step::Send(reminder, next)
+        } else if next == *self {
             Step::Wait
         } else {
             Step::Record(next)
         }
     }
 
-    /// The sweep may delete a subscription before its lapse was noticed, so a missing one counts as
-    /// lapsed.
-    fn next_step_without_subscription(mut self, now: u64) -> Step {
-        let retention = match self.stage {
-            Stage::New => UNPAID_RETENTION_SECONDS,
-            _ => ORPHAN_RETENTION_SECONDS,
+    /// The stage to store, and whether reaching it makes a mail due.
+    fn next_stage(
+        &self,
+        subscription: &Subscription,
+        balance: Option<LowBalance>,
+        policy: &Policy,
+        now: u64,
+    ) -> (Stage, bool) {
+        if subscription.state(policy, now) == State::Lapsed {
+            return (self.stage, false);
+        }
+        let stage = match balance {
+            None => Stage::Active,
+            Some(LowBalance::RunsOut(at)) => paid_stage(at.saturating_sub(now)),
+            Some(LowBalance::Grace | LowBalance::FreePlan(_)) => Stage::RanOut,
         };
-        match (self.stage, self.orphaned_at) {
-            (Stage::Lapsed, _) => Step::Remove,
-            (_, None) => {
-                self.orphaned_at = Some(now);
-                Step::Record(self)
-            }
-            (_, Some(since)) if now.saturating_sub(since) >= retention => Step::Remove,
-            (Stage::New, _) => Step::Wait,
-            (_, Some(since)) => {
-                self.stage = Stage::Lapsed;
-                Step::Send(Reminder::Lapsed { since }, self)
+        match (self.stage, balance) {
+            // A new address is not told about events before its confirmation.
+            (Stage::New, None | Some(LowBalance::FreePlan(_))) => (stage, false),
+            (sent, _) if stage > sent => (stage, true),
+            (sent, _) if stage == Stage::RanOut => (sent, false),
+            (sent, _) => {
+                let runs_out_at = runs_out_at(subscription, policy, now).unwrap_or(u64::MAX);
+                let rearmed = paid_stage(runs_out_at.saturating_sub(now) / REARM_FACTOR);
+                (sent.min(rearmed), false)
             }
         }
     }
+
+    /// The warning about `notice`, or about one with the same cause whose end has since moved.
+    fn told_of(&self, notice: &Notice, open: &[Notice]) -> Option<(Notice, Urgency)> {
+        let same_cause = (self.warnings.iter()).filter(|(told, _)| told.cause == notice.cause);
+        let has_moved = |told: &Notice| !open.iter().any(|open| open.covers(told.ending()));
+        let exact = (same_cause.clone()).find(|(told, _)| told.covers(notice.ending()));
+        exact
+            .or_else(|| same_cause.clone().find(|(told, _)| has_moved(told)))
+            .copied()
+    }
+
+    /// Whether `notice` must be mailed although the address was `told` of it before.
+    fn is_outdated(&self, (told, sent): (Notice, Urgency), notice: &Notice, now: u64) -> bool {
+        let urgency = Urgency::of(notice, now);
+        if urgency > sent || (urgency >= Urgency::Ended && !told.covers(notice.ending())) {
+            return true;
+        }
+        // Continuous uploads cause one mail a day, or one each time that the remaining time halves.
+        let has_halved = notice.ends_at.saturating_sub(now) <= told.ends_at.saturating_sub(now) / 2;
+        let may_repeat = has_halved || now.abs_diff(self.mailed_at) >= DAY;
+        let is_much_later = notice.ends_at > told.ends_at.saturating_add(REANNOUNCE_SECONDS);
+        (is_closer(notice, &told) && may_repeat) || is_much_later
+    }
 }
 
-/// When the paid time ends. `None` if there never was any, or the host is free.
-fn runs_out_at(subscription: &Subscription, policy: &Policy) -> Option<u64> {
-    let granted_until = match policy.free_tier_for(&subscription.id) {
-        Some(_) => subscription.paid_until,
-        None => subscription.granted_until(policy),
+fn is_closer(notice: &Notice, told: &Notice) -> bool {
+    notice.ends_at / DAY < told.ends_at / DAY
+}
+
+/// When the paid time ends. `None` if there never was any, or if nobody needs to pay.
+fn runs_out_at(subscription: &Subscription, policy: &Policy, now: u64) -> Option<u64> {
+    let (granted_until, end) = match policy.free_tier_for(&subscription.id) {
+        Some(tier) => {
+            let grace = tier.grace_days.saturating_mul(DAY);
+            let end = subscription.unpaid_from().saturating_add(grace);
+            (subscription.paid_until, end)
+        }
+        None => (
+            subscription.granted_until(policy),
+            subscription.lapses_at(policy),
+        ),
     };
+    let lifecycle = &subscription.lifecycle;
+    let is_renewed = subscription.renewed_until(end).is_some_and(|at| at > now);
+    let is_exempt = policy.is_free || lifecycle.is_suspended || lifecycle.ending().is_some();
     let at = granted_until.max(subscription.ledger.balance().depleted_at());
-    (at > 0 && !policy.is_free).then_some(at)
+    (at > 0 && !is_exempt && !is_renewed).then_some(at)
 }
 
 fn paid_stage(remaining_seconds: u64) -> Stage {
@@ -251,34 +356,17 @@ fn paid_stage(remaining_seconds: u64) -> Stage {
     }
 }
 
-/// The subscription's stage at `now`, and the mail that announces it.
-fn current_stage(
-    subscription: &Subscription,
-    policy: &Policy,
-    now: u64,
-) -> (Stage, Option<Reminder>) {
-    let lapses_at = subscription.lapses_at(policy);
-    let plan = subscription.plan(policy, now);
+fn low_balance(subscription: &Subscription, policy: &Policy, now: u64) -> Option<LowBalance> {
+    let at = runs_out_at(subscription, policy, now)?;
     match (
         subscription.state(policy, now),
-        runs_out_at(subscription, policy),
+        subscription.plan(policy, now),
     ) {
-        (State::None | State::Lapsed, _) => {
-            let since = if lapses_at > 0 { lapses_at } else { now };
-            (Stage::Lapsed, Some(Reminder::Lapsed { since }))
-        }
-        (State::Grace, _) => (Stage::RanOut, Some(Reminder::Grace { lapses_at })),
-        (State::Active, None) => (Stage::Active, None),
-        (State::Active, Some(since)) if plan == Some(Plan::Free) => {
-            (Stage::RanOut, Some(Reminder::FreePlan { since }))
-        }
-        (State::Active, Some(runs_out_at)) => {
-            let stage = paid_stage(runs_out_at.saturating_sub(now));
-            let warning = Reminder::Warning {
-                runs_out_at,
-                lapses_at: plan.is_none().then_some(lapses_at),
-            };
-            (stage, (stage > Stage::Active).then_some(warning))
+        (State::None | State::Lapsed, _) => None,
+        (State::Grace, _) => Some(LowBalance::Grace),
+        (State::Active, Some(Plan::Free)) => Some(LowBalance::FreePlan(at)),
+        (State::Active, _) => {
+            (at.saturating_sub(now) <= FIRST_WARNING_SECONDS).then_some(LowBalance::RunsOut(at))
         }
     }
 }

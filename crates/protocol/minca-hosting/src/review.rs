@@ -1,13 +1,19 @@
-//! Decides the outcome of a usage review: notices, withheld spaces and the next deadline (08 §17).
-
-use std::collections::BTreeMap;
+//! Decides the outcome of a subscription's review: which spaces are withheld, which services end,
+//! and when to look again (08 §11.2, §17). All times are in Unix seconds.
 
 use minca_record::content_id::ContentId;
 
 use crate::constants::{DAY, HOUR};
-use crate::policy::FreeTier;
-use crate::quota::{Limits, PassState, QuotaReport, RequestedSpace};
+use crate::policy::{FreeTier, Policy};
+use crate::quota::{BlockingLimit, Limits, PassState, QuotaReport, RequestedSpace};
+use crate::retention::{Cause, Clocks, Ending, NOTICE_SECONDS};
+use crate::shared_space_limit::SharedSpaceLimit;
 use crate::status::QuotaNotice;
+use crate::subscription::{Plan, Subscription};
+
+/// An open notice is withdrawn only once its end is this much further away than a new one's may be.
+/// Otherwise small changes in size would withdraw and reopen it.
+const HYSTERESIS_SECONDS: u64 = 3 * DAY;
 
 /// The storage used by a carry space and the spaces that its passes reference.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,51 +22,63 @@ pub struct Usage {
     pub carry_space_bytes: u64,
     /// The spaces that its passes reference, in the order they were first seen.
     pub passed: Vec<RequestedSpace>,
-    /// The notice of the account that owns the carry space.
+    /// The spaces that are retained although their passes were deleted, with the time of that.
+    pub withdrawn: Vec<(ContentId, u64)>,
+    /// The quota notice of the account that owns the carry space.
     pub notice: Option<QuotaNotice>,
-}
-
-/// Two readings of the time, in Unix seconds. They differ while the system clock is in doubt.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReviewTime {
-    /// The retention clock, which deadlines are compared with.
-    pub trusted: u64,
-    /// The time that new periods start from.
-    pub latest: u64,
 }
 
 /// A change to a pass that is, or is about to be, withheld.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PassChange {
-    /// Stop hosting the space, but retain it. Extends the retention of a withheld space.
+    /// Stop hosting the space, but retain it.
     Withhold {
         /// The space's size.
         bytes: u64,
-        /// The end of the retention, in Unix seconds.
-        keep_until: u64,
+        /// The reason and the time.
+        ending: Ending,
     },
-    /// Stop retaining the space.
+    /// Stop retaining the space, because its notice has come due.
     Release,
     /// Host the space again.
     Resume,
 }
 
-/// The outcome of reviewing one carry space.
+/// The effect of the quota on one carry space.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Review {
+pub struct QuotaReview {
     /// The usage and the state of each space.
     pub report: QuotaReport,
-    /// The account's notice while it is over its quota, with the time at which it clears unless a
-    /// later review renews it.
+    /// The account's quota notice while it is over its quota, with the time at which it clears
+    /// unless a later review renews it.
     pub notice: Option<(QuotaNotice, u64)>,
-    /// The passes to update.
+    /// The passes to withhold or resume.
     pub changes: Vec<(ContentId, PassChange)>,
-    /// When to review again even if nothing changes, in Unix seconds.
+    /// When to review again even if nothing changes.
     pub next_at: Option<u64>,
 }
 
+/// Everything that can end a subscription's service, after its [`QuotaReview`] was applied.
+#[derive(Clone, Copy, Debug)]
+pub struct Outlook<'a> {
+    /// The subscription, after [`Subscription::update_service`].
+    pub subscription: &'a Subscription,
+    /// The usage of its carry space.
+    pub usage: &'a Usage,
+    /// The limits of that carry space.
+    pub limits: &'a Limits,
+    /// The shared-space limits of its spaces.
+    pub shared_limits: &'a [(ContentId, SharedSpaceLimit)],
+    /// A free account's idle deadline.
+    pub idle_at: Option<u64>,
+    /// The host's policy.
+    pub policy: &'a Policy,
+    /// The time.
+    pub clocks: Clocks,
+}
+
 impl Usage {
-    /// Applies `limits`, and the notice if it has ended at `now`, in Unix seconds.
+    /// Applies `limits`, and the quota notice if it has ended at `now`.
     pub fn evaluate(&self, limits: &Limits, now: u64) -> QuotaReport {
         let limits = Limits {
             has_notice_ended: self.notice.is_some_and(|notice| notice.until <= now),
@@ -68,93 +86,190 @@ impl Usage {
         };
         QuotaReport::evaluate(&limits, self.carry_space_bytes, &self.passed)
     }
+
+    /// The spaces that are retained but not hosted, each with the end of its service.
+    pub fn retained(&self) -> impl Iterator<Item = (ContentId, Ending)> {
+        let withheld = self.passed.iter().filter_map(|passed| match passed.state {
+            PassState::Withheld { retained } => Some((passed.space, retained?)),
+            PassState::Waiting | PassState::Hosted => None,
+        });
+        let cause = Cause::PassDeleted;
+        let withdrawn = self.withdrawn.iter();
+        withheld.chain(withdrawn.map(move |&(space, at)| (space, Ending { cause, at })))
+    }
 }
 
-impl Review {
-    /// Reviews a carry space. Dates that were already set never move earlier.
-    ///
-    /// `served_until` has the end of service of each space whose own subscription has run out, in
-    /// Unix seconds. The retention of a withheld space starts no earlier.
+impl QuotaReview {
+    /// Reviews a carry space. A quota notice's date never changes.
     pub fn decide(
         usage: &Usage,
         limits: &Limits,
         tier: Option<FreeTier>,
-        served_until: &BTreeMap<ContentId, u64>,
-        time: ReviewTime,
-    ) -> Review {
-        let report = usage.evaluate(limits, time.trusted);
-        let after_days = |days: u64| time.latest.saturating_add(days.saturating_mul(DAY));
+        clocks: Clocks,
+    ) -> QuotaReview {
+        let report = usage.evaluate(limits, clocks.trusted);
+        let after_days = |days: u64| clocks.latest.saturating_add(days.saturating_mul(DAY));
         let mut deadlines = Vec::new();
         let notice = tier.filter(|_| report.needs_notice).map(|tier| {
             let notice = usage.notice.unwrap_or(QuotaNotice {
-                since: time.latest,
+                since: clocks.latest,
                 until: after_days(tier.grace_days),
             });
             // The account may fit from any time before its next daily review, so a whole window
             // must follow that review.
-            deadlines.push(limits.now.saturating_add(DAY));
-            if usage.notice.is_none() || notice.until > time.trusted {
-                deadlines.push(notice.until);
+            deadlines.push(clocks.now.saturating_add(DAY));
+            if usage.notice.is_none() && notice.until <= clocks.latest {
+                // A notice without grace has ended before it is stored. The next review applies it.
+                deadlines.push(clocks.now);
+            } else if notice.until > clocks.trusted {
+                deadlines.push(poll(notice.until, clocks));
             }
             (notice, after_days(tier.window_days.saturating_add(1)))
         });
-        let keep_seconds = tier.map_or(0, |tier| tier.keep_days.saturating_mul(DAY));
-        let mut changes = Vec::new();
-        for space in &usage.passed {
-            let is_withheld = report.withheld.iter().any(|(id, _)| *id == space.space);
-            let served_until = served_until.get(&space.space);
-            let earliest_end = served_until.map_or(0, |at| at.saturating_add(keep_seconds));
-            let mut withhold = |keep_until| {
-                deadlines.push(keep_until);
-                PassChange::Withhold {
-                    bytes: space.bytes,
-                    keep_until,
-                }
-            };
-            let change = match (space.state, is_withheld) {
-                (PassState::Hosted, true) => {
-                    withhold(earliest_end.max(time.latest.saturating_add(keep_seconds)))
-                }
-                (
-                    PassState::Withheld {
-                        keep_until: Some(end),
+        let change = |passed: &RequestedSpace| {
+            let withheld = report.withheld.iter().find(|(id, _)| *id == passed.space);
+            let change = match (passed.state, withheld) {
+                (PassState::Hosted, Some((_, limit))) => PassChange::Withhold {
+                    bytes: passed.bytes,
+                    ending: Ending {
+                        cause: limit.cause(),
+                        at: clocks.latest,
                     },
-                    true,
-                ) if end < earliest_end => withhold(earliest_end),
-                (PassState::Withheld { .. }, false) => PassChange::Resume,
-                (
-                    PassState::Withheld {
-                        keep_until: Some(end),
-                    },
-                    true,
-                ) => {
-                    if end > time.trusted {
-                        deadlines.push(end);
-                        continue;
-                    }
-                    PassChange::Release
-                }
-                _ => continue,
+                },
+                (PassState::Withheld { .. }, None) => PassChange::Resume,
+                _ => return None,
             };
-            changes.push((space.space, change));
-        }
-        // A deadline that only the retention clock has not reached is polled.
-        let schedule = |at: u64| {
-            if at > limits.now {
-                at
-            } else {
-                limits.now.saturating_add(HOUR)
-            }
+            Some((passed.space, change))
         };
-        // A notice without grace has ended before it is stored. The next review applies it.
-        let is_new_and_ended =
-            |(notice, _): (QuotaNotice, u64)| usage.notice.is_none() && notice.until <= time.latest;
-        let at_once = notice.is_some_and(is_new_and_ended).then_some(limits.now);
-        Review {
+        QuotaReview {
+            changes: usage.passed.iter().filter_map(change).collect(),
             report,
             notice,
-            changes,
-            next_at: deadlines.into_iter().map(schedule).chain(at_once).min(),
+            next_at: deadlines.into_iter().min(),
         }
+    }
+}
+
+impl Outlook<'_> {
+    /// The endings that need a notice, and when that may next change by itself. A suspension has
+    /// none, so nothing is deleted while it lasts.
+    pub fn endings(&self) -> (Vec<Ending>, Option<u64>) {
+        let (subscription, clocks) = (self.subscription, self.clocks);
+        let lifecycle = &subscription.lifecycle;
+        if lifecycle.is_suspended || subscription.referrer_id().is_none() {
+            return (Vec::new(), None);
+        }
+        let mut endings: Vec<_> = self.usage.retained().map(|(_, ending)| ending).collect();
+        endings.extend(lifecycle.ending());
+        let lapse = self.lapse().filter(|_| lifecycle.stopped.is_none());
+        let mut deadlines = Vec::from_iter(lapse.map(|lapse| lapse.at.saturating_add(1)));
+        let forecasts = (lapse.into_iter().chain(self.idleness()))
+            .chain(self.quota())
+            .chain(self.shared_spaces());
+        for forecast in forecasts.filter(|_| lifecycle.ending().is_none()) {
+            let (opens_at, now) = self.opening_time(forecast);
+            if opens_at <= now {
+                endings.push(forecast);
+            } else {
+                deadlines.push(opens_at);
+            }
+        }
+        deadlines.retain(|at| *at < u64::MAX / 2);
+        let deadlines = deadlines.into_iter().map(|at| poll(at, clocks));
+        (endings, deadlines.min())
+    }
+
+    /// When the notice for `forecast` opens, and the clock that this is compared with.
+    fn opening_time(&self, forecast: Ending) -> (u64, u64) {
+        if forecast.cause == Cause::Idle {
+            // Nobody could sync during an outage, and the account must not be warned while in use.
+            let lead = NOTICE_SECONDS.min(self.policy.idle_seconds().unwrap_or(0) / 2);
+            return (forecast.at.saturating_sub(lead), self.clocks.passed());
+        }
+        let mut open = self.subscription.lifecycle.retention.notices();
+        let is_open = open.any(|notice| notice.cause == forecast.cause);
+        let lead = NOTICE_SECONDS + if is_open { HYSTERESIS_SECONDS } else { 0 };
+        let is_paid_plan = self.subscription.plan(self.policy, self.clocks.now) == Some(Plan::Paid);
+        let renewed_until = match forecast.cause {
+            Cause::Lapsed => self.subscription.renewed_until(forecast.at),
+            Cause::Quota if is_paid_plan => self.subscription.renewed_until(forecast.at),
+            _ => None,
+        };
+        // A renewal that does not arrive must leave time for a warning.
+        let renewed_until = renewed_until.map_or(0, |at| at.min(forecast.at.saturating_sub(DAY)));
+        let opens_at = forecast.at.saturating_sub(lead).max(renewed_until);
+        (opens_at, self.clocks.now)
+    }
+
+    fn lapse(&self) -> Option<Ending> {
+        let (subscription, policy) = (self.subscription, self.policy);
+        let can_lapse = !policy.is_free && policy.free_tier_for(&subscription.id).is_none();
+        can_lapse.then(|| Ending {
+            cause: Cause::Lapsed,
+            at: subscription.lapses_at(policy),
+        })
+    }
+
+    fn idleness(&self) -> Option<Ending> {
+        Some(Ending {
+            cause: Cause::Idle,
+            at: self.subscription.idle_from(self.idle_at, self.policy)?,
+        })
+    }
+
+    /// When the free quota will withhold a space that is hosted now.
+    fn quota(&self) -> Option<Ending> {
+        let (subscription, usage) = (self.subscription, self.usage);
+        let tier = self.policy.free_tier_for(&subscription.id)?;
+        let notice_until = usage.notice.map(|notice| notice.until);
+        let (quota, at) = match self.limits.quota {
+            Some(quota) => (quota, notice_until?),
+            // Another subscription with this carry space pays.
+            None if subscription.unpaid_from() <= self.clocks.now => return None,
+            None => {
+                let unpaid_from = subscription.unpaid_from();
+                let after_grace = unpaid_from.saturating_add(tier.grace_days.saturating_mul(DAY));
+                let at = notice_until.map_or(after_grace, |until| until.max(unpaid_from));
+                (subscription.quota.unwrap_or(tier.account_bytes), at)
+            }
+        };
+        let limits = Limits {
+            quota: Some(quota),
+            has_notice_ended: true,
+            ..*self.limits
+        };
+        let report = QuotaReport::evaluate(&limits, usage.carry_space_bytes, &usage.passed);
+        let is_lost = |(space, limit): &(ContentId, BlockingLimit)| {
+            *limit == BlockingLimit::Bytes && self.hosted(space).is_some()
+        };
+        let cause = Cause::Quota;
+        (report.withheld.iter().any(is_lost)).then_some(Ending { cause, at })
+    }
+
+    /// When the shared-space limit will withhold each space that is hosted now.
+    fn shared_spaces(&self) -> impl Iterator<Item = Ending> {
+        self.shared_limits.iter().filter_map(|(space, limit)| {
+            let stops_at = limit
+                .stops_at()
+                .or(limit.is_stopped().then_some(limit.until))?;
+            Some(Ending {
+                cause: Cause::SharedSpaceLimit,
+                at: stops_at.max(self.hosted(space)?.self_funded_until),
+            })
+        })
+    }
+
+    fn hosted(&self, space: &ContentId) -> Option<&RequestedSpace> {
+        let mut passed = self.usage.passed.iter();
+        passed.find(|passed| passed.space == *space && passed.state == PassState::Hosted)
+    }
+}
+
+/// A deadline that only the retention clock has not reached is polled.
+fn poll(at: u64, clocks: Clocks) -> u64 {
+    if at > clocks.now {
+        at
+    } else {
+        clocks.now.saturating_add(HOUR)
     }
 }

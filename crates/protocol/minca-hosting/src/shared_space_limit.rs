@@ -115,6 +115,11 @@ impl SharedSpaceLimit {
         self.stage == Stage::Stopped
     }
 
+    /// When the space will be stopped, if its usage stays as it is.
+    pub fn stops_at(&self) -> Option<u64> {
+        (self.stage == Stage::Notice && !self.was_under_before(self.until)).then_some(self.until)
+    }
+
     /// The entry for a status's `over`; `None` if the space is back under the limit and not stopped.
     pub fn report(&self, space: ContentId) -> Option<OverSpace> {
         (self.is_stopped() || self.under_since.is_none()).then_some(OverSpace {

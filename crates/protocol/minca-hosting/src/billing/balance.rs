@@ -54,7 +54,9 @@ pub enum Change {
     GracePeriod(u64),
     /// Nothing is charged, and no grace is used, until this time.
     PauseUntil(u64),
-    /// Ends a pause early.
+    /// Starts or ends a pause without a known end.
+    Suspended(bool),
+    /// Ends a [`Change::PauseUntil`] early.
     Resume,
     /// A balance carried over from another host.
     Opening(Opening),
@@ -84,6 +86,7 @@ pub struct Balance {
     /// Payments minus reversals. Caps the overdraft, so that a refunded payment buys no grace.
     net_paid: Money,
     grace_seconds: u64,
+    is_suspended: bool,
 }
 
 impl Balance {
@@ -102,6 +105,7 @@ impl Balance {
             uncapped_limit: Money::ZERO,
             net_paid: Money::ZERO,
             grace_seconds,
+            is_suspended: false,
         }
     }
 
@@ -110,6 +114,9 @@ impl Balance {
     /// The amount always equals the payments minus the reversals and these charges, so a ledger of
     /// them explains it exactly.
     pub fn apply(&mut self, change: Change, now: u64) -> Money {
+        if self.is_suspended {
+            self.pause_until(now);
+        }
         let charge = self.accrued(now);
         self.phase = self.phase_at(now);
         self.amount = self.amount - charge;
@@ -118,6 +125,7 @@ impl Balance {
             Change::Payment(amount) => self.credit(amount.max(Money::ZERO)),
             Change::Reversal(amount) => self.reverse(amount.max(Money::ZERO)),
             Change::Reinstatement(amount) => self.reinstate(amount.max(Money::ZERO)),
+            Change::Suspended(is_suspended) => self.is_suspended = is_suspended,
             Change::Resume => self.resume(now),
             Change::Rate(rate) => self.monthly_rate = rate.max(Money::ZERO),
             Change::GracePeriod(seconds) => self.grace_seconds = seconds,
@@ -152,6 +160,7 @@ impl Balance {
         let horizon = self.changed_at.saturating_add(HORIZON_SECONDS);
         match self.state(now) {
             State::Active => self.depleted_at().min(horizon),
+            State::Grace if self.is_suspended => self.depleted_at(),
             State::Grace | State::Lapsed => self.lapses_at().saturating_sub(self.grace_seconds),
         }
     }
@@ -263,6 +272,7 @@ impl Balance {
     /// When the amount runs out or ran out: 0 before any payment, `u64::MAX` if never.
     pub fn depleted_at(&self) -> u64 {
         match self.phase {
+            Phase::Active if self.is_suspended => u64::MAX,
             Phase::Active => self.time_to_spend(self.amount),
             Phase::Grace { depleted_at } => depleted_at,
             Phase::Lapsed { lapsed_at, .. } => lapsed_at,
@@ -274,12 +284,18 @@ impl Balance {
         if let Phase::Lapsed { lapsed_at, .. } = self.phase {
             return lapsed_at;
         }
+        if self.is_suspended {
+            return u64::MAX;
+        }
         let grace_ends_at = self.depleted_at().saturating_add(self.grace_seconds);
         grace_ends_at.min(self.time_to_spend(self.amount + self.overdraft_limit))
     }
 
     /// The charge between `changed_at` and `now`.
     fn accrued(&self, now: u64) -> Money {
+        if self.is_suspended {
+            return Money::ZERO;
+        }
         let seconds = now.min(self.lapses_at()).saturating_sub(self.changed_at);
         // Dates are rounded up to a second, whose cost must not exceed the overdraft.
         let overdraft = match self.grace_seconds {

@@ -23,6 +23,9 @@ pub struct Terms {
     pub monthly_rate: Money,
     /// The longest overdraft; 0 allows none.
     pub grace_seconds: u64,
+    /// Whether nothing is charged and no grace is used, because of a suspension.
+    #[serde(default)]
+    pub is_paused: bool,
 }
 
 /// The content of a ledger entry.
@@ -188,7 +191,8 @@ impl LedgerState {
         let (old, new) = (self.terms.monthly_rate, terms.monthly_rate);
         let threshold = old.micros().unsigned_abs() / SIGNIFICANT_CHANGE_DIVISOR;
         let is_significant = old.micros().abs_diff(new.micros()) >= threshold
-            || terms.grace_seconds != self.terms.grace_seconds;
+            || terms.grace_seconds != self.terms.grace_seconds
+            || terms.is_paused != self.terms.is_paused;
         Some(if is_significant {
             now
         } else {
@@ -199,6 +203,7 @@ impl LedgerState {
     fn charges_the_same(&self, terms: Terms) -> bool {
         terms.monthly_rate == self.terms.monthly_rate
             && terms.grace_seconds == self.terms.grace_seconds
+            && terms.is_paused == self.terms.is_paused
     }
 
     /// Returns the charge since the previous entry.
@@ -209,11 +214,13 @@ impl LedgerState {
         let change = match entry.event {
             Event::Usage(terms) => {
                 (self.terms, self.metered_at) = (terms, entry.at);
-                let charge = self
-                    .balance
-                    .apply(Change::Rate(terms.monthly_rate), entry.at);
-                let grace = Change::GracePeriod(terms.grace_seconds);
-                return charge + self.balance.apply(grace, entry.at);
+                let changes = [
+                    Change::Rate(terms.monthly_rate),
+                    Change::GracePeriod(terms.grace_seconds),
+                    Change::Suspended(terms.is_paused),
+                ];
+                let apply = |charge, change| charge + self.balance.apply(change, entry.at);
+                return changes.into_iter().fold(Money::ZERO, apply);
             }
             Event::Reinstatement(amount) => Change::Reinstatement(amount),
             Event::Outage { until } if until == entry.at => Change::Resume,

@@ -25,6 +25,8 @@ pub struct AttachContext<'a> {
     pub policy: &'a Policy,
     /// The current time, in Unix seconds.
     pub now: u64,
+    /// The time at which the balance is read. It is earlier until an outage has been recorded.
+    pub billing_time: u64,
 }
 
 /// The result of a successful attach. It must be committed in the same transaction as the request's
@@ -113,9 +115,13 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
         return Err(AttachError::NotAllowed);
     }
     let id = SubscriptionId::Account(context.subscriber);
-    let mut subscription =
-        Subscription::paid_or_free(id, context.subscription, context.policy, context.now)
-            .ok_or(AttachError::NotPaid)?;
+    let mut subscription = Subscription::paid_or_free(
+        id,
+        context.subscription,
+        context.policy,
+        context.billing_time,
+    )
+    .ok_or(AttachError::NotPaid)?;
     let carry_space = parse_invite(invite, &account, context.now)?;
     let carry = Carry {
         account,
@@ -123,6 +129,12 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
         invite: invite.into(),
     };
     let previous = subscription.carry.replace(carry);
+    (
+        subscription.lifecycle.left_at,
+        subscription.lifecycle.resumed_at,
+    ) = (None, 0);
+    // The checks above have passed, so nothing stops the service.
+    subscription.lifecycle.stopped = None;
     subscription.revision += 1;
     let replaces = previous.map(|previous| previous.space);
     Ok(Attachment {

@@ -14,6 +14,7 @@ use serde_json::value::RawValue;
 use thiserror::Error;
 use zeroize::Zeroizing;
 
+use super::lifecycle::Lifecycle;
 use super::{Carry, Invoice, JsonText, Subscription, SubscriptionId, UnknownMember};
 use crate::constants::{BUCKET_SECRET_LABEL, SEALED_SUBSCRIPTION_LABEL};
 use crate::json_writer::ObjectWriter;
@@ -99,7 +100,7 @@ pub fn document_name(id: &SubscriptionId) -> String {
 ///
 /// `is_linear` means that the higher revision is known to descend from the lower one, because the
 /// database recorded a backup of the lower one. Otherwise the two may have diverged after a
-/// database rollback, and the result has the later `paid_until`.
+/// database rollback, and the result has the later `paid_until` and deletion dates.
 pub fn merge(row: &Subscription, backup: &Subscription, is_linear: bool) -> Subscription {
     let (newer, older) = if backup.revision > row.revision {
         (backup, row)
@@ -112,6 +113,7 @@ pub fn merge(row: &Subscription, backup: &Subscription, is_linear: bool) -> Subs
         return merged;
     }
     merged.paid_until = newer.paid_until.max(older.paid_until);
+    (merged.lifecycle.retention).merge(&older.lifecycle.retention);
     // The two copies were written independently, so a carry space or pass that is missing from one
     // of them was not detached.
     if is_tie || row.created_at != backup.created_at {
@@ -178,6 +180,12 @@ fn write_secrets(subscription: &Subscription, out: &mut ObjectWriter) {
     if let Some(invoice) = &subscription.invoice {
         out.add_raw("invoice", invoice.json.as_str());
     }
+    if subscription.lifecycle != Lifecycle::default() {
+        out.add_raw(
+            "lifecycle",
+            &serde_json::json!(subscription.lifecycle).to_string(),
+        );
+    }
     write_unknown(subscription, |member| member.is_sealed, out);
 }
 
@@ -237,6 +245,10 @@ pub fn decode(
     subscription.carry = secrets.carry()?;
     subscription.pass = secrets.take("pass");
     subscription.invoice = secrets.invoice()?;
+    if let Some(json) = secrets.take("lifecycle") {
+        subscription.lifecycle =
+            serde_json::from_str(json.as_str()).map_err(|_| DocumentError::Member("lifecycle"))?;
+    }
     let unknown = |is_sealed| {
         move |(name, json): (Box<str>, JsonText)| (name, UnknownMember { json, is_sealed })
     };
@@ -251,7 +263,7 @@ pub fn decode(
 const CLEAR_MEMBERS: [&str; 6] = ["id", "paidUntil", "since", "rev", "quota", "sealed"];
 
 /// Members that are encrypted.
-const SECRET_MEMBERS: [&str; 3] = ["carry", "pass", "invoice"];
+const SECRET_MEMBERS: [&str; 4] = ["carry", "pass", "invoice", "lifecycle"];
 
 /// The members of a JSON object that have not been consumed yet, as raw JSON.
 #[derive(Default)]

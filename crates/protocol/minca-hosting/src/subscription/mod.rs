@@ -1,12 +1,13 @@
 //! The subscription model and its lifecycle states (08 §4, §8). The submodules cover its policy,
-//! status reports, backups and expiry.
+//! status reports, backups, end of service and retention.
 
 pub mod document;
+pub mod lifecycle;
 pub mod policy;
 pub mod references;
+pub mod retention;
 pub mod self_funded;
 pub mod status;
-pub mod sweep;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,6 +21,7 @@ use thiserror::Error;
 use crate::constants::DAY;
 use crate::json_writer::canonical_string;
 use crate::pass::Pass;
+use lifecycle::Lifecycle;
 use policy::Policy;
 
 const SPACE_PREFIX: &str = "space:";
@@ -64,6 +66,8 @@ pub struct Subscription {
     pub pass: Option<JsonText>,
     /// The outstanding invoice.
     pub invoice: Option<Invoice>,
+    /// Whether the service has ended, and the dates that the subscriber was given.
+    pub lifecycle: Lifecycle,
     /// Unrecognized members of the backup document, preserved when it is rewritten.
     pub unknown: BTreeMap<Box<str>, UnknownMember>,
 }
@@ -156,6 +160,7 @@ impl Subscription {
             carry: None,
             pass: None,
             invoice: None,
+            lifecycle: Lifecycle::default(),
             unknown: BTreeMap::new(),
         }
     }
@@ -239,12 +244,6 @@ impl Subscription {
         }
     }
 
-    /// Whether there is an unexpired invoice.
-    pub fn awaits_payment(&self, now: u64) -> bool {
-        let invoice = self.invoice.as_ref();
-        invoice.is_some_and(|invoice| invoice.issued_at.saturating_add(INVOICE_TTL_SECONDS) >= now)
-    }
-
     /// Extends the paid period to `until` and returns whether it changed.
     ///
     /// Payment notifications can be late, duplicated or reordered, so the date never moves
@@ -259,12 +258,13 @@ impl Subscription {
     }
 
     /// Removes the carry space, or the pass of a self-funded space, and returns whether there was
-    /// one. The paid period is unaffected.
+    /// one. The spaces lose their references, so only a notice that has come due may cause this.
     pub fn detach(&mut self) -> bool {
         let removed = (self.carry.take(), self.pass.take());
         if removed == (None, None) {
             return false;
         }
+        (self.lifecycle.left_at, self.lifecycle.stopped) = (None, None);
         self.revision += 1;
         true
     }

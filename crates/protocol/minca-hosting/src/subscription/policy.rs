@@ -7,10 +7,14 @@ use minca_record::did::Did;
 use thiserror::Error;
 
 use super::SubscriptionId;
+use super::retention::deletion_date;
 use crate::constants::DAY;
 
 /// Default grace period after the paid period ends.
 pub const DEFAULT_GRACE_SECONDS: u64 = 30 * DAY;
+
+/// Default number of days for which data is kept after its service has ended.
+pub const DEFAULT_RETENTION_DAYS: u64 = 30;
 
 /// Default storage quota per subscription on a paid host.
 pub const DEFAULT_QUOTA_BYTES: u64 = 10 << 30;
@@ -22,6 +26,8 @@ pub struct Policy {
     pub is_free: bool,
     /// Grace period after the paid period ends.
     pub grace_seconds: u64,
+    /// Days for which data is kept after its service has ended, for whatever cause.
+    pub retention_days: u64,
     /// When a formerly free host started charging, in Unix seconds, or 0 if it always charged.
     /// Older subscriptions count as paid until then, so that they get a grace period instead of
     /// lapsing immediately.
@@ -61,9 +67,10 @@ pub struct FreeTier {
     pub window_days: u64,
     /// The time between a notice and its enforcement.
     pub grace_days: u64,
-    /// How long a space is retained after the quota or the shared-space limit stopped its hosting.
+    /// The host's [`Policy::retention_days`], which its description states here.
     pub keep_days: u64,
-    /// A free subscription is deleted after this long without a signed request. `None` keeps it.
+    /// A free subscription is idle after this long without a sync or a signed request. `None` if it
+    /// never is.
     pub idle_days: Option<u64>,
 }
 
@@ -78,6 +85,7 @@ impl Policy {
         Policy {
             is_free: false,
             grace_seconds: DEFAULT_GRACE_SECONDS,
+            retention_days: DEFAULT_RETENTION_DAYS,
             charges_since: 0,
             free_tier_ended_at: 0,
             quota: Some(DEFAULT_QUOTA_BYTES),
@@ -119,9 +127,14 @@ impl Policy {
         self.charges_since.max(self.free_tier_ended_at)
     }
 
-    /// How long a free account is kept without a signed request. `None` if it never expires.
+    /// After how long without activity a free account is idle. `None` if it never is.
     pub fn idle_seconds(&self) -> Option<u64> {
         Some(self.free_tier?.idle_days?.saturating_mul(DAY))
+    }
+
+    /// The deletion date for a service that ends at `end`, both in Unix seconds.
+    pub fn deletion_date(&self, end: u64) -> u64 {
+        deletion_date(end, self.retention_days)
     }
 
     /// The terms for a subscription whose spaces total `bytes`. Without prices the rate is zero.
@@ -139,6 +152,7 @@ impl Policy {
             },
             // On the free tier, the quota notice takes the place of an overdraft.
             grace_seconds: free_tier.map_or(self.grace_seconds, |_| 0),
+            is_paused: false,
         }
     }
 

@@ -9,6 +9,7 @@ use minca_record::signing::SigningKey;
 use thiserror::Error;
 
 use super::policy::Policy;
+use super::retention::{Cause, Notice};
 use super::{Plan, State, Subscription, SubscriptionId};
 use crate::constants::STATUS_LABEL;
 use crate::json_writer::{ObjectWriter, canonical_string};
@@ -51,6 +52,60 @@ pub struct Status {
     pub over: Vec<OverSpace>,
     /// The usage of the space, in a space's status on a host with a free tier.
     pub usage: Option<SpaceUsage>,
+    /// The open notices. The payload's `deleteAt` is the earliest of their dates.
+    pub notices: Vec<StatedNotice>,
+    /// Why the space is retained but not served, in a space's status. The notice may be that of an
+    /// account.
+    pub offline: Option<Notice>,
+    /// Whether the operator has suspended the account.
+    pub is_suspended: bool,
+}
+
+/// An entry of a status's `notices` (08 §11.2).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StatedNotice {
+    /// The cause and the dates.
+    pub notice: Notice,
+    /// Some of the affected spaces. Empty if all are affected, or if they are not yet known.
+    pub spaces: Vec<ContentId>,
+}
+
+impl StatedNotice {
+    /// The entry as `{cause, endsAt, deleteAt, spaces?}`.
+    pub fn to_json(&self) -> Object {
+        let mut json = notice_json(self.notice);
+        if !self.spaces.is_empty() {
+            let spaces = self.spaces.iter().map(ToString::to_string);
+            json.insert("spaces", Value::array(spaces));
+        }
+        json
+    }
+
+    fn parse(entry: &Value) -> Option<StatedNotice> {
+        let spaces = entry.as_object()?.get("spaces").and_then(Value::as_array);
+        let parse_id = |space: &Value| ContentId::parse(space.as_str()?).ok();
+        Some(StatedNotice {
+            notice: parse_notice(entry)?,
+            spaces: spaces.into_iter().flatten().filter_map(parse_id).collect(),
+        })
+    }
+}
+
+fn notice_json(notice: Notice) -> Object {
+    Object::from([
+        ("cause", Value::from(notice.cause.as_str())),
+        ("endsAt", notice.ends_at.into()),
+        ("deleteAt", notice.delete_at.into()),
+    ])
+}
+
+fn parse_notice(notice: &Value) -> Option<Notice> {
+    let notice = notice.as_object()?;
+    Some(Notice {
+        cause: Cause::parse(notice.get("cause")?.as_str()?)?,
+        ends_at: notice.get("endsAt")?.as_u64()?,
+        delete_at: notice.get("deleteAt")?.as_u64()?,
+    })
 }
 
 /// An entry of a status's `over` (08 §17). Times are in Unix seconds.
@@ -67,7 +122,8 @@ pub struct OverSpace {
 }
 
 impl OverSpace {
-    fn to_json(self) -> Value {
+    /// The entry as `{space, since, until, reasons}`.
+    pub fn to_json(self) -> Value {
         let reasons: Vec<Value> = self.reasons.names().map(Value::from).collect();
         Value::from(Object::from([
             ("space", Value::from(self.space.to_string())),
@@ -179,7 +235,8 @@ impl Status {
     /// Builds the status of `id` at `now`, in Unix seconds. `subscription` is `None` if it does not
     /// exist.
     ///
-    /// `usage` is the latest measurement. The caller sets `full`, `read_key`, `over` and `usage`.
+    /// `usage` is the latest measurement. The caller sets `full`, `read_key`, `over`, `usage`,
+    /// `notices` and `offline`.
     pub fn new(
         id: SubscriptionId,
         subscription: Option<&Subscription>,
@@ -205,6 +262,9 @@ impl Status {
             plan: None,
             over: Vec::new(),
             usage: None,
+            notices: Vec::new(),
+            offline: None,
+            is_suspended: false,
         };
         let Some(subscription) = subscription else {
             return status;
@@ -212,6 +272,8 @@ impl Status {
         status.state = subscription.state(policy, now);
         status.paid_until = subscription.effective_paid_until(now);
         status.plan = subscription.plan(policy, now);
+        let lifecycle = &subscription.lifecycle;
+        status.renews = lifecycle.renews() && lifecycle.left_at.is_none();
         let balance = subscription.ledger.balance();
         // A lapsed balance is not metered, so its own rate is stale.
         let daily = match balance.state(now) {
@@ -227,16 +289,20 @@ impl Status {
         });
         match id {
             SubscriptionId::Account(_) => {
-                status.is_carrying = subscription.carry.is_some();
+                // True during the retention after a lapse too, so that apps keep the subscription.
+                status.is_carrying = subscription.carry.is_some() && lifecycle.left_at.is_none();
+                status.is_suspended = lifecycle.is_suspended;
                 status.quota = status.plan.and(subscription.quota(policy, now));
-                if let Some(usage) = usage.filter(|_| subscription.carry.is_some()) {
+                if let Some(usage) = usage.filter(|_| status.is_carrying) {
                     status.spaces = usage.hosted.len() as u64;
                     status.bytes = Some(usage.bytes);
                     status.quota = usage.quota;
                 }
             }
             SubscriptionId::Space(_) => {
-                status.is_carrying = subscription.pass.is_some() && status.state != State::Lapsed;
+                status.is_carrying = subscription.pass.is_some()
+                    && status.state != State::Lapsed
+                    && lifecycle.stopped.is_none();
                 status.spaces = status.is_carrying.into();
                 // Anyone who knows the space id can request this status, so it gives the size only
                 // where that determines the charge.
@@ -271,7 +337,20 @@ impl Status {
         let over: Vec<Value> = self.over.iter().map(|entry| entry.to_json()).collect();
         out.add_optional("over", (!over.is_empty()).then_some(over));
         out.add_optional("usage", self.usage.map(SpaceUsage::to_json));
+        out.add_optional("deleteAt", self.delete_at());
+        let notices = Value::array(self.notices.iter().map(StatedNotice::to_json));
+        out.add_optional("notices", (!self.notices.is_empty()).then_some(notices));
+        out.add_optional("offline", self.offline.map(notice_json));
+        out.add_optional("suspended", self.is_suspended.then_some(true));
         out.finish()
+    }
+
+    /// The date before which none of the subscription's data is deleted, if a deletion is planned.
+    pub fn delete_at(&self) -> Option<u64> {
+        self.notices
+            .iter()
+            .map(|entry| entry.notice.delete_at)
+            .min()
     }
 
     /// Signs the status with the host key.
@@ -294,6 +373,7 @@ impl Status {
             .and_then(|balance| canonical_string(balance).parse().ok());
         let fund = |(balance, daily)| Fund { balance, daily };
         let over = payload.get("over").and_then(Value::as_array);
+        let notices = payload.get("notices").and_then(Value::as_array);
         Some(Status {
             subscription: SubscriptionId::parse(string("subscription")?).ok()?,
             host: Did::parse(string("host")?).ok()?,
@@ -315,6 +395,13 @@ impl Status {
                 .filter_map(OverSpace::parse)
                 .collect(),
             usage: payload.get("usage").and_then(SpaceUsage::parse),
+            notices: notices
+                .into_iter()
+                .flatten()
+                .filter_map(StatedNotice::parse)
+                .collect(),
+            offline: payload.get("offline").and_then(parse_notice),
+            is_suspended: boolean("suspended") == Some(true),
         })
     }
 }

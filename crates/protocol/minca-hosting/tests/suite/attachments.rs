@@ -35,6 +35,7 @@ fn try_attach(
         subscription,
         policy,
         now: NOW,
+        billing_time: NOW,
     };
     attach(body, context)
 }

@@ -82,6 +82,7 @@ proptest! {
             subscription: None,
             policy: &policy,
             now: NOW,
+billing_time: NOW,
         };
         if let Ok(attached) = attach(&bytes, context) {
             prop_assert!(attached.subscription.carry.is_some());

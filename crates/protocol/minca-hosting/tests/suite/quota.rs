@@ -1,15 +1,13 @@
 //! Admitting and withholding spaces under a quota, and the dates of a notice (08 §17).
 
-use std::collections::BTreeMap;
-
 use minca_hosting::policy::{DEFAULT_QUOTA_BYTES, FreeTier, Policy};
 use minca_hosting::quota::PassState::{Hosted, Waiting, Withheld};
 use minca_hosting::quota::{
     BlockingLimit, Limits, MAX_SPACES, PassState, QuotaReport, RequestedSpace,
 };
-use minca_hosting::review::{PassChange, Review, ReviewTime, Usage};
+use minca_hosting::retention::Clocks;
+use minca_hosting::review::{PassChange, QuotaReview, Usage};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use minca_hosting::sweep::{idle_reprieve, renewed_idle_deadline};
 use minca_record::content_id::ContentId;
 use proptest::prelude::*;
 
@@ -144,15 +142,6 @@ fn a_waiting_space_counts_on_the_free_tier_but_displaces_no_hosted_one() {
 }
 
 #[test]
-fn the_idle_period_follows_the_last_request_and_the_paid_plan() {
-    let idle_at = renewed_idle_deadline(0, 9 * DAY, 5).unwrap();
-    assert_eq!(renewed_idle_deadline(idle_at, 9 * DAY, 5 + DAY), None);
-    assert!(renewed_idle_deadline(idle_at, 9 * DAY, 6 + DAY) >= Some(6 + 10 * DAY));
-    let reprieve = |paid_until| idle_reprieve(&account(paid_until, None), 9, 100);
-    assert_eq!([90, 91, 500].map(reprieve), [None, Some(101), Some(110)]);
-}
-
-#[test]
 fn a_free_account_stores_files_up_to_the_larger_of_its_quota_and_the_default() {
     for (quota, cap) in [(100, DEFAULT_QUOTA_BYTES), (1 << 40, 1 << 40)] {
         let limits = Limits {
@@ -170,12 +159,8 @@ fn a_notice_without_grace_is_applied_by_an_immediate_second_review() {
         grace_days: 0,
         ..TIER
     };
-    let time = ReviewTime {
-        trusted: 10,
-        latest: 10,
-    };
-    let decide =
-        |usage: &Usage| Review::decide(usage, &after_notice(), Some(tier), &BTreeMap::new(), time);
+    let time = Clocks::at(10);
+    let decide = |usage: &Usage| QuotaReview::decide(usage, &after_notice(), Some(tier), time);
     let mut usage = Usage {
         passed: vec![requested(1, 200, Hosted)],
         ..Usage::default()
@@ -191,48 +176,11 @@ fn a_notice_without_grace_is_applied_by_an_immediate_second_review() {
     assert!(second.next_at > Some(10));
 }
 
-#[test]
-fn retention_starts_when_the_own_subscription_stops_serving() {
-    let changes = |state, served_until| {
-        let space = RequestedSpace {
-            is_stopped: true,
-            ..requested(1, 7, state)
-        };
-        let usage = Usage {
-            passed: vec![space],
-            ..Usage::default()
-        };
-        let served_until = BTreeMap::from([(space.space, served_until)]);
-        let time = ReviewTime {
-            trusted: 10,
-            latest: 10,
-        };
-        Review::decide(&usage, &after_notice(), Some(TIER), &served_until, time).changes
-    };
-    let kept_from = |start| {
-        let keep_until = start + 4 * DAY;
-        [(
-            dummy_id(1),
-            PassChange::Withhold {
-                bytes: 7,
-                keep_until,
-            },
-        )]
-    };
-    assert_eq!(changes(Hosted, 5), kept_from(10));
-    assert_eq!(changes(Hosted, 50), kept_from(50));
-    let withheld = Withheld {
-        keep_until: Some(50 + 4 * DAY),
-    };
-    assert_eq!(changes(withheld, 51), kept_from(51));
-    assert_eq!(changes(withheld, 50), []);
-}
-
 proptest! {
     /// Each step resizes a space, pays or stops paying, changes the settings, and lets time pass.
     /// The host's trusted time lags by `lag`, and it reviews only when it asked to or after a change.
     #[test]
-    fn no_space_is_withheld_or_released_before_its_stated_date(
+    fn no_space_is_withheld_before_its_stated_date(
         steps in proptest::collection::vec(
             (0..4usize, 0..90u64, proptest::bool::weighted(0.2), 1..6u64, 1..240u64),
             1..30,
@@ -244,15 +192,15 @@ proptest! {
         let (mut now, mut clears_at, mut over_until) = (DAY, 0, 0);
         for (index, bytes, is_paid, days, hours) in steps {
             usage.passed[index].bytes = bytes;
-            let tier = FreeTier { grace_days: days, keep_days: days, ..TIER };
+            let tier = FreeTier { grace_days: days, ..TIER };
             let total: u64 = usage.passed.iter().map(|space| space.bytes).sum();
             let is_over = !is_paid && total > 100;
             let (end, mut due) = (now + hours * 3_600, Some(now));
             while now < end {
-                let time = ReviewTime { trusted: now - lag, latest: now };
+                let time = Clocks { now, trusted: now - lag, latest: now };
                 if due.is_some_and(|due| due <= now) {
                     let limits = Limits { quota: (!is_paid).then_some(100), now, ..after_notice() };
-                    let review = Review::decide(&usage, &limits, Some(tier), &BTreeMap::new(), time);
+                    let review = QuotaReview::decide(&usage, &limits, Some(tier), time);
                     prop_assert_eq!(review.notice.is_some(), is_over);
                     if let Some((notice, at)) = review.notice {
                         let new = (now, now + days * DAY);
@@ -263,13 +211,9 @@ proptest! {
                     for (id, change) in review.changes {
                         let space = usage.passed.iter_mut().find(|space| space.space == id).unwrap();
                         space.state = match (change, space.state) {
-                            (PassChange::Withhold { keep_until, .. }, Hosted) => {
-                                prop_assert_eq!(keep_until, now + days * DAY);
-                                Withheld { keep_until: Some(keep_until) }
-                            }
-                            (PassChange::Release, Withheld { keep_until: Some(at) }) => {
-                                prop_assert!(at <= time.trusted);
-                                Withheld { keep_until: None }
+                            (PassChange::Withhold { ending, .. }, Hosted) => {
+                                prop_assert_eq!(ending.at, now);
+                                Withheld { retained: Some(ending) }
                             }
                             (PassChange::Resume, Withheld { .. }) => Hosted,
                             other => panic!("{other:?}"),
@@ -291,9 +235,6 @@ proptest! {
                 for space in by_size {
                     sum += space.bytes;
                     prop_assert_eq!(space.state == Hosted, !is_enforced || sum <= 100);
-                    if let Withheld { keep_until: Some(at) } = space.state {
-                        prop_assert!(at > time.trusted);
-                    }
                 }
                 now += 3_600;
             }

@@ -2,7 +2,8 @@
 
 use minca_hosting::billing::{Event, Money, Posting};
 use minca_hosting::policy::{FreeTier, Policy, Pricing};
-use minca_hosting::reminder::{EmailAddress, Progress, Reminder, Step};
+use minca_hosting::reminder::{EmailAddress, LowBalance, Progress, Reminder, Step, Urgency};
+use minca_hosting::retention::{Cause, Ending};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::derive::identity_key;
 use proptest::prelude::*;
@@ -23,26 +24,19 @@ struct Inbox {
     policy: Policy,
     /// `None` once the address is removed.
     progress: Option<Progress>,
-    notice_until: Option<u64>,
 }
 
 impl Inbox {
     fn new(policy: Policy) -> Inbox {
         let progress = Some(Progress::default());
-        Inbox {
-            policy,
-            progress,
-            notice_until: None,
-        }
+        Inbox { policy, progress }
     }
 
     fn at(&mut self, subscription: Option<&Subscription>, now: u64) -> Vec<Reminder> {
         let mut mails = Vec::new();
         for _ in 0..5 {
-            let step = |progress: Progress| {
-                progress.next_step(subscription, self.notice_until, &self.policy, now)
-            };
-            self.progress = match self.progress.map_or(Step::Wait, step) {
+            let step = |progress: Progress| progress.next_step(subscription, &self.policy, now);
+            self.progress = match self.progress.clone().map_or(Step::Wait, step) {
                 Step::Wait => return mails,
                 Step::Remove => None,
                 Step::Record(next) => Some(next),
@@ -55,37 +49,73 @@ impl Inbox {
         panic!("the steps do not converge");
     }
 
-    /// The mails of a daily review, each with its day.
+    /// The mails about the balance that a daily review sends, each with its day.
     fn over(
         &mut self,
         subscription: &Subscription,
         days: std::ops::Range<u64>,
-    ) -> Vec<(u64, Reminder)> {
+    ) -> Vec<(u64, LowBalance)> {
         let review = |day| {
             let mails = self.at(Some(subscription), day * DAY);
-            mails.into_iter().map(move |mail| (day, mail))
+            mails
+                .into_iter()
+                .map(move |mail| (day, mail.balance.unwrap()))
         };
         days.flat_map(review).collect()
     }
 }
 
 #[test]
-fn each_stage_is_mailed_once_and_the_address_is_removed_with_the_subscription() {
-    let mut inbox = Inbox::new(Policy::paid());
-    let lapses_at = END + 30 * DAY;
-    let warning = Reminder::Warning {
-        runs_out_at: END,
-        lapses_at: Some(lapses_at),
-    };
+fn each_stage_of_a_balance_is_mailed_once() {
+    let warning = LowBalance::RunsOut(END);
+    let expected = [(986, warning), (997, warning), (1_001, LowBalance::Grace)];
+    assert_eq!(
+        Inbox::new(Policy::paid()).over(&paid_until(END), 900..1_100),
+        expected
+    );
+}
+
+/// The mails of hourly reviews about a lapse whose time `end` predicts, as days and urgencies.
+fn mails_about_a_lapse(end: impl Fn(u64) -> Option<u64>) -> Vec<(u64, Urgency, bool)> {
+    let (mut inbox, mut subscription) = (Inbox::new(Policy::free(None)), paid_until(0));
+    let mut mails = Vec::new();
+    for now in (0..70 * DAY).step_by(3_600) {
+        let endings = end(now).map(|at| Ending {
+            cause: Cause::Lapsed,
+            at,
+        });
+        subscription
+            .lifecycle
+            .retention
+            .update(Vec::from_iter(endings), 30, now);
+        for mail in inbox.at(Some(&subscription), now) {
+            mails.push((now / DAY, mail.notice.unwrap().1, mail.is_closer));
+        }
+    }
+    mails
+}
+
+#[test]
+fn a_notice_is_mailed_ahead_of_each_date_and_when_its_end_comes_closer() {
+    let mails = mails_about_a_lapse(|now| Some(if now < 5 * DAY { 30 * DAY } else { 20 * DAY }));
     let expected = [
-        (986, warning),
-        (997, warning),
-        (1_001, Reminder::Grace { lapses_at }),
-        (1_031, Reminder::Lapsed { since: lapses_at }),
+        (0, Urgency::Announced, false),
+        (5, Urgency::Announced, true),
+        (17, Urgency::EndsSoon, false),
+        (20, Urgency::Ended, false),
+        (53, Urgency::Final, false),
     ];
-    assert_eq!(inbox.over(&paid_until(END), 900..1_100), expected);
-    assert_eq!(inbox.at(None, 1_100 * DAY), []);
-    assert_eq!(inbox.progress, None);
+    assert_eq!(mails, expected);
+}
+
+#[test]
+fn continuous_uploads_and_a_flapping_notice_cause_few_mails() {
+    let shrinking =
+        mails_about_a_lapse(|now| Some((30 * DAY).saturating_sub(9 * now).max(3 * DAY)));
+    assert!((4..=10).contains(&shrinking.len()), "{shrinking:?}");
+    let flapping =
+        mails_about_a_lapse(|now| (now < 9 * DAY && now % 7_200 == 0).then_some(30 * DAY));
+    assert_eq!(flapping.len(), 1);
 }
 
 #[test]
@@ -115,46 +145,14 @@ fn a_balance_on_the_free_tier_ends_in_the_free_plan() {
     };
     let terms = policy.terms(&subscription.id, 1_000_000_000);
     subscription.ledger.append(terms, vec![payment], 970 * DAY);
-    let warning = Reminder::Warning {
-        runs_out_at: END,
-        lapses_at: None,
-    };
-    let free_plan = Reminder::FreePlan { since: END };
-    let expected = [(986, warning), (997, warning), (1_000, free_plan)];
+    let warning = LowBalance::RunsOut(END);
+    let expected = [
+        (986, warning),
+        (997, warning),
+        (1_000, LowBalance::FreePlan(END)),
+    ];
     assert_eq!(inbox.over(&subscription, 970..1_100), expected);
-    for (notice_until, is_new) in [
-        (Some(5), true),
-        (None, false),
-        (Some(5), false),
-        (Some(9), true),
-    ] {
-        inbox.notice_until = notice_until;
-        let expected = notice_until.filter(|_| is_new).map(|until| {
-            (
-                1_100,
-                Reminder::OverQuota {
-                    until,
-                    is_enforced: true,
-                },
-            )
-        });
-        assert_eq!(inbox.over(&subscription, 1_100..1_110), expected.as_slice());
-    }
     assert_eq!(Inbox::new(policy).over(&subscription, 1_100..1_110), []);
-
-    // A notice that outlasts the paid time is mailed again.
-    let until = 1_120 * DAY;
-    let over_quota = |is_enforced| Reminder::OverQuota { until, is_enforced };
-    inbox.notice_until = Some(until);
-    assert_eq!(
-        inbox.over(&subscription, 1_110..1_112),
-        [(1_110, over_quota(false))]
-    );
-    subscription.paid_until = 1_130 * DAY;
-    assert_eq!(inbox.over(&subscription, 1_112..1_131).len(), 1);
-    let free_plan = Reminder::FreePlan { since: 1_130 * DAY };
-    let expected = [(1_131, free_plan), (1_131, over_quota(true))];
-    assert_eq!(inbox.over(&subscription, 1_131..1_140), expected);
 }
 
 #[test]
@@ -162,20 +160,21 @@ fn only_the_latest_due_mail_is_sent_and_a_payment_rearms_all_of_them() {
     let mut inbox = Inbox::new(Policy::paid());
     assert_eq!(inbox.at(Some(&paid_until(END)), 1), []);
     let mails = inbox.at(Some(&paid_until(END)), END + DAY);
-    assert!(matches!(mails[..], [Reminder::Grace { .. }]), "{mails:?}");
+    assert!(matches!(
+        mails[..],
+        [Reminder {
+            balance: Some(LowBalance::Grace),
+            ..
+        }]
+    ));
     assert_eq!(
         inbox.over(&paid_until(END + 31 * DAY), 1_001..1_100).len(),
-        4
+        3
     );
 }
 
 #[test]
-fn a_swept_subscription_gets_the_final_mail_unless_it_was_never_in_service() {
-    let mut inbox = Inbox::new(Policy::paid());
-    inbox.at(Some(&paid_until(END)), 1);
-    assert_eq!(inbox.at(None, END), [Reminder::Lapsed { since: END }]);
-    assert_eq!(inbox.progress, None);
-
+fn an_address_outlives_its_subscription_by_90_days() {
     let mut inbox = Inbox::new(Policy::paid());
     assert_eq!(inbox.at(Some(&paid_until(0)), END), []);
     for (day, is_kept) in [(0, true), (89, true), (90, false)] {

@@ -3,10 +3,8 @@
 use minca_hosting::call::{RouteError, SpaceCall};
 use minca_hosting::pass::pass_body;
 use minca_hosting::policy::Policy;
-use minca_hosting::references::EndReason;
 use minca_hosting::self_funded::{AcceptedPass, SubmitPassContext, SubmitPassError, accept_pass};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use minca_hosting::sweep::SweepAction;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
@@ -170,26 +168,5 @@ fn self_funded_space_has_a_synthetic_referrer_id_while_it_has_a_pass() {
     assert_eq!(
         (subscription.referrer_id(), subscription.detach()),
         (None, false)
-    );
-}
-
-#[test]
-fn self_funded_subscription_is_swept_like_an_account_subscription() {
-    let club = space("public");
-    let with_pass = |until| Subscription {
-        pass: Some((&Value::from(pass_body(&club, None))).into()),
-        ..paid(club.id(), until)
-    };
-    let (charging, free) = (Policy::paid(), Policy::free(None));
-    let restricted = Policy::free(Some([did("account")].into()));
-    let action = |until, policy| SweepAction::decide(&with_pass(until), policy, NOW);
-    assert_eq!(action(NOW - 30 * DAY, &charging), SweepAction::Keep);
-    assert_eq!(action(NOW - 30 * DAY - 1, &charging), SweepAction::Delete);
-    // It was created yesterday, so it may still be paid.
-    assert_eq!(action(0, &charging), SweepAction::Detach(EndReason::Swept));
-    assert_eq!(action(0, &free), SweepAction::Keep);
-    assert_eq!(
-        action(0, &restricted),
-        SweepAction::Detach(EndReason::NotAllowed)
     );
 }

@@ -2,16 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use minca_hosting::lifecycle::{NEVER_PAID_RETENTION_SECONDS, idle_deadline};
 use minca_hosting::pass::pass_body;
 use minca_hosting::policy::{MissingAllowlistError, Policy};
 use minca_hosting::quota::QuotaReport;
-use minca_hosting::references::EndReason;
+use minca_hosting::retention::{Cause, Clocks};
 use minca_hosting::status::Status;
 use minca_hosting::subscription::{
     Carry, INVOICE_TTL_SECONDS, Invoice, JsonText, State, Subscription, SubscriptionId,
-};
-use minca_hosting::sweep::{
-    MAX_CLOCK_SKEW_SECONDS, NEVER_PAID_RETENTION_SECONDS, OverdueFilter, SweepAction,
 };
 use minca_record::json::Value;
 use proptest::prelude::*;
@@ -64,8 +62,6 @@ fn only_accounts_get_a_grace_period_when_the_free_tier_ends() {
     assert_eq!(account.state(&policy, end + 1), State::Lapsed);
     let own = Subscription::new(SubscriptionId::Space(dummy_id(1)), 1);
     assert_eq!(own.state(&policy, NOW), State::Lapsed);
-    let is_excluded = |now| OverdueFilter::at(&policy, now).unwrap().excludes_accounts;
-    assert_eq!([end, end + 1].map(is_excluded), [true, false]);
 }
 
 #[test]
@@ -84,125 +80,79 @@ fn free_subscription_counts_as_paid_until_charging_starts() {
     assert_eq!(old.state(&Policy::paid(), NOW), State::Lapsed);
     assert_eq!(old.state(&policy, charges_since), State::Active);
     assert_eq!(old.state(&policy, NOW), State::Grace);
-    assert_eq!(SweepAction::decide(&old, &policy, NOW), SweepAction::Keep);
     assert_eq!(created(charges_since).state(&policy, NOW), State::Lapsed);
-    // There is no filter until the grace period ends.
-    let grace_end = charges_since + 30 * DAY;
-    assert_eq!(OverdueFilter::at(&policy, grace_end), None);
-    assert!(OverdueFilter::at(&policy, grace_end + 1).is_some());
     assert_eq!(
-        SweepAction::decide(&old, &policy, grace_end + 1),
-        SweepAction::Delete
+        old.expires_at(None, &policy),
+        Some(charges_since + 30 * DAY + 1)
     );
 }
 
 #[test]
-fn sweep_removes_unpaid_subscriptions() {
-    let policy = Policy::paid();
-    let lapsed = NOW - 30 * DAY - 1;
-    let with =
-        |subscription: Subscription, has_carry: bool, invoiced_at: Option<u64>| Subscription {
-            carry: has_carry.then(carry),
-            invoice: invoiced_at.and_then(invoice),
-            ..subscription
-        };
-    let created = |ago: u64| Subscription {
-        created_at: NOW - ago,
-        ..subscription(0)
+fn only_a_subscription_without_data_expires_without_a_notice() {
+    let expires_at = |subscription: &Subscription| subscription.expires_at(None, &Policy::paid());
+    let mut lapsing = subscription(NOW);
+    assert_eq!(expires_at(&lapsing), Some(NOW + 30 * DAY + 1));
+    assert_eq!(lapsing.expires_at(None, &Policy::free(None)), None);
+    lapsing.invoice = invoice(NOW + 29 * DAY);
+    assert_eq!(
+        expires_at(&lapsing),
+        Some(NOW + 29 * DAY + INVOICE_TTL_SECONDS)
+    );
+    lapsing.carry = Some(carry());
+    assert_eq!(expires_at(&lapsing), None);
+    let unpaid = Subscription::new(lapsing.id, NOW);
+    assert_eq!(
+        expires_at(&unpaid),
+        Some(NOW + NEVER_PAID_RETENTION_SECONDS)
+    );
+}
+
+#[test]
+fn service_stops_for_a_lapse_or_the_allowlist_and_resumes_when_the_cause_is_gone() {
+    let mut attached = Subscription {
+        carry: Some(carry()),
+        ..subscription(NOW)
     };
-    let open = Some(NOW - INVOICE_TTL_SECONDS);
-    let expired = Some(NOW - INVOICE_TTL_SECONDS - 1);
-    let swept = SweepAction::Detach(EndReason::Swept);
-    let cases = [
-        (
-            "paid",
-            with(subscription(NOW), true, None),
-            SweepAction::Keep,
+    let mut cause = |policy: Policy, clocks| {
+        attached.update_service(&policy, clocks);
+        attached.lifecycle.ending().map(|ending| ending.cause)
+    };
+    let allowing = |account: &str| Policy::free(Some(BTreeSet::from([did(account)])));
+    let (in_grace, lapsed) = (Clocks::at(NOW + 30 * DAY), Clocks::at(NOW + 30 * DAY + 1));
+    assert_eq!(cause(Policy::paid(), in_grace), None);
+    assert_eq!(
+        cause(
+            Policy::paid(),
+            Clocks {
+                trusted: NOW,
+                ..lapsed
+            }
         ),
-        (
-            "in grace",
-            with(subscription(NOW - 30 * DAY), true, None),
-            SweepAction::Keep,
-        ),
-        (
-            "lapsed",
-            with(subscription(lapsed), true, None),
-            SweepAction::Delete,
-        ),
-        (
-            "lapsed, nothing attached",
-            with(subscription(lapsed), false, None),
-            SweepAction::Delete,
-        ),
-        (
-            "lapsed, about to pay",
-            with(subscription(lapsed), true, open),
-            swept,
-        ),
-        (
-            "lapsed, swept, about to pay",
-            with(subscription(lapsed), false, open),
-            SweepAction::Keep,
-        ),
-        (
-            "lapsed, invoice expired",
-            with(subscription(lapsed), true, expired),
-            SweepAction::Delete,
-        ),
-        (
-            "recently created",
-            created(NEVER_PAID_RETENTION_SECONDS),
-            SweepAction::Keep,
-        ),
-        (
-            "created long ago",
-            created(NEVER_PAID_RETENTION_SECONDS + 1),
-            SweepAction::Delete,
-        ),
-        (
-            "created long ago, about to pay",
-            with(created(NOW), false, open),
-            SweepAction::Keep,
-        ),
-    ];
-    for (name, subscription, expected) in cases {
-        assert_eq!(
-            SweepAction::decide(&subscription, &policy, NOW),
-            expected,
-            "{name}"
-        );
-        // Nothing lapses on a free host.
-        let free = SweepAction::decide(&subscription, &Policy::free(None), NOW);
-        assert_eq!(free, SweepAction::Keep, "{name}");
+        None
+    );
+    assert_eq!(cause(Policy::paid(), lapsed), Some(Cause::Lapsed));
+    assert_eq!(cause(allowing("other"), lapsed), Some(Cause::NotAllowed));
+    assert_eq!(cause(allowing("account"), lapsed), None);
+}
+
+#[test]
+fn a_payment_undoes_leaving_only_after_a_lapse() {
+    for (left_at, resumes) in [(NOW + 30 * DAY, false), (NOW + 30 * DAY + 1, true)] {
+        let mut left = Subscription {
+            carry: Some(carry()),
+            ..subscription(NOW)
+        };
+        assert!(left.leave(&Policy::paid(), left_at) && !left.leave(&Policy::paid(), left_at));
+        left.extend_paid_until(NOW + 99 * DAY);
+        left.update_service(&Policy::paid(), Clocks::at(left_at + 1));
+        assert_eq!(left.is_served(), resumes);
     }
 }
 
 #[test]
-fn sweep_detaches_accounts_removed_from_the_allowlist() {
-    let attached = Subscription {
-        carry: Some(carry()),
-        ..subscription(NOW)
-    };
-    let allowing = |account: &str| Policy::free(Some(BTreeSet::from([did(account)])));
-    assert_eq!(
-        SweepAction::decide(&attached, &allowing("account"), NOW),
-        SweepAction::Keep
-    );
-    let not_allowed = SweepAction::Detach(EndReason::NotAllowed);
-    assert_eq!(
-        SweepAction::decide(&attached, &allowing("other"), NOW),
-        not_allowed
-    );
-}
-
-#[test]
-fn sweep_does_not_run_during_a_restore_or_with_clock_skew() {
-    let skewed = NOW + MAX_CLOCK_SKEW_SECONDS;
-    assert!(SweepAction::may_run(true, NOW, skewed));
-    assert!(SweepAction::may_run(true, skewed, NOW));
-    assert!(!SweepAction::may_run(true, NOW, skewed + 1));
-    assert!(!SweepAction::may_run(true, skewed + 1, NOW));
-    assert!(!SweepAction::may_run(false, NOW, NOW));
+fn the_idle_deadline_changes_once_a_day_and_is_never_early() {
+    let deadlines = [0, DAY - 1, DAY].map(|now| idle_deadline(9 * DAY, now) / DAY);
+    assert_eq!(deadlines, [10, 10, 11]);
 }
 
 #[test]

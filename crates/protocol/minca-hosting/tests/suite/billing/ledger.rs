@@ -14,6 +14,7 @@ fn terms(monthly_dollars: i64) -> Terms {
         bytes: 1,
         monthly_rate: dollars(monthly_dollars),
         grace_seconds: 30 * DAY,
+        is_paused: false,
     }
 }
 

@@ -56,6 +56,7 @@ impl Model {
             Change::GracePeriod(_)
             | Change::PauseUntil(_)
             | Change::Resume
+            | Change::Suspended(_)
             | Change::Reinstatement(_)
             | Change::Opening(_) => {
                 unreachable!("not generated")

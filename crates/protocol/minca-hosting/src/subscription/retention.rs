@@ -1,0 +1,282 @@
+//! Notices, which state when a service ends and when its data is deleted (08 §11.2).
+//!
+//! Data that a subscription references is deleted only once a notice about it has come due. A
+//! notice's date can move later but never earlier, and a new notice's date is no earlier than any
+//! that the subscription was given before. All times are in Unix seconds.
+
+use serde::{Deserialize, Serialize};
+
+use crate::constants::DAY;
+
+/// A notice is opened once its service is at most this far from ending.
+pub const NOTICE_SECONDS: u64 = 30 * DAY;
+
+/// The final warning must be sent at least this long before the deletion.
+const FINAL_WARNING_LEAD_SECONDS: u64 = 3 * DAY;
+
+/// How long a deletion is postponed for a final warning that cannot be sent.
+pub const MAX_WARNING_WAIT_SECONDS: u64 = 14 * DAY;
+
+/// How far an open dispute postpones a deletion that has come due.
+const DISPUTE_WAIT_SECONDS: u64 = 14 * DAY;
+
+/// Why a service ends. The first four causes concern all of a subscription's spaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Cause {
+    /// The paid time and the grace period are used up.
+    Lapsed,
+    /// The account detached or closed its carry space.
+    Left,
+    /// The operator's allowlist excludes the subscriber.
+    NotAllowed,
+    /// A free account is not in use. Its spaces are served until they are deleted.
+    Idle,
+    /// The account's spaces exceed the free quota.
+    Quota,
+    /// A shared space exceeds the shared-space limit.
+    SharedSpaceLimit,
+    /// A space's access history has removed the account.
+    Removed,
+    /// The account deleted a space's pass.
+    PassDeleted,
+}
+
+/// The end of a service, in the past or in the future.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Ending {
+    /// The reason.
+    pub cause: Cause,
+    /// When the service ends or ended.
+    pub at: u64,
+}
+
+/// The dates stated for all endings that have one cause and fall on one UTC day.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Notice {
+    /// The reason.
+    pub cause: Cause,
+    /// When the service ends or ended.
+    pub ends_at: u64,
+    /// The data is kept until this time, which is the start of a UTC day.
+    pub delete_at: u64,
+}
+
+/// A subscription's open notices, and the latest date that it was ever given.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Retention {
+    kept_until: u64,
+    notices: Vec<OpenNotice>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct OpenNotice {
+    notice: Notice,
+    /// When a missing warning first postponed it, on the retention clock.
+    waiting_since: Option<u64>,
+}
+
+/// Three readings of the time. They differ after an outage, and while the system clock is in doubt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Clocks {
+    /// The time at which balances are read. It stands still until an outage has been recorded.
+    pub now: u64,
+    /// The retention clock, which must reach a deadline before anything stops or is deleted.
+    pub trusted: u64,
+    /// The time that new periods start from.
+    pub latest: u64,
+}
+
+impl Clocks {
+    /// Clocks that agree.
+    pub fn at(now: u64) -> Clocks {
+        Clocks {
+            now,
+            trusted: now,
+            latest: now,
+        }
+    }
+
+    /// The latest time that has certainly passed.
+    pub fn passed(self) -> u64 {
+        self.now.min(self.trusted)
+    }
+}
+
+/// The deletion date for a service that ends at `end`: the first midnight after the retention.
+pub fn deletion_date(end: u64, retention_days: u64) -> u64 {
+    let day = end.div_ceil(DAY).saturating_add(retention_days);
+    day.saturating_mul(DAY)
+}
+
+impl Cause {
+    const NAMES: [(Cause, &'static str); 8] = [
+        (Cause::Lapsed, "lapsed"),
+        (Cause::Left, "left"),
+        (Cause::NotAllowed, "notAllowed"),
+        (Cause::Idle, "idle"),
+        (Cause::Quota, "quota"),
+        (Cause::SharedSpaceLimit, "sharedSpaceLimit"),
+        (Cause::Removed, "removed"),
+        (Cause::PassDeleted, "passDeleted"),
+    ];
+
+    /// The cause's name in a status and in the database.
+    pub fn as_str(self) -> &'static str {
+        Cause::NAMES[self as usize].1
+    }
+
+    /// The inverse of [`Cause::as_str`].
+    pub fn parse(name: &str) -> Option<Cause> {
+        let found = Cause::NAMES.iter().find(|(_, known)| *known == name);
+        found.map(|(cause, _)| *cause)
+    }
+
+    /// Whether it ends the service of all of a subscription's spaces.
+    pub fn affects_all_spaces(self) -> bool {
+        self <= Cause::Idle
+    }
+}
+
+impl Notice {
+    /// Whether this is the notice for `ending`.
+    pub fn covers(&self, ending: Ending) -> bool {
+        self.cause == ending.cause && self.ends_at / DAY == ending.at / DAY
+    }
+
+    /// The earliest of the endings that it covers.
+    pub fn ending(&self) -> Ending {
+        Ending {
+            cause: self.cause,
+            at: self.ends_at,
+        }
+    }
+
+    /// Two sentences for a subscriber, with the cause and both dates. `date` formats a time.
+    pub fn describe(&self, now: u64, date: impl Fn(u64) -> String) -> String {
+        let (end, deletion) = (date(self.ends_at), date(self.delete_at));
+        let ends = if self.ends_at > now { "ends" } else { "ended" };
+        let event = match self.cause {
+            Cause::Lapsed => format!("Hosting {ends} on {end}, because it is not paid for"),
+            Cause::Left => format!("Hosting ended on {end}, because the account left this host"),
+            Cause::NotAllowed => {
+                format!("Hosting ended on {end}, because the host no longer admits the subscriber")
+            }
+            Cause::Idle => "No device has used this free account for a long time".to_owned(),
+            Cause::Quota => format!(
+                "Hosting of the account's largest spaces {ends} on {end}, because they exceed the \
+                 free quota"
+            ),
+            Cause::SharedSpaceLimit => format!(
+                "Hosting of a shared space {ends} on {end}, because it is over the limit for shared \
+                 spaces and does not pay for itself"
+            ),
+            Cause::Removed => format!(
+                "Hosting of a space and its charges ended on {end}, because the account was removed \
+                 from it"
+            ),
+            Cause::PassDeleted => {
+                format!("Hosting of a space ended on {end}, because the account's app withdrew it")
+            }
+        };
+        format!(
+            "{event}. The host's copy is kept until {deletion} and may be deleted from that day, \
+             unless another subscription hosts it."
+        )
+    }
+}
+
+impl Retention {
+    /// The open notices, by cause and date.
+    pub fn notices(&self) -> impl Iterator<Item = Notice> {
+        self.notices.iter().map(|open| open.notice)
+    }
+
+    /// The notice for `ending`, if one is open.
+    pub fn notice_for(&self, ending: Ending) -> Option<Notice> {
+        self.notices().find(|notice| notice.covers(ending))
+    }
+
+    /// The next deletion date. While notices are open, it never moves earlier.
+    pub fn delete_at(&self) -> Option<u64> {
+        self.notices().map(|notice| notice.delete_at).min()
+    }
+
+    /// The latest deletion date that was ever stated, or 0. It outlives its notice.
+    pub fn kept_until(&self) -> u64 {
+        self.kept_until
+    }
+
+    /// Opens a notice for each of `endings` that has none, and withdraws all other notices. A new
+    /// notice's retention starts no earlier than `now`.
+    pub fn update(&mut self, mut endings: Vec<Ending>, retention_days: u64, now: u64) {
+        endings.sort_unstable();
+        endings.dedup_by_key(|ending| (ending.cause, ending.at / DAY));
+        let open = |ending: Ending| {
+            let existing = self.notices.iter().find(|open| open.notice.covers(ending));
+            let new_date = deletion_date(ending.at.max(now), retention_days).max(self.kept_until);
+            OpenNotice {
+                notice: Notice {
+                    cause: ending.cause,
+                    ends_at: ending.at,
+                    delete_at: existing.map_or(new_date, |open| open.notice.delete_at),
+                },
+                waiting_since: existing.and_then(|open| open.waiting_since),
+            }
+        };
+        self.notices = endings.into_iter().map(open).collect();
+        self.raise_kept_until();
+    }
+
+    /// Whether a deletion is so close that its final warning must have been sent by `now`.
+    pub fn needs_final_warning(&self, now: u64) -> bool {
+        let is_close = |at: u64| at < now.saturating_add(FINAL_WARNING_LEAD_SECONDS);
+        self.delete_at().is_some_and(is_close)
+    }
+
+    /// Postpones each close deletion for which `is_warned` is false, so that its warning can still
+    /// arrive in time. Gives up after [`MAX_WARNING_WAIT_SECONDS`].
+    pub fn wait_for_warnings(&mut self, is_warned: impl Fn(&Notice) -> bool, clocks: Clocks) {
+        let earliest = clocks.now.saturating_add(FINAL_WARNING_LEAD_SECONDS);
+        for open in &mut self.notices {
+            if open.notice.delete_at >= earliest || is_warned(&open.notice) {
+                continue;
+            }
+            let since = *open.waiting_since.get_or_insert(clocks.trusted);
+            if clocks.trusted < since.saturating_add(MAX_WARNING_WAIT_SECONDS) {
+                let end = clocks.latest.max(clocks.now);
+                open.notice.delete_at = deletion_date(end, FINAL_WARNING_LEAD_SECONDS / DAY);
+            }
+        }
+        self.raise_kept_until();
+    }
+
+    /// Postpones the deletions that are due, because the outcome of a dispute may still pay for them.
+    pub fn wait_for_dispute(&mut self, clocks: Clocks) {
+        let date = deletion_date(clocks.latest, DISPUTE_WAIT_SECONDS / DAY);
+        for open in &mut self.notices {
+            if open.notice.delete_at <= clocks.passed() {
+                (open.notice.delete_at, open.waiting_since) = (date, None);
+            }
+        }
+        self.raise_kept_until();
+    }
+
+    /// Honours every date of a copy that has diverged from this one.
+    pub(crate) fn merge(&mut self, other: &Retention) {
+        if self != other {
+            for open in &mut self.notices {
+                open.notice.delete_at = open.notice.delete_at.max(other.kept_until);
+            }
+            self.kept_until = self.kept_until.max(other.kept_until);
+        }
+    }
+
+    fn raise_kept_until(&mut self) {
+        let dates = self.notices().map(|notice| notice.delete_at);
+        self.kept_until = dates.fold(self.kept_until, u64::max);
+    }
+}
