@@ -12,8 +12,15 @@ CREATE TABLE subscriptions (
     lapses_at       bigint NOT NULL DEFAULT 0,
     -- The size of its spaces at the last review.
     bytes           bigint NOT NULL DEFAULT 0,
-    -- When a free account expires unless it signs another request. NULL if it never does.
+    -- When a free account is idle unless it syncs or signs a request. NULL if it never is.
     idle_at         bigint,
+    -- When the sweep must next look at it, according to its last review.
+    sweep_at        bigint,
+    -- The latest deletion date that it was given, whether its service has ended, and whether it
+    -- has a monthly payment. Copied from `details` for queries.
+    kept_until      bigint  NOT NULL,
+    is_ended        boolean NOT NULL,
+    has_renewal     boolean NOT NULL,
     -- Incremented by every change.
     revision        bigint NOT NULL CHECK (revision >= 0),
     -- The revision of its backup in the bucket. NULL before the first backup.
@@ -30,9 +37,7 @@ CREATE TABLE subscriptions (
     details         bytea NOT NULL
 ) WITH (fillfactor = 80);
 
--- Covers the sweep's query.
-CREATE INDEX subscriptions_to_sweep ON subscriptions (paid_until, id)
-    INCLUDE (created_at, invoice_at, lapses_at, carry_space);
+CREATE INDEX subscriptions_to_sweep ON subscriptions (sweep_at, id) WHERE sweep_at IS NOT NULL;
 -- Covers the search for unpaid subscriptions, by kind (account or space) and end of the paid period.
 CREATE INDEX subscriptions_by_end
     ON subscriptions (substr(id, 1, 1), greatest(paid_until, depleted_at))
@@ -41,7 +46,8 @@ CREATE INDEX subscriptions_to_back_up ON subscriptions (created_at, id)
     WHERE backup_revision IS DISTINCT FROM revision;
 CREATE INDEX subscriptions_by_carry_space ON subscriptions (carry_space)
     WHERE carry_space IS NOT NULL;
-CREATE INDEX subscriptions_by_idle_at ON subscriptions (idle_at, id) WHERE idle_at IS NOT NULL;
+CREATE INDEX subscriptions_by_kept_until ON subscriptions (kept_until) WHERE kept_until > 0;
+CREATE INDEX subscriptions_with_renewal ON subscriptions (id) WHERE has_renewal;
 
 -- The queue of subscriptions whose usage, charge and quota must be reviewed.
 CREATE TABLE reviews (
@@ -97,8 +103,9 @@ CREATE TABLE carry_spaces (
     quota_reached_at bigint,
     -- Whether its quota blocks new files.
     are_files_paused boolean NOT NULL DEFAULT false,
-    -- Whether the account is suspended, in which case its references host nothing.
-    is_suspended     boolean NOT NULL,
+    -- Whether the account is suspended, or the service of all its subscriptions has ended. Its
+    -- references then host nothing, but retain their spaces.
+    is_paused        boolean NOT NULL,
     carry_space      bytea PRIMARY KEY CHECK (octet_length(carry_space) = 32),
     -- The account's DID. Empty for the synthetic carry space of a self-funded space.
     account          text COLLATE "C" NOT NULL,
@@ -117,8 +124,10 @@ CREATE TABLE passes (
     is_waiting   boolean NOT NULL,
     -- Set while the pass is withheld: the size of the space when that began.
     withheld_bytes bigint,
-    -- Set while a withheld pass still retains the space: the end of that period.
-    keep_until   bigint,
+    -- Set while a withheld pass still retains the space: when and why its service ended. With the
+    -- cause 'passDeleted', the row has outlived its record.
+    ended_at     bigint,
+    end_cause    text COLLATE "C",
     carry_space  bytea NOT NULL,
     -- The id of the referenced space.
     space        bytea NOT NULL CHECK (octet_length(space) = 32),
@@ -132,6 +141,13 @@ CREATE TABLE passes (
 
 CREATE INDEX passes_by_space ON passes (space, is_waiting);
 CREATE INDEX passes_self_funded ON passes (space) WHERE key = 'own';
+
+-- The accounts that a space's access history has removed. Their passes do not host it.
+CREATE TABLE removed_accounts (
+    space   bytea NOT NULL CHECK (octet_length(space) = 32),
+    account text COLLATE "C" NOT NULL,
+    PRIMARY KEY (space, account)
+);
 
 -- The queue of carry space records that may be passes and have changed since they were processed.
 CREATE TABLE changed_passes (

@@ -1,5 +1,5 @@
--- The confirmed addresses that receive reminders (08 §20). A row may outlive its subscription, until
--- the final mail is sent.
+-- The confirmed addresses that receive reminders (08 §20). A row outlives its subscription by
+-- 90 days.
 
 CREATE TABLE recipients (
     -- Incremented by every change to `sealed`.

@@ -43,7 +43,7 @@ CREATE TABLE spaces (
 ) STRICT;
 
 CREATE INDEX spaces_to_flush ON spaces (shard, unflushed_since, space)
-    WHERE is_hosted AND unflushed_since IS NOT NULL;
+    WHERE deleting_since IS NULL AND unflushed_since IS NOT NULL;
 CREATE INDEX spaces_to_restore ON spaces (shard, restore_priority, space)
     WHERE restore_priority IS NOT NULL;
 CREATE INDEX spaces_to_compact ON spaces (shard, needs_compaction_since, space)

@@ -9,6 +9,10 @@ CREATE TABLE subscriptions (
     lapses_at       INTEGER NOT NULL DEFAULT 0,
     bytes           INTEGER NOT NULL DEFAULT 0,
     idle_at         INTEGER,
+    sweep_at        INTEGER,
+    kept_until      INTEGER NOT NULL,
+    is_ended        INTEGER NOT NULL CHECK (is_ended IN (0, 1)),
+    has_renewal     INTEGER NOT NULL CHECK (has_renewal IN (0, 1)),
     revision        INTEGER NOT NULL CHECK (revision >= 0),
     backup_revision INTEGER,
     invoice_at      INTEGER,
@@ -17,16 +21,15 @@ CREATE TABLE subscriptions (
     details         BLOB    NOT NULL
 ) STRICT, WITHOUT ROWID;
 
--- Covers the sweep's query.
-CREATE INDEX subscriptions_to_sweep
-    ON subscriptions (paid_until, id, created_at, invoice_at, lapses_at, carry_space);
+CREATE INDEX subscriptions_to_sweep ON subscriptions (sweep_at, id) WHERE sweep_at IS NOT NULL;
 CREATE INDEX subscriptions_by_end ON subscriptions
     (substr(id, 1, 1), max(paid_until, depleted_at), paid_until, created_at, depleted_at, lapses_at);
 CREATE INDEX subscriptions_to_back_up ON subscriptions (created_at, id)
     WHERE backup_revision IS DISTINCT FROM revision;
 CREATE INDEX subscriptions_by_carry_space ON subscriptions (carry_space)
     WHERE carry_space IS NOT NULL;
-CREATE INDEX subscriptions_by_idle_at ON subscriptions (idle_at, id) WHERE idle_at IS NOT NULL;
+CREATE INDEX subscriptions_by_kept_until ON subscriptions (kept_until) WHERE kept_until > 0;
+CREATE INDEX subscriptions_with_renewal ON subscriptions (id) WHERE has_renewal;
 
 CREATE TABLE reviews (
     id       TEXT    NOT NULL PRIMARY KEY,
@@ -69,7 +72,7 @@ CREATE INDEX accepted_requests_by_expiry ON accepted_requests (expires_at);
 CREATE TABLE carry_spaces (
     carry_space      BLOB    NOT NULL PRIMARY KEY CHECK (length(carry_space) = 32),
     account          TEXT    NOT NULL,
-    is_suspended     INTEGER NOT NULL CHECK (is_suspended IN (0, 1)),
+    is_paused        INTEGER NOT NULL CHECK (is_paused IN (0, 1)),
     are_files_paused INTEGER NOT NULL DEFAULT 0 CHECK (are_files_paused IN (0, 1)),
     quota_reached_at INTEGER,
     read_key         TEXT,
@@ -85,7 +88,8 @@ CREATE TABLE passes (
     space        BLOB    NOT NULL CHECK (length(space) = 32),
     is_waiting   INTEGER NOT NULL CHECK (is_waiting IN (0, 1)),
     withheld_bytes INTEGER,
-    keep_until   INTEGER,
+    ended_at     INTEGER,
+    end_cause    TEXT,
     read_key     TEXT,
     constitution BLOB    NOT NULL,
     UNIQUE (carry_space, key)
@@ -94,6 +98,12 @@ CREATE TABLE passes (
 -- To search the second column, a query must say `is_waiting = false`, not `NOT is_waiting`.
 CREATE INDEX passes_by_space ON passes (space, is_waiting);
 CREATE INDEX passes_self_funded ON passes (space) WHERE key = 'own';
+
+CREATE TABLE removed_accounts (
+    space   BLOB NOT NULL CHECK (length(space) = 32),
+    account TEXT NOT NULL,
+    PRIMARY KEY (space, account)
+) STRICT, WITHOUT ROWID;
 
 CREATE TABLE changed_passes (
     change      INTEGER PRIMARY KEY,

@@ -85,12 +85,13 @@ impl ReferenceRequest {
     pub(crate) fn into_recipient(self) -> Option<Recipient> {
         let address = self.email.try_into().ok().filter(|_| self.confirmed)?;
         let mut recipient = Recipient::new(self.subscription, address, String::new());
-        recipient.progress.stage = match self.sent.last().and_then(|sent| sent.split_once(':')) {
+        let stage = match self.sent.last().and_then(|sent| sent.split_once(':')) {
             Some(("14", _)) => Stage::FirstWarning,
             Some(("3", _)) => Stage::LastWarning,
             Some(("grace", _)) => Stage::RanOut,
             _ => Stage::New,
         };
+        recipient.progress = Progress::at(stage);
         Some(recipient)
     }
 }

@@ -6,9 +6,10 @@ use minca_hosting::attach::open_carry;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::pass::pass_key;
 use minca_hosting::policy::Policy;
-use minca_hosting::references::EndReason;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use store::{NewSpace, Store, StoreError, SubscriptionChange, WriteOutcome};
+use store::{
+    Milestone, NewSpace, Store, StoreError, SubscriptionChange, SuspensionTarget, WriteOutcome,
+};
 
 use super::PAGE_SIZE;
 use super::recipients::restore_recipients;
@@ -49,6 +50,14 @@ pub async fn restore_subscriptions(
         // The restored accounts get a grace period if the host next starts without the free tier.
         store.record_free_tier(true, now).await?;
     }
+    store.reset_reviews().await?;
+    if store.milestone(Milestone::Heartbeat).await?.is_none()
+        && let Some(heartbeat) = bucket.heartbeat(secret).await?
+    {
+        // Balances are read at this time until the outage since then is recorded.
+        store.set_milestone(Milestone::Heartbeat, heartbeat).await?;
+    }
+    let delete_at = policy.deletion_date(now);
     let ledger_ids = bucket.ledger_ids().await?;
     let (mut page, mut was_free) = (Vec::new(), false);
     let mut listed = bucket.list_subscriptions(secret);
@@ -78,11 +87,11 @@ pub async fn restore_subscriptions(
             space => page.push((subscription, space)),
         }
         if page.len() == PAGE_SIZE {
-            report.restored += merge_page(store, &page, now).await?;
+            report.restored += merge_page(store, &page, delete_at).await?;
             page.clear();
         }
     }
-    report.restored += merge_page(store, &page, now).await?;
+    report.restored += merge_page(store, &page, delete_at).await?;
     let merge = |id: SubscriptionId| async move { merge_ledger(store, bucket, secret, &id).await };
     let mut ledgers = stream::iter(ledger_ids)
         .map(merge)
@@ -91,7 +100,6 @@ pub async fn restore_subscriptions(
         report.ledger_entries += merged.new_entries.len() as u64;
         report.unreadable += merged.unreadable;
     }
-    store.reset_reviews().await?;
     report.unreadable += restore_recipients(store, bucket, secret).await?;
     Ok(report)
 }
@@ -119,24 +127,32 @@ pub async fn merge_ledger(
 async fn merge_page(
     store: &Store,
     page: &[(Subscription, Option<NewSpace>)],
-    now: u64,
+    delete_at: u64,
 ) -> Result<u64, StoreError> {
     let mut changed = store.restore_subscriptions(page).await?;
     if changed < page.len() as u64 {
         for (subscription, _) in page {
             let backup = SubscriptionBackup::Present(Box::new(subscription.clone()));
-            changed += u64::from(merge_backup(store, &subscription.id, &backup, now).await?);
+            changed += u64::from(merge_backup(store, &subscription.id, &backup, delete_at).await?);
+        }
+    }
+    for (subscription, _) in page {
+        if subscription.lifecycle.is_suspended
+            && let Some(row) = store.subscription(&subscription.id).await?
+        {
+            restore_suspension(store, &row).await?;
         }
     }
     Ok(changed)
 }
 
 /// Merges a backup into the subscription's row, if there is one. Returns whether the row changed.
+/// If the backup has another carry space, the row's spaces are retained until `delete_at`.
 pub async fn merge_backup(
     store: &Store,
     id: &SubscriptionId,
     backup: &SubscriptionBackup,
-    now: u64,
+    delete_at: u64,
 ) -> Result<bool, StoreError> {
     for _ in 0..MAX_ATTEMPTS {
         let Some(row) = store.subscription(id).await? else {
@@ -149,7 +165,7 @@ pub async fn merge_backup(
         let change = SubscriptionChange {
             space: space.as_ref(),
             is_from_bucket: true,
-            delete_at: now + EndReason::Replaced.retention_seconds(),
+            delete_at,
             ..SubscriptionChange::new(&merged, Some(row.revision))
         };
         if store.write_subscription(&change).await? == WriteOutcome::Written {
@@ -158,11 +174,25 @@ pub async fn merge_backup(
                     .mark_subscription_backed_up(id, backup.revision)
                     .await?;
             }
+            if merged.lifecycle.is_suspended != row.lifecycle.is_suspended {
+                restore_suspension(store, &merged).await?;
+            }
             return Ok(true);
         }
     }
     let message = "a subscription kept changing while its backup was merged: try again";
     Err(StoreError::Unavailable(message.to_owned()))
+}
+
+/// Starts or ends the suspension of the subscribing account or space, as the subscription records.
+async fn restore_suspension(store: &Store, subscription: &Subscription) -> Result<(), StoreError> {
+    let target = match (&subscription.carry, subscription.id) {
+        (Some(carry), _) => SuspensionTarget::Account(carry.account),
+        (None, SubscriptionId::Space(space)) => SuspensionTarget::Space(space),
+        (None, SubscriptionId::Account(_)) => return Ok(()),
+    };
+    let is_suspended = subscription.lifecycle.is_suspended;
+    store.set_suspended(&target, is_suspended).await.map(drop)
 }
 
 /// The space that a subscription references directly: its carry space, or the subscribing space. If

@@ -1,7 +1,5 @@
 //! The persistent state of the [`RetentionClock`](crate::RetentionClock).
 
-use minca_hosting::references::PASS_REMOVED_RETENTION_SECONDS;
-
 use crate::codec::to_integer;
 
 /// The persistent state, shared by all processes. Times are in seconds.
@@ -23,9 +21,9 @@ pub struct ClockState {
 }
 
 impl ClockState {
-    /// The confirmation period, in seconds. It equals the longest retention, so a deadline stamped
-    /// by a slow clock still gets its full delay when the clock is corrected.
-    pub(crate) const PERIOD: i64 = PASS_REMOVED_RETENTION_SECONDS.cast_signed();
+    /// The confirmation period, in seconds. A deadline stamped by a slow clock still gets this much
+    /// delay when the clock is corrected.
+    pub(crate) const PERIOD: i64 = 7 * 86_400;
 
     /// Steps up to this many seconds are accepted at once. Also the most running time that one
     /// reading can add, because the monotonic clock can jump too, as when a virtual machine

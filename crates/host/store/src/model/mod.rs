@@ -43,9 +43,7 @@ pub use shared_space_limit::{SharedSpaceStatus, UserAction, UserEvent};
 pub use space::{
     HostedSpace, NewSpace, ReadPolicy, SpaceBatch, SpaceCounters, SpaceStatus, Totals,
 };
-pub use subscription::{
-    AcceptedRequest, DueReview, OverdueSubscription, SubscriptionChange, WriteOutcome,
-};
+pub use subscription::{AcceptedRequest, DueReview, Milestone, SubscriptionChange, WriteOutcome};
 
 pub(crate) use mailbox::MailUsage;
 pub(crate) use notification::Notifier;

@@ -22,15 +22,13 @@ pub struct RecipientRow {
     pub sealed: Option<Vec<u8>>,
 }
 
-/// A recipient, with the rows that determine whether a mail is due.
+/// A recipient, with the row that determines whether a mail is due.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListedRecipient {
     /// The recipient.
     pub row: RecipientRow,
     /// Its subscription, if that exists.
     pub subscription: Option<Subscription>,
-    /// The date of the account's quota notice. The account may have been within its quota since.
-    pub notice_until: Option<u64>,
 }
 
 /// How many addresses a subscription may have.

@@ -32,7 +32,8 @@ pub struct SubscriptionChange<'a> {
     /// Whether the change comes from a backup. The space is then restored, unless it already has a
     /// row.
     pub is_from_bucket: bool,
-    /// When spaces that lose their last reference may be deleted, in seconds since 1970.
+    /// When spaces that lose their last reference may be deleted, in seconds since 1970. The latest
+    /// date that the subscription was given is a lower bound.
     pub delete_at: u64,
 }
 
@@ -63,15 +64,6 @@ pub enum WriteOutcome {
     Conflict,
 }
 
-/// A subscription that the sweep must process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OverdueSubscription {
-    /// The subscription's id.
-    pub id: SubscriptionId,
-    /// The end of the paid period, in seconds since 1970.
-    pub paid_until: u64,
-}
-
 /// An entry of the review queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DueReview {
@@ -79,4 +71,23 @@ pub struct DueReview {
     pub id: SubscriptionId,
     /// Identifies the last request that the review covers.
     pub(crate) requests: u64,
+}
+
+/// The last completion of a recurring billing job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Milestone {
+    /// The heartbeat, up to which all outages are recorded.
+    Heartbeat,
+    /// The comparison of the ledgers with the payment provider's records.
+    Reconciliation,
+}
+
+impl Milestone {
+    /// Its name in `host_properties`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Milestone::Heartbeat => "billing_heartbeat",
+            Milestone::Reconciliation => "reconciled_at",
+        }
+    }
 }

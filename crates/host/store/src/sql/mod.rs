@@ -39,6 +39,8 @@ pub struct Store {
     maintenance_lock: Arc<RwLock<()>>,
     /// Set in the handle of the leader's jobs.
     leader: Option<LeaderLease>,
+    /// See [`Store::with_clock`].
+    clock: Option<fn() -> u64>,
 }
 
 impl Store {
@@ -48,6 +50,17 @@ impl Store {
             middleware: Vec::new(),
             maintenance_lock: Arc::default(),
             leader: None,
+            clock: None,
+        }
+    }
+
+    /// Replaces the database's clock for billing and retention, so that a simulation can control
+    /// the time. `clock` returns seconds since 1970. Leases keep the database's own clock.
+    #[must_use]
+    pub fn with_clock(self, clock: fn() -> u64) -> Store {
+        Store {
+            clock: Some(clock),
+            ..self
         }
     }
 

@@ -128,7 +128,6 @@ async fn statements_read_only_the_requested_rows() {
         read::UNFLUSHED,
         read::VERSIONS,
         recipients::BY_SUBSCRIPTION,
-        recipients::NOTICES,
         recipients::PAGE,
         recipients::REMOVE,
         recipients::SUBSCRIPTIONS,
@@ -143,7 +142,6 @@ async fn statements_read_only_the_requested_rows() {
         restore::TO_RESTORE,
         reviews::DUE,
         reviews::HISTORY,
-        reviews::IDLE,
         reviews::POSTPONE_RANGE,
         reviews::RANGE_END,
         reviews::RESIZED,
@@ -156,12 +154,16 @@ async fn statements_read_only_the_requested_rows() {
         spaces::TO_DELETE,
         subscriptions::BY_CARRY_SPACE,
         subscriptions::BY_ID,
-        subscriptions::OVERDUE,
+        subscriptions::BY_ACCOUNT,
+        subscriptions::RETAINING,
+        subscriptions::TO_SWEEP,
+        subscriptions::WITH_RENEWAL,
         subscriptions::PAGE,
         subscriptions::TO_BACK_UP,
         subscriptions::UPDATE,
         suspensions::PAGE,
-        suspensions::SPACES_OF_ACCOUNT,
+        attachments::PAUSE_INPUTS,
+        passes::UNCLAIMED_BY_KEY,
         transaction::SPACES,
         versions::BODIES,
         versions::BYTES_USED,
@@ -203,6 +205,9 @@ async fn statements_read_only_the_requested_rows() {
             "{sql:?}"
         );
     }
+    // This sorts only the subscriptions that host one space, to lock them in order.
+    let steps = unbounded_steps(&backend.writer, reviews::POSTPONE_BY_SPACE).await;
+    assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
     let steps = unbounded_steps(&backend.unchecked_writer, prune::REMOVE_VERSIONS).await;
     assert_eq!(steps, [""; 0]);
 }
@@ -229,7 +234,7 @@ async fn a_table_scan_is_detected() {
 async fn the_sweep_reads_only_a_covering_index() {
     let folder = tempfile::tempdir().unwrap();
     let backend = SqliteBackend::open(folder.path()).await.unwrap();
-    let steps = plan(&backend.writer, subscriptions::OVERDUE).await;
+    let steps = plan(&backend.writer, subscriptions::TO_SWEEP).await;
     let expected = "SEARCH subscriptions USING COVERING INDEX subscriptions_to_sweep";
     assert!(
         matches!(&steps[..], [step] if step.contains(expected)),

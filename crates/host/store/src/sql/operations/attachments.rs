@@ -1,4 +1,4 @@
-//! Attaches carry spaces to subscriptions and detaches them.
+//! Attaches carry spaces to subscriptions, pauses them and detaches them.
 //!
 //! A self-funded space is modelled as a synthetic carry space, [`Subscription::referrer_id`], with
 //! a single pass. Callers must have locked the carry spaces and the affected spaces.
@@ -14,13 +14,14 @@ use crate::error::{StoreError, StoreResult};
 use crate::model::{ChangeKind, NewSpace};
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
+use crate::sql::row::Row;
 use crate::sql::transaction::Transaction;
 
 /// The key of a self-funded space's row in `passes`. No pass record has this key.
 const SELF_FUNDED_PASS: &str = "own";
 
 const INSERT_CARRY_SPACE: &str = "INSERT INTO carry_spaces
-        (carry_space, account, is_suspended, read_key, constitution)
+        (carry_space, account, is_paused, read_key, constitution)
     VALUES ($1, $2, EXISTS (SELECT 1 FROM suspensions WHERE kind = 0 AND name = $2), $3, $4)
     ON CONFLICT (carry_space) DO NOTHING";
 
@@ -31,10 +32,9 @@ const EXCLUSIVE_SPACES: &str = "SELECT selected.space FROM (
     WHERE NOT EXISTS (SELECT 1 FROM subscriptions WHERE carry_space = $1 AND id <> $2)";
 
 /// Deletes a carry space's rows, and retains it and the spaces that its passes retain until `$2`.
-/// A withheld space is retained at least until its `keep_until`.
 pub(crate) const DETACH: Sql = Sql::PerDatabase {
     postgres: "WITH ended AS (
-            DELETE FROM passes WHERE carry_space = $1 RETURNING space, key, is_waiting, keep_until
+            DELETE FROM passes WHERE carry_space = $1 RETURNING space, key, is_waiting, ended_at
         ), dequeued AS (
             DELETE FROM changed_passes WHERE carry_space = $1
         ), unlinked AS (
@@ -42,18 +42,14 @@ pub(crate) const DETACH: Sql = Sql::PerDatabase {
         ), detached AS (
             DELETE FROM carry_spaces WHERE carry_space = $1 RETURNING carry_space
         )
-        UPDATE spaces s SET retain_until = greatest(s.retain_until, $2, released.keep_until),
+        UPDATE spaces s SET retain_until = greatest(s.retain_until, $2),
             pass_key = coalesce(nullif(released.key, $3), s.pass_key)
         FROM (
-            SELECT space, key, keep_until FROM ended WHERE NOT is_waiting OR keep_until IS NOT NULL
-            UNION SELECT carry_space, NULL, NULL FROM detached
-        ) AS released (id, key, keep_until)
+            SELECT space, key FROM ended WHERE NOT is_waiting OR ended_at IS NOT NULL
+            UNION SELECT carry_space, NULL FROM detached
+        ) AS released (id, key)
         WHERE s.id = released.id",
-    sqlite: "UPDATE spaces SET retain_until = max(coalesce(retain_until, 0), $2, coalesce(
-                (SELECT keep_until FROM passes INDEXED BY passes_by_space
-                 WHERE space = spaces.id AND carry_space = $1),
-                0
-            )),
+    sqlite: "UPDATE spaces SET retain_until = max(coalesce(retain_until, 0), $2),
             pass_key = coalesce(
                 (SELECT nullif(key, $3) FROM passes INDEXED BY passes_by_space
                  WHERE space = spaces.id AND carry_space = $1),
@@ -62,13 +58,21 @@ pub(crate) const DETACH: Sql = Sql::PerDatabase {
         WHERE id IN (
             SELECT carry_space FROM carry_spaces WHERE carry_space = $1
             UNION ALL
-            SELECT space FROM passes WHERE carry_space = $1 AND (NOT is_waiting OR keep_until IS NOT NULL)
+            SELECT space FROM passes WHERE carry_space = $1 AND (NOT is_waiting OR ended_at IS NOT NULL)
         );
         DELETE FROM passes WHERE carry_space = $1;
         DELETE FROM changed_passes WHERE carry_space = $1;
         DELETE FROM hosted_links WHERE carry_space = $1;
         DELETE FROM carry_spaces WHERE carry_space = $1",
 };
+
+/// Whether the carry space `$1` is paused, whether a subscription other than `$2` is in service,
+/// whether its account is suspended, and whether a restore is in progress.
+pub(crate) const PAUSE_INPUTS: &str = "SELECT c.is_paused,
+        EXISTS (SELECT 1 FROM subscriptions WHERE carry_space = $1 AND id <> $2 AND NOT is_ended),
+        EXISTS (SELECT 1 FROM suspensions WHERE kind = 0 AND name = c.account),
+        EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
+    FROM carry_spaces c WHERE c.carry_space = $1";
 
 /// Hosts `space`, which is the subscription's carry space or its self-funded space. With
 /// `needs_restore`, a space that has no row yet is scheduled for restore.
@@ -162,5 +166,56 @@ impl Detachment {
             .await?;
         hosting_state::recompute(tx, &self.spaces, locked).await?;
         outbox::tag_detached(tx, &self.spaces, &self.subscription).await
+    }
+}
+
+/// A carry space that is about to be paused or resumed.
+pub(super) struct PauseChange {
+    carry_space: ContentId,
+    is_paused: bool,
+    /// The carry space and the spaces of its passes. The caller must lock them.
+    pub(super) spaces: Vec<ContentId>,
+}
+
+impl PauseChange {
+    /// `None` if nothing changes. `written` is a subscription that the transaction has yet to write.
+    ///
+    /// A restore reads the passes of hosted carry spaces only, so pausing waits for its end.
+    pub(super) async fn prepare(
+        tx: &mut Transaction<'_>,
+        carry_space: ContentId,
+        written: Option<&Subscription>,
+    ) -> StoreResult<Option<PauseChange>> {
+        let id = written.map(|written| written.id.to_string());
+        let params: Params = &[&carry_space, &id.unwrap_or_default()];
+        let Some(row) = tx.fetch_optional::<Row>(PAUSE_INPUTS, params).await? else {
+            return Ok(None);
+        };
+        let (was_paused, is_restoring): (bool, bool) = (row.get(0)?, row.get(3)?);
+        let is_in_service =
+            row.get(1)? || written.is_some_and(|written| written.lifecycle.ending().is_none());
+        let is_paused = !is_in_service || row.get(2)?;
+        if is_paused == was_paused || (is_paused && is_restoring) {
+            return Ok(None);
+        }
+        let sql = "SELECT space FROM passes WHERE carry_space = $1";
+        let mut spaces: Vec<ContentId> = tx.fetch_all(sql, &[&carry_space]).await?;
+        spaces.push(carry_space);
+        Ok(Some(PauseChange {
+            carry_space,
+            is_paused,
+            spaces,
+        }))
+    }
+
+    pub(super) async fn apply(
+        self,
+        tx: &mut Transaction<'_>,
+        locked: &HashSet<ContentId>,
+    ) -> StoreResult<()> {
+        let sql = "UPDATE carry_spaces SET is_paused = $2 WHERE carry_space = $1";
+        tx.execute(sql, &[&self.carry_space, &self.is_paused])
+            .await?;
+        hosting_state::recompute(tx, &self.spaces, locked).await
     }
 }

@@ -29,7 +29,7 @@ macro_rules! select_pending_metadata {
         select_spaces!(
             "s.is_hosted OR s.deleting_since IS NULL AND (s.by_operator OR s.is_carry_space
                 OR EXISTS (SELECT 1 FROM passes p
-                    WHERE p.space = s.id AND (NOT p.is_waiting OR p.keep_until IS NOT NULL)))",
+                    WHERE p.space = s.id AND (NOT p.is_waiting OR p.ended_at IS NOT NULL)))",
             where $filter
         )
     };
@@ -53,8 +53,9 @@ const INVALIDATE_METADATA: Sql = Sql::PerDatabase {
     sqlite: "",
 };
 
+/// Includes spaces that are only retained, because their data must survive a restore too.
 pub(crate) const TO_FLUSH: &str = "SELECT id FROM spaces
-    WHERE shard = $1 AND is_hosted AND unflushed_since IS NOT NULL
+    WHERE shard = $1 AND deleting_since IS NULL AND unflushed_since IS NOT NULL
     ORDER BY unflushed_since, space LIMIT $2";
 
 /// Reads the first entry of three indexes in each shard, and counts up to `$2` files to fetch. The
@@ -81,7 +82,7 @@ pub(crate) const LAG: Sql = Sql::PerDatabase {
         FROM requested
         LEFT JOIN LATERAL (
             SELECT unflushed_since AS since FROM spaces
-            WHERE shard = requested.shard AND is_hosted AND unflushed_since IS NOT NULL
+            WHERE shard = requested.shard AND deleting_since IS NULL AND unflushed_since IS NOT NULL
             ORDER BY unflushed_since, space LIMIT 1
         ) flush ON true
         LEFT JOIN LATERAL (
@@ -98,7 +99,7 @@ pub(crate) const LAG: Sql = Sql::PerDatabase {
     sqlite: "SELECT
             coalesce(max(CAST(unixepoch('subsec') * 1000 AS INTEGER) - (
                 SELECT unflushed_since FROM spaces
-                WHERE shard = 0 AND is_hosted AND unflushed_since IS NOT NULL
+                WHERE shard = 0 AND deleting_since IS NULL AND unflushed_since IS NOT NULL
                 ORDER BY unflushed_since, space LIMIT 1
             ), 0), 0),
             coalesce(max(CAST(unixepoch('subsec') * 1000 AS INTEGER) - (

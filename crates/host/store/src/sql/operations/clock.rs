@@ -9,7 +9,7 @@ use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
 
 /// The database's time, in seconds since 1970.
-pub(super) const NOW: Sql = Sql::PerDatabase {
+const NOW: Sql = Sql::PerDatabase {
     postgres: "SELECT extract(epoch FROM clock_timestamp())::bigint",
     sqlite: "SELECT unixepoch()",
 };
@@ -23,12 +23,6 @@ const SWAP: &str = "INSERT INTO retention_clock
     ON CONFLICT (id) DO UPDATE SET version = $1, uptime = $2, period_end = $3, trusted = $4,
         candidate = $5, high_water = $6, observed = $7
     WHERE retention_clock.version = $1 - 1";
-
-/// Deadlines, which may lie up to one confirmation period in the future.
-const CLAMP_DEADLINES: [&str; 2] = [
-    "UPDATE spaces SET retain_until = $1 WHERE retain_until > $1",
-    "UPDATE spaces SET delete_at = $1 WHERE delete_at > $1",
-];
 
 const CLAMP_PAST_TIMES: [&str; 3] = [
     "UPDATE files SET since = $1 WHERE stage >= 3 AND since > $1",
@@ -53,11 +47,19 @@ const CLAMP_SCHEDULES: [Sql; 2] = [
 
 /// Storage for the retention clock. Every method fails only if the database does.
 impl Store {
+    /// The database's time, in seconds since 1970.
+    pub(super) async fn now(&self) -> StoreResult<u64> {
+        match self.clock {
+            Some(clock) => Ok(clock()),
+            None => self.read_one(NOW, &[]).await,
+        }
+    }
+
     /// The clock's state, and the database's time in seconds since 1970.
     pub fn read_clock(&self) -> StoreFuture<'_, (ClockState, u64)> {
         let op = Operation::new("read_clock", "maintenance");
         self.run(op, async move {
-            let now = self.read_one(NOW, &[]).await?;
+            let now = self.now().await?;
             if let Some(state) = self.read_optional(SELECT, &[]).await? {
                 return Ok((state, now));
             }
@@ -85,15 +87,11 @@ impl Store {
         })
     }
 
-    /// Clamps the timestamps and deadlines written by a clock that was ahead of `now` (seconds
-    /// since 1970).
+    /// Clamps the timestamps written by a clock that was ahead of `now` (seconds since 1970).
+    /// Deletion dates stay, because subscribers may have been given them.
     pub fn clamp_timestamps(&self, now: i64) -> StoreFuture<'_, ()> {
         let op = Operation::new("clamp_timestamps", "maintenance");
         self.run(op, async move {
-            let latest_deadline = now.saturating_add(ClockState::PERIOD);
-            for sql in CLAMP_DEADLINES {
-                self.write(sql, &[&latest_deadline]).await?;
-            }
             for sql in CLAMP_PAST_TIMES
                 .map(Sql::from)
                 .into_iter()

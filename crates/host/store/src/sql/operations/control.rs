@@ -54,7 +54,7 @@ const HAS_PENDING: &str = "WITH attached AS (
 
 const REQUEST_FLUSH: &str = "INSERT INTO flush_requests AS f (shard)
     SELECT DISTINCT shard FROM (
-        SELECT shard FROM spaces WHERE is_hosted AND unflushed_since IS NOT NULL
+        SELECT shard FROM spaces WHERE deleting_since IS NULL AND unflushed_since IS NOT NULL
         UNION ALL SELECT shard FROM spaces WHERE backup_revision <> revision
     ) dirty ORDER BY shard
     ON CONFLICT (shard) DO UPDATE SET requested = f.requested + 1

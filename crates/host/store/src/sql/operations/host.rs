@@ -119,7 +119,7 @@ impl Store {
     /// `mark_subscription_backup_deleted`, `append_to_ledger`, `merge_into_ledger`,
     /// `set_quota_state`, `change_passes`, `renew_quota_notice`, `request_all_reviews`,
     /// `record_usage`, `finish_review`, `prune_reviews`, `orphan_unclaimed_spaces`,
-    /// `write_shared_space_limit`, `set_billing_heartbeat`, `track_pass_backlog` and `prune_rate_limits`.
+    /// `write_shared_space_limit`, `set_milestone`, `track_pass_backlog` and `prune_rate_limits`.
     pub fn fenced(&self, leader: LeaderLease) -> Arc<Store> {
         Arc::new(Store {
             leader: Some(leader),

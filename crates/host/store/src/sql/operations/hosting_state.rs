@@ -28,7 +28,8 @@ const SYSTEM_ONLY: i16 = 1;
 pub(super) const NO_NEW_FILES: i16 = 2;
 
 /// Creates the missing rows of referenced spaces, and schedules them for restore if `$3`. The
-/// revision starts at the current time, as it does when the operator adds a space.
+/// revision starts at the current time, as it does when the operator adds a space. The referrer of
+/// a self-funded space has no account, and is not a space.
 const CREATE_ROWS: Sql = Sql::PerDatabase {
     postgres: "WITH missing AS MATERIALIZED (
             SELECT requested.id, requested.shard, reference.read_key, reference.constitution
@@ -36,13 +37,13 @@ const CREATE_ROWS: Sql = Sql::PerDatabase {
             CROSS JOIN LATERAL (
                 (
                     SELECT read_key, constitution FROM carry_spaces
-                    WHERE carry_space = requested.id AND NOT is_suspended
+                    WHERE carry_space = requested.id AND NOT is_paused AND account <> ''
                 )
                 UNION ALL
                 (
                     SELECT p.read_key, p.constitution
                     FROM passes p JOIN carry_spaces c ON c.carry_space = p.carry_space
-                    WHERE p.space = requested.id AND NOT p.is_waiting AND NOT c.is_suspended LIMIT 1
+                    WHERE p.space = requested.id AND NOT p.is_waiting AND NOT c.is_paused LIMIT 1
                 )
                 LIMIT 1
             ) reference
@@ -62,14 +63,15 @@ const CREATE_ROWS: Sql = Sql::PerDatabase {
             CASE WHEN $3 THEN unixepoch() END, unixepoch()
         FROM json_each($1) AS requested
         CROSS JOIN carry_spaces c ON c.carry_space = unhex(requested.value)
-        WHERE NOT c.is_suspended AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = unhex(requested.value))
+        WHERE NOT c.is_paused AND c.account <> ''
+            AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = unhex(requested.value))
         UNION ALL
         SELECT p.space, 0, false, p.constitution, p.read_key, unixepoch(),
             CASE WHEN $3 THEN unixepoch() END, unixepoch()
         FROM json_each($1) AS requested
         CROSS JOIN passes p ON p.space = unhex(requested.value) AND p.is_waiting = false
         CROSS JOIN carry_spaces c ON c.carry_space = p.carry_space
-        WHERE NOT c.is_suspended AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = unhex(requested.value))
+        WHERE NOT c.is_paused AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = unhex(requested.value))
         ON CONFLICT (id) DO NOTHING",
 };
 
@@ -79,30 +81,30 @@ pub(crate) const REFERENCES: Sql = Sql::PerDatabase {
     postgres: "SELECT s.space, s.id, s.is_hosted, s.is_carry_space, s.ingest_mode, s.is_unclaimed,
             s.delete_at, s.by_operator, s.retain_until, s.deleting_since IS NOT NULL,
             (SELECT true FROM suspensions WHERE space = s.id) IS NOT NULL,
-            (SELECT NOT is_suspended FROM carry_spaces WHERE carry_space = s.id),
+            (SELECT NOT is_paused FROM carry_spaces WHERE carry_space = s.id),
             (
                 SELECT true FROM passes p
-                WHERE p.space = s.id AND (NOT p.is_waiting OR p.keep_until IS NOT NULL) LIMIT 1
+                WHERE p.space = s.id AND (NOT p.is_waiting OR p.ended_at IS NOT NULL) LIMIT 1
             ) IS NOT NULL,
             (
                 SELECT CASE WHEN c.are_files_paused THEN 2 ELSE 0 END
                 FROM passes p JOIN carry_spaces c ON c.carry_space = p.carry_space
-                WHERE p.space = s.id AND NOT p.is_waiting AND NOT c.is_suspended
+                WHERE p.space = s.id AND NOT p.is_waiting AND NOT c.is_paused
                 ORDER BY c.are_files_paused LIMIT 1
             )
         FROM unnest($1::bytea[]) AS requested (id) JOIN spaces s USING (id)",
     sqlite: "SELECT s.space, s.id, s.is_hosted, s.is_carry_space, s.ingest_mode, s.is_unclaimed,
             s.delete_at, s.by_operator, s.retain_until, s.deleting_since IS NOT NULL,
             EXISTS (SELECT 1 FROM suspensions WHERE space = s.id),
-            (SELECT NOT is_suspended FROM carry_spaces WHERE carry_space = s.id),
+            (SELECT NOT is_paused FROM carry_spaces WHERE carry_space = s.id),
             EXISTS (
                 SELECT 1 FROM passes
-                WHERE space = s.id AND (NOT is_waiting OR keep_until IS NOT NULL)
+                WHERE space = s.id AND (NOT is_waiting OR ended_at IS NOT NULL)
             ),
             (
                 SELECT min(CASE WHEN c.are_files_paused THEN 2 ELSE 0 END)
                 FROM passes p CROSS JOIN carry_spaces c ON c.carry_space = p.carry_space
-                WHERE p.space = s.id AND p.is_waiting = false AND NOT c.is_suspended
+                WHERE p.space = s.id AND p.is_waiting = false AND NOT c.is_paused
             )
         FROM json_each($1) AS requested CROSS JOIN spaces s ON s.id = unhex(requested.value)",
 };
@@ -152,11 +154,11 @@ struct References {
     retain_until: Option<i64>,
     is_being_deleted: bool,
     is_suspended: bool,
-    /// `None` unless the space is attached as a carry space. False if its account is suspended.
+    /// `None` unless the space is attached as a carry space. False if that is paused.
     attachment_is_active: Option<bool>,
     /// Whether it has an active pass, or a withheld one that still retains it.
     has_pass: bool,
-    /// The most permissive mode among the active passes of accounts that are not suspended.
+    /// The most permissive mode among the active passes of carry spaces that are not paused.
     ingest_mode_by_pass: Option<i16>,
 }
 
@@ -172,7 +174,7 @@ impl References {
             self.ingest_mode_by_pass.or(as_carry_space)
         };
         let is_hosted = ingest_mode.is_some() && !self.is_suspended && !self.is_being_deleted;
-        // A suspension never leads to deletion or pruning, so suspended accounts' references count.
+        // Only the sweep ends a subscription's references, so those of paused carry spaces count.
         let is_retained = by_subscription || is_unclaimed || self.by_operator || self.is_suspended;
         let may_delete = !is_retained && !self.is_being_deleted;
         let may_prune = is_hosted && ingest_mode == Some(SYSTEM_ONLY) && !self.has_pass;

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use super::{reviews, subscriptions};
 use crate::error::{StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
+use crate::model::Milestone;
 use crate::sql::Store;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
@@ -88,6 +89,23 @@ impl Store {
         })
     }
 
+    /// Whether a ledger has the keys of all `postings`.
+    pub fn has_postings<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        postings: &'a [Posting],
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("has_postings", "subscriptions");
+        self.run(op, async move {
+            for posting in postings {
+                if !self.read_one::<bool>(HAS_KEY, &[id, &posting.key]).await? {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        })
+    }
+
     /// All entries of a ledger, in no order.
     pub fn ledger_entries<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Vec<Entry>> {
         let op = Operation::new("ledger_entries", "subscriptions");
@@ -156,24 +174,24 @@ impl Store {
         })
     }
 
-    /// The last billing heartbeat, in seconds since 1970.
-    pub fn billing_heartbeat(&self) -> StoreFuture<'_, Option<u64>> {
-        let op = Operation::new("billing_heartbeat", "subscriptions");
+    /// The time of a milestone, in seconds since 1970. `None` if it was never reached.
+    pub fn milestone(&self, milestone: Milestone) -> StoreFuture<'_, Option<u64>> {
+        let op = Operation::new("milestone", "subscriptions");
         self.run(op, async move {
-            let sql = "SELECT CAST(value AS bigint) FROM host_properties
-                WHERE name = 'billing_heartbeat'";
-            self.read_optional(sql, &[]).await
+            let sql = "SELECT CAST(value AS bigint) FROM host_properties WHERE name = $1";
+            self.read_optional(sql, &[&milestone.name()]).await
         })
     }
 
-    /// Replaces the billing heartbeat, even with an earlier time.
-    pub fn set_billing_heartbeat(&self, now: u64) -> StoreFuture<'_, ()> {
-        let op = Operation::new("set_billing_heartbeat", "subscriptions");
+    /// Replaces the time of a milestone, even with an earlier one.
+    pub fn set_milestone(&self, milestone: Milestone, now: u64) -> StoreFuture<'_, ()> {
+        let op = Operation::new("set_milestone", "subscriptions");
         self.run(op, async move {
-            let sql = "INSERT INTO host_properties (name, value) VALUES ('billing_heartbeat', $1)
+            let sql = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
                 ON CONFLICT (name) DO UPDATE SET value = excluded.value";
             let mut tx = self.begin_hosting().await?;
-            tx.execute(sql, &[&now.to_string()]).await?;
+            tx.execute(sql, &[&milestone.name(), &now.to_string()])
+                .await?;
             tx.commit().await
         })
     }

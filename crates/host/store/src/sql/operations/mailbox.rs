@@ -47,7 +47,7 @@ pub(crate) const FETCH: &str = "SELECT seq, blob FROM mail
 pub(crate) const HOSTED_LINK: &str = "SELECT l.blob FROM hosted_links l
     INNER JOIN carry_spaces c ON c.carry_space = l.carry_space
     INNER JOIN spaces s ON s.id = l.carry_space
-    WHERE l.topic = $1 AND (l.until IS NULL OR l.until > $2) AND s.is_hosted AND NOT c.is_suspended
+    WHERE l.topic = $1 AND (l.until IS NULL OR l.until > $2) AND s.is_hosted AND NOT c.is_paused
     LIMIT 1";
 
 pub(crate) const AFTER: &str = "SELECT seq, id IS NOT NULL, sender, topic, blob FROM mail

@@ -1,10 +1,16 @@
 //! The queue of changed passes and short links, and the rows derived from them.
 
+use std::collections::BTreeSet;
+
 use minca_hosting::constants::{LINKS, PASSES};
 use minca_hosting::link::{HostedLink, MAX_LINKS};
+use minca_hosting::retention::Cause;
+use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 
+use super::subscriptions::BY_CARRY_SPACE;
 use super::{hosting_state, reviews};
 use crate::codec;
 use crate::error::{StoreFuture, StoreResult};
@@ -69,10 +75,34 @@ pub(crate) const SPACE_BY_KEY: &str =
     WHERE pass_key = $2 AND deleting_since IS NULL AND quarantine_of IS NULL
     LIMIT 1";
 
-/// The space that a record currently references, or NULL. No row unless the carry space is
-/// attached.
-const CURRENT_TARGET: &str = "SELECT p.space FROM carry_spaces c
+pub(crate) const UNCLAIMED_BY_KEY: &str =
+    "SELECT s.id, constitution FROM spaces s JOIN constitutions USING (space)
+    WHERE pass_key = $1 AND is_unclaimed AND deleting_since IS NULL AND quarantine_of IS NULL";
+
+/// The space that a record currently references or NULL, and the cause of its end. No row
+/// unless the carry space is attached.
+const CURRENT_TARGET: &str = "SELECT p.space, p.end_cause FROM carry_spaces c
     LEFT JOIN passes p ON p.carry_space = c.carry_space AND p.key = $2 WHERE c.carry_space = $1";
+
+/// Keeps the row of a deleted pass until its notice comes due, if it retains a space that no other
+/// pass hosts.
+const WITHDRAW_PASS: &str = "UPDATE passes
+    SET is_waiting = true, withheld_bytes = 0, ended_at = $3, end_cause = 'passDeleted'
+    WHERE carry_space = $1 AND key = $2 AND (NOT is_waiting OR ended_at IS NOT NULL)
+        AND NOT EXISTS (
+            SELECT 1 FROM passes other INNER JOIN carry_spaces c ON c.carry_space = other.carry_space
+            WHERE other.space = passes.space AND other.is_waiting = false
+                AND other.carry_space <> $1 AND NOT c.is_paused
+        )";
+
+const KEPT_UNTIL: &str =
+    "SELECT coalesce(max(kept_until), 0) FROM subscriptions WHERE carry_space = $1";
+
+/// A space that is not hosted cannot learn that the account was added again. A pass that is
+/// rewritten or attached again therefore hosts it until its history is checked once more.
+const FORGET_REMOVAL: &str = "DELETE FROM removed_accounts
+    WHERE space = $2 AND account = (SELECT account FROM carry_spaces WHERE carry_space = $1)
+        AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $2 AND is_hosted)";
 
 /// Removes a processed change from the queue; a requeued change stays, and its `is_requeued` flag
 /// is cleared. Selects false if a newer version of the record is queued.
@@ -98,19 +128,21 @@ const DEQUEUE: Sql = Sql::PerDatabase {
 
 /// Returns whether the pass retained its space.
 const DELETE_PASS: &str = "DELETE FROM passes WHERE carry_space = $1 AND key = $2
-    RETURNING NOT is_waiting OR keep_until IS NOT NULL";
+    RETURNING NOT is_waiting OR ended_at IS NOT NULL";
 
 pub(super) const RETAIN_SPACE: &str = "UPDATE spaces
     SET retain_until = greatest(coalesce(retain_until, 0), $2), pass_key = $3 WHERE id = $1";
 
 /// An existing pass keeps its position, never returns to waiting, and stays withheld. An account's
-/// new pass for a stopped space waits. A pass for an unclaimed space never does: that space was
-/// hosted or retained before the restore, so only a review may withhold it.
+/// new pass for a stopped space waits. A pass for a restored space never does while the space is
+/// unclaimed or the restore lasts: it may have retained the space before, so only a review may
+/// withhold it.
 const UPSERT_PASS: &str = "INSERT INTO passes AS p
         (carry_space, key, space, is_waiting, read_key, constitution)
     VALUES ($1, $2, $3,
         ($4 OR ($2 <> 'own' AND EXISTS (SELECT 1 FROM shared_space_limits WHERE space = $3 AND is_stopped)))
-            AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $3 AND is_unclaimed),
+            AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $3 AND (is_unclaimed
+                OR EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring'))),
         $5, $6)
     ON CONFLICT (carry_space, key) DO UPDATE
     SET is_waiting = p.is_waiting AND (excluded.is_waiting OR p.withheld_bytes IS NOT NULL)";
@@ -163,9 +195,12 @@ impl Store {
     }
 
     /// Records the `target` of a processed pass, or `None` if the key has no valid pass, and
-    /// dequeues it. `lease` is the carry space's. A space that loses its last reference may be
-    /// deleted from `delete_at` (seconds since 1970). Does nothing if the record has a newer
-    /// version or the carry space is not attached.
+    /// dequeues it. `lease` is the carry space's. Does nothing if the record has a newer version
+    /// or the carry space is not attached.
+    ///
+    /// If a deleted pass was the last to host its space, it retains the space until it is
+    /// [released](Self::change_passes). Otherwise the space is retained until `delete_at` (seconds
+    /// since 1970), or until the latest date that the carry space's subscriptions were given.
     pub fn apply_pass<'a>(
         &'a self,
         lease: &'a Lease,
@@ -181,17 +216,28 @@ impl Store {
                 version,
             } = changed;
             self.check_shard(lease, carry_space)?;
+            let now = match target {
+                Some(_) => 0,
+                None => self.now().await?,
+            };
             let kind = TransactionKind::ChangeReferences;
             let mut tx = self.begin_fenced(kind, lease, &[]).await?;
             tx.lock_carry_spaces(&[*carry_space]).await?;
             let row = tx
                 .fetch_optional(CURRENT_TARGET, &[carry_space, key])
                 .await?;
-            let Some(old_space): Option<Option<ContentId>> = row else {
+            let Some(row): Option<Row> = row else {
                 return tx.roll_back().await;
             };
+            let old_space: Option<ContentId> = row.get(0)?;
+            let was_withdrawn = row.get::<Option<&str>>(1)? == Some(Cause::PassDeleted.as_str());
             let new_space = target.map(|target| target.space.space);
+            let mut restored = None;
+            if old_space.is_none() && new_space.is_none() {
+                restored = withdrawn_before_restore(&mut tx, carry_space, key).await?;
+            }
             let mut affected: Vec<ContentId> = old_space.into_iter().chain(new_space).collect();
+            affected.extend(restored.iter().map(|(space, _)| space.space));
             affected.dedup();
             // Lock the carry space's row too, so that no commit queues a change concurrently.
             let locked = tx
@@ -201,15 +247,29 @@ impl Store {
             if !is_latest {
                 return tx.roll_back().await;
             }
-            if old_space.is_some() && old_space != new_space {
+            if let Some((space, at)) = &restored {
+                upsert(&mut tx, carry_space, key, space, false).await?;
+                tx.execute(WITHDRAW_PASS, &[carry_space, key, at]).await?;
+            }
+            let keeps_row = match new_space {
+                Some(_) => old_space == new_space && !was_withdrawn,
+                None if was_withdrawn => true,
+                None => tx.execute(WITHDRAW_PASS, &[carry_space, key, &now]).await? > 0,
+            };
+            if old_space.is_some() && !keeps_row {
                 let did_retain = tx.fetch_optional(DELETE_PASS, &[carry_space, key]).await?;
                 if did_retain == Some(true) {
-                    tx.execute(RETAIN_SPACE, &[&old_space, &delete_at, key])
+                    let kept_until: u64 = tx.fetch_one(KEPT_UNTIL, &[carry_space]).await?;
+                    tx.execute(RETAIN_SPACE, &[&old_space, &delete_at.max(kept_until), key])
                         .await?;
                 }
             }
-            if let Some(target) = target {
-                upsert(&mut tx, carry_space, key, &target.space, target.is_waiting).await?;
+            if let Some(PassTarget { space, is_waiting }) = target {
+                if old_space.is_some() {
+                    tx.execute(FORGET_REMOVAL, &[carry_space, &space.space])
+                        .await?;
+                }
+                upsert(&mut tx, carry_space, key, space, *is_waiting).await?;
             }
             hosting_state::recompute(&mut tx, &affected, &locked).await?;
             reviews::request(&mut tx, None, Some(carry_space)).await?;
@@ -267,6 +327,47 @@ impl Store {
         })
     }
 
+    /// Replaces the accounts that a space's access history has removed, and requests reviews of the
+    /// accounts with a pass for it. Writes nothing if they are unchanged.
+    pub fn set_removed_accounts<'a>(
+        &'a self,
+        space: &'a ContentId,
+        accounts: &'a BTreeSet<Did>,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("set_removed_accounts", "subscriptions");
+        self.run(op, async move {
+            let sql = "SELECT account FROM removed_accounts WHERE space = $1";
+            let stored = BTreeSet::from_iter(self.read_all::<Did>(sql, &[space]).await?);
+            if stored == *accounts {
+                return Ok(());
+            }
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            for account in stored.difference(accounts) {
+                let sql = "DELETE FROM removed_accounts WHERE space = $1 AND account = $2";
+                tx.execute(sql, &[space, account]).await?;
+            }
+            for account in accounts.difference(&stored) {
+                let sql = "INSERT INTO removed_accounts (space, account) VALUES ($1, $2)
+                    ON CONFLICT (space, account) DO NOTHING";
+                tx.execute(sql, &[space, account]).await?;
+            }
+            tx.execute_and_commit(reviews::REQUEST_FOR_SPACE, &[space])
+                .await
+                .map(drop)
+        })
+    }
+
+    /// Deletes the removed accounts of spaces that have neither data nor a pass.
+    pub fn prune_removed_accounts(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("prune_removed_accounts", "maintenance");
+        self.run(op, async move {
+            let sql = "DELETE FROM removed_accounts
+                WHERE NOT EXISTS (SELECT 1 FROM spaces WHERE id = removed_accounts.space)
+                    AND NOT EXISTS (SELECT 1 FROM passes WHERE space = removed_accounts.space)";
+            self.write(sql, &[]).await.map(drop)
+        })
+    }
+
     /// The space that a pass at record key `key` names, for when the pass itself is unreadable.
     /// Finds only spaces that have a pass in `carry_space`, were restored, or once lost a pass.
     pub fn space_by_pass_key<'a>(
@@ -279,6 +380,27 @@ impl Store {
             self.read_optional(SPACE_BY_KEY, &[carry_space, &key]).await
         })
     }
+}
+
+/// The unclaimed space that a deleted pass named, and the time of the deletion, if a notice from
+/// before the restore is about deleted passes.
+async fn withdrawn_before_restore(
+    tx: &mut Transaction<'_>,
+    carry_space: &ContentId,
+    key: &str,
+) -> StoreResult<Option<(NewSpace, u64)>> {
+    let Some(space) = tx.fetch_optional(UNCLAIMED_BY_KEY, &[&key]).await? else {
+        return Ok(None);
+    };
+    let attached: Vec<Subscription> = tx.fetch_all(BY_CARRY_SPACE, &[carry_space]).await?;
+    let notices = attached
+        .iter()
+        .flat_map(|each| each.lifecycle.retention.notices());
+    let deletions = notices.filter(|notice| notice.cause == Cause::PassDeleted);
+    Ok(deletions
+        .map(|notice| notice.ends_at)
+        .max()
+        .map(|at| (space, at)))
 }
 
 /// Records that the pass at `key` references `space`.

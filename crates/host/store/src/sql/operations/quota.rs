@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use minca_hosting::quota::{PassState, RequestedSpace};
+use minca_hosting::retention::{Cause, Ending};
 use minca_hosting::review::PassChange;
 use minca_hosting::status::QuotaNotice;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
 use super::{hosting_state, passes, reviews};
-use crate::error::StoreFuture;
+use crate::error::{StoreFuture, corrupt};
 use crate::middleware::Operation;
 use crate::model::Usage;
 use crate::sql::Store;
@@ -19,20 +20,27 @@ use crate::sql::row::Row;
 /// `carry_spaces_under_quota` returns at most this many, to bound the cost of a popular space.
 const MAX_UNDER_QUOTA: i64 = 8;
 
-/// One row per pass. The last column mirrors `Subscription::unpaid_from` for a self-funded space.
+/// One row per pass. Column 7 mirrors `Subscription::unpaid_from` for a self-funded space.
 pub(crate) const PASSED: &str = "SELECT p.pass, p.space,
         greatest(
             coalesce(s.bytes + s.file_bytes, 0),
             CASE WHEN s.is_hosted THEN 0 ELSE coalesce(p.withheld_bytes, 0) END
         ),
-        p.is_waiting, p.withheld_bytes IS NOT NULL, p.keep_until,
+        p.is_waiting, p.withheld_bytes IS NOT NULL, p.ended_at,
         coalesce((SELECT is_stopped FROM shared_space_limits WHERE space = p.space), false),
         coalesce((
             SELECT greatest(u.paid_until + 1, u.depleted_at)
             FROM passes o /*sqlite INDEXED BY passes_self_funded*/
             INNER JOIN subscriptions u ON u.carry_space = o.carry_space
-            WHERE o.space = p.space AND o.key = 'own' AND o.carry_space <> $1 LIMIT 1
-        ), 0)
+            WHERE o.space = p.space AND o.key = 'own' AND o.carry_space <> $1 AND NOT u.is_ended
+            LIMIT 1
+        ), 0),
+        p.end_cause,
+        coalesce((
+            SELECT true FROM removed_accounts r WHERE r.space = p.space
+                AND r.account = (SELECT account FROM carry_spaces WHERE carry_space = $1)
+        ), false),
+        coalesce((SELECT true FROM suspensions WHERE space = p.space), false)
     FROM passes p LEFT JOIN spaces s ON s.id = p.space
     WHERE p.carry_space = $1";
 
@@ -45,7 +53,7 @@ pub(crate) const CARRY_SPACE: &str = "SELECT coalesce(s.bytes + s.file_bytes, 0)
 pub(crate) const UNDER_QUOTA: &str = "SELECT p.carry_space FROM spaces s
     INNER JOIN passes p ON p.space = s.id
     INNER JOIN carry_spaces c USING (carry_space)
-    WHERE s.id = $1 AND NOT s.by_operator AND p.is_waiting = false AND NOT c.is_suspended
+    WHERE s.id = $1 AND NOT s.by_operator AND p.is_waiting = false AND NOT c.is_paused
         AND NOT c.are_files_paused
     LIMIT $2";
 
@@ -67,18 +75,23 @@ pub(crate) const ADMIT_PASSES: &str = "UPDATE passes SET is_waiting = false
 pub(crate) const PAUSE_FILES: &str = "UPDATE carry_spaces SET are_files_paused = $2
     WHERE carry_space = $1 AND are_files_paused <> $2";
 
-// The next three statements implement `PassChange`. Each has no effect in any other state.
+// The next statements implement `PassChange`. Each has no effect in any other state.
 
 pub(crate) const WITHHOLD: &str =
-    "UPDATE passes SET is_waiting = true, withheld_bytes = $3, keep_until = $4
-    WHERE carry_space = $1 AND space = $2 AND (NOT is_waiting OR keep_until < $4) RETURNING key";
+    "UPDATE passes SET is_waiting = true, withheld_bytes = $3, ended_at = $4, end_cause = $5
+    WHERE carry_space = $1 AND space = $2 AND NOT is_waiting";
 
-const RELEASE: &str = "UPDATE passes SET keep_until = NULL
-    WHERE carry_space = $1 AND space = $2 AND keep_until IS NOT NULL RETURNING key";
+/// The first statement is for a deleted pass, and the second for any other.
+const RELEASE: [&str; 2] = [
+    "DELETE FROM passes WHERE carry_space = $1 AND space = $2 AND end_cause = 'passDeleted'
+    RETURNING key",
+    "UPDATE passes SET ended_at = NULL
+    WHERE carry_space = $1 AND space = $2 AND ended_at IS NOT NULL RETURNING key",
+];
 
-const RESUME: &str =
-    "UPDATE passes SET is_waiting = false, withheld_bytes = NULL, keep_until = NULL
-    WHERE carry_space = $1 AND space = $2 AND withheld_bytes IS NOT NULL RETURNING key";
+const RESUME: &str = "UPDATE passes
+    SET is_waiting = false, withheld_bytes = NULL, ended_at = NULL, end_cause = NULL
+    WHERE carry_space = $1 AND space = $2 AND end_cause <> 'passDeleted'";
 
 const RENEW_NOTICE: &str = "INSERT INTO quota_notices (account, since, until, clears_at)
     VALUES ($1, $2, $3, $4)
@@ -97,10 +110,19 @@ impl Store {
                 return Ok(Usage::default());
             };
             let mut by_position: BTreeMap<i64, RequestedSpace> = BTreeMap::new();
+            let mut withdrawn = Vec::new();
             for row in self.read_all::<Row>(PASSED, &[carry_space]).await? {
+                let cause = row.get::<Option<&str>>(8)?.map(|name| {
+                    Cause::parse(name).ok_or_else(|| corrupt("a pass ended for an unknown cause"))
+                });
+                let retained = Option::zip(cause.transpose()?, row.get(5)?);
+                if let Some((Cause::PassDeleted, at)) = retained {
+                    withdrawn.push((row.get(1)?, at));
+                    continue;
+                }
                 let state = match (row.get(3)?, row.get(4)?) {
                     (_, true) => PassState::Withheld {
-                        keep_until: row.get(5)?,
+                        retained: retained.map(|(cause, at)| Ending { cause, at }),
                     },
                     (true, false) => PassState::Waiting,
                     (false, false) => PassState::Hosted,
@@ -110,6 +132,8 @@ impl Store {
                     bytes: row.get(2)?,
                     state,
                     is_stopped: row.get(6)?,
+                    is_removed: row.get(9)?,
+                    is_suspended: row.get(10)?,
                     self_funded_until: row.get(7)?,
                 };
                 by_position.insert(row.get(0)?, requested);
@@ -118,6 +142,7 @@ impl Store {
             Ok(Usage {
                 carry_space_bytes: own.get(0)?,
                 passed: by_position.into_values().collect(),
+                withdrawn,
                 notice: dates.map(|(since, until)| QuotaNotice { since, until }),
             })
         })
@@ -164,16 +189,23 @@ impl Store {
             let affected = column(changes, |(space, _)| *space);
             let locked = tx.lock_spaces(&affected).await?;
             for (space, change) in changes {
-                let (sql, bytes, keep_until) = match *change {
-                    PassChange::Withhold { bytes, keep_until } => (WITHHOLD, bytes, keep_until),
-                    PassChange::Release => (RELEASE, 0, 0),
-                    PassChange::Resume => (RESUME, 0, 0),
-                };
-                let params: Params = &[carry_space, space, &bytes, &keep_until];
-                let key: Option<String> = tx.fetch_optional(sql, params).await?;
-                if let (Some(key), PassChange::Release) = (key, change) {
-                    tx.execute(passes::RETAIN_SPACE, &[space, &delete_at, &key])
-                        .await?;
+                match *change {
+                    PassChange::Withhold { bytes, ending } => {
+                        let cause = ending.cause.as_str();
+                        let params: Params = &[carry_space, space, &bytes, &ending.at, &cause];
+                        tx.execute(WITHHOLD, params).await?;
+                    }
+                    PassChange::Resume => drop(tx.execute(RESUME, &[carry_space, space]).await?),
+                    PassChange::Release => {
+                        for sql in RELEASE {
+                            let key: Option<String> =
+                                tx.fetch_optional(sql, &[carry_space, space]).await?;
+                            if let Some(key) = key {
+                                tx.execute(passes::RETAIN_SPACE, &[space, &delete_at, &key])
+                                    .await?;
+                            }
+                        }
+                    }
                 }
             }
             hosting_state::recompute(&mut tx, &affected, &locked).await?;

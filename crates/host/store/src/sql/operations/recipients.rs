@@ -35,13 +35,6 @@ pub(crate) const SUBSCRIPTIONS: &str = select_subscriptions!(where
     "id IN (SELECT subscription FROM recipients WHERE recipients.id > $1 AND recipients.id <= $2)"
 );
 
-/// The quota notices of the recipients in a range of ids.
-pub(crate) const NOTICES: &str = "SELECT s.id, n.until FROM recipients r
-    INNER JOIN subscriptions s ON s.id = r.subscription
-    INNER JOIN carry_spaces c ON c.carry_space = s.carry_space
-    INNER JOIN quota_notices n ON n.account = c.account
-    WHERE r.id > $1 AND r.id <= $2";
-
 /// Serializes additions to one list. The subscription may have no row to lock.
 const LOCK_LIST: Sql = Sql::PerDatabase {
     postgres: "SELECT pg_advisory_xact_lock(hashtextextended($1, 0))",
@@ -111,6 +104,18 @@ impl Store {
         })
     }
 
+    /// The recipients of one subscription, including removed ones that await their backup.
+    pub fn recipients_of<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+    ) -> StoreFuture<'a, Vec<RecipientRow>> {
+        let op = operation("recipients_of");
+        self.run(
+            op,
+            async move { self.read_all(BY_SUBSCRIPTION, &[id]).await },
+        )
+    }
+
     /// At most `limit` recipients after `after`, ordered by id.
     pub fn recipients<'a>(
         &'a self,
@@ -127,11 +132,8 @@ impl Store {
             let found: Vec<Subscription> =
                 self.read_all(SUBSCRIPTIONS, &[&after, &last.id]).await?;
             let by_id: HashMap<_, _> = found.into_iter().map(|found| (found.id, found)).collect();
-            let notices = self.read_all(NOTICES, &[&after, &last.id]).await?;
-            let notices: HashMap<SubscriptionId, u64> = notices.into_iter().collect();
             let join = |row: RecipientRow| ListedRecipient {
                 subscription: by_id.get(&row.subscription).cloned(),
-                notice_until: notices.get(&row.subscription).copied(),
                 row,
             };
             Ok(page.into_iter().map(join).collect())

@@ -1,14 +1,14 @@
 //! The references that keep spaces hosted (08 §11).
 //!
 //! A space is hosted while the operator references it, a subscription has attached it as its carry
-//! space, or a pass within the quota names it, unless the space or the account is suspended. A
+//! space, or a pass within the quota names it, unless the space is suspended or the carry space paused. A
 //! self-funded space has a synthetic carry space, [`Subscription::referrer_id`], with a single
 //! pass.
 //!
 //! Every change to a reference updates the hosting state in the same transaction. A space that
 //! loses its last reference is *orphaned*, and is deleted after a retention period. A restored
-//! space is *unclaimed* until a subscription references it. A *withheld* pass hosts nothing, but
-//! retains its space for a while.
+//! space is *unclaimed* until a subscription references it. A *withheld* pass and the references of
+//! a *paused* carry space host nothing, but retain their spaces until the sweep releases them.
 //!
 //! [`Subscription::referrer_id`]: minca_hosting::subscription::Subscription::referrer_id
 
@@ -43,7 +43,7 @@ pub(crate) const REFERENCES: &str = "SELECT CAST(NULL AS text), false, false,
     UNION ALL
     SELECT s.id, false, p.is_waiting, NULL, NULL, NULL, NULL, NULL, NULL
     FROM passes p INNER JOIN subscriptions s ON s.carry_space = p.carry_space
-    WHERE p.space = $1";
+    WHERE p.space = $1 AND p.end_cause IS DISTINCT FROM 'passDeleted'";
 
 pub(crate) const ORPHANED: &str = "SELECT id FROM spaces
     WHERE shard = $1 AND delete_at <= $2 AND NOT is_hosted ORDER BY delete_at, space LIMIT $3";
@@ -136,13 +136,18 @@ impl Store {
 
     /// Stops hosting at most `limit` restored spaces that no subscription has claimed, and returns
     /// their number. Does nothing while any carry space needs a restore or has unprocessed passes.
-    /// Unlike [`Self::are_references_current`], that includes suspended accounts.
+    /// Unlike [`Self::are_references_current`], that includes paused carry spaces.
+    ///
+    /// The spaces are retained until `delete_at` (seconds since 1970). Their former subscribers are
+    /// unknown, so the latest date that any subscription was given is a lower bound.
     pub fn orphan_unclaimed_spaces(&self, delete_at: u64, limit: usize) -> StoreFuture<'_, u64> {
         let op = Operation::new("orphan_unclaimed_spaces", "subscriptions");
         self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             let spaces: Vec<ContentId> = tx.fetch_all(UNCLAIMED, &[&limit]).await?;
             let locked = tx.lock_spaces(&spaces).await?;
+            let sql = "SELECT coalesce(max(kept_until), 0) FROM subscriptions WHERE kept_until > 0";
+            let delete_at = delete_at.max(tx.fetch_one(sql, &[]).await?);
             let orphaned = tx.execute(ORPHAN_UNCLAIMED, &[&spaces, &delete_at]).await?;
             hosting_state::recompute(&mut tx, &spaces, &locked).await?;
             tx.commit().await?;

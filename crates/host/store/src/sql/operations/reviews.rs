@@ -6,7 +6,6 @@
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
-use super::subscriptions::cursor;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::DueReview;
@@ -71,7 +70,7 @@ const REQUEST_RANGE: &str = request!(
 pub(crate) const RANGE_END: &str = "SELECT max(id) FROM (SELECT id FROM subscriptions WHERE id > $1 ORDER BY id LIMIT $2) AS counted";
 
 pub(crate) const POSTPONE_RANGE: &str =
-    "UPDATE subscriptions SET idle_at = $3 WHERE id > $1 AND id <= $2 AND idle_at + 0 < $3";
+    "UPDATE subscriptions SET idle_at = $3 WHERE id > $1 AND id <= $2 AND idle_at < $3";
 
 const SET_POLICY: &str = "INSERT INTO host_properties (name, value) VALUES ('reviewed_policy', $1)
     ON CONFLICT (name) DO UPDATE SET value = excluded.value";
@@ -106,8 +105,24 @@ const PRUNE_NOTICES: &str = "DELETE FROM quota_notices WHERE clears_at <= $1 AND
     WHERE c.account = quota_notices.account
         AND (SELECT due_at FROM reviews r WHERE r.id = u.id) <= $1)";
 
-pub(crate) const IDLE: &str = "SELECT idle_at, id FROM subscriptions
-    WHERE idle_at <= $1 AND (idle_at, id) > ($2, $3) ORDER BY idle_at, id LIMIT $4";
+/// Postpones the idle deadlines of the accounts that `$filter` selects to `$2`. Returns each with
+/// whether it may have a notice.
+macro_rules! postpone_idle {
+    ($filter:literal) => {
+        concat!(
+            "UPDATE subscriptions SET idle_at = $2 WHERE id IN (SELECT id FROM subscriptions WHERE ",
+            $filter,
+            " AND idle_at < $2 ORDER BY id FOR UPDATE) RETURNING id, sweep_at IS NOT NULL"
+        )
+    };
+}
+
+const POSTPONE_BY_ID: &str = postpone_idle!("id = $1");
+
+pub(crate) const POSTPONE_BY_SPACE: &str = postpone_idle!(
+    "carry_space IN (
+        SELECT $1 UNION ALL SELECT carry_space FROM passes WHERE space = $1 AND is_waiting = false)"
+);
 
 /// Reviews of subscriptions. Every write to a subscription, its ledger or its passes requests one
 /// in the same transaction. Times are in seconds since 1970.
@@ -196,13 +211,39 @@ impl Store {
 
     /// Clears the reviewed policy, all quota notices and all shared-space limits. After a rollback their dates, and
     /// the idle deadlines, may be earlier than those that users were given.
+    ///
+    /// The host then [is restoring](Self::is_restoring).
     pub fn reset_reviews(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("reset_reviews", "maintenance");
         self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
+            let sql = "INSERT INTO host_properties (name, value) VALUES ('restoring', '')
+                ON CONFLICT (name) DO NOTHING";
+            tx.execute(sql, &[]).await?;
             tx.execute("DELETE FROM quota_notices", &[]).await?;
             tx.execute("DELETE FROM shared_space_limits", &[]).await?;
             let sql = "DELETE FROM host_properties WHERE name = 'reviewed_policy'";
+            tx.execute_and_commit(sql, &[]).await.map(drop)
+        })
+    }
+
+    /// Whether the passes may still be incomplete after a restore. Until they are complete, nothing
+    /// is paused or withheld, and a pass for a stored space does not wait.
+    pub fn is_restoring(&self) -> StoreFuture<'_, bool> {
+        let op = Operation::new("is_restoring", "maintenance");
+        self.run(op, async move {
+            let sql = "SELECT EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')";
+            self.read_one(sql, &[]).await
+        })
+    }
+
+    /// Records that the passes are complete, and clears the reviewed policy so that all
+    /// subscriptions are reviewed again.
+    pub fn finish_restoring(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("finish_restoring", "maintenance");
+        self.run(op, async move {
+            let sql = "DELETE FROM host_properties WHERE name IN ('restoring', 'reviewed_policy')";
+            let tx = self.begin_hosting().await?;
             tx.execute_and_commit(sql, &[]).await.map(drop)
         })
     }
@@ -231,28 +272,30 @@ impl Store {
         })
     }
 
-    /// Records a subscription's size at `now`, and gives it the idle deadline `idle_at` unless it
-    /// has one. If the subscription was deleted, deletes its history instead.
+    /// Records a subscription's size at `now` and when the sweep must look at it, and gives it the
+    /// idle deadline `idle_at` unless it has one. If the subscription was deleted, deletes its history instead.
     pub fn record_usage<'a>(
         &'a self,
         id: &'a SubscriptionId,
         bytes: u64,
         idle_at: Option<u64>,
+        sweep_at: Option<u64>,
         now: u64,
     ) -> StoreFuture<'a, ()> {
         let op = Operation::new("record_usage", "maintenance");
         self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
-            let sql = "SELECT bytes, idle_at FROM subscriptions WHERE id = $1 FOR UPDATE";
-            let row: Option<(u64, Option<u64>)> = tx.fetch_optional(sql, &[id]).await?;
-            let Some((old_bytes, old_idle_at)) = row else {
+            let sql = "SELECT bytes, idle_at, sweep_at FROM subscriptions WHERE id = $1 FOR UPDATE";
+            let Some(row) = tx.fetch_optional::<Row>(sql, &[id]).await? else {
                 let sql = "DELETE FROM usage_history WHERE id = $1";
                 return tx.execute_and_commit(sql, &[id]).await.map(drop);
             };
+            let (old_bytes, old_idle_at): (u64, Option<u64>) = (row.get(0)?, row.get(1)?);
             let idle_at = old_idle_at.or(idle_at);
-            if (bytes, idle_at) != (old_bytes, old_idle_at) {
-                let sql = "UPDATE subscriptions SET bytes = $2, idle_at = $3 WHERE id = $1";
-                tx.execute(sql, &[id, &bytes, &idle_at]).await?;
+            if (bytes, idle_at, sweep_at) != (old_bytes, old_idle_at, row.get(2)?) {
+                let sql =
+                    "UPDATE subscriptions SET bytes = $2, idle_at = $3, sweep_at = $4 WHERE id = $1";
+                tx.execute(sql, &[id, &bytes, &idle_at, &sweep_at]).await?;
             }
             if bytes != old_bytes {
                 tx.execute(RECORD_DAY, &[id, &(now - now % DAY), &bytes])
@@ -284,7 +327,7 @@ impl Store {
         })
     }
 
-    /// When an account expires unless it signs another request. `None` if it has no such deadline.
+    /// When an account is idle unless it syncs or signs a request. `None` if it has no such deadline.
     pub fn idle_deadline<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Option<u64>> {
         let op = Operation::new("idle_deadline", "subscriptions");
         self.run(op, async move {
@@ -302,24 +345,28 @@ impl Store {
     ) -> StoreFuture<'a, ()> {
         let op = Operation::new("postpone_idle_deadline", "subscriptions");
         self.run(op, async move {
-            // `+ 0` keeps the planner from choosing the index on `idle_at`.
-            let sql = "UPDATE subscriptions SET idle_at = $2 WHERE id = $1 AND idle_at + 0 < $2";
-            self.write(sql, &[id, &idle_at]).await.map(drop)
+            self.postpone_idle(POSTPONE_BY_ID, &[id, &idle_at]).await
         })
     }
 
-    /// At most `limit` idle deadlines up to `now` that follow `after`, ordered by time and id.
-    pub fn idle_subscriptions<'a>(
-        &'a self,
-        now: u64,
-        after: Option<&'a (u64, SubscriptionId)>,
-        limit: usize,
-    ) -> StoreFuture<'a, Vec<(u64, SubscriptionId)>> {
-        let op = Operation::new("idle_subscriptions", "subscriptions");
+    /// Like [`Self::postpone_idle_deadline`], for every account that hosts `space`.
+    pub fn record_sync<'a>(&'a self, space: &'a ContentId, idle_at: u64) -> StoreFuture<'a, ()> {
+        let op = Operation::new("record_sync", "subscriptions");
         self.run(op, async move {
-            let (idle_at, id) = cursor(after.copied());
-            self.read_all(IDLE, &[&now, &idle_at, &id, &limit]).await
+            self.postpone_idle(POSTPONE_BY_SPACE, &[space, &idle_at])
+                .await
         })
+    }
+
+    /// Also requests the reviews that withdraw idle notices.
+    async fn postpone_idle(&self, sql: &'static str, params: Params<'_>) -> StoreResult<()> {
+        let mut tx = self.begin(TransactionKind::ChangeReferences).await?;
+        let mut postponed: Vec<(SubscriptionId, bool)> = tx.fetch_all(sql, params).await?;
+        postponed.sort_by_cached_key(|(id, _)| id.to_string());
+        for (id, _) in postponed.iter().filter(|(_, has_notice)| *has_notice) {
+            request(&mut tx, Some(id), None).await?;
+        }
+        tx.commit().await
     }
 }
 

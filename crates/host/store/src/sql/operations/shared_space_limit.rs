@@ -68,7 +68,8 @@ pub(crate) const STATUSES: &str = "SELECT requested.id, l.stage, l.since, l.unti
 
 pub(crate) const BY_CARRY_SPACE: &str = "SELECT l.space, l.stage, l.since, l.until, l.over_writers,
         l.over_bytes, l.under_since, l.clearing_since, l.unserved_since
-    FROM passes p INNER JOIN shared_space_limits l ON l.space = p.space WHERE p.carry_space = $1";
+    FROM passes p INNER JOIN shared_space_limits l ON l.space = p.space
+    WHERE p.carry_space = $1 AND coalesce(p.end_cause, '') NOT IN ('passDeleted', 'removed')";
 
 const INSERT_LIMIT: &str =
     "INSERT INTO shared_space_limits (space, stage, since, until, over_writers,
@@ -153,8 +154,8 @@ impl Store {
         })
     }
 
-    /// Replaces or deletes a space's limit. A forgotten limit also resets its writers. Stopping or
-    /// resuming a space requests reviews of the accounts with a pass for it, which apply the change.
+    /// Replaces or deletes a space's limit. A forgotten limit also resets its writers. Requests
+    /// reviews of the accounts with a pass for the space, which apply the change.
     pub fn write_shared_space_limit<'a>(
         &'a self,
         space: &'a ContentId,
@@ -163,8 +164,8 @@ impl Store {
         let op = Operation::new("write_shared_space_limit", "subscriptions");
         self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
-            let sql = "DELETE FROM shared_space_limits WHERE space = $1 RETURNING is_stopped";
-            let was_stopped = tx.fetch_optional(sql, &[space]).await? == Some(true);
+            let sql = "DELETE FROM shared_space_limits WHERE space = $1";
+            tx.execute(sql, &[space]).await?;
             if let Some(limit) = limit {
                 let params: Params = &[
                     space,
@@ -183,9 +184,7 @@ impl Store {
                     tx.execute(sql, &[space]).await?;
                 }
             }
-            if was_stopped != limit.is_some_and(SharedSpaceLimit::is_stopped) {
-                tx.execute(REQUEST_FOR_SPACE, &[space]).await?;
-            }
+            tx.execute(REQUEST_FOR_SPACE, &[space]).await?;
             tx.commit().await
         })
     }

@@ -1,5 +1,6 @@
 //! The mapping between a [`Subscription`] and its row.
 
+use minca_hosting::lifecycle::Lifecycle;
 use minca_hosting::subscription::{Carry, Invoice, JsonText, Subscription, UnknownMember};
 use serde::{Deserialize, Serialize};
 
@@ -31,12 +32,15 @@ struct Details {
     carry: Option<(String, Box<str>)>,
     pass: Option<String>,
     invoice: Option<String>,
+    #[serde(default)]
+    lifecycle: Lifecycle,
     /// The name and JSON of each unknown member, and whether it was sealed.
     unknown: Vec<(Box<str>, String, bool)>,
 }
 
 /// Runs a statement whose `$1` to `$8` are the columns of `subscription`, in the order of
-/// [`select_subscriptions`], and whose `$9` is `replaces`. Returns whether it wrote a row.
+/// [`select_subscriptions`], whose `$9` is `replaces`, and whose `$10` to `$12` are `kept_until`,
+/// `is_ended` and `has_renewal`. Returns whether it wrote a row.
 pub(super) async fn write(
     tx: &mut Transaction<'_>,
     sql: &'static str,
@@ -56,6 +60,9 @@ pub(super) async fn write(
         &subscription.referrer_id(),
         &encode_details(subscription)?,
         &replaces,
+        &subscription.lifecycle.retention.kept_until(),
+        &subscription.lifecycle.ending().is_some(),
+        &!subscription.lifecycle.renewals.is_empty(),
     ];
     Ok(tx.execute(sql, params).await? > 0)
 }
@@ -70,6 +77,7 @@ fn encode_details(subscription: &Subscription) -> StoreResult<Vec<u8>> {
         carry: carry.map(|carry| (carry.account.to_string(), carry.invite.clone())),
         pass: subscription.pass.as_ref().map(text),
         invoice: invoice.map(|invoice| text(&invoice.json)),
+        lifecycle: subscription.lifecycle.clone(),
         unknown: unknown.collect(),
     };
     serde_json::to_vec(&details).map_err(|_| corrupt("a subscription cannot be serialized as JSON"))
@@ -109,6 +117,7 @@ impl FromRow for Subscription {
             carry,
             pass: details.pass.as_deref().map(parse_json).transpose()?,
             invoice,
+            lifecycle: details.lifecycle,
             unknown: unknown.collect::<StoreResult<_>>()?,
         })
     }

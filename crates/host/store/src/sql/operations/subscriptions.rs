@@ -2,22 +2,19 @@
 
 use minca_hosting::request::ReplayKey;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use minca_hosting::sweep::OverdueFilter;
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 
-use super::attachments::{Detachment, attach};
+use super::attachments::{Detachment, PauseChange, attach};
+use super::reviews;
 use super::subscription_row::{self, select_subscriptions};
-use super::{clock, reviews};
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
-use crate::model::{
-    AcceptedRequest, NewSpace, OverdueSubscription, SubscriptionChange, WriteOutcome,
-};
+use crate::model::{AcceptedRequest, NewSpace, SubscriptionChange, WriteOutcome};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::param::{Params, column};
-use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
 
 pub(crate) const BY_ID: &str = select_subscriptions!(where "id = $1");
@@ -31,36 +28,47 @@ pub(crate) const TO_BACK_UP: &str = select_subscriptions!(where
     ORDER BY created_at, id LIMIT $3"
 );
 
-/// An index-only scan of the ids after `$8`.
-pub(crate) const OVERDUE: &str = "SELECT id, paid_until FROM subscriptions
-    WHERE (paid_until, id) > ($4, $5) AND paid_until < $1 AND lapses_at <= $7 AND id > $8
-        AND (carry_space IS NOT NULL
-            OR (coalesce(invoice_at < $2, true) AND (paid_until > 0 OR created_at < $3)))
-    ORDER BY paid_until, id LIMIT $6";
+pub(crate) const BY_ACCOUNT: &str = select_subscriptions!(where
+    "carry_space IN (SELECT carry_space FROM carry_spaces WHERE account = $1)"
+);
+
+/// At most `$2` of the subscriptions whose passes retain the space `$1`.
+pub(crate) const RETAINING: &str = select_subscriptions!(where
+    "carry_space IN (SELECT carry_space FROM passes
+        WHERE space = $1 AND (NOT is_waiting OR ended_at IS NOT NULL) LIMIT $2)"
+);
+
+pub(crate) const TO_SWEEP: &str = "SELECT sweep_at, id FROM subscriptions
+    WHERE sweep_at <= $1 AND (sweep_at, id) > ($2, $3) ORDER BY sweep_at, id LIMIT $4";
+
+pub(crate) const WITH_RENEWAL: &str =
+    select_subscriptions!(where "has_renewal AND id > $1 ORDER BY id LIMIT $2");
 
 /// A recreated subscription continues the revisions of the deleted one, whose backup may still
 /// exist.
 const INSERT: &str = "INSERT INTO subscriptions
-        (id, paid_until, created_at, revision, invoice_at, quota, carry_space, details)
+        (id, paid_until, created_at, revision, invoice_at, quota, carry_space, details,
+            kept_until, is_ended, has_renewal)
     VALUES ($1, $2, $3,
         greatest($4, coalesce((SELECT revision + 1 FROM deleted_subscriptions WHERE id = $1), 0)),
-        $5, $6, $7, $8)
+        $5, $6, $7, $8, $10, $11, $12)
     ON CONFLICT (id) DO NOTHING";
 
 pub(crate) const UPDATE: &str = "UPDATE subscriptions
     SET paid_until = $2, created_at = $3, revision = $4, invoice_at = $5, quota = $6,
-        carry_space = $7, details = $8
+        carry_space = $7, details = $8, kept_until = $10, is_ended = $11, has_renewal = $12
     WHERE id = $1 AND revision = $9 AND revision < $4";
 
 /// Inserts a subscription from its backup, unless it was deleted at that revision or later.
 const RESTORE: &str = "INSERT INTO subscriptions
-        (id, paid_until, created_at, revision, backup_revision, invoice_at, quota, carry_space, details)
-    SELECT $1, $2, $3, $4, $4, $5, $6, $7, $8
+        (id, paid_until, created_at, revision, backup_revision, invoice_at, quota, carry_space, details,
+            kept_until, is_ended, has_renewal)
+    SELECT $1, $2, $3, $4, $4, $5, $6, $7, $8, $10, $11, $12
     WHERE NOT EXISTS (SELECT 1 FROM deleted_subscriptions WHERE id = $1 AND revision >= $4)
     ON CONFLICT (id) DO NOTHING";
 
 const DELETE: &str =
-    "DELETE FROM subscriptions WHERE id = $1 AND revision = $2 RETURNING carry_space";
+    "DELETE FROM subscriptions WHERE id = $1 AND revision = $2 RETURNING carry_space, kept_until";
 
 const QUEUE_BACKUP_DELETION: &str =
     "INSERT INTO deleted_subscriptions (id, revision) VALUES ($1, $2)
@@ -138,6 +146,55 @@ impl Store {
         })
     }
 
+    /// The subscriptions that have attached any of an account's carry spaces, in no order.
+    pub fn subscriptions_of<'a>(&'a self, account: &'a Did) -> StoreFuture<'a, Vec<Subscription>> {
+        let op = Operation::new("subscriptions_of", "subscriptions");
+        self.run(
+            op,
+            async move { self.read_all(BY_ACCOUNT, &[account]).await },
+        )
+    }
+
+    /// The subscriptions behind at most `limit` of the passes that host or retain `space`.
+    pub fn subscriptions_retaining<'a>(
+        &'a self,
+        space: &'a ContentId,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<Subscription>> {
+        let op = Operation::new("subscriptions_retaining", "subscriptions");
+        self.run(op, async move {
+            self.read_all(RETAINING, &[space, &limit]).await
+        })
+    }
+
+    /// At most `limit` subscriptions with a monthly payment and ids after `after`, ordered by id.
+    pub fn subscriptions_with_renewal<'a>(
+        &'a self,
+        after: Option<&'a SubscriptionId>,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<Subscription>> {
+        let op = Operation::new("subscriptions_with_renewal", "subscriptions");
+        self.run(op, async move {
+            let after = after.map(ToString::to_string).unwrap_or_default();
+            self.read_all(WITH_RENEWAL, &[&after, &limit]).await
+        })
+    }
+
+    /// Pauses a carry space if that was deferred by a restore, or if its last subscription in
+    /// service has gone.
+    pub fn apply_pause<'a>(&'a self, carry_space: &'a ContentId) -> StoreFuture<'a, ()> {
+        let op = Operation::new("apply_pause", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            tx.lock_carry_spaces(&[*carry_space]).await?;
+            if let Some(pause) = PauseChange::prepare(&mut tx, *carry_space, None).await? {
+                let locked = tx.lock_spaces(&pause.spaces).await?;
+                pause.apply(&mut tx, &locked).await?;
+            }
+            tx.commit().await
+        })
+    }
+
     /// Atomically writes a subscription, its request, and the resulting hosting states. A carry
     /// space that loses its last subscription also loses its passes.
     ///
@@ -172,7 +229,7 @@ impl Store {
         self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             let deleted = tx.fetch_optional(DELETE, &[id, &revision]).await?;
-            let Some(carry_space): Option<Option<ContentId>> = deleted else {
+            let Some((carry_space, kept_until)): Option<(Option<ContentId>, u64)> = deleted else {
                 tx.roll_back().await?;
                 return Ok(false);
             };
@@ -181,7 +238,9 @@ impl Store {
                 tx.lock_carry_spaces(&[carry_space]).await?;
                 if let Some(detachment) = Detachment::prepare(&mut tx, *id, carry_space).await? {
                     let locked = tx.lock_spaces(&detachment.spaces).await?;
-                    detachment.apply(&mut tx, delete_at, &locked).await?;
+                    detachment
+                        .apply(&mut tx, delete_at.max(kept_until), &locked)
+                        .await?;
                 }
             }
             reviews::request(&mut tx, Some(id), carry_space.as_ref()).await?;
@@ -238,35 +297,19 @@ impl Store {
         })
     }
 
-    /// At most `limit` subscriptions for the sweep to process, after `after`, ordered by
-    /// `paid_until` and id.
-    pub fn overdue_subscriptions<'a>(
+    /// At most `limit` subscriptions that the sweep must look at by `now` (seconds since 1970), each
+    /// with that deadline. They follow `after`, ordered by deadline and id.
+    pub fn subscriptions_to_sweep<'a>(
         &'a self,
-        overdue: &'a OverdueFilter,
-        after: Option<&'a OverdueSubscription>,
+        now: u64,
+        after: Option<&'a (u64, SubscriptionId)>,
         limit: usize,
-    ) -> StoreFuture<'a, Vec<OverdueSubscription>> {
-        let op = Operation::new("overdue_subscriptions", "subscriptions");
+    ) -> StoreFuture<'a, Vec<(u64, SubscriptionId)>> {
+        let op = Operation::new("subscriptions_to_sweep", "subscriptions");
         self.run(op, async move {
-            // Accounts sort before spaces, so starting there skips all free accounts in the index.
-            let first_id = if overdue.excludes_accounts {
-                "space:"
-            } else {
-                ""
-            };
-            let start = (0, first_id.to_owned());
-            let (paid_until, id) = cursor(after.map(|last| (last.paid_until, last.id))).max(start);
-            let params: Params = &[
-                &overdue.paid_before,
-                &overdue.invoiced_before,
-                &overdue.created_before,
-                &paid_until,
-                &id,
-                &limit,
-                &overdue.lapsed_by,
-                &first_id,
-            ];
-            self.read_all(OVERDUE, params).await
+            let (sweep_at, id) = cursor(after.copied());
+            self.read_all(TO_SWEEP, &[&now, &sweep_at, &id, &limit])
+                .await
         })
     }
 
@@ -371,7 +414,7 @@ impl Store {
     /// The database's time, in seconds since 1970.
     pub fn database_clock(&self) -> StoreFuture<'_, u64> {
         let op = Operation::new("database_clock", "subscriptions");
-        self.run(op, async move { self.read_one(clock::NOW, &[]).await })
+        self.run(op, self.now())
     }
 }
 
@@ -400,13 +443,18 @@ async fn write_change(
     let new = subscription.referrer_id();
     let to_attach = new.filter(|_| new != old || change.space.is_some());
     let to_detach = old.filter(|_| new != old);
-    let carry_spaces: Vec<ContentId> = to_attach.into_iter().chain(to_detach).collect();
+    let carry_spaces: Vec<ContentId> = new.into_iter().chain(to_detach).collect();
     tx.lock_carry_spaces(&carry_spaces).await?;
     let detachment = match to_detach {
         Some(carry_space) => Detachment::prepare(tx, subscription.id, carry_space).await?,
         None => None,
     };
+    let pause = match new {
+        Some(carry_space) => PauseChange::prepare(tx, carry_space, Some(subscription)).await?,
+        None => None,
+    };
     let mut affected = Vec::from_iter(change.space.map(|space| space.space));
+    affected.extend(pause.iter().flat_map(|pause| &pause.spaces));
     if let Some(detachment) = &detachment {
         affected.extend(&detachment.spaces);
     }
@@ -421,6 +469,9 @@ async fn write_change(
         let sql = "DELETE FROM deleted_subscriptions WHERE id = $1";
         tx.execute(sql, &[&subscription.id]).await?;
     }
+    if let Some(pause) = pause {
+        pause.apply(tx, &locked).await?;
+    }
     if to_attach.is_some() {
         attach(
             tx,
@@ -432,7 +483,9 @@ async fn write_change(
         .await?;
     }
     if let Some(detachment) = detachment {
-        detachment.apply(tx, change.delete_at, &locked).await?;
+        let kept_until = subscription.lifecycle.retention.kept_until();
+        let delete_at = change.delete_at.max(kept_until);
+        detachment.apply(tx, delete_at, &locked).await?;
     }
     reviews::request(tx, Some(&subscription.id), old.as_ref()).await?;
     Ok(WriteOutcome::Written)
@@ -467,15 +520,6 @@ async fn record_request(tx: &mut Transaction<'_>, request: &AcceptedRequest) -> 
 }
 
 /// The cursor of a page that is ordered by a time and the id. No id is empty.
-pub(super) fn cursor(last: Option<(u64, SubscriptionId)>) -> (u64, String) {
+fn cursor(last: Option<(u64, SubscriptionId)>) -> (u64, String) {
     last.map_or((0, String::new()), |(time, id)| (time, id.to_string()))
-}
-
-impl FromRow for OverdueSubscription {
-    fn from_row(row: Row) -> StoreResult<OverdueSubscription> {
-        Ok(OverdueSubscription {
-            id: row.get(0)?,
-            paid_until: row.get(1)?,
-        })
-    }
 }

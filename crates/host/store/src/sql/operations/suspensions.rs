@@ -2,10 +2,12 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 
-use super::hosting_state;
+use super::attachments::PauseChange;
+use super::{hosting_state, reviews, subscription_row, subscriptions};
 use crate::codec;
 use crate::error::{StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
@@ -26,19 +28,14 @@ const INSERT: &str = "INSERT INTO suspensions (kind, name, space) VALUES ($1, $2
 const DELETE: &str =
     "DELETE FROM suspensions WHERE kind = $1 AND name = $2 AND space IS NOT DISTINCT FROM $3";
 
-/// An account's carry spaces and the spaces of their passes.
-pub(crate) const SPACES_OF_ACCOUNT: &str = "SELECT carry_space FROM carry_spaces WHERE account = $1
-    UNION
-    SELECT p.space FROM carry_spaces c INNER JOIN passes p ON p.carry_space = c.carry_space
-    WHERE c.account = $1";
-
 pub(crate) const PAGE: &str = "SELECT kind, name FROM suspensions
     WHERE (kind, name) > ($1, $2) ORDER BY kind, name LIMIT $3";
 
 /// Suspended accounts, spaces and client addresses.
 impl Store {
     /// Starts or ends a suspension. False if nothing changed. The affected spaces are neither
-    /// hosted nor deleted while it lasts.
+    /// hosted nor deleted while it lasts. The subscriptions of the account or space record it too,
+    /// which pauses their charges and backs it up.
     pub fn set_suspended<'a>(
         &'a self,
         target: &'a SuspensionTarget,
@@ -57,14 +54,39 @@ impl Store {
                 tx.roll_back().await?;
                 return Ok(false);
             }
-            let mut affected = Vec::from_iter(space);
-            if let SuspensionTarget::Account(account) = target {
-                let sql = "UPDATE carry_spaces SET is_suspended = $2 WHERE account = $1";
-                tx.execute(sql, &[account, &is_suspended]).await?;
-                affected = tx.fetch_all(SPACES_OF_ACCOUNT, &[account]).await?;
+            let subscribers: Vec<Subscription> = match target {
+                SuspensionTarget::Account(account) => {
+                    tx.fetch_all(subscriptions::BY_ACCOUNT, &[account]).await?
+                }
+                SuspensionTarget::Space(space) => {
+                    let id = SubscriptionId::Space(*space);
+                    tx.fetch_all(subscriptions::BY_ID, &[&id]).await?
+                }
+                SuspensionTarget::Address(_) => Vec::new(),
+            };
+            let (mut affected, mut pauses) = (Vec::from_iter(space), Vec::new());
+            for mut subscription in subscribers.iter().cloned() {
+                let replaces = Some(subscription.revision);
+                subscription.lifecycle.is_suspended = is_suspended;
+                subscription.revision += 1;
+                subscription_row::write(&mut tx, subscriptions::UPDATE, &subscription, replaces)
+                    .await?;
+                if let Some(carry) = &subscription.carry {
+                    pauses.extend(PauseChange::prepare(&mut tx, carry.space, None).await?);
+                }
             }
+            affected.extend(pauses.iter().flat_map(|pause| &pause.spaces));
             let locked = tx.lock_spaces(&affected).await?;
-            hosting_state::recompute(&mut tx, &affected, &locked).await?;
+            for pause in pauses {
+                pause.apply(&mut tx, &locked).await?;
+            }
+            for subscription in &subscribers {
+                reviews::request(&mut tx, Some(&subscription.id), None).await?;
+            }
+            if let Some(space) = space {
+                hosting_state::recompute(&mut tx, &[space], &locked).await?;
+                tx.execute(reviews::REQUEST_FOR_SPACE, &[&space]).await?;
+            }
             tx.commit().await?;
             Ok(true)
         })

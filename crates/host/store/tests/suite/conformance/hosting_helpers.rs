@@ -1,6 +1,8 @@
 //! Helpers for attaching carry spaces and writing passes. Subscriptions and spaces are identified
 //! by small numbers.
 
+use minca_hosting::retention::{Cause, Ending};
+use minca_hosting::review::PassChange;
 use minca_hosting::subscription::{Carry, Subscription};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -13,6 +15,12 @@ use super::{lease_for, new_space, space};
 
 /// When an orphaned space may be deleted, unless a test sets another time.
 pub(crate) const DEFAULT_DELETE_AT: u64 = 5_000;
+
+/// The end of service that [`withhold`] records.
+pub(crate) const WITHHELD: Ending = Ending {
+    cause: Cause::Quota,
+    at: 50,
+};
 
 /// Replaces or removes a subscription's carry space, creating the subscription if needed.
 pub(crate) async fn set_carry_space(
@@ -136,7 +144,7 @@ pub(crate) async fn add_pass(store: &Store, lease: &Lease, carry_space: u32, tar
     written.unwrap();
 }
 
-/// Applies the removal of a pass from a carry space.
+/// Applies the removal of a pass from a carry space, and releases its space as the sweep would.
 pub(crate) async fn remove_pass(
     store: &Store,
     lease: &Lease,
@@ -147,6 +155,11 @@ pub(crate) async fn remove_pass(
     let changed = changed_pass(carry_space, passed, 0);
     let written = store.apply_pass(lease, &changed, None, delete_at).await;
     written.unwrap();
+    let release = [(space(passed), PassChange::Release)];
+    store
+        .change_passes(&changed.carry_space, &release, delete_at)
+        .await
+        .unwrap();
 }
 
 /// The sorted numbers of all hosted spaces.
@@ -156,4 +169,12 @@ pub(crate) async fn hosted_numbers(store: &Store) -> Vec<u32> {
     let mut numbers: Vec<u32> = hosted.iter().map(|row| number(row.space)).collect();
     numbers.sort_unstable();
     numbers
+}
+
+/// Withholds a space of `bytes` for the quota.
+pub(crate) fn withhold(bytes: u64) -> PassChange {
+    PassChange::Withhold {
+        bytes,
+        ending: WITHHELD,
+    }
 }

@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use minca_hosting::billing::{Entry, Event, LedgerState, Money, Posting, Terms};
 use minca_hosting::policy::{FreeTier, Policy};
-use minca_hosting::sweep::OverdueFilter;
+use store::Milestone;
 use store::{Store, StoreResult};
 
 use super::subscriptions::{at_revision, id, write};
@@ -16,6 +16,7 @@ pub(crate) const TERMS: Terms = Terms {
     bytes: 1,
     monthly_rate: Money::from_cents(30),
     grace_seconds: 10 * DAY,
+    is_paused: false,
 };
 
 fn payment(key: &str, cents: i64) -> Posting {
@@ -147,7 +148,7 @@ pub(crate) async fn entries_are_pending_until_they_are_backed_up(store: &Store) 
     assert_eq!(pending.len(), 2);
 }
 
-pub(crate) async fn totals_and_the_sweep_follow_balances(store: &Store) {
+pub(crate) async fn totals_follow_balances(store: &Store) {
     // An account whose grace ends on day 30, and a space whose grace ends on day 50.
     pay(store, 0, "a", 20, NOW).await.unwrap();
     pay(store, 1, "a", 40, NOW).await.unwrap();
@@ -165,9 +166,6 @@ pub(crate) async fn totals_and_the_sweep_follow_balances(store: &Store) {
         (NOW + 50 * DAY, [0, 0, 2]),
     ] {
         assert_eq!(totals(&policy, now).await, expected);
-        let filter = OverdueFilter::at(&policy, now).unwrap();
-        let overdue = store.overdue_subscriptions(&filter, None, 9).await.unwrap();
-        assert_eq!(overdue.len() as u64, expected[2]);
     }
     let free_tier = Some(FreeTier {
         account_bytes: 1,
@@ -186,9 +184,12 @@ pub(crate) async fn totals_and_the_sweep_follow_balances(store: &Store) {
 }
 
 pub(crate) async fn the_billing_heartbeat_is_replaced(store: &Store) {
-    assert_eq!(store.billing_heartbeat().await.unwrap(), None);
+    assert_eq!(store.milestone(Milestone::Heartbeat).await.unwrap(), None);
     for at in [NOW, NOW + DAY, NOW] {
-        store.set_billing_heartbeat(at).await.unwrap();
-        assert_eq!(store.billing_heartbeat().await.unwrap(), Some(at));
+        store.set_milestone(Milestone::Heartbeat, at).await.unwrap();
+        assert_eq!(
+            store.milestone(Milestone::Heartbeat).await.unwrap(),
+            Some(at)
+        );
     }
 }

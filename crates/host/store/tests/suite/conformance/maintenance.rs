@@ -41,7 +41,7 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &Store) {
                 .request_all_reviews("", None, None, 1)
                 .await
                 .map(drop),
-            leader.record_usage(&id(1), 1, None, NOW).await,
+            leader.record_usage(&id(1), 1, None, None, NOW).await,
             leader.prune_reviews(NOW).await,
             leader
                 .append_to_ledger(&id(3), TERMS, &[], NOW)

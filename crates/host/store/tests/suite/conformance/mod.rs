@@ -28,6 +28,7 @@ pub(crate) mod reference_recovery;
 pub(crate) mod references;
 pub(crate) mod references_model;
 pub(crate) mod restore;
+pub(crate) mod retention;
 pub(crate) mod reviews;
 pub(crate) mod scrub;
 pub(crate) mod search;
@@ -73,7 +74,6 @@ macro_rules! conformance_tests {
             shared_space_limit::history_is_ignored_only_during_the_first_catch_up,
             shared_space_limit::limits_round_trip_and_are_listed_with_shared_spaces,
             shared_space_limit::a_restore_discards_limits,
-            recipients::a_recipient_is_listed_with_its_accounts_quota_notice,
             recipients::concurrent_recipients_respect_the_limits,
             recipients::a_recipient_is_claimed_updated_restored_and_removed,
             spaces::hosting_a_space_is_idempotent,
@@ -130,7 +130,7 @@ macro_rules! conformance_tests {
             ledger::merging_inserts_missing_entries_at_their_own_times,
             ledger::entries_are_pending_until_they_are_backed_up,
             ledger::the_billing_heartbeat_is_replaced,
-            ledger::totals_and_the_sweep_follow_balances,
+            ledger::totals_follow_balances,
             mailbox::mail_is_stored_once_paged_purged_and_expired,
             mailbox::mail_quotas_hold_under_concurrent_drops,
             mailbox::the_mail_feed_has_stored_and_recently_published_blobs,
@@ -178,9 +178,15 @@ macro_rules! conformance_tests {
             reviews::history_has_the_last_size_of_each_day_with_a_change,
             reviews::a_notice_keeps_its_dates_until_it_clears,
             reviews::a_withheld_space_keeps_its_size_after_its_deletion,
-            reviews::the_retention_of_a_withheld_space_only_grows,
+            retention::an_ended_service_retains_its_spaces_until_it_resumes_or_is_detached,
+            retention::a_carry_space_is_paused_only_when_all_its_subscriptions_have_ended,
+            retention::a_deleted_pass_retains_its_space_unless_another_hosts_it,
+            retention::a_restore_defers_pauses_and_admits_every_pass_of_a_stored_space,
+            retention::removed_accounts_are_reported_and_forgotten_once_the_space_is_offline,
+            retention::a_sync_postpones_the_idle_deadlines_of_the_accounts_that_host_the_space,
+            retention::the_sweep_finds_subscriptions_by_their_deadline,
             reviews::usage_reports_when_a_space_pays_for_itself,
-            reviews::the_sweep_skips_accounts_on_the_free_tier,
+            reviews::totals_count_accounts_by_plan,
             suspensions::a_suspended_accounts_spaces_are_unhosted_but_not_deleted,
             suspensions::a_suspended_space_behaves_as_unhosted,
             suspensions::suspensions_are_paginated_in_order,

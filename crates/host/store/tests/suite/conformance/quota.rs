@@ -49,6 +49,7 @@ pub(crate) async fn usage_lists_stored_bytes_in_pass_order(store: &Store) {
         carry_space_bytes: bytes,
         passed: vec![passed(9, 0), passed(7, bytes), passed(8, 0), passed(6, 0)],
         notice: None,
+        withdrawn: Vec::new(),
     };
     expected.passed[3].state = PassState::Waiting;
     assert_eq!(usage(store, 1).await, expected);

@@ -1,12 +1,9 @@
 //! The addresses that receive reminders.
 
 use futures::future::join_all;
-use minca_hosting::status::QuotaNotice;
 use minca_record::content_id::ContentId;
 use store::{Enrollment, RecipientLimits, RecipientRow, Store};
 
-use super::hosting_helpers::{account_of, attach};
-use super::space;
 use super::subscriptions::{at_revision, id, write};
 
 pub(crate) const LIMITS: RecipientLimits = RecipientLimits {
@@ -102,14 +99,4 @@ pub(crate) async fn a_recipient_is_claimed_updated_restored_and_removed(store: &
     assert_eq!(read().await, Some((6, false, None)));
     store.mark_recipient_backed_up(id, 6).await.unwrap();
     assert_eq!(read().await, None);
-}
-
-pub(crate) async fn a_recipient_is_listed_with_its_accounts_quota_notice(store: &Store) {
-    attach(store, 1, 1, 0).await;
-    store.restore_recipient(&recipient(1)).await.unwrap();
-    let listed = async || store.recipients(None, 9).await.unwrap()[0].notice_until;
-    assert_eq!(listed().await, None);
-    let (account, notice) = (account_of(&space(1)), QuotaNotice { since: 1, until: 5 });
-    store.renew_quota_notice(&account, notice, 9).await.unwrap();
-    assert_eq!(listed().await, Some(5));
 }

@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 use store::{Lease, PassTarget, SpaceReferences, Store, SuspensionTarget};
 
 use super::hosting_helpers::{
-    account_of, add_pass, attach, detach, hosted_numbers, pass_target, remove_pass,
+    account_of, add_pass, attach, detach, hosted_numbers, pass_target, remove_pass, withhold,
 };
 use super::subscriptions::id;
 use super::{lease_for, new_space, space, space_subscriptions};
@@ -376,10 +376,7 @@ async fn random_change(
             }
         }
         19..=21 => {
-            let withhold = PassChange::Withhold {
-                bytes: 0,
-                keep_until: 0,
-            };
+            let withhold = withhold(0);
             let change = *[withhold, PassChange::Release, PassChange::Resume]
                 .choose(rng)
                 .unwrap();

@@ -5,11 +5,11 @@ use minca_hosting::quota::PassState;
 use minca_hosting::review::PassChange;
 use minca_hosting::status::QuotaNotice;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use minca_hosting::sweep::OverdueFilter;
 use store::{Store, SubscriptionChange};
 
 use super::hosting_helpers::{
-    account_of, add_pass, attach_and_lease, detach, hosted_numbers, pass_target, remove_pass,
+    WITHHELD, account_of, add_pass, attach_and_lease, detach, hosted_numbers, pass_target,
+    remove_pass, withhold,
 };
 use super::model::{commit, did, insert_batch, version};
 use super::subscriptions::id;
@@ -114,7 +114,7 @@ pub(crate) async fn a_new_policy_requests_all_reviews_and_postpones_idle_deadlin
     for (number, idle_at) in [(1, None), (2, Some(10)), (3, Some(30))] {
         attach_and_lease(store, number, number).await;
         store
-            .record_usage(&id(number), 0, idle_at, 0)
+            .record_usage(&id(number), 0, idle_at, None, 0)
             .await
             .unwrap();
     }
@@ -134,15 +134,14 @@ pub(crate) async fn a_new_policy_requests_all_reviews_and_postpones_idle_deadlin
     assert_eq!(store.due_reviews(9, 1).await.unwrap()[0].id, id(3));
     expect_due(store, 9, &all).await;
 
-    let idle = async |now, after| store.idle_subscriptions(now, after, 9).await.unwrap();
-    let expected = [(20, id(2)), (30, id(3))];
-    assert_eq!(idle(29, None).await, expected[..1]);
-    assert_eq!(idle(30, Some(&expected[0])).await, expected[1..]);
     for (id, expected) in all.iter().zip([None, Some(25), Some(30)]) {
         store.postpone_idle_deadline(id, 25).await.unwrap();
         assert_eq!(store.idle_deadline(id).await.unwrap(), expected);
     }
-    store.record_usage(&id(2), 1, Some(99), 0).await.unwrap();
+    store
+        .record_usage(&id(2), 1, Some(99), None, 0)
+        .await
+        .unwrap();
     assert_eq!(store.idle_deadline(&id(2)).await.unwrap(), Some(25));
     store.reset_reviews().await.unwrap();
     assert_eq!(store.reviewed_policy().await.unwrap(), None);
@@ -151,7 +150,10 @@ pub(crate) async fn a_new_policy_requests_all_reviews_and_postpones_idle_deadlin
 pub(crate) async fn history_has_the_last_size_of_each_day_with_a_change(store: &Store) {
     attach_and_lease(store, 1, 1).await;
     for (now, bytes) in [(DAY, 5), (2 * DAY - 1, 6), (2 * DAY, 6), (3 * DAY + 1, 0)] {
-        store.record_usage(&id(1), bytes, None, now).await.unwrap();
+        store
+            .record_usage(&id(1), bytes, None, None, now)
+            .await
+            .unwrap();
     }
     let history = async || store.usage_history(&id(1)).await.unwrap();
     store.prune_reviews(401 * DAY).await.unwrap();
@@ -159,7 +161,10 @@ pub(crate) async fn history_has_the_last_size_of_each_day_with_a_change(store: &
     store.prune_reviews(401 * DAY + 1).await.unwrap();
     assert_eq!(history().await, [(3 * DAY, 0)]);
     delete(store, &id(1)).await;
-    store.record_usage(&id(1), 0, None, 4 * DAY).await.unwrap();
+    store
+        .record_usage(&id(1), 0, None, None, 4 * DAY)
+        .await
+        .unwrap();
     assert_eq!(history().await, []);
 }
 
@@ -210,12 +215,9 @@ pub(crate) async fn a_withheld_space_keeps_its_size_after_its_deletion(store: &S
         let found = store.usage(&carry_space).await.unwrap().passed[0];
         (found.state, found.bytes)
     };
-    let withheld = |keep_until| (PassState::Withheld { keep_until }, 500);
-    let withhold = PassChange::Withhold {
-        bytes: 500,
-        keep_until: 50,
-    };
-    assert_eq!(change(withhold).await, withheld(Some(50)));
+    let withheld = |retained| (PassState::Withheld { retained }, 500);
+    let withhold = withhold(500);
+    assert_eq!(change(withhold).await, withheld(Some(WITHHELD)));
     assert_eq!(hosted_numbers(store).await, [1]);
     assert!(
         !store
@@ -242,26 +244,6 @@ pub(crate) async fn a_withheld_space_keeps_its_size_after_its_deletion(store: &S
     assert_eq!(hosted_numbers(store).await, [1, 7]);
 }
 
-pub(crate) async fn the_retention_of_a_withheld_space_only_grows(store: &Store) {
-    let lease = attach_and_lease(store, 1, 1).await;
-    add_pass(store, &lease, 1, &pass_target(7)).await;
-    for keep_until in [50, 70, 60] {
-        let changes = [(
-            space(7),
-            PassChange::Withhold {
-                bytes: 1,
-                keep_until,
-            },
-        )];
-        store.change_passes(&space(1), &changes, 0).await.unwrap();
-    }
-    detach(store, 1, 10).await;
-    for (number, delete_at) in [(1, 10), (7, 70)] {
-        let references = store.references(&space(number)).await.unwrap();
-        assert_eq!(references.unwrap().delete_at, Some(delete_at));
-    }
-}
-
 pub(crate) async fn usage_reports_when_a_space_pays_for_itself(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;
@@ -278,7 +260,7 @@ pub(crate) async fn usage_reports_when_a_space_pays_for_itself(store: &Store) {
     assert_eq!(until(space_subscriptions::reference_id(7)).await, 0);
 }
 
-pub(crate) async fn the_sweep_skips_accounts_on_the_free_tier(store: &Store) {
+pub(crate) async fn totals_count_accounts_by_plan(store: &Store) {
     let own = SubscriptionId::Space(space(7));
     let [free, granted] = [0, 1].map(|number| SubscriptionId::Account(did(number)));
     for (id, paid_until) in [(free, 0), (granted, 5), (own, 0)] {
@@ -288,17 +270,6 @@ pub(crate) async fn the_sweep_skips_accounts_on_the_free_tier(store: &Store) {
         };
         let change = SubscriptionChange::new(&subscription, None);
         store.write_subscription(&change).await.unwrap();
-    }
-    for (policy, expected) in [
-        (Policy::paid(), &[free, own, granted][..]),
-        (free_tier(), &[own]),
-    ] {
-        let filter = OverdueFilter::at(&policy, 99 * DAY).unwrap();
-        let found = store.overdue_subscriptions(&filter, None, 9).await.unwrap();
-        assert_eq!(
-            found.iter().map(|each| each.id).collect::<Vec<_>>(),
-            expected
-        );
     }
     for (now, expected) in [(5, (1, 1)), (6, (2, 0))] {
         let totals = store.totals(&free_tier(), now).await.unwrap();

@@ -105,13 +105,13 @@ pub(crate) async fn limits_round_trip_and_are_listed_with_shared_spaces(store: &
         due.len()
     };
     take_reviews().await;
-    for (stage, reviews) in [(Stage::Stopped, 1), (Stage::Spent, 1), (Stage::Notice, 0)] {
+    for stage in [Stage::Stopped, Stage::Spent, Stage::Notice] {
         let limit = limit(stage);
         store
             .write_shared_space_limit(&space(1), Some(&limit))
             .await
             .unwrap();
-        assert_eq!(take_reviews().await, reviews);
+        assert_eq!(take_reviews().await, 1);
         assert_eq!(status(store, 1, 0).await.limit, Some(limit));
         let limits = store.shared_space_limits_for(&space(9)).await.unwrap();
         assert_eq!(limits, [(space(1), limit)]);

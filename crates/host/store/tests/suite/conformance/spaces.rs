@@ -69,7 +69,8 @@ pub(crate) async fn an_unhosted_space_keeps_its_versions(store: &Store) {
     assert_eq!(store.read_policy(&space_id).await.unwrap(), None);
     assert_eq!(store.open_space(&space_id).await.unwrap(), None);
     assert_eq!(store.hosted_spaces(None, 10).await.unwrap(), []);
-    assert_eq!(store.spaces_to_flush(lease.shard, 10).await.unwrap(), []);
+    let to_flush = store.spaces_to_flush(lease.shard, 10).await.unwrap();
+    assert_eq!(to_flush, [space_id], "retained data must reach the bucket");
 
     // Unhosting and hosting again each raise the revision.
     let again = store.host_space(&lease, &new_space(1)).await.unwrap();

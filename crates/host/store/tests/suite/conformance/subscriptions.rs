@@ -8,14 +8,10 @@ use minca_hosting::request::ReplayKey;
 use minca_hosting::subscription::{
     Carry, Invoice, JsonText, State, Subscription, SubscriptionId, UnknownMember,
 };
-use minca_hosting::sweep::{OverdueFilter, SweepAction};
 use minca_record::hash::sha256;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use store::{
-    AcceptedRequest, NewSpace, OverdueSubscription, Store, StoreError, SubscriptionChange,
-    WriteOutcome,
-};
+use store::{AcceptedRequest, NewSpace, Store, StoreError, SubscriptionChange, WriteOutcome};
 
 use super::model::did;
 use super::space;
@@ -312,20 +308,6 @@ impl Model {
         WriteOutcome::Written
     }
 
-    fn overdue(&self, policy: &Policy, now: u64) -> Vec<OverdueSubscription> {
-        let all = self.subscriptions.values();
-        let overdue =
-            all.filter(|entry| SweepAction::decide(entry, policy, now) != SweepAction::Keep);
-        let mut overdue: Vec<_> = overdue
-            .map(|entry| OverdueSubscription {
-                id: entry.id,
-                paid_until: entry.paid_until,
-            })
-            .collect();
-        overdue.sort_by_key(|entry| (entry.paid_until, entry.id.to_string()));
-        overdue
-    }
-
     fn to_back_up(&self) -> Vec<Subscription> {
         let all = self.subscriptions.iter();
         let stale = all.filter(|(key, entry)| self.backed_up.get(*key) != Some(&entry.revision));
@@ -363,18 +345,6 @@ impl Model {
             });
             assert_eq!([totals.active, totals.grace, totals.lapsed], expected);
         }
-        let times = OverdueFilter::at(policy, now).unwrap();
-        let (mut found, mut after) = (Vec::new(), None);
-        loop {
-            let page = store.overdue_subscriptions(&times, after.as_ref(), 3).await;
-            let page = page.unwrap();
-            after = page.last().copied();
-            found.extend(page);
-            if after.is_none() {
-                break;
-            }
-        }
-        assert_eq!(found, self.overdue(policy, now));
         let (mut found, mut after) = (Vec::new(), None);
         loop {
             let page = store.subscriptions_to_back_up(after.as_ref(), 3).await;
@@ -419,7 +389,6 @@ pub(crate) async fn random_subscription_writes_match_the_model(store: &Store) {
     let rng = &mut StdRng::seed_from_u64(1);
     let mut model = Model::default();
     let policy = Policy::paid();
-    let mut overdue = 0;
     for round in 0..400 {
         let number = rng.random_range(0..IDS);
         let existing = model.subscriptions.get(&id(number).to_string());
@@ -453,10 +422,8 @@ pub(crate) async fn random_subscription_writes_match_the_model(store: &Store) {
         if round % 20 == 0 {
             let now = NOW + rng.random_range(0..3) - 1;
             model.check(store, &policy, now, NOW + round * 5).await;
-            overdue += model.overdue(&policy, now).len();
         }
     }
-    assert!(overdue > 0);
 }
 
 pub(crate) async fn the_start_of_charging_is_recorded_when_a_free_host_turns_paid(store: &Store) {

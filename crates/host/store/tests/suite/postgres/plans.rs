@@ -9,7 +9,6 @@ use minca_hosting::quota::PassState;
 use minca_hosting::review::PassChange;
 use minca_hosting::status::QuotaNotice;
 use minca_hosting::subscription::Subscription;
-use minca_hosting::sweep::OverdueFilter;
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileRef};
 use minca_sync::item::Item;
@@ -28,7 +27,7 @@ use crate::conformance::audit::{call, outcome};
 use crate::conformance::files_model::version_files;
 use crate::conformance::hosting_helpers::{
     account_of, add_pass, apply_pass, attach_and_lease, changed_pass, pass_target, pass_version,
-    remove_pass,
+    remove_pass, withhold,
 };
 use crate::conformance::ledger::pay;
 use crate::conformance::model::{commit, did, insert_batch, stub, version, waiting_writes};
@@ -293,12 +292,6 @@ async fn withhold_and_release(
 
 /// Runs every statement on subscriptions, using `count` of them starting at number `from`.
 async fn exercise_subscriptions(store: &Store, from: u32, count: u32) {
-    let policy = Policy::paid();
-    let times = OverdueFilter::at(&policy, policy.grace_seconds + 1).unwrap();
-    let times = OverdueFilter {
-        created_before: u64::MAX,
-        ..times
-    };
     for number in from..from + count {
         let accepted = request(number.into(), number.into());
         let known = store.has_accepted(&accepted.key, 0).await;
@@ -310,9 +303,8 @@ async fn exercise_subscriptions(store: &Store, from: u32, count: u32) {
             assert_eq!(written.unwrap(), WriteOutcome::Written);
         }
         assert!(store.subscription(&id(number)).await.unwrap().is_some());
-        let page = store.overdue_subscriptions(&times, None, 3).await.unwrap();
-        let page = store.overdue_subscriptions(&times, page.last(), 3).await;
-        page.unwrap();
+        store.subscriptions_to_sweep(1, None, 3).await.unwrap();
+        store.subscriptions_with_renewal(None, 3).await.unwrap();
         store.subscriptions_to_back_up(None, 3).await.unwrap();
         store
             .mark_subscription_backed_up(&id(number), 1)
@@ -377,10 +369,7 @@ async fn exercise_audit_log(store: &Store, count: u64) {
 /// Runs every statement on reviews, using subscription and carry space number `from`.
 async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
     let (id, carry_space) = (id(from), space(from));
-    let withhold = PassChange::Withhold {
-        bytes: 1,
-        keep_until: 1,
-    };
+    let withhold = withhold(1);
     let changes = [withhold, PassChange::Release, PassChange::Resume].map(|each| (passed, each));
     store
         .change_passes(&carry_space, &changes, 0)
@@ -394,11 +383,18 @@ async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
         .request_all_reviews("", Some(1), None, 3)
         .await
         .unwrap();
-    store.record_usage(&id, 1, Some(1), 1).await.unwrap();
+    store.record_usage(&id, 1, Some(1), None, 1).await.unwrap();
     store.usage_history(&id).await.unwrap();
     store.idle_deadline(&id).await.unwrap();
     store.postpone_idle_deadline(&id, 2).await.unwrap();
-    store.idle_subscriptions(2, None, 3).await.unwrap();
+    store.record_sync(&passed, 3).await.unwrap();
+    store.subscriptions_of(&account).await.unwrap();
+    store.subscriptions_retaining(&passed, 3).await.unwrap();
+    store.apply_pause(&carry_space).await.unwrap();
+    store
+        .set_removed_accounts(&passed, &[account].into())
+        .await
+        .unwrap();
     store.deleted_revision(&id).await.unwrap();
     let due = store.due_reviews(1, 3).await.unwrap();
     for next_at in [Some(9), None] {
@@ -573,7 +569,7 @@ async fn every_data_table_is_accessed_by_index() {
     .fetch_all(&mut session.0)
     .await
     .unwrap();
-    assert_eq!(searched.len(), 45);
+    assert_eq!(searched.len(), 46);
     let counts = searched
         .iter()
         .map(|row| (row.get(0), row.get(1), row.get(2)));
@@ -588,7 +584,7 @@ async fn every_data_table_is_accessed_by_index() {
 fn migration_scans(table: &str) -> i64 {
     match table {
         "spaces" => 14,
-        "subscriptions" => 6,
+        "subscriptions" => 7,
         "mail" => 5,
         "files" | "outbox" => 4,
         "versions" | "passes" | "recipients" | "hosted_links" => 3,

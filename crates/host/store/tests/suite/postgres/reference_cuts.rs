@@ -1,13 +1,12 @@
 //! Connection cuts (see `cuts`) during changes to space references.
 
-use minca_hosting::review::PassChange;
 use minca_hosting::subscription::Subscription;
 use store::{BackedUpSpace, Lease, Store, StoreError, SubscriptionChange, SuspensionTarget};
 
 use super::cuts::CutHarness;
 use crate::conformance::hosting_helpers::{
     DEFAULT_DELETE_AT, account_of, add_pass, attach_and_lease, changed_pass, hosted_numbers,
-    pass_target, pass_version, remove_pass, with_carry_space,
+    pass_target, pass_version, remove_pass, with_carry_space, withhold,
 };
 use crate::conformance::model::{commit, insert_batch};
 use crate::conformance::subscriptions::id;
@@ -158,10 +157,7 @@ async fn withholding_a_space_is_atomic_when_cut() {
         .assert_atomic(
             with_passes,
             async |store, _| {
-                let withhold = PassChange::Withhold {
-                    bytes: 1,
-                    keep_until: 9,
-                };
+                let withhold = withhold(1);
                 store
                     .change_passes(&space(1), &[(space(6), withhold)], 0)
                     .await
@@ -173,12 +169,33 @@ async fn withholding_a_space_is_atomic_when_cut() {
 
 #[tokio::test]
 #[ignore = "needs Postgres"]
+async fn ending_a_service_is_atomic_when_cut() {
+    let mut harness = CutHarness::start().await;
+    harness
+        .assert_atomic(
+            with_passes,
+            async |store, _| {
+                let Some(mut subscription) = store.subscription(&id(1)).await? else {
+                    return Ok(());
+                };
+                let replaces = Some(subscription.revision);
+                subscription.leave(&minca_hosting::policy::Policy::free(None), 1);
+                let change = store::SubscriptionChange::new(&subscription, replaces);
+                store.write_subscription(&change).await.map(drop)
+            },
+            async |store, _| assert_eq!(hosted_numbers(store).await, [0; 0]),
+        )
+        .await;
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres"]
 async fn recording_usage_is_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness
         .assert_atomic(
             with_passes,
-            async |store, _| store.record_usage(&id(1), 7, Some(9), 0).await,
+            async |store, _| store.record_usage(&id(1), 7, Some(9), None, 0).await,
             async |store, _| assert_eq!(store.usage_history(&id(1)).await.unwrap(), [(0, 7)]),
         )
         .await;

@@ -15,7 +15,7 @@ use store::{
 
 use super::{migrate_and_open, open_store, options};
 use crate::conformance::hosting_helpers::{
-    account_of, changed_pass, pass_target, pass_version, with_carry_space,
+    account_of, changed_pass, pass_target, pass_version, with_carry_space, withhold,
 };
 use crate::conformance::model::{did, insert_batch};
 use crate::conformance::space_subscriptions::{space_subscription_id, with_pass};
@@ -76,10 +76,7 @@ async fn random_operation(store: &Store, lease: &Lease, seed: u64) -> Result<(),
         7 => {
             let spaces = [space(number)];
             let change = if flag {
-                PassChange::Withhold {
-                    bytes: 0,
-                    keep_until: 1,
-                }
+                withhold(0)
             } else {
                 PassChange::Resume
             };
