@@ -140,7 +140,7 @@ impl Worker {
                 config.max_concurrent_commits,
                 &metrics,
             );
-            let users = stores.hosting.as_ref().and_then(UserRecorder::new);
+            let users = stores.hosting.as_ref().map(UserRecorder::new);
             let hosting = stores.hosting.map(|hosting| {
                 Arc::new(HostingContext::new(
                     hosting,

@@ -173,7 +173,7 @@ impl Judge {
     }
 
     /// Whether an account was a reader and no longer is (03 §9.2, 04 §6.3).
-    pub(crate) fn is_former_member(&mut self, account: &Did) -> bool {
+    pub fn is_former_member(&mut self, account: &Did) -> bool {
         self.history.is_former_member(account)
     }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;
-use minca_hosting::references::EndReason;
 use minca_record::content_id::ContentId;
 use store::{
     OperationKind, RetentionClock, Store, StoreError, are_references_known, remaining_quota,
@@ -67,8 +66,8 @@ impl HostingContext {
     }
 
     /// The end of the retention period of a reference that ends now, in Unix seconds.
-    pub(super) fn retention_deadline(&self, reason: EndReason) -> u64 {
-        self.retention.deadline(reason.retention_seconds())
+    pub(super) fn retention_deadline(&self) -> u64 {
+        self.policy.deletion_date(self.now())
     }
 
     /// The time to compare retention deadlines with; `None` while references may be incomplete.

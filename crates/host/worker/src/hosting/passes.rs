@@ -16,7 +16,6 @@ use backon::Retryable;
 use jobs::Queue;
 use minca_hosting::constants::{LINK_KEY_PREFIX, PASSES};
 use minca_hosting::quota::Limits;
-use minca_hosting::references::EndReason;
 use minca_hosting::subscription::{Carry, Subscription};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -234,8 +233,8 @@ impl PassApplier {
             {
                 remaining = rest;
                 match records.next_if(|(version, _)| *version == pass.version) {
-                    Some((_, PassRecord::Closed(account))) => {
-                        self.close(context, pass, &account).await?;
+                    Some((_, PassRecord::Closed(account, at))) => {
+                        self.close(context, pass, (account, at)).await?;
                         return Ok(true);
                     }
                     Some((_, PassRecord::Link(link))) => links.push((pass.clone(), link)),
@@ -261,6 +260,12 @@ impl PassApplier {
         pass: &ChangedPass,
         record: PassRecord,
     ) -> Result<(), StoreError> {
+        let is_undone =
+            |at| (context.subscriptions.iter()).any(|each| each.lifecycle.is_undone(at));
+        let record = match record {
+            PassRecord::Deleted(at) if is_undone(at) => PassRecord::Unreadable,
+            record => record,
+        };
         let (result, space) = match record {
             PassRecord::Pass(parsed) => ("valid", Some(NewSpace::from(parsed.space()))),
             // The record key still identifies the space.
@@ -269,7 +274,10 @@ impl PassApplier {
                 let stored = store.space_by_pass_key(&context.carry_space, &pass.key);
                 ("unreadable", self.hosting.read(stored).await?)
             }
-            PassRecord::Closed(_) | PassRecord::Link(_) | PassRecord::Removed => {
+            PassRecord::Closed(..)
+            | PassRecord::Link(_)
+            | PassRecord::Deleted(_)
+            | PassRecord::Removed => {
                 context.tracker.remove(&pass.key);
                 ("removed", None)
             }
@@ -291,7 +299,7 @@ impl PassApplier {
         requested: Option<&PassTarget>,
     ) -> Result<(), StoreError> {
         let store = self.hosting.store();
-        let delete_at = self.hosting.retention_deadline(EndReason::PassRemoved);
+        let delete_at = self.hosting.retention_deadline();
         let written = store.apply_pass(context.lease, pass, requested, delete_at);
         self.hosting.write(written).await
     }
@@ -301,10 +309,10 @@ impl PassApplier {
         &self,
         context: &mut PageContext<'_>,
         closing: &ChangedPass,
-        account: &Did,
+        closed: (Did, u64),
     ) -> Result<(), StoreError> {
-        let subscriptions = std::mem::take(&mut context.subscriptions);
-        detach_closed(&self.hosting, &context.carry_space, account, subscriptions).await?;
+        let subscriptions = context.subscriptions.clone();
+        detach_closed(&self.hosting, &context.carry_space, closed, subscriptions).await?;
         self.control.publish(Topic::Subscriptions).await;
         self.write(context, closing, None).await
     }

@@ -34,11 +34,13 @@ pub(super) struct OpenedCarrySpace {
 pub(super) enum PassRecord {
     /// A request to host a space.
     Pass(Box<Pass>),
-    /// This account has closed the carry space.
-    Closed(Did),
+    /// This account has closed the carry space, in a version with this date in Unix seconds.
+    Closed(Did, u64),
     /// Unknown: the body cannot be opened or parsed. This is never evidence of deletion.
     Unreadable,
-    /// The pass was deleted or withdrawn.
+    /// The pass was deleted, in a version with this date in Unix seconds.
+    Deleted(u64),
+    /// The version does not stand, or is not a pass.
     Removed,
     /// A record at a short link's key. `None` if it has no link to serve.
     Link(Option<HostedLink>),
@@ -68,13 +70,18 @@ impl OpenedCarrySpace {
                 .find_map(|each| each.read_link(&current));
             return PassRecord::Link(link.filter(|_| stands));
         }
-        if !stands || current.version.deleted() || current.version.collection() != PASSES {
+        if !stands || current.version.collection() != PASSES {
             return PassRecord::Removed;
+        }
+        if current.version.deleted() {
+            return PassRecord::Deleted(current.version.item().0);
         }
         for reader in self.readers.iter() {
             match reader.read(&current) {
                 Ok(CarryEntry::Pass(pass)) => return PassRecord::Pass(pass),
-                Ok(CarryEntry::Closed) => return PassRecord::Closed(reader.account()),
+                Ok(CarryEntry::Closed) => {
+                    return PassRecord::Closed(reader.account(), current.version.item().0);
+                }
                 Err(_) => {}
             }
         }

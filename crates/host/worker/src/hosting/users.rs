@@ -1,10 +1,11 @@
-//! Records the writers and readers of spaces for the shared-space limit (08 §17).
+//! Records who uses a space: its removed accounts (08 §11.1) and, on a free tier, whether it syncs
+//! and who its writers and readers are (08 §17).
 //!
 //! Open spaces queue their events in memory, and a job writes them in batches, so commits never wait.
 //! The writes are neither fenced nor durable. A lost write undercounts, and a lost removal is
 //! repeated when the space next opens.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use engine::Engine;
 use jobs::{Error, Job, Next, Queue, Runner};
 use limits::Cache;
 use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::FreeTier;
+use minca_hosting::lifecycle::idle_deadline;
+use minca_hosting::policy::Policy;
 use minca_hosting::shared_space_limit::{day_of, first_day};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -36,9 +38,15 @@ const MAX_EXCESS_USERS: u64 = 1_000;
 pub(crate) struct UserRecorder {
     store: Arc<Store>,
     secret: Arc<BucketSecret>,
-    tier: FreeTier,
+    policy: Policy,
     events: Mutex<Events>,
     job: Queue<()>,
+    /// The latest removed accounts of the spaces in `removals`.
+    removed: Mutex<HashMap<ContentId, Arc<BTreeSet<Did>>>>,
+    removals: Queue<ContentId>,
+    /// The day on which each space was last queued in `syncs`.
+    synced: Mutex<Cache<ContentId, u64>>,
+    syncs: Queue<ContentId>,
 }
 
 struct Events {
@@ -49,10 +57,9 @@ struct Events {
 }
 
 impl UserRecorder {
-    /// `None` if the host has no free tier.
-    pub(crate) fn new(hosting: &Hosting) -> Option<Arc<UserRecorder>> {
-        Some(Arc::new(UserRecorder {
-            tier: hosting.policy.free_tier?,
+    pub(crate) fn new(hosting: &Hosting) -> Arc<UserRecorder> {
+        Arc::new(UserRecorder {
+            policy: hosting.policy.clone(),
             store: Arc::clone(&hosting.store),
             secret: Arc::clone(&hosting.secret),
             events: Mutex::new(Events {
@@ -60,13 +67,54 @@ impl UserRecorder {
                 recent: Cache::new(MAX_EVENTS),
             }),
             job: Queue::default(),
-        }))
+            removed: Mutex::default(),
+            removals: Queue::default(),
+            synced: Mutex::new(Cache::new(MAX_EVENTS)),
+            syncs: Queue::default(),
+        })
     }
 
-    /// Starts the job that writes the events.
+    /// Starts the jobs that write the events.
     pub(crate) fn spawn(self: &Arc<Self>, runner: &Runner) {
         let flush = |recorder: Arc<Self>, ()| async move { recorder.flush().await };
         runner.spawn(Job::new("record_users"), &self.job, Arc::clone(self), flush);
+        let job = Job::new("record_removals");
+        runner.spawn(job, &self.removals, Arc::clone(self), Self::write_removed);
+        runner.spawn(
+            Job::new("record_syncs"),
+            &self.syncs,
+            Arc::clone(self),
+            Self::write_sync,
+        );
+    }
+
+    async fn write_removed(self: Arc<Self>, space: ContentId) -> Result<Next, Error> {
+        let Some(accounts) = self.removed.lock().get(&space).cloned() else {
+            return Ok(Next::Done);
+        };
+        self.store.set_removed_accounts(&space, &accounts).await?;
+        let mut removed = self.removed.lock();
+        if removed.get(&space) == Some(&accounts) {
+            removed.remove(&space);
+        }
+        Ok(Next::Done)
+    }
+
+    async fn write_sync(self: Arc<Self>, space: ContentId) -> Result<Next, Error> {
+        if let Some(period) = self.policy.idle_seconds() {
+            let idle_at = idle_deadline(period, unix_seconds());
+            self.store.record_sync(&space, idle_at).await?;
+        }
+        Ok(Next::Done)
+    }
+
+    /// Queues a space's sync as activity, at most once a day.
+    fn push_sync(&self, space: ContentId, day: u64) {
+        let mut synced = self.synced.lock();
+        if synced.get(&space) != Some(day) {
+            synced.insert(space, day, 1);
+            self.syncs.trigger(space);
+        }
     }
 
     async fn flush(&self) -> Result<Next, Error> {
@@ -81,7 +129,8 @@ impl UserRecorder {
         if batch.is_empty() {
             return Ok(Next::Done);
         }
-        let max_users = self.tier.space_writers.saturating_add(MAX_EXCESS_USERS);
+        let max_writers = self.policy.free_tier.map_or(0, |tier| tier.space_writers);
+        let max_users = max_writers.saturating_add(MAX_EXCESS_USERS);
         let now = unix_seconds();
         self.store.record_users(&batch, max_users, now).await?;
         self.events.lock().queued.drain(..batch.len());
@@ -93,6 +142,9 @@ impl UserRecorder {
 
     /// Queues an event, unless the queue is full or today's events already cover it.
     fn push(&self, space: ContentId, term: u64, did: &str, action: UserAction) {
+        if self.policy.free_tier.is_none() {
+            return;
+        }
         let is_writer = action != UserAction::Read;
         let name = format!("space-user/{space}/{is_writer}/{did}");
         let mut hash = [0; 16];
@@ -128,6 +180,8 @@ pub(crate) struct UserTracker {
     has_access_changes: bool,
     /// Whether the history names more than one account.
     is_shared: bool,
+    /// The last day on which a peer was connected.
+    synced_on: u64,
 }
 
 impl UserTracker {
@@ -146,6 +200,7 @@ impl UserTracker {
             writers: HashSet::new(),
             has_access_changes: true,
             is_shared: false,
+            synced_on: 0,
         };
         tracker.check_membership(engine);
         tracker
@@ -159,6 +214,18 @@ impl UserTracker {
         }
     }
 
+    /// Counts a connected peer as activity of the accounts that host the space. Call after each
+    /// event, so that a socket that stays open counts every day.
+    pub(crate) fn on_connected(&mut self) {
+        if self.recorder.policy.idle_seconds().is_none() {
+            return;
+        }
+        let day = day_of(unix_seconds());
+        if std::mem::replace(&mut self.synced_on, day) != day {
+            self.recorder.push_sync(self.space, day);
+        }
+    }
+
     pub(crate) fn on_commit_started(&mut self, batch: &Arc<Batch>) {
         self.committing = Some(Arc::clone(batch));
     }
@@ -168,10 +235,11 @@ impl UserTracker {
         let Some(batch) = self.committing.take() else {
             return;
         };
-        let first_day = first_day(&self.recorder.tier, unix_seconds());
+        let tier = self.recorder.policy.free_tier.filter(|_| is_counted);
+        let first_day = tier.map(|tier| first_day(&tier, unix_seconds()));
         for row in &batch.inserts {
             self.has_access_changes |= row.is_access_change();
-            if is_counted {
+            if let Some(first_day) = first_day {
                 let is_history = day_of(row.timestamp) < first_day;
                 self.writers.insert((row.root, is_history));
             }
@@ -190,8 +258,19 @@ impl UserTracker {
         if std::mem::take(&mut self.has_access_changes) {
             let accounts = judge.accounts();
             self.is_shared = accounts.len() > 1;
+            let mut removed = BTreeSet::new();
             for (account, _) in accounts.iter().filter(|(_, is_member)| !is_member) {
-                self.push(&account.to_string_lossy(), UserAction::Remove);
+                let account = account.to_string_lossy();
+                self.push(&account, UserAction::Remove);
+                removed.extend(
+                    Did::parse(&account)
+                        .ok()
+                        .filter(|did| judge.is_former_member(did)),
+                );
+            }
+            if self.is_shared {
+                (self.recorder.removed.lock()).insert(self.space, Arc::new(removed));
+                self.recorder.removals.schedule(self.space, BATCH_DELAY);
             }
         }
         for (account, is_history) in std::mem::take(&mut self.writers) {

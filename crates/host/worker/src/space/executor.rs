@@ -38,7 +38,7 @@ pub(crate) struct EffectServices {
     pub(crate) downloader: Arc<Downloader>,
     pub(crate) uploader: Arc<Uploader>,
     pub(crate) upload_budget: Arc<UploadBudget>,
-    /// `None` if the host has no free tier.
+    /// `None` if hosting is disabled.
     pub(crate) users: Option<Arc<UserRecorder>>,
 }
 

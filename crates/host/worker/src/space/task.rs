@@ -55,7 +55,7 @@ pub(super) struct SpaceTask {
     bucket_reader: BucketReader,
     activity: Activity,
     peers: Peers,
-    /// `None` if the host has no free tier.
+    /// `None` if hosting is disabled.
     users: Option<UserTracker>,
     /// Dropped last, so that the space counts as open until it has released everything.
     metrics: SpaceMetrics,
@@ -199,6 +199,9 @@ impl SpaceTask {
         self.engine.handle(clock.now(), event, &mut effects);
         if let Some(users) = &mut self.users {
             users.check_membership(&mut self.engine);
+            if self.engine.peer_count() > 0 {
+                users.on_connected();
+            }
         }
         for effect in effects {
             if let (Some(users), Effect::Commit { batch, .. }) = (&mut self.users, &effect) {

@@ -131,6 +131,8 @@ async fn passes_suspension_and_detach_reach_another_workers_peers() {
         .unwrap();
     owner.front.join(3, club.id(), account.did()).await;
 
+    // The suspension wrote new revisions.
+    subscription = store.subscription(&subscription.id).await.unwrap().unwrap();
     let replaces = Some(subscription.revision);
     subscription.detach();
     let change = SubscriptionChange::new(&subscription, replaces);

@@ -236,10 +236,8 @@ async fn closing_a_carry_space_detaches_it_and_its_spaces() {
     fixture.wait_until_hosted(&account.carry, false).await;
     let id = SubscriptionId::Account(account.did());
     let subscription = fixture.store.subscription(&id).await.unwrap().unwrap();
-    assert_eq!(
-        subscription.carry, None,
-        "the subscription remains, without a carry space"
-    );
+    assert!(subscription.lifecycle.left_at.is_some());
+    assert!(subscription.carry.is_some(), "the spaces must be retained");
 }
 
 #[tokio::test]

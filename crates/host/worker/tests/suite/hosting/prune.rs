@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::{Bucket, BucketError, ScrubProgress, ScrubThrottle, scrub_space};
+use minca_hosting::review::PassChange;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use minca_record::record_key::owned_key;
@@ -70,9 +71,9 @@ async fn unreferenced_collections_are_pruned_from_the_database_and_the_bucket() 
         "pruned before the retention period ended"
     );
 
-    // A month later.
-    let due = "UPDATE spaces SET delete_at = 1, retain_until = 1 WHERE delete_at IS NOT NULL";
-    fixture.change_schema(due.to_owned()).await;
+    // The sweep does this once the notice has come due.
+    let (referrer, release) = (other.carry.id(), [(hosted, PassChange::Release)]);
+    store.change_passes(&referrer, &release, 1).await.unwrap();
     wait_until(async || !segments(&bucket, &hosted).await.contains("app.notes")).await;
     wait_until(async || store.removed_versions(&hosted).await.unwrap().is_empty()).await;
     assert!(segments(&bucket, &hosted).await.contains("sys.pass"));
