@@ -1,7 +1,7 @@
 //! An in-process stand-in for the parts of Stripe that the host uses.
 //!
 //! A test plays the payer, and gets the resulting events. It then delivers them as webhooks, in any
-//! order and as often as it likes. The `api` crate's tests check this server with Stripe's own SDK.
+//! order and as often as it likes. The `control-plane` tests check this server with Stripe's own SDK.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
+use axum::extract::rejection::FormRejection;
 use axum::extract::{Form, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::{Json, Router};
@@ -24,6 +25,9 @@ pub const SECRET_KEY: &str = "sk_test_local";
 pub const WEBHOOK_SECRET: &str = "whsec_test";
 /// The host's webhook endpoint.
 pub const WEBHOOK_PATH: &str = "/host/billing/webhook";
+
+/// The period of a monthly payment, in seconds.
+pub const MONTH: u64 = 30 * 86_400;
 
 /// The form or query parameters of a request.
 pub type Params = BTreeMap<String, String>;
@@ -62,6 +66,9 @@ struct Account {
     sessions: HashMap<String, (Value, Params)>,
     /// The paid session or invoice, by payment intent.
     paid: HashMap<String, Value>,
+    /// The current state of every listed object, oldest first.
+    objects: Vec<Value>,
+    clock: Option<fn() -> u64>,
     requests: Vec<ApiRequest>,
     failure: Option<StatusCode>,
 }
@@ -86,7 +93,12 @@ impl StripeServer {
         format!("http://{}", self.address)
     }
 
-    /// Removes and returns the requests received so far.
+    /// Dates new objects with `clock`, in seconds since 1970, instead of the system time.
+    pub fn set_clock(&self, clock: fn() -> u64) {
+        self.account().clock = Some(clock);
+    }
+
+    /// Removes and returns the requests received so far, except paged listings.
     pub fn take_requests(&self) -> Vec<ApiRequest> {
         std::mem::take(&mut self.account().requests)
     }
@@ -151,6 +163,35 @@ impl StripeServer {
     /// Charges the next month of a monthly checkout.
     pub fn renew(&self, checkout: &str) -> Payment {
         self.account().pay_invoice(checkout)
+    }
+
+    /// Fails to charge the next month of a monthly checkout, and returns the event.
+    pub fn fail_renewal(&self, checkout: &str) -> Value {
+        let mut account = self.account();
+        let mut invoice = account.invoice(checkout, "past_due");
+        (invoice["status"], invoice["amount_paid"]) = (json!("open"), json!(0));
+        account.event("invoice.payment_failed", invoice)
+    }
+
+    /// Cancels a monthly checkout as its payer would, and returns the event.
+    pub fn cancel(&self, checkout: &str) -> Value {
+        let mut account = self.account();
+        let subscription = account.subscription(checkout, "canceled");
+        account.event("customer.subscription.deleted", subscription)
+    }
+
+    /// Whether Stripe would charge a monthly checkout again.
+    pub fn is_renewing(&self, checkout: &str) -> bool {
+        let account = self.account();
+        let found = account.find(&subscription_id(&account.sessions[checkout].0));
+        found.is_some_and(|subscription| subscription["status"] != "canceled")
+    }
+
+    /// Loses the dispute that `event` reported. The money has already been withdrawn.
+    pub fn lose(&self, event: &Value) {
+        let mut dispute = event["data"]["object"].clone();
+        dispute["status"] = json!("lost");
+        self.account().event("charge.dispute.closed", dispute);
     }
 
     /// Refunds `cents` of a payment, and returns the event.
@@ -223,7 +264,31 @@ impl Account {
         format!("{prefix}_test_{}", self.last_id)
     }
 
+    fn now(&self) -> u64 {
+        self.clock.unwrap_or(clock::unix_seconds)()
+    }
+
+    fn find(&self, id: &str) -> Option<&Value> {
+        self.objects.iter().rfind(|object| object["id"] == id)
+    }
+
+    /// Stores an object's current state, and returns it with its creation time.
+    fn store(&mut self, mut object: Value) -> Value {
+        let index = (self.objects.iter()).rposition(|known| known["id"] == object["id"]);
+        if object["object"] != "refund" {
+            object["livemode"] = json!(false);
+        }
+        object["created"] =
+            index.map_or(json!(self.now()), |at| self.objects[at]["created"].clone());
+        match index {
+            Some(index) => self.objects[index] = object.clone(),
+            None => self.objects.push(object.clone()),
+        }
+        object
+    }
+
     fn event(&mut self, kind: &str, object: Value) -> Value {
+        let object = self.store(object);
         json!({
             "id": self.new_id("evt"), "object": "event", "type": kind, "livemode": false,
             "data": { "object": object },
@@ -247,17 +312,75 @@ impl Account {
         Some(session)
     }
 
-    fn pay_invoice(&mut self, checkout: &str) -> Payment {
-        let id = self.new_id("in");
+    /// Sets the status of a monthly checkout's subscription, and starts its next period.
+    fn subscription(&mut self, checkout: &str, status: &str) -> Value {
         let (session, params) = &self.sessions[checkout];
         assert_eq!(session["mode"], "subscription");
-        let details = json!({ "metadata": members(params, "subscription_data[metadata]") });
-        let invoice = json!({
+        let price =
+            json!({ "unit_amount": session["amount_total"], "currency": session["currency"] });
+        let item =
+            json!({ "price": price, "quantity": 1, "current_period_end": self.now() + MONTH });
+        self.store(json!({
+            "id": subscription_id(session), "object": "subscription", "status": status,
+            "cancel_at_period_end": false, "cancel_at": null, "items": { "data": [item] },
+            "metadata": members(params, "subscription_data[metadata]"),
+        }))
+    }
+
+    fn invoice(&mut self, checkout: &str, subscription_status: &str) -> Value {
+        let (id, subscription) = (
+            self.new_id("in"),
+            self.subscription(checkout, subscription_status),
+        );
+        let price = &subscription["items"]["data"][0]["price"];
+        let details =
+            json!({ "metadata": subscription["metadata"], "subscription": subscription["id"] });
+        json!({
             "id": id, "object": "invoice", "status": "paid", "metadata": {},
-            "amount_paid": session["amount_total"], "currency": session["currency"],
+            "amount_due": price["unit_amount"], "amount_paid": price["unit_amount"],
+            "currency": price["currency"],
             "parent": { "type": "subscription_details", "subscription_details": details },
-        });
+        })
+    }
+
+    fn pay_invoice(&mut self, checkout: &str) -> Payment {
+        let invoice = self.invoice(checkout, "active");
         self.charge("invoice.paid", invoice)
+    }
+
+    /// A page of objects, newest first.
+    fn list(&self, path: &str, params: &Params) -> Option<Value> {
+        let kind = match path.strip_prefix("/v1/")? {
+            "checkout/sessions" => "checkout.session",
+            list @ ("invoices" | "refunds" | "disputes" | "subscriptions") => {
+                list.strip_suffix('s')?
+            }
+            _ => return None,
+        };
+        let since = params
+            .get("created[gte]")
+            .map_or(Some(0), |at| at.parse().ok())?;
+        let limit = params["limit"]
+            .parse()
+            .ok()
+            .filter(|limit| (1..=100).contains(limit))?;
+        let matches = |object: &&Value| {
+            let status = object["status"].as_str();
+            object["object"] == kind
+                && object["created"].as_u64() >= Some(since)
+                && params
+                    .get("status")
+                    .is_none_or(|wanted| status == Some(wanted))
+                && (kind, status) != ("subscription", Some("canceled"))
+        };
+        let mut objects = self.objects.iter().rev();
+        if let Some(id) = params.get("starting_after") {
+            objects.find(|object| object["id"] == **id)?;
+        }
+        let mut found = objects.filter(matches);
+        let data: Vec<&Value> = found.by_ref().take(limit).collect();
+        let has_more = found.next().is_some();
+        Some(json!({ "object": "list", "url": path, "has_more": has_more, "data": data }))
     }
 
     fn charge(&mut self, event: &str, mut object: Value) -> Payment {
@@ -278,6 +401,17 @@ impl Account {
 
     /// Returns `None` for an unsupported or incomplete request.
     fn respond(&mut self, method: &Method, path: &str, params: Params) -> Option<Value> {
+        if method == Method::GET && params.contains_key("limit") {
+            return self.list(path, &params);
+        }
+        if let Some(id) = path.strip_prefix("/v1/subscriptions/") {
+            let mut subscription = self.find(id)?.clone();
+            if method == Method::DELETE {
+                let status = std::mem::replace(&mut subscription["status"], json!("canceled"));
+                return (status != "canceled").then(|| self.store(subscription));
+            }
+            return Some(subscription);
+        }
         let paid = |intent: &str, kind: &str| {
             let object = self.paid.get(intent);
             object.filter(|object| object["object"] == kind).cloned()
@@ -313,15 +447,19 @@ async fn serve(
     method: Method,
     uri: Uri,
     headers: HeaderMap,
-    Form(params): Form<Params>,
+    form: Result<Form<Params>, FormRejection>,
 ) -> (StatusCode, Json<Value>) {
+    // A `DELETE` has no body.
+    let params = form.map(|Form(params)| params).unwrap_or_default();
     let header = |name| Some(headers.get(name)?.to_str().ok()?.to_owned());
     let mut account = account.lock().unwrap();
-    account.requests.push(ApiRequest {
-        path: uri.path().to_owned(),
-        version: header("stripe-version"),
-        params: params.clone(),
-    });
+    if !params.contains_key("limit") {
+        account.requests.push(ApiRequest {
+            path: uri.path().to_owned(),
+            version: header("stripe-version"),
+            params: params.clone(),
+        });
+    }
     let is_authorized = header("authorization") == Some(format!("Bearer {SECRET_KEY}"));
     let status = match account.failure {
         Some(status) => status,
@@ -333,6 +471,10 @@ async fn serve(
     };
     let error = json!({ "type": "invalid_request_error", "message": status.to_string() });
     (status, Json(json!({ "error": error })))
+}
+
+fn subscription_id(session: &Value) -> String {
+    text(&session["id"]).replace("cs_", "sub_")
 }
 
 /// The parameters `<parent>[<name>]`, as an object.
