@@ -189,6 +189,7 @@ impl Admin {
             if added.iter().all(|entry| entry.key != posting.key) {
                 admin.check_repetition(&id, &posting).await?;
             }
+            service.review_now(&id).await?;
             service.back_up(&id).await.map_err(|error| {
                 AdminError::unavailable(format!(
                     "the credit is applied but not backed up yet ({error}): check the bucket, and \
@@ -260,6 +261,14 @@ impl CreditRequest {
         if !(1..=MAX_KEY_LENGTH).contains(&self.key.len()) || !self.key.bytes().all(is_allowed) {
             let message =
                 format!("expected a key of 1 to {MAX_KEY_LENGTH} letters, digits, - or _");
+            return Err(AdminError::invalid(message));
+        }
+        if ["cs_", "in_", "pi_", "ch_"]
+            .iter()
+            .any(|prefix| self.key.starts_with(prefix))
+        {
+            let message = "this key names a Stripe payment, which a credit would count twice: run \
+                `holdfast admin reconcile` to add it";
             return Err(AdminError::invalid(message));
         }
         if self.note.chars().count() > MAX_NOTE_LENGTH || self.note.contains(char::is_control) {

@@ -39,7 +39,8 @@ pub use cluster::{ClusterView, LeaseView, WorkerView};
 pub use ledger::{CreditRequest, LedgerEntryView, StatementView};
 pub use spaces::{CarriedView, CarryRequest, ReferenceView, SharedSpaceView, SpaceView};
 pub use subscription_views::{
-    QuotaNoticeView, QuotaState, SpaceUsageView, SubscriptionDetails, SubscriptionView, UsageView,
+    NoticeView, QuotaNoticeView, QuotaState, SpaceUsageView, SubscriptionDetails, SubscriptionView,
+    UsageView,
 };
 pub use subscriptions::{PaidUntilRequest, QuotaRequest};
 pub use suspensions::{SuspendedKind, SuspendedView};
@@ -119,6 +120,7 @@ fn router_and_document() -> (Router<Arc<Admin>>, OpenApi) {
         .routes(routes!(suspensions::list_suspensions))
         .routes(routes!(suspensions::suspend, suspensions::lift_suspension))
         .routes(routes!(subscriptions::sweep))
+        .routes(routes!(subscriptions::reconcile))
         .routes(routes!(cluster::get_cluster))
         .routes(routes!(cluster::drain_worker, cluster::undrain_worker))
         .routes(routes!(audit::list_audit_entries))

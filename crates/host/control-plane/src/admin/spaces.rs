@@ -78,7 +78,7 @@ pub struct SpaceView {
     pub is_suspended: bool,
     /// Whether file transfers are paused because every referencing subscription is at its quota.
     pub files_paused: bool,
-    /// When its data may be deleted if it stays unreferenced, in seconds since 1970. Null if no
+    /// When its data may be deleted unless it is hosted again, in seconds since 1970. Null if no
     /// deletion is scheduled.
     pub delete_at: Option<u64>,
     /// Its position relative to the shared-space limit. Null if the host has no free tier.
@@ -202,12 +202,16 @@ pub(super) async fn get_space(
 ) -> Result<Json<SpaceView>, AdminError> {
     let id = parse_space(&space)?;
     let state = admin.store.references(&id).await?;
-    let state =
+    let mut state =
         state.ok_or_else(|| AdminError::not_found("this host has no record of the space"))?;
-    let limit = match &admin.service {
-        Some(service) => service.shared_space_status(id).await?,
-        None => None,
-    };
+    let mut limit = None;
+    if let Some(service) = &admin.service {
+        limit = service.shared_space_status(id).await?;
+        let notice = service.offline_notice(&id).await?;
+        state.delete_at = state
+            .delete_at
+            .max(notice.map(|(_, notice)| notice.delete_at));
+    }
     Ok(Json(SpaceView::new(&id, state, limit)))
 }
 

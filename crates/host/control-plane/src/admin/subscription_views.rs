@@ -2,10 +2,13 @@
 
 use minca_hosting::policy::Policy;
 use minca_hosting::quota::{BlockingLimit, PassState, QuotaReport};
+use minca_hosting::retention::{Cause, Notice};
 use minca_hosting::subscription::Subscription;
 use serde::{Deserialize, Serialize};
 use store::Usage;
 use utoipa::ToSchema;
+
+use crate::web::FormatNumber;
 
 /// A subscription's summary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -33,12 +36,39 @@ pub struct SubscriptionView {
     pub account: Option<String>,
     /// That account's carry space.
     pub carry_space: Option<String>,
+    /// Whether a monthly payment is set up and has not failed.
+    pub renews: bool,
+    /// The earliest deletion date of its notices, in seconds since 1970; null without a notice.
+    pub delete_at: Option<u64>,
+    /// The ends of service that the subscriber is told about.
+    pub notices: Vec<NoticeView>,
+}
+
+/// An end of service and its deletion date. Times are in seconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NoticeView {
+    /// `lapsed`, `left`, `notAllowed`, `idle`, `quota`, `sharedSpaceLimit`, `removed` or
+    /// `passDeleted`.
+    pub cause: String,
+    /// When the service ends or ended.
+    pub ends_at: u64,
+    /// The data is kept until this time, which never moves earlier.
+    pub delete_at: u64,
+    /// The notice as the subscriber reads it.
+    pub text: String,
 }
 
 impl SubscriptionView {
     pub(super) fn new(subscription: &Subscription, policy: &Policy, now: u64) -> SubscriptionView {
         let carry = subscription.carry.as_ref();
         let balance = policy.pricing.map(|_| subscription.ledger.balance());
+        let retention = &subscription.lifecycle.retention;
+        let view = |notice: Notice| NoticeView {
+            cause: notice.cause.as_str().to_owned(),
+            ends_at: notice.ends_at,
+            delete_at: notice.delete_at,
+            text: notice.describe(now, u64::date),
+        };
         SubscriptionView {
             id: subscription.id.to_string(),
             state: subscription.state(policy, now).as_str().to_owned(),
@@ -53,6 +83,9 @@ impl SubscriptionView {
             has_custom_quota: subscription.quota.is_some(),
             account: carry.map(|carry| carry.account.to_string()),
             carry_space: carry.map(|carry| carry.space.to_string()),
+            renews: subscription.lifecycle.renews(),
+            delete_at: retention.delete_at(),
+            notices: retention.notices().map(view).collect(),
         }
     }
 }
@@ -109,11 +142,11 @@ pub struct QuotaNoticeView {
 pub struct SpaceUsageView {
     /// The space's id.
     pub space: String,
-    /// Bytes stored.
+    /// Bytes stored; 0 if its pass was deleted.
     pub bytes: u64,
     /// The quota's effect.
     pub state: QuotaState,
-    /// When a withheld space stops being retained, in seconds since 1970; null if it is not.
+    /// The deletion date of a space that is retained but not hosted, in seconds since 1970.
     pub keep_until: Option<u64>,
 }
 
@@ -127,6 +160,10 @@ pub enum QuotaState {
     Withheld,
     /// Not hosted for this account, because the shared-space limit has stopped the space.
     OverSharedSpaceLimit,
+    /// Not hosted for this account, because the space's access history has removed it.
+    Removed,
+    /// Only retained, because the pass was deleted or the subscription's service has ended.
+    Retained,
     /// Not hosted yet, because the byte quota is used up.
     QuotaReached,
     /// Not hosted yet, because the limit on the number of spaces is reached.
@@ -134,15 +171,23 @@ pub enum QuotaState {
 }
 
 impl UsageView {
-    pub(super) fn new(report: &QuotaReport, usage: &Usage, is_suspended: bool) -> UsageView {
+    pub(super) fn new(
+        report: &QuotaReport,
+        usage: &Usage,
+        subscription: &Subscription,
+    ) -> UsageView {
+        let lifecycle = &subscription.lifecycle;
+        let date = |ending| Some(lifecycle.retention.notice_for(ending)?.delete_at);
         let state = |space| {
             let is_match = |(blocked, _): &&(_, BlockingLimit)| *blocked == space;
             let withheld = report.withheld.iter().find(is_match);
             match withheld.or(report.waiting.iter().find(is_match)) {
                 Some((_, BlockingLimit::SharedSpaceLimit)) => QuotaState::OverSharedSpaceLimit,
+                Some((_, BlockingLimit::Removed)) => QuotaState::Removed,
                 Some(_) if withheld.is_some() => QuotaState::Withheld,
                 Some((_, BlockingLimit::Bytes)) => QuotaState::QuotaReached,
                 Some((_, BlockingLimit::Spaces)) => QuotaState::SpaceLimitReached,
+                None if lifecycle.ending().is_some() => QuotaState::Retained,
                 None => QuotaState::Hosted,
             }
         };
@@ -151,12 +196,22 @@ impl UsageView {
             bytes: requested.bytes,
             state: state(requested.space),
             keep_until: match requested.state {
-                PassState::Withheld { keep_until } => keep_until,
-                PassState::Hosted | PassState::Waiting => None,
+                PassState::Withheld { retained } => retained.and_then(date),
+                PassState::Hosted => lifecycle.ending().and_then(date),
+                PassState::Waiting => None,
             },
         });
+        let withdrawn = usage
+            .retained()
+            .filter(|(_, ending)| ending.cause == Cause::PassDeleted);
+        let withdrawn = withdrawn.map(|(space, ending)| SpaceUsageView {
+            space: space.to_string(),
+            bytes: 0,
+            state: QuotaState::Retained,
+            keep_until: date(ending),
+        });
         UsageView {
-            is_suspended,
+            is_suspended: lifecycle.is_suspended,
             bytes: report.bytes,
             quota: report.quota,
             is_full: report.is_full,
@@ -166,7 +221,7 @@ impl UsageView {
                 until: notice.until,
             }),
             carry_space_bytes: usage.carry_space_bytes,
-            spaces: spaces.collect(),
+            spaces: spaces.chain(withdrawn).collect(),
         }
     }
 }

@@ -5,13 +5,10 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use minca_hosting::policy::Policy;
-use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::json::MAX_SAFE_INTEGER;
 use serde::{Deserialize, Serialize};
-use store::{
-    SubscriptionChange, SubscriptionMatch, SubscriptionSearch, SuspensionTarget, WriteOutcome,
-    quota_usage,
-};
+use store::{SubscriptionChange, SubscriptionMatch, SubscriptionSearch, WriteOutcome, quota_usage};
 use utoipa::{IntoParams, ToSchema};
 
 use super::audit_writer::AuditEvent;
@@ -20,7 +17,7 @@ use super::subscription_views::{
     SubscriptionDetails, SubscriptionRow, SubscriptionView, UsageView,
 };
 use super::{Admin, PAGE_SIZE};
-use crate::hosting::SweepReport;
+use crate::hosting::{Period, ReconcileReport, SweepReport};
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -125,7 +122,7 @@ pub(super) async fn set_paid_until(
         .await
 }
 
-/// Removes lapsed subscriptions now, without waiting for the leader's next sweep.
+/// Releases the data whose deletion date has passed, without waiting for the leader's next sweep.
 #[utoipa::path(
     post,
     path = "/admin/sweep",
@@ -136,9 +133,30 @@ pub(super) async fn sweep(
 ) -> Result<Json<SweepReport>, AdminError> {
     let service = Arc::clone(admin.service()?);
     let swept = admin.audited(AuditEvent::new("sweep"), async move {
-        Ok(service.sweep().await?)
+        service.sweep().await.map_err(AdminError::unavailable)
     });
     Ok(Json(swept.await?))
+}
+
+/// Compares all ledgers with the payment provider's records, and adds the missing entries.
+#[utoipa::path(
+    post,
+    path = "/admin/reconcile",
+    responses((status = OK, body = ReconcileReport), AdminError)
+)]
+pub(super) async fn reconcile(
+    State(admin): State<Arc<Admin>>,
+) -> Result<Json<ReconcileReport>, AdminError> {
+    let service = Arc::clone(admin.service()?);
+    if !service.takes_payments() {
+        let message = "this process takes no payments: set the secrets in `[stripe]`";
+        return Err(AdminError::not_found(message));
+    }
+    let reconciled = admin.audited(AuditEvent::new("reconcile"), async move {
+        let result = service.reconcile(Period::All).await;
+        result.map_err(AdminError::unavailable)
+    });
+    Ok(Json(reconciled.await?.0))
 }
 
 /// How an update treats a subscription that does not exist.
@@ -154,7 +172,8 @@ impl Admin {
         search: &SubscriptionSearch<'_>,
         limit: usize,
     ) -> Result<Vec<SubscriptionRow>, AdminError> {
-        let (policy, now) = (self.service()?.policy(), (self.clock)());
+        let service = self.service()?;
+        let (policy, now) = (service.policy(), service.subscription_time().await?);
         let found = self.store.search_subscriptions(search, policy, now, limit);
         let row = |found: &SubscriptionMatch| SubscriptionRow {
             view: SubscriptionView::new(&found.subscription, policy, now),
@@ -167,11 +186,12 @@ impl Admin {
         &self,
         id: &SubscriptionId,
     ) -> Result<SubscriptionDetails, AdminError> {
-        let policy = self.service()?.policy();
+        let service = self.service()?;
+        let (policy, now) = (service.policy(), service.subscription_time().await?);
         let found = self.require_subscription(id).await?;
         Ok(SubscriptionDetails {
             usage: self.usage(&found, policy).await?,
-            subscription: SubscriptionView::new(&found, policy, (self.clock)()),
+            subscription: SubscriptionView::new(&found, policy, now),
         })
     }
 
@@ -193,19 +213,7 @@ impl Admin {
         };
         let (usage, report) =
             quota_usage(&self.store, policy, &referrer_id, (self.clock)()).await?;
-        let is_suspended = match (&subscription.carry, subscription.id) {
-            (Some(Carry { account, .. }), _) => {
-                let account = SuspensionTarget::Account(*account);
-                self.store.is_suspended(&account).await?
-            }
-            (None, SubscriptionId::Space(space)) => {
-                self.store
-                    .is_suspended(&SuspensionTarget::Space(space))
-                    .await?
-            }
-            (None, SubscriptionId::Account(_)) => false,
-        };
-        Ok(Some(UsageView::new(&report, &usage, is_suspended)))
+        Ok(Some(UsageView::new(&report, &usage, subscription)))
     }
 
     async fn update_quota(
@@ -213,17 +221,11 @@ impl Admin {
         id: &str,
         quota: Option<u64>,
     ) -> Result<Json<SubscriptionView>, AdminError> {
-        let service = Arc::clone(self.service()?);
         let detail = quota.map_or("default".to_owned(), |bytes| bytes.to_string());
         let event = AuditEvent::new("quota").detail(detail);
         let change = move |subscription: &mut Subscription| subscription.quota = quota;
-        let changed = Arc::clone(&self)
-            .update_subscription(id, event, IfMissing::Reject, change)
-            .await?;
-        let id = parse_id(id)?;
-        service.review_now(&id).await?;
-        service.wait_applied(&id).await?;
-        Ok(changed)
+        self.update_subscription(id, event, IfMissing::Reject, change)
+            .await
     }
 
     /// Updates a subscription, retrying on concurrent modification.
@@ -257,8 +259,11 @@ impl Admin {
                 subscription.revision += 1;
                 let next = SubscriptionChange::new(&subscription, expected_revision);
                 if admin.store.write_subscription(&next).await? != WriteOutcome::Conflict {
+                    service.review_now(&id).await?;
                     // The change is committed; the leader retries a backup that is late.
                     let _ = service.back_up(&id).await;
+                    service.wait_applied(&id).await?;
+                    let subscription = admin.require_subscription(&id).await?;
                     return Ok(SubscriptionView::new(&subscription, service.policy(), now));
                 }
             }

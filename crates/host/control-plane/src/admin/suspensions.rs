@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use limits::AddressKey;
-use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use serde::{Deserialize, Serialize};
@@ -126,9 +126,17 @@ impl Admin {
                     admin.addresses.reload().await?;
                 }
                 SuspensionTarget::Account(did) => {
+                    admin
+                        .record_suspension(admin.store.subscriptions_of(&did).await?)
+                        .await?;
                     admin.control.wait_applied(Scope::Account(did)).await?
                 }
                 SuspensionTarget::Space(space) => {
+                    let own = admin
+                        .store
+                        .subscription(&SubscriptionId::Space(space))
+                        .await?;
+                    admin.record_suspension(Vec::from_iter(own)).await?;
                     admin.control.wait_applied(Scope::Space(space)).await?
                 }
             }
@@ -136,6 +144,18 @@ impl Admin {
         });
         update.await?;
         Ok(Json(view))
+    }
+
+    /// Pauses or resumes the charges now, and backs the suspension up.
+    async fn record_suspension(&self, subscriptions: Vec<Subscription>) -> Result<(), AdminError> {
+        if let Some(service) = &self.service {
+            for subscription in subscriptions {
+                service.review_now(&subscription.id).await?;
+                // The leader retries a backup that fails.
+                let _ = service.back_up(&subscription.id).await;
+            }
+        }
+        Ok(())
     }
 
     /// Resolves a subscription's DID to its account. Any other DID is an account.

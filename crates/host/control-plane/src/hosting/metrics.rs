@@ -4,6 +4,7 @@ use instrumentation::Registry;
 use minca_hosting::billing::Entry;
 use prometheus::IntCounterVec;
 
+use super::ReconcileReport;
 use super::reminders::{MAIL_KINDS, MAIL_OUTCOMES};
 
 const MONETARY_KINDS: &[&str] = &["payment", "credit", "debit", "reversal", "reinstatement"];
@@ -25,6 +26,8 @@ pub struct BillingMetrics {
     webhooks: IntCounterVec,
     entries: IntCounterVec,
     cents: IntCounterVec,
+    reconciliations: IntCounterVec,
+    differences: IntCounterVec,
 }
 
 impl BillingMetrics {
@@ -60,7 +63,32 @@ impl BillingMetrics {
                 "The amounts of those entries, in US cents.",
                 &[("kind", MONETARY_KINDS)],
             )?,
+            reconciliations: registry.counters(
+                "minca_host_reconciliations_total",
+                "Comparisons of the ledgers with the payment provider's records.",
+                &[("outcome", &["ok", "failed"])],
+            )?,
+            differences: registry.counters(
+                "minca_host_reconciliation_differences_total",
+                "Records of the payment provider that the ledgers lacked. A missed one had no \
+                 webhook and was added. An invalid one cannot be applied, and counts every time.",
+                &[("kind", &["missed", "invalid"])],
+            )?,
         })
+    }
+
+    /// `report` is `None` after a failure.
+    pub(super) fn record_reconciliation(&self, report: Option<&ReconcileReport>) {
+        let outcome = if report.is_some() { "ok" } else { "failed" };
+        self.reconciliations.with_label_values(&[outcome]).inc();
+        if let Some(report) = report {
+            for (kind, count) in [
+                ("missed", report.added_entries),
+                ("invalid", report.invalid),
+            ] {
+                self.differences.with_label_values(&[kind]).inc_by(count);
+            }
+        }
     }
 
     pub(super) fn record_mail(&self, kind: &str, outcome: &str) {

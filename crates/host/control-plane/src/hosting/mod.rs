@@ -21,14 +21,13 @@ use limits::AddressKey;
 use minca_hosting::constants::DESCRIPTION_PATH;
 use minca_record::signing::SigningKey;
 
-use crate::payments::PaymentProvider;
-use handler::Handler;
+use handler::{Handler, PAY_PATH};
 use response::{ApiError, json, with_route};
 
-pub use self::jobs::{LeaderJobs, SweepReport};
+pub use self::jobs::{LeaderJobs, Period, ReconcileReport, SweepReport};
 pub use local_only::local_only;
 pub use metrics::BillingMetrics;
-pub use reminders::Mailer;
+pub use reminders::{Mailer, PendingRecipients};
 pub use service::SubscriptionService;
 
 /// The host's public description and rate limits.
@@ -42,8 +41,6 @@ pub struct Settings {
     pub price: String,
     /// The URL of the terms of service; empty to omit it.
     pub terms: String,
-    /// The provider that takes payments. Requires `url` and the policy's prices.
-    pub payments: Option<Arc<dyn PaymentProvider>>,
     /// All requests, per address and process.
     pub requests_per_minute: u32,
     /// Failed requests and unsigned writes, per address and process.
@@ -69,6 +66,7 @@ pub fn routes(
             get(reminder_page).post(reminder_page),
         )
         .route(reminders::STOP_PATH, get(reminder_page).post(reminder_page))
+        .route(PAY_PATH, get(payment_page).post(payment_page))
         .route("/host/billing/webhook", any(receive_webhook))
         .route("/host", any(handle))
         .route("/host/{*call}", any(handle))
@@ -86,6 +84,17 @@ async fn reminder_page(
     uri: axum::http::Uri,
 ) -> Response {
     with_route(handler.reminder_page(client, &method, &uri).await, "host")
+}
+
+async fn payment_page(
+    State(handler): State<Arc<Handler>>,
+    Extension(client): Extension<AddressKey>,
+    request: Request,
+) -> Response {
+    with_route(
+        Box::pin(handler.payment_page(client, request)).await,
+        "host",
+    )
 }
 
 async fn handle(

@@ -17,7 +17,7 @@ use store::{ControlError, StoreError};
 #[derive(Debug)]
 pub(super) struct ApiError {
     pub(super) status: StatusCode,
-    message: String,
+    pub(super) message: String,
     /// The `Retry-After` delay.
     retry_after: Option<Duration>,
 }

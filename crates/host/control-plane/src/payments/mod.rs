@@ -1,15 +1,18 @@
 //! The interface to a payment provider (08 §18), and its implementation for Stripe.
 //!
-//! A provider keeps no state in the host. It translates each webhook into ledger postings whose keys
-//! identify the provider's objects, so duplicate and reordered webhooks give the same ledger.
+//! A provider keeps no state in the host. It translates its webhooks and its records into ledger
+//! postings whose keys identify the provider's objects, so any order and any duplicates give the
+//! same ledger.
 
 mod stripe;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use async_trait::async_trait;
 use axum::http::HeaderMap;
 use minca_hosting::billing::Posting;
+use minca_hosting::lifecycle::Renewal;
 use minca_hosting::payment::PayRequest;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
@@ -27,6 +30,52 @@ pub trait PaymentProvider: Debug + Send + Sync {
 
     /// Verifies and interprets a webhook. Returns `None` if it concerns no balance at this host.
     async fn read_webhook(&self, webhook: &Webhook<'_>) -> Result<Option<Transfer>, WebhookError>;
+
+    /// Lists the settled payments of `host` that were started since a time in seconds since 1970,
+    /// with their reversals, and all of its monthly payments.
+    async fn records(&self, host: Did, since: u64) -> Result<Records, ProviderError>;
+
+    /// Stops a monthly payment at once. Succeeds if it has already ended.
+    async fn cancel_renewal(&self, id: &str) -> Result<(), ProviderError>;
+
+    /// Checks that the credentials may read the records, and returns whether they move real money.
+    async fn check(&self) -> Result<bool, ProviderError>;
+}
+
+/// The provider's view of one host.
+#[derive(Clone, Debug, Default)]
+pub struct Records {
+    /// Payments, then reversals, each oldest first.
+    pub transfers: Vec<Transfer>,
+    /// The monthly payments that have not ended, oldest first.
+    pub renewals: BTreeMap<SubscriptionId, Vec<Renewal>>,
+    /// The subscriptions with a payment whose dispute is undecided.
+    pub disputed: BTreeSet<SubscriptionId>,
+    /// The number of the host's records that cannot be applied.
+    pub invalid: u64,
+}
+
+/// A change to a monthly payment that a webhook reports. The next reconciliation corrects the
+/// effect of webhooks that are lost or out of order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RenewalChange {
+    /// Its current state.
+    Set(Renewal),
+    /// The one with this id will not be charged again.
+    End(String),
+}
+
+impl RenewalChange {
+    /// Applies the change to a subscription's monthly payments.
+    pub fn apply(&self, renewals: &mut Vec<Renewal>) {
+        match self {
+            RenewalChange::End(id) => renewals.retain(|renewal| renewal.id != *id),
+            RenewalChange::Set(new) => match renewals.iter_mut().find(|old| old.id == new.id) {
+                Some(old) => old.clone_from(new),
+                None => renewals.push(new.clone()),
+            },
+        }
+    }
 }
 
 /// The content of a checkout page.
@@ -40,6 +89,8 @@ pub struct Checkout {
     pub request: PayRequest,
     /// The product name that the payer sees.
     pub product: String,
+    /// A sentence to show next to the pay button.
+    pub note: Option<String>,
     /// The payer's destination after paying.
     pub success_url: String,
     /// The payer's destination after cancelling.
@@ -58,13 +109,15 @@ pub struct Webhook<'a> {
     pub now: u64,
 }
 
-/// Money that moved into or out of one balance.
+/// Money that moved into or out of one balance, or a change to its monthly payment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transfer {
     /// The balance's subscription.
     pub subscription: SubscriptionId,
     /// The reported event, preceded by the events that it implies. A refund implies its payment.
     pub postings: Vec<Posting>,
+    /// The change to its monthly payment, if any.
+    pub renewal: Option<RenewalChange>,
 }
 
 /// A call to the provider failed. The cause is for the log, and identifies no payer.

@@ -14,6 +14,8 @@ pub(crate) trait FormatNumber {
     fn duration(self) -> String;
     /// Seconds since 1970 as a date in UTC.
     fn date(self) -> String;
+    /// The same date for subscribers: `5 March 2027`.
+    fn long_date(self) -> String;
     /// Seconds since 1970 as a date and time in UTC.
     fn time(self) -> String;
 }
@@ -58,6 +60,10 @@ impl FormatNumber for u64 {
 
     fn date(self) -> String {
         timestamp(self, "%Y-%m-%d")
+    }
+
+    fn long_date(self) -> String {
+        timestamp(self, "%-d %B %Y")
     }
 
     fn time(self) -> String {

@@ -28,6 +28,10 @@ pub struct Site {
     pub policy: Policy,
     /// Whether users can pay in their app.
     pub has_checkout: bool,
+    /// The page on which payers cancel a monthly payment.
+    pub manage_url: Option<String>,
+    /// Whether the host sends mail.
+    pub sends_reminders: bool,
     /// Whether this process terminates TLS.
     pub has_tls: bool,
     /// Answers a request for `/` that does not ask for a page.
@@ -87,8 +91,8 @@ async fn paid(State(site): State<Arc<Site>>, RawQuery(query): RawQuery) -> Respo
     } else {
         (
             "Return to your app",
-            "If you completed the checkout, your app will show the new balance once the payment \
-             provider confirms the payment. You can close this tab.",
+            "If you completed the checkout, your spaces are online and your app shows the new \
+             balance once the payment provider confirms the payment. You can close this tab.",
         )
     };
     let notice = Notice {

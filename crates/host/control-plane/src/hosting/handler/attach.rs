@@ -6,7 +6,7 @@ use axum::body::Bytes;
 use limits::AddressKey;
 use minca_hosting::attach::{AttachContext, AttachError, Attachment, CarryInviteError, attach};
 use minca_hosting::call::Call;
-use minca_hosting::references::{EndReason, Reference};
+use minca_hosting::references::Reference;
 use minca_hosting::replay::{ReplayAction, ReplayLookup};
 use minca_hosting::request::SignedRequest;
 use minca_hosting::subscription::SubscriptionId;
@@ -32,6 +32,7 @@ impl Handler {
             SubscriptionId::Account(signed.subscription),
             signed.subscription,
         );
+        let now = self.service.subscription_time().await?;
         for attempt in 0..MAX_ATTEMPTS {
             let current = self.service.store.subscription(&id).await?;
             if attempt == 0 && current.is_some() {
@@ -45,6 +46,7 @@ impl Handler {
                     subscription: current.as_ref(),
                     policy: &handler.service.policy,
                     now: request.now,
+                    billing_time: now,
                 };
                 attach(&body, context)
             });
@@ -66,7 +68,7 @@ impl Handler {
             let change = SubscriptionChange {
                 request: Some(&request),
                 space: Some(&NewSpace::from(&carry_space.constitution)),
-                delete_at: self.service.delete_at(EndReason::Replaced).await?,
+                delete_at: self.service.delete_at().await?,
                 ..SubscriptionChange::new(&subscription, expected_revision)
             };
             if self.service.store.write_subscription(&change).await? != WriteOutcome::Conflict {
@@ -96,13 +98,15 @@ impl Handler {
         Ok(())
     }
 
-    /// Detaches the carry space. The subscription and its paid period remain.
+    /// Ends the service. The subscription and its paid period remain, and so does the data until
+    /// its notice comes due.
     pub(super) async fn detach(self: &Arc<Self>, signed: &SignedRequest) -> Result<(), ApiError> {
         let Some(request) = self.check_replay(Call::Detach, signed).await? else {
             return Ok(());
         };
         let id = SubscriptionId::Account(signed.subscription);
-        let store = &self.service.store;
+        let (store, policy) = (&self.service.store, &self.service.policy);
+        let now = self.service.subscription_time().await?;
         for attempt in 0..MAX_ATTEMPTS {
             let current = store.subscription(&id).await?;
             if current.is_none() {
@@ -111,8 +115,9 @@ impl Handler {
                 self.limits.charge_change(&id).await?;
             }
             let expected_revision = current.as_ref().map(|current| current.revision);
-            let attached =
-                current.and_then(|mut subscription| subscription.detach().then_some(subscription));
+            let attached = current.and_then(|mut subscription| {
+                subscription.leave(policy, now).then_some(subscription)
+            });
             let Some(subscription) = attached else {
                 // There is nothing to detach, but record the request so that replaying it cannot
                 // undo a later attach.
@@ -120,7 +125,6 @@ impl Handler {
             };
             let change = SubscriptionChange {
                 request: Some(&request),
-                delete_at: self.service.delete_at(EndReason::Detached).await?,
                 ..SubscriptionChange::new(&subscription, expected_revision)
             };
             if store.write_subscription(&change).await? != WriteOutcome::Conflict {

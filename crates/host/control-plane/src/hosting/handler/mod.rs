@@ -1,9 +1,11 @@
-//! Request handling: rate limiting, authentication, dispatch and the signed status.
+//! Request handling: rate limiting, authentication and dispatch.
 
 mod attach;
 mod limits;
+mod payment_page;
 mod payments;
 mod self_funded;
+mod status;
 
 use std::sync::Arc;
 
@@ -16,10 +18,8 @@ use minca_hosting::call::{Call, RouteError};
 use minca_hosting::description::{Description, FundOffer};
 use minca_hosting::policy::Pricing;
 use minca_hosting::request::{self, RequestAuthError};
-use minca_hosting::status::{QuotaNotice, Status};
-use minca_hosting::subscription::{State, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::signing::SigningKey;
-use store::quota_usage;
 use tokio::sync::Semaphore;
 
 use super::Settings;
@@ -28,6 +28,8 @@ use super::reminders;
 use super::response::{ApiError, public_json};
 use limits::RateLimits;
 use self_funded::is_space_request;
+
+pub(super) use payment_page::{PAY_PATH, payment_query};
 
 /// The request body limit (08 §17.2).
 const MAX_BODY_BYTES: usize = 64 << 10;
@@ -54,7 +56,7 @@ impl Handler {
     ) -> Handler {
         let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let advertise = |pricing: Pricing| format!("${} per GB per month", pricing.per_gb);
-        let provider = settings.payments.as_ref();
+        let provider = service.provider();
         let description = Description {
             did: key.did(),
             name: settings.name.clone(),
@@ -167,6 +169,8 @@ impl Handler {
             Call::Remind => return self.remind(id, client, &body).await,
             Call::Status => return self.status(id).await,
         }
+        // The response states the deletion date, as every later status will.
+        self.service.review_now(&id).await?;
         self.propagate(&id).await?;
         self.status(id).await
     }
@@ -204,65 +208,6 @@ impl Handler {
             self.service.wait_for_passes(&carry.space).await?;
         }
         Ok(())
-    }
-
-    /// The subscription's signed status.
-    async fn status(self: &Arc<Self>, id: SubscriptionId) -> Result<String, ApiError> {
-        let found = self.service.store.subscription(&id).await?;
-        let service = &*self.service;
-        let (store, policy, now) = (&service.store, &service.policy, (service.clock)());
-        let (usage, report) = match found.as_ref().and_then(|found| found.referrer_id()) {
-            Some(referrer) => Some(quota_usage(store, policy, &referrer, now).await?),
-            None => None,
-        }
-        .unzip();
-        let mut status = Status::new(
-            id,
-            found.as_ref(),
-            report.as_ref(),
-            policy,
-            self.key.did(),
-            now,
-        );
-        if status.plan.is_some() {
-            // A paying account keeps its notice for later, but has no quota to report it against.
-            status.full = status.quota.and(usage).and_then(|usage| usage.notice);
-        } else if let Some(carry) = found.as_ref().and_then(|found| found.carry.as_ref()) {
-            let is_full = report.is_some_and(|report| report.are_files_paused);
-            let since = store
-                .track_quota_reached(&carry.space, is_full, now)
-                .await?;
-            status.full = since.map(|since| QuotaNotice {
-                since,
-                until: since.saturating_add(policy.grace_seconds),
-            });
-        }
-        service
-            .report_shared_space_limits(&mut status, found.as_ref())
-            .await?;
-        // If a paid host reports no subscription, or a lapsed one, and no carry space, the client
-        // closes its carry space permanently (06 §4). Such a status must first be confirmed against
-        // the backup.
-        let reports_no_service = !policy.is_free
-            && !status.is_carrying
-            && matches!(status.state, State::None | State::Lapsed);
-        let revision = found.map(|subscription| subscription.revision);
-        match id {
-            SubscriptionId::Account(_)
-                if reports_no_service && !service.is_current(&id, revision).await? =>
-            {
-                let message =
-                    "the host cannot confirm this subscription against its backup: try again later";
-                return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message));
-            }
-            SubscriptionId::Space(space) if status.is_carrying => {
-                let hosted = store.hosting_states(&[space]).await?.pop().flatten();
-                status.read_key = hosted.and_then(|hosted| hosted.read_key);
-            }
-            _ => {}
-        }
-        self.run_blocking(move |handler| status.sign(&handler.key).to_json())
-            .await
     }
 
     fn unauthorized(&self, client: AddressKey, error: RequestAuthError) -> ApiError {

@@ -3,12 +3,12 @@
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use limits::AddressKey;
-use minca_hosting::billing::{Entry, Event};
+use minca_hosting::billing::Event;
 use minca_hosting::call::RouteError;
 use minca_hosting::payment::{PayError, PayRequest};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use serde_json::json;
-use store::{SubscriptionChange, SuspensionTarget};
+use store::{StoreError, SubscriptionChange, SuspensionTarget};
 
 use super::{Handler, read_body};
 use crate::hosting::response::ApiError;
@@ -27,9 +27,21 @@ impl Handler {
         body: &[u8],
         client: AddressKey,
     ) -> Result<String, ApiError> {
-        let (store, settings) = (&self.service.store, &self.settings);
-        let provider = settings.payments.as_ref().ok_or(PayError::NotOffered)?;
+        self.service.provider().ok_or(PayError::NotOffered)?;
         let request = PayRequest::parse(body, &id, &self.service.policy)?;
+        let url = self.create_checkout(id, request, client).await?;
+        Ok(json!({ "checkout": url }).to_string())
+    }
+
+    /// Returns the address of the checkout page.
+    pub(super) async fn create_checkout(
+        &self,
+        id: SubscriptionId,
+        request: PayRequest,
+        client: AddressKey,
+    ) -> Result<String, ApiError> {
+        let (store, settings) = (&self.service.store, &self.settings);
+        let provider = self.service.provider().ok_or(PayError::NotOffered)?;
         let current = store.subscription(&id).await?;
         let carry = current.as_ref().and_then(|current| current.carry.as_ref());
         let (payee, product) = match id {
@@ -45,6 +57,10 @@ impl Handler {
             let message = "this host takes no payments for this subscription";
             return Err(ApiError::new(StatusCode::FORBIDDEN, message));
         }
+        let note = match current.as_ref().filter(|_| request.is_monthly) {
+            Some(current) => second_renewal_note(current, request)?,
+            None => None,
+        };
         self.limits.charge_checkout(client)?;
         if current.is_none() {
             self.limits.charge_creation(client).await?;
@@ -58,6 +74,7 @@ impl Handler {
             subscription: id,
             request,
             product: format!("{product} at {}", settings.name),
+            note,
             success_url: format!("{}/host/paid", settings.url),
             cancel_url: format!("{}/host/paid?cancelled=1", settings.url),
         };
@@ -73,7 +90,7 @@ impl Handler {
         }
         let url = created.map_err(provider_failure)?;
         backed_up?;
-        Ok(json!({ "checkout": url }).to_string())
+        Ok(url)
     }
 
     /// Handles a webhook. The provider repeats it until it succeeds.
@@ -85,8 +102,7 @@ impl Handler {
         request: Request,
     ) -> Result<String, ApiError> {
         self.limits.charge_request(client)?;
-        let provider = self.settings.payments.as_ref();
-        let provider = provider.ok_or(PayError::NotOffered)?;
+        let provider = self.service.provider().ok_or(PayError::NotOffered)?;
         let (parts, body) = request.into_parts();
         if parts.method != Method::POST {
             return Err(RouteError::MethodNotAllowed.into());
@@ -126,15 +142,59 @@ impl Handler {
 
     /// Commits and backs up a transfer. Returns whether any of it was new.
     async fn apply_transfer(&self, transfer: &Transfer) -> Result<bool, ApiError> {
-        let id = &transfer.subscription;
-        let posted = self.service.post(id, &transfer.postings).await;
-        let entries = posted
+        let (service, id) = (&self.service, &transfer.subscription);
+        let record = async {
+            let mut is_new = transfer.postings.is_empty();
+            if !is_new {
+                let entries = service.post(id, &transfer.postings).await?;
+                is_new = entries
+                    .iter()
+                    .any(|entry| !matches!(entry.event, Event::Usage(_)));
+            }
+            if is_new {
+                if let Some(change) = &transfer.renewal {
+                    service.update_renewals(id, |all| change.apply(all)).await?;
+                }
+                // A payment resumes the service at once, and its charge with it.
+                service.review_now(id).await?;
+            }
+            Ok::<_, StoreError>(is_new)
+        };
+        let is_new = (record.await)
             .inspect_err(|error| tracing::warn!(%error, "could not record a payment event"))?;
         // Also for a duplicate, because the first delivery may have failed here.
         self.back_up(id).await?;
-        let is_posting = |entry: &Entry| !matches!(entry.event, Event::Usage(_));
-        Ok(entries.iter().any(is_posting))
+        Ok(is_new)
     }
+}
+
+/// What the checkout page of a monthly payment must say about those that `subscription` has.
+///
+/// # Errors
+/// 409 if the account already pays this amount every month.
+fn second_renewal_note(
+    subscription: &Subscription,
+    request: PayRequest,
+) -> Result<Option<String>, ApiError> {
+    let Some(renewal) = subscription.lifecycle.renewals.last() else {
+        return Ok(None);
+    };
+    let amount = renewal.amount;
+    Ok(Some(match subscription.id {
+        SubscriptionId::Space(_) => format!(
+            "Someone already pays ${amount} a month for this space. Your payment is added to that."
+        ),
+        SubscriptionId::Account(_) if amount == request.amount && !renewal.is_failing => {
+            let message = format!(
+                "this subscription already renews with ${amount} a month: choose another amount to \
+                 replace that, or make a single payment"
+            );
+            return Err(ApiError::new(StatusCode::CONFLICT, message));
+        }
+        SubscriptionId::Account(_) => {
+            format!("This replaces your monthly payment of ${amount}, which is then cancelled.")
+        }
+    }))
 }
 
 /// Logs the cause, which is meant for the operator, and returns the response for the client.

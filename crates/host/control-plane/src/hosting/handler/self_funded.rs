@@ -9,7 +9,6 @@ use axum::http::StatusCode;
 use limits::AddressKey;
 use minca_hosting::call::SpaceCall;
 use minca_hosting::constants::SPACES_PATH;
-use minca_hosting::references::EndReason;
 use minca_hosting::self_funded::{AcceptedPass, SubmitPassContext, accept_pass};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
@@ -64,10 +63,11 @@ impl Handler {
     ) -> Result<(), ApiError> {
         let store = &self.service.store;
         let id = SubscriptionId::Space(space);
+        let now = self.service.subscription_time().await?;
         for _ in 0..MAX_ATTEMPTS {
             let current = store.subscription(&id).await?;
             let expected_revision = current.as_ref().map(|current| current.revision);
-            let (body, now) = (body.clone(), (self.service.clock)());
+            let body = body.clone();
             let validated = self.run_blocking(move |handler| {
                 let context = SubmitPassContext {
                     space,
@@ -90,7 +90,7 @@ impl Handler {
             }
             let change = SubscriptionChange {
                 space: Some(&NewSpace::from(pass.space())),
-                delete_at: self.service.delete_at(EndReason::Replaced).await?,
+                delete_at: self.service.delete_at().await?,
                 ..SubscriptionChange::new(&subscription, expected_revision)
             };
             if store.write_subscription(&change).await? != WriteOutcome::Conflict {

@@ -4,8 +4,8 @@
 //! leader that has not yet noticed its replacement is stopped by the fence on its database writes.
 
 mod backup;
-mod idle;
 mod outage;
+mod reconcile;
 mod review;
 mod shared_space_limit;
 mod sweep;
@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 
 use super::service::{POLL_INTERVAL, SubscriptionService};
 
+pub use reconcile::{Period, ReconcileReport};
 pub use sweep::SweepReport;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
@@ -115,6 +116,14 @@ async fn run_term(service: &SubscriptionService, lease: Option<LeaderLease>, run
             |service| async move { service.heartbeat().await },
         );
     }
+    if service.takes_payments() {
+        runner.spawn_periodic(
+            job("reconcile_payments"),
+            reconcile::RECONCILE_INTERVAL,
+            Arc::clone(&service),
+            |service| async move { service.reconcile(Period::Recent).await.map(drop) },
+        );
+    }
     super::reminders::spawn_delivery(runner, &service);
 
     let mut changes = service.store.listen(Topic::Subscriptions, POLL_INTERVAL);
@@ -130,7 +139,7 @@ async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Er
     Ok(Next::After(if service.sweep().await?.ran {
         SWEEP_INTERVAL
     } else {
-        BLOCKED_RETRY_DELAY
+        BLOCKED_RETRY_DELAY.min(service.review_interval)
     }))
 }
 

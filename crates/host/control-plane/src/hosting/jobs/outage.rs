@@ -8,25 +8,25 @@ use std::time::Duration;
 
 use jobs::Error;
 use minca_hosting::billing::{Entry, Event};
-use store::Topic;
+use store::{Milestone, Topic};
 
-use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
+use crate::hosting::service::{MAX_HEARTBEAT_GAP_SECONDS, PAGE_SIZE, SubscriptionService};
 
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5 * 60);
-
-/// A longer gap between heartbeats is an outage.
-const MAX_GAP_SECONDS: u64 = 60 * 60;
 
 impl SubscriptionService {
     /// Writes the heartbeat, after recording any outage since the previous one in every ledger that
     /// was being charged. Safe to repeat, because an outage's key is its start.
-    pub(super) async fn heartbeat(&self) -> Result<(), Error> {
-        let now = self.billing_time().await?;
+    ///
+    /// # Errors
+    /// If the bucket or the database fails.
+    pub async fn heartbeat(&self) -> Result<(), Error> {
+        let now = self.system_time().await?;
         let in_bucket = self.bucket.heartbeat(&self.secret).await?;
-        let in_database = self.store.billing_heartbeat().await?;
+        let in_database = self.store.milestone(Milestone::Heartbeat).await?;
         let previous = in_bucket.max(in_database).unwrap_or(now);
         let seconds = now.abs_diff(previous);
-        if seconds > MAX_GAP_SECONDS {
+        if seconds > MAX_HEARTBEAT_GAP_SECONDS {
             if previous < now {
                 tracing::info!(seconds, "excluding an outage from all balances");
             } else {
@@ -34,10 +34,10 @@ impl SubscriptionService {
             }
             self.record_outage(previous.min(now), now).await?;
         }
-        let (now, mut nonce) = (self.billing_time().await?, [0; 12]);
+        let (now, mut nonce) = (self.system_time().await?, [0; 12]);
         getrandom::fill(&mut nonce)?;
         self.bucket.put_heartbeat(now, &self.secret, nonce).await?;
-        Ok(self.store.set_billing_heartbeat(now).await?)
+        Ok(self.store.set_milestone(Milestone::Heartbeat, now).await?)
     }
 
     /// An outage of no length ends the pause that a clock jump caused.

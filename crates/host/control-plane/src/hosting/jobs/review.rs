@@ -1,21 +1,16 @@
-//! The billing round, which meters subscriptions and applies their quotas (08 §17, §18).
+//! The billing round, which runs the reviews of subscriptions (08 §17, §18).
 //!
 //! Only subscriptions that changed or reached a deadline are reviewed. Commits request no reviews,
 //! so a read-only scan finds the spaces whose size has changed.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use jobs::{Job, Next, Queue, Runner};
-use minca_hosting::quota::Limits;
-use minca_hosting::references::EndReason;
-use minca_hosting::review::{Review, ReviewTime};
-use minca_hosting::subscription::{Subscription, SubscriptionId};
-use minca_hosting::sweep::renewed_idle_deadline;
+use minca_hosting::retention::Clocks;
 use minca_record::content_id::ContentId;
-use store::{DueReview, StoreError};
+use store::{DueReview, StoreError, are_references_known};
 
 use super::DeferredError;
 use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
@@ -63,17 +58,7 @@ impl SubscriptionService {
     /// If a database operation fails. Unfinished reviews stay queued.
     pub async fn billing_round(&self) -> Result<bool, StoreError> {
         let store = &self.store;
-        if !self.is_policy_reviewed().await? {
-            let policy = self.policy_fingerprint();
-            let idle_at = self.idle_deadline_from(self.latest_time().await?);
-            let mut last = None;
-            while let Some(id) = store
-                .request_all_reviews(&policy, idle_at, last.as_ref(), PAGE_SIZE)
-                .await?
-            {
-                last = Some(id);
-            }
-        }
+        self.apply_settings().await?;
         let mut cursor = Some(0);
         while let Some(page) = cursor {
             cursor = store.request_reviews_for_resized(page).await?;
@@ -85,16 +70,38 @@ impl SubscriptionService {
         is_drained.and_then(|is_drained| pruned.map(|()| is_drained))
     }
 
-    /// Reviews a subscription in this process, so that a change takes effect before it is reported.
-    pub(crate) async fn review_now(&self, id: &SubscriptionId) -> Result<(), StoreError> {
-        self.review(id, self.read_clocks().await?).await?;
-        // This review may have overwritten a newer one by the leader.
-        self.store.request_review(id).await
+    /// Ends a restore that is complete, and queues all reviews if the settings have changed.
+    async fn apply_settings(&self) -> Result<(), StoreError> {
+        let store = &self.store;
+        if store.is_restoring().await?
+            && are_references_known(store, self.retention.read().await?.trusted()).await?
+        {
+            store.finish_restoring().await?;
+        }
+        let policy = self.policy_fingerprint();
+        if store.reviewed_policy().await?.as_ref() != Some(&policy) {
+            let idle_at = self.idle_deadline_from(self.latest_time().await?);
+            let mut last = None;
+            while let Some(id) = store
+                .request_all_reviews(&policy, idle_at, last.as_ref(), PAGE_SIZE)
+                .await?
+            {
+                last = Some(id);
+            }
+        }
+        Ok(())
     }
 
-    /// Whether the queue and the idle deadlines reflect the current settings and the last restore.
-    pub(super) async fn is_policy_reviewed(&self) -> Result<bool, StoreError> {
-        Ok(self.store.reviewed_policy().await? == Some(self.policy_fingerprint()))
+    /// Applies the settings and runs one batch of due reviews, so that a sweep need not wait for a
+    /// round. The reviews stay queued, so this may overlap with one.
+    pub(super) async fn prepare_sweep(&self) -> Result<(), StoreError> {
+        self.apply_settings().await?;
+        let (now, mut deferred) = (self.billing_time().await?, DeferredError::default());
+        for due in self.store.due_reviews(now, BATCH_SIZE).await? {
+            // The round reports a subscription whose review fails.
+            deferred.defer(self.review_now(&due.id).await)?;
+        }
+        Ok(())
     }
 
     /// The settings that a review depends on.
@@ -105,12 +112,10 @@ impl SubscriptionService {
             policy.free_tier,
             policy.quota,
             policy.grace_seconds,
+            policy.is_free,
+            &policy.allowlist,
         );
-        format!("{settings:?}")
-    }
-
-    fn idle_deadline_from(&self, now: u64) -> Option<u64> {
-        renewed_idle_deadline(0, self.policy.idle_seconds()?, now)
+        ContentId::of(format!("{settings:?}").as_bytes()).to_string()
     }
 
     /// Runs a bounded number of due reviews. Returns whether none are left.
@@ -133,99 +138,24 @@ impl SubscriptionService {
         deferred.into_result().map(|()| false)
     }
 
-    /// The billing time, and the times for deadlines.
-    async fn read_clocks(&self) -> Result<(u64, ReviewTime), StoreError> {
-        let now = self.billing_time().await?;
-        let clock = self.retention.read().await?;
-        let time = ReviewTime {
-            trusted: clock.trusted(),
-            latest: clock.latest().max((self.clock)()),
-        };
-        Ok((now, time))
-    }
-
-    async fn run_review(
-        &self,
-        due: DueReview,
-        clocks: (u64, ReviewTime),
-    ) -> Result<(), StoreError> {
+    async fn run_review(&self, due: DueReview, clocks: Clocks) -> Result<(), StoreError> {
         let result = self.review(&due.id, clocks).await;
+        // A failure must not block the reviews behind it.
+        let retry_at = clocks.now + RETRY_SECONDS;
         let next_at = match &result {
-            Ok(next_at) => *next_at,
+            Ok(None) => None,
+            Ok(Some(reviewed)) => match self.cancel_unwanted_renewals(&reviewed.subscription).await
+            {
+                Ok(()) => reviewed.next_at,
+                Err(error) => {
+                    tracing::warn!(%error, "could not cancel a monthly payment; trying again later");
+                    Some(retry_at)
+                }
+            },
             Err(StoreError::Unavailable(_) | StoreError::Fenced) => return result.map(drop),
-            // It must not block the reviews behind it.
-            Err(_) => Some(clocks.0 + RETRY_SECONDS),
+            Err(_) => Some(retry_at),
         };
         self.store.finish_review(&due, next_at).await?;
         result.map(drop)
-    }
-
-    /// Measures, meters and restricts one subscription. Returns its next deadline.
-    async fn review(
-        &self,
-        id: &SubscriptionId,
-        (now, time): (u64, ReviewTime),
-    ) -> Result<Option<u64>, StoreError> {
-        let (mut bytes, mut deadlines) = (0, Vec::new());
-        if let Some(subscription) = self.store.subscription(id).await? {
-            if let Some(referrer) = subscription.referrer_id() {
-                let review = self
-                    .apply_quota(&subscription, &referrer, now, time)
-                    .await?;
-                bytes = review.report.bytes;
-                deadlines.extend(review.next_at);
-            }
-            // A new ledger entry requests another review, which sees the new date of depletion.
-            deadlines.extend(self.meter(&subscription, bytes, now).await?);
-            let unpaid_from = Some(subscription.unpaid_from());
-            deadlines.extend(unpaid_from.filter(|at| (now + 1..u64::MAX).contains(at)));
-        }
-        let tier = self.policy.free_tier_for(id);
-        let idle_at = tier.and(self.idle_deadline_from(time.latest));
-        self.store.record_usage(id, bytes, idle_at, now).await?;
-        if let SubscriptionId::Space(space) = id {
-            // The space counts for its members' accounts unless it pays for itself.
-            self.store.request_reviews_for_space(space).await?;
-        }
-        Ok(deadlines.into_iter().min())
-    }
-
-    async fn apply_quota(
-        &self,
-        subscription: &Subscription,
-        referrer: &ContentId,
-        now: u64,
-        time: ReviewTime,
-    ) -> Result<Review, StoreError> {
-        let (store, policy) = (&self.store, &self.policy);
-        let limits = Limits::new(&store.subscriptions_for(referrer).await?, policy, now);
-        let usage = store.usage(referrer).await?;
-        let mut served_until = BTreeMap::new();
-        for passed in &usage.passed {
-            let own = SubscriptionId::Space(passed.space);
-            if (1..=now).contains(&passed.self_funded_until)
-                && let Some(own) = store.subscription(&own).await?
-            {
-                served_until.insert(passed.space, own.lapses_at(policy));
-            }
-        }
-        let review = Review::decide(&usage, &limits, policy.free_tier, &served_until, time);
-        if let (Some((notice, clears_at)), Some(carry)) = (review.notice, &subscription.carry) {
-            store
-                .renew_quota_notice(&carry.account, notice, clears_at)
-                .await?;
-        }
-        if !review.changes.is_empty() {
-            let delete_at = time.latest + EndReason::Swept.retention_seconds();
-            store
-                .change_passes(referrer, &review.changes, delete_at)
-                .await?;
-        }
-        let report = &review.report;
-        let waiting: Vec<_> = report.waiting.iter().map(|(space, _)| *space).collect();
-        store
-            .set_quota_state(referrer, &waiting, report.are_files_paused)
-            .await?;
-        Ok(review)
     }
 }

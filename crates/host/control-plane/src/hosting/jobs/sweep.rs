@@ -1,29 +1,36 @@
-//! The sweep: removes lapsed and idle subscriptions and releases unreferenced restored spaces
-//! (08 §8.3, §15).
+//! The sweep, which is the only job that ends a subscription's references to its data (08 §8.3,
+//! §15).
+//!
+//! It acts on a notice only if a fresh review still finds it due, after the subscription's backup
+//! and the payment provider's records were merged. Either may hold a payment that the database lacks.
+
+use std::collections::BTreeSet;
 
 use bucket::DeletionKind;
 use futures::StreamExt;
-use minca_hosting::references::EndReason;
-use minca_hosting::subscription::{State, SubscriptionId};
-use minca_hosting::sweep::{OverdueFilter, SweepAction};
+use jobs::Error;
+use minca_hosting::lifecycle::MAX_CLOCK_SKEW_SECONDS;
+use minca_hosting::retention::{Cause, Clocks, Notice};
+use minca_hosting::review::PassChange;
+use minca_hosting::subscription::{State, Subscription, SubscriptionId};
 use serde::{Deserialize, Serialize};
 use store::{StoreError, SubscriptionChange, Topic, WriteOutcome, are_references_known};
 use utoipa::ToSchema;
 
-use super::DeferredError;
-use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
+use super::reconcile::Period;
+use crate::hosting::service::{PAGE_SIZE, Reviewed, SubscriptionService};
 
 /// The outcome of a sweep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SweepReport {
-    /// False if the sweep was skipped because a restore or passes are pending, or because the host and
-    /// database clocks disagree.
+    /// False if the sweep was skipped because a restore or passes are being applied,
+    /// or because the host and database clocks disagree.
     pub ran: bool,
     /// Subscriptions deleted.
     pub deleted_subscriptions: u64,
     /// Subscriptions that were kept but lost their carry space or pass.
     pub detached_subscriptions: u64,
-    /// Restored spaces released because no subscription references them.
+    /// Spaces that a pass or a restore no longer retains.
     pub released_spaces: u64,
 }
 
@@ -32,16 +39,15 @@ impl SubscriptionService {
     /// the revision it replaces.
     ///
     /// # Errors
-    /// If a database operation fails. Deletions that have completed are not rolled back.
-    pub async fn sweep(&self) -> Result<SweepReport, StoreError> {
-        let (store, now) = (&self.store, self.retention.read().await?.trusted());
-        let references_known = are_references_known(store, now).await?;
+    /// If the database or the payment provider fails. Completed deletions are not rolled back.
+    pub async fn sweep(&self) -> Result<SweepReport, Error> {
+        Box::pin(self.prepare_sweep()).await?;
+        let (store, clocks) = (&self.store, self.read_clocks().await?);
+        let skew = (self.clock)().abs_diff(store.database_clock().await?);
         let mut report = SweepReport {
-            ran: SweepAction::may_run(
-                references_known,
-                (self.clock)(),
-                store.database_clock().await?,
-            ),
+            ran: are_references_known(store, clocks.trusted).await?
+                && skew <= MAX_CLOCK_SKEW_SECONDS
+                && !store.is_restoring().await?,
             ..SweepReport::default()
         };
         if !report.ran {
@@ -49,29 +55,13 @@ impl SubscriptionService {
         }
         let mut has_unclaimed =
             store.has_unclaimed_spaces().await? && self.has_all_subscriptions().await?;
-        let mut deferred = DeferredError::default();
-        if let Some(filter) = OverdueFilter::at(&self.policy, now) {
-            let mut last = None;
-            loop {
-                let page = store.overdue_subscriptions(&filter, last.as_ref(), PAGE_SIZE);
-                let page = page.await?;
-                for overdue in &page {
-                    deferred.defer(self.sweep_one(&overdue.id, now, &mut report).await)?;
-                }
-                if page.len() < PAGE_SIZE {
-                    break;
-                }
-                last = page.last().copied();
-            }
-        }
-        deferred.defer(self.sweep_disallowed(now, &mut report).await)?;
-        deferred.defer(self.sweep_idle(now, &mut report).await)?;
         while has_unclaimed {
-            let delete_at = self.delete_at(EndReason::PassRemoved).await?;
+            let delete_at = self.delete_at().await?;
             let released = store.orphan_unclaimed_spaces(delete_at, PAGE_SIZE).await?;
             report.released_spaces += released;
             has_unclaimed = released == PAGE_SIZE as u64;
         }
+        let result = self.sweep_due(clocks.passed(), &mut report).await;
         if report.deleted_subscriptions + report.detached_subscriptions + report.released_spaces > 0
         {
             self.control.notify().await;
@@ -83,7 +73,8 @@ impl SubscriptionService {
                 "swept subscriptions"
             );
         }
-        deferred.into_result().map(|()| report)
+        store.prune_removed_accounts().await?;
+        result.map(|()| report)
     }
 
     /// Whether every subscription in the bucket is readable and in the database. A missing one may
@@ -111,76 +102,131 @@ impl SubscriptionService {
         Ok(true)
     }
 
-    /// Detaches accounts that were removed from the allowlist. A full scan is cheap, because a host
-    /// with an allowlist has few subscriptions.
-    async fn sweep_disallowed(&self, now: u64, report: &mut SweepReport) -> Result<(), StoreError> {
-        if self.policy.allowlist.is_none() {
-            return Ok(());
+    async fn sweep_due(&self, now: u64, report: &mut SweepReport) -> Result<(), Error> {
+        let mut page = self
+            .store
+            .subscriptions_to_sweep(now, None, PAGE_SIZE)
+            .await?;
+        let mut disputed = BTreeSet::new();
+        if !page.is_empty() && self.takes_payments() {
+            disputed = self.reconcile(Period::Recent).await?.1;
         }
-        let mut deferred = DeferredError::default();
-        let mut last: Option<SubscriptionId> = None;
-        loop {
-            let page = self.store.subscriptions(last.as_ref(), PAGE_SIZE).await?;
-            for subscription in &page {
-                if SweepAction::decide(subscription, &self.policy, now) != SweepAction::Keep {
-                    deferred.defer(self.sweep_one(&subscription.id, now, report).await)?;
+        // One subscription's failure must not keep the others from being swept.
+        let mut result = Ok(());
+        while !page.is_empty() {
+            for (_, id) in &page {
+                match Box::pin(self.sweep_one(id, disputed.contains(id), report)).await {
+                    Err(error) if is_fatal(&error) => return Err(error),
+                    swept => result = result.and(swept),
                 }
             }
-            if page.len() < PAGE_SIZE {
-                return deferred.into_result();
-            }
-            last = page.last().map(|subscription| subscription.id);
+            page = self
+                .store
+                .subscriptions_to_sweep(now, page.last(), PAGE_SIZE)
+                .await?;
         }
+        result
     }
 
-    /// Sweeps one subscription. Rereads it first, because it may have been paid since the scan.
+    /// A subscription that changes concurrently is left to the next sweep.
     async fn sweep_one(
         &self,
         id: &SubscriptionId,
-        now: u64,
+        is_disputed: bool,
         report: &mut SweepReport,
-    ) -> Result<(), StoreError> {
-        while let Some(mut subscription) = self.store.subscription(id).await? {
-            let revision = subscription.revision;
-            if subscription.state(&self.policy, now) == State::Lapsed {
-                // The backup may contain a payment that the database has lost.
-                match self.reconcile(id).await {
-                    Ok(true) => continue,
-                    Ok(false) => {}
-                    Err(error) => {
-                        tracing::warn!(%error, "keeping a lapsed subscription until its backup confirms the lapse");
-                        return Ok(());
-                    }
-                }
-            }
-            let is_done = match SweepAction::decide(&subscription, &self.policy, now) {
-                SweepAction::Keep => return Ok(()),
-                SweepAction::Delete => {
-                    let delete_at = self.delete_at(EndReason::Swept).await?;
-                    let deleted = self.store.delete_subscription(id, revision, delete_at);
-                    let deleted = deleted.await?;
-                    report.deleted_subscriptions += u64::from(deleted);
-                    self.bucket
-                        .deletions()
-                        .record(DeletionKind::Subscription, deleted.into());
-                    deleted
-                }
-                SweepAction::Detach(reason) => {
-                    subscription.detach();
-                    let change = SubscriptionChange {
-                        delete_at: self.delete_at(reason).await?,
-                        ..SubscriptionChange::new(&subscription, Some(revision))
-                    };
-                    let written = self.store.write_subscription(&change).await?;
-                    let detached = written == WriteOutcome::Written;
-                    report.detached_subscriptions += u64::from(detached);
-                    detached
-                }
+    ) -> Result<(), Error> {
+        if let Err(error) = self.merge_backup(id).await {
+            tracing::warn!(%error, "keeping a subscription's data until its backup can be read");
+            return Ok(());
+        }
+        let clocks = self.read_clocks().await?;
+        let Some(mut reviewed) = self.review(id, clocks).await? else {
+            return Ok(());
+        };
+        let subscription = &mut reviewed.subscription;
+        let notices = subscription.lifecycle.retention.notices();
+        let due: Vec<_> = notices
+            .filter(|notice| notice.delete_at <= clocks.passed())
+            .collect();
+        if is_disputed && !due.is_empty() {
+            subscription.lifecycle.retention.wait_for_dispute(clocks);
+            self.save(subscription).await?;
+            return Ok(());
+        }
+        // A forecast is not enough: the service must have ended, except for an idle account.
+        let ending = subscription.lifecycle.ending();
+        let has_ended = (due.iter()).any(|notice| ending.is_some_and(|at| notice.covers(at)));
+        let is_idle = due.iter().any(|notice| notice.cause == Cause::Idle);
+        let is_lapsed = subscription.state(&self.policy, clocks.passed()) == State::Lapsed;
+        let is_expired = reviewed.expires_at.is_some_and(|at| at <= clocks.passed());
+        if is_expired || is_idle || (has_ended && is_lapsed) {
+            report.deleted_subscriptions += u64::from(self.delete(subscription, clocks).await?);
+        } else if has_ended {
+            let replaces = Some(subscription.revision);
+            subscription.detach();
+            let change = SubscriptionChange {
+                delete_at: clocks.passed(),
+                ..SubscriptionChange::new(subscription, replaces)
             };
-            if is_done {
-                return Ok(());
-            }
+            let outcome = self.store.write_subscription(&change).await?;
+            report.detached_subscriptions += u64::from(outcome == WriteOutcome::Written);
+        } else {
+            report.released_spaces += self.release_passes(&reviewed, &due, clocks).await?;
         }
         Ok(())
     }
+
+    /// False if the subscription has changed since it was read.
+    async fn delete(&self, subscription: &Subscription, clocks: Clocks) -> Result<bool, Error> {
+        let Subscription { id, revision, .. } = subscription;
+        if let Some(provider) = self.provider() {
+            for renewal in &subscription.lifecycle.renewals {
+                provider.cancel_renewal(&renewal.id).await?;
+            }
+        }
+        let deleted = self
+            .store
+            .delete_subscription(id, *revision, clocks.passed());
+        let is_deleted = deleted.await?;
+        (self.bucket.deletions()).record(DeletionKind::Subscription, is_deleted.into());
+        Ok(is_deleted)
+    }
+
+    /// Ends the retention of the spaces that the `due` notices cover, and returns their number.
+    async fn release_passes(
+        &self,
+        reviewed: &Reviewed,
+        due: &[Notice],
+        clocks: Clocks,
+    ) -> Result<u64, StoreError> {
+        let retained = reviewed.usage.retained();
+        let covered =
+            retained.filter(|(_, ending)| due.iter().any(|notice| notice.covers(*ending)));
+        let changes: Vec<_> = covered
+            .map(|(space, _)| (space, PassChange::Release))
+            .collect();
+        let subscription = &reviewed.subscription;
+        let Some(referrer) = subscription.referrer_id().filter(|_| !changes.is_empty()) else {
+            return Ok(0);
+        };
+        // Another subscription with this carry space may have been given a later date.
+        let mut others = self.store.subscriptions_for(&referrer).await?;
+        others.retain(|other| other.id != subscription.id);
+        let dates = others
+            .iter()
+            .map(|other| other.lifecycle.retention.kept_until());
+        let delete_at = dates.fold(clocks.passed(), u64::max);
+        self.store
+            .change_passes(&referrer, &changes, delete_at)
+            .await?;
+        Ok(changes.len() as u64)
+    }
+}
+
+/// Whether an error would fail every subscription.
+fn is_fatal(error: &Error) -> bool {
+    matches!(
+        error.downcast_ref(),
+        Some(StoreError::Unavailable(_) | StoreError::Fenced)
+    )
 }

@@ -7,7 +7,10 @@ use crate::hosting::SubscriptionService;
 
 impl SubscriptionService {
     /// Writes a recipient's current document or its tombstone, unless it is backed up.
-    pub(super) async fn back_up_recipient(&self, id: &ContentId) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// If the bucket or the database fails.
+    pub async fn back_up_recipient(&self, id: &ContentId) -> Result<(), Error> {
         if let Some(row) = self.store.recipient(id).await?
             && !row.is_backed_up
         {

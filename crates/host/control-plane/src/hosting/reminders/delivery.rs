@@ -11,13 +11,16 @@ use std::time::Duration;
 
 use jobs::{Error, Job, Next, Queue, Runner};
 use minca_hosting::reminder::{Reminder, Step};
+use minca_hosting::retention::Cause;
+use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
-use store::{ListedRecipient, quota_usage};
+use store::{ListedRecipient, StoreError};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::mailer::{Mailer, kind};
+use super::mailer::{Content, Mailer, kind};
+use crate::hosting::handler::payment_query;
 use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
-use crate::smtp::SmtpError;
+use crate::smtp::{Email, SmtpError};
 use bucket::Recipient;
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -34,21 +37,28 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30 * 60);
 #[derive(Clone)]
 struct Context {
     service: Arc<SubscriptionService>,
-    mailer: Arc<Mailer>,
     /// Holds each recipient at most once.
     deliveries: Queue<ContentId>,
-    /// Separate, so that an SMTP outage delays no backup and a bucket outage no mail.
+    /// Separate, so that an SMTP outage delays no backup.
     backups: Queue<ContentId>,
+}
+
+/// The recipients with pending work.
+#[derive(Debug, Default)]
+pub struct PendingRecipients {
+    /// Those for which [`SubscriptionService::remind`] has something to do.
+    pub to_remind: Vec<ContentId>,
+    /// Those that [`SubscriptionService::back_up_recipient`] must write.
+    pub to_back_up: Vec<ContentId>,
 }
 
 /// Spawns the jobs, if the host sends mail.
 pub(in crate::hosting) fn spawn_delivery(runner: &Runner, service: &Arc<SubscriptionService>) {
-    let Some(mailer) = service.mailer.clone() else {
+    if service.mailer.is_none() {
         return;
-    };
+    }
     let context = Context {
         service: Arc::clone(service),
-        mailer,
         deliveries: Queue::default(),
         backups: Queue::default(),
     };
@@ -72,41 +82,15 @@ pub(in crate::hosting) fn spawn_delivery(runner: &Runner, service: &Arc<Subscrip
     );
 }
 
-/// Queues the recipients with pending work. Takes three queries per page of recipients.
 async fn scan(context: Context) -> Result<(), Error> {
-    let service = &context.service;
-    let (now, mut last) = (service.billing_time().await?, None);
-    loop {
-        let page = service.store.recipients(last.as_ref(), PAGE_SIZE).await?;
-        for ListedRecipient {
-            row,
-            subscription,
-            notice_until,
-        } in &page
-        {
-            if !row.is_backed_up {
-                context.backups.trigger(row.id);
-            }
-            let Some(sealed) = &row.sealed else { continue };
-            // An unreadable recipient is queued too, so that its error is reported.
-            let is_due =
-                Recipient::open(&row.id, sealed, &service.secret).is_none_or(|recipient| {
-                    recipient.progress.next_step(
-                        subscription.as_ref(),
-                        *notice_until,
-                        &service.policy,
-                        now,
-                    ) != Step::Wait
-                });
-            if is_due {
-                context.deliveries.trigger(row.id);
-            }
-        }
-        if page.len() < PAGE_SIZE {
-            return Ok(());
-        }
-        last = page.last().map(|listed| listed.row.id);
+    let pending = context.service.pending_recipients().await?;
+    for id in pending.to_back_up {
+        context.backups.trigger(id);
     }
+    for id in pending.to_remind {
+        context.deliveries.trigger(id);
+    }
+    Ok(())
 }
 
 async fn back_up(context: Context, id: ContentId) -> Result<Next, Error> {
@@ -114,78 +98,151 @@ async fn back_up(context: Context, id: ContentId) -> Result<Next, Error> {
     Ok(Next::Done)
 }
 
-/// Performs one recipient's next step, from freshly read rows.
 async fn step(context: Context, id: ContentId) -> Result<Next, Error> {
-    let service = &context.service;
-    let Some(sealed) = service
-        .store
-        .recipient(&id)
-        .await?
-        .and_then(|row| row.sealed)
-    else {
+    if !Box::pin(context.service.remind(id)).await? {
         return Ok(Next::Done);
-    };
-    let recipient = Recipient::open(&id, &sealed, &service.secret)
-        .ok_or("a reminder address in the database is damaged or has a newer format")?;
-    let subscription = service.store.subscription(&recipient.subscription).await?;
-    let now = service.billing_time().await?;
-    let mut notice_until = None;
-    if let Some(carry) = subscription.as_ref().and_then(|found| found.carry.as_ref()) {
-        let (usage, report) =
-            quota_usage(&service.store, &service.policy, &carry.space, now).await?;
-        notice_until = usage
-            .notice
-            .filter(|_| report.needs_notice)
-            .map(|notice| notice.until);
-    }
-    let seal = |progress| {
-        let next = Recipient {
-            revision: recipient.revision + 1,
-            progress,
-            ..recipient.clone()
-        };
-        next.seal(&id, &service.secret)
-    };
-    match recipient
-        .progress
-        .next_step(subscription.as_ref(), notice_until, &service.policy, now)
-    {
-        Step::Wait => return Ok(Next::Done),
-        Step::Remove => drop(service.store.remove_recipients(&id).await?),
-        Step::Record(progress) => {
-            let sealed = seal(progress)?;
-            service
-                .store
-                .update_recipient(&id, recipient.revision, &sealed)
-                .await?;
-        }
-        Step::Send(reminder, progress) => {
-            let sealed = seal(progress)?;
-            // A task of its own, so that the end of the term cannot cancel it between sending and
-            // recording. It ends with the claim at the latest.
-            let task = tokio::spawn(deliver(context.clone(), id, recipient, reminder, sealed));
-            if !task.await?? {
-                return Ok(Next::Done);
-            }
-        }
     }
     context.backups.trigger(id);
     Ok(Next::Continue)
 }
 
-/// Sends one mail and then stores `sealed`. Returns false if the recipient could not be claimed.
-async fn deliver(
-    context: Context,
+impl SubscriptionService {
+    /// Scans all recipients, with two queries per page.
+    ///
+    /// # Errors
+    /// If the database fails.
+    pub async fn pending_recipients(&self) -> Result<PendingRecipients, StoreError> {
+        let (now, mut last) = (self.billing_time().await?, None);
+        let mut pending = PendingRecipients::default();
+        loop {
+            let page = self.store.recipients(last.as_ref(), PAGE_SIZE).await?;
+            for ListedRecipient { row, subscription } in &page {
+                pending
+                    .to_back_up
+                    .extend((!row.is_backed_up).then_some(row.id));
+                let Some(sealed) = &row.sealed else { continue };
+                // An unreadable recipient is listed too, so that its error is reported.
+                let is_due = Recipient::open(&row.id, sealed, &self.secret).is_none_or(|opened| {
+                    opened
+                        .progress
+                        .next_step(subscription.as_ref(), &self.policy, now)
+                        != Step::Wait
+                });
+                pending.to_remind.extend(is_due.then_some(row.id));
+            }
+            if page.len() < PAGE_SIZE {
+                return Ok(pending);
+            }
+            last = page.last().map(|listed| listed.row.id);
+        }
+    }
+
+    /// Performs one recipient's next step, such as sending a mail. Returns whether that changed the
+    /// recipient, which then needs a backup.
+    ///
+    /// # Errors
+    /// If the database, the bucket or the SMTP server fails. The step stays due.
+    pub async fn remind(self: &Arc<Self>, id: ContentId) -> Result<bool, Error> {
+        let row = self.store.recipient(&id).await?;
+        let (Some(mailer), Some(sealed)) = (&self.mailer, row.and_then(|row| row.sealed)) else {
+            return Ok(false);
+        };
+        let recipient = Recipient::open(&id, &sealed, &self.secret)
+            .ok_or("a reminder address in the database is damaged or has a newer format")?;
+        // The review brings the dates up to date, and postpones one that this mail would be late for.
+        let clocks = self.read_clocks().await?;
+        let reviewed = self.review(&recipient.subscription, clocks).await?;
+        let subscription = reviewed.map(|reviewed| reviewed.subscription);
+        let seal = |progress| {
+            let next = Recipient {
+                revision: recipient.revision + 1,
+                progress,
+                ..recipient.clone()
+            };
+            next.seal(&id, &self.secret)
+        };
+        let step = (recipient.progress).next_step(subscription.as_ref(), &self.policy, clocks.now);
+        match (step, subscription) {
+            (Step::Wait, _) | (Step::Send(..), None) => return Ok(false),
+            (Step::Remove, _) => drop(self.store.remove_recipients(&id).await?),
+            (Step::Record(progress), _) => {
+                let sealed = seal(progress)?;
+                self.store
+                    .update_recipient(&id, recipient.revision, &sealed)
+                    .await?;
+            }
+            (Step::Send(reminder, progress), Some(subscription)) => {
+                self.commit_to_dates(&subscription).await?;
+                let content = self.content(reminder, &subscription, clocks.now).await?;
+                let delivery = Delivery {
+                    id,
+                    revision: recipient.revision,
+                    email: mailer.reminder(&id, &recipient, &content, &self.secret)?,
+                    kind: kind(&reminder),
+                    sealed: seal(progress)?,
+                };
+                // A task of its own, so that the end of the term cannot cancel it between sending
+                // and recording. It ends with the claim at the latest.
+                return tokio::spawn(deliver(Arc::clone(self), Arc::clone(mailer), delivery))
+                    .await?;
+            }
+        }
+        Ok(true)
+    }
+
+    async fn content(
+        &self,
+        reminder: Reminder,
+        subscription: &Subscription,
+        now: u64,
+    ) -> Result<Content<'_>, Error> {
+        let lifecycle = &subscription.lifecycle;
+        let mut notices = lifecycle.retention.notices();
+        let needs_payment = reminder.balance.is_some()
+            || reminder.is_renewal_failing
+            || notices.any(|notice| matches!(notice.cause, Cause::Lapsed | Cause::Quota));
+        let query = || payment_query(&subscription.id, &self.secret);
+        let has_renewal = !lifecycle.renewals.is_empty();
+        let provider = self.provider();
+        Ok(Content {
+            reminder,
+            notices: self.notices(subscription).await?,
+            now,
+            retention_days: self.policy.retention_days,
+            renews: lifecycle.renews(),
+            payment_query: (needs_payment && provider.is_some())
+                .then(query)
+                .transpose()?,
+            manage_url: provider
+                .filter(|_| has_renewal)
+                .and_then(|provider| provider.manage_url()),
+        })
+    }
+}
+
+/// A mail, and the recipient's document to store once it is sent.
+struct Delivery {
     id: ContentId,
-    recipient: Recipient,
-    reminder: Reminder,
+    revision: u64,
+    email: Email,
+    kind: &'static str,
     sealed: Vec<u8>,
+}
+
+/// Returns false if the recipient could not be claimed.
+async fn deliver(
+    service: Arc<SubscriptionService>,
+    mailer: Arc<Mailer>,
+    delivery: Delivery,
 ) -> Result<bool, Error> {
-    let Context {
-        service, mailer, ..
-    } = &context;
-    let (store, revision, start) = (&service.store, recipient.revision, Instant::now());
-    let email = mailer.reminder(&id, &recipient, reminder, &service.secret)?;
+    let Delivery {
+        id,
+        revision,
+        email,
+        kind,
+        sealed,
+    } = delivery;
+    let (store, start) = (&service.store, Instant::now());
     if !store
         .claim_recipient(&id, revision, CLAIM_DURATION.as_secs())
         .await?
@@ -201,7 +258,7 @@ async fn deliver(
     };
     let result = timeout_at(start + SEND_TIMEOUT, Box::pin(send)).await;
     let result = result.unwrap_or(Err(SmtpError::Timeout));
-    service.count_mail(kind(&reminder), &result);
+    service.count_mail(kind, &result);
     let record = || async {
         match &result {
             Ok(()) => store.update_recipient(&id, revision, &sealed).await,

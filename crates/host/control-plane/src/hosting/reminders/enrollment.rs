@@ -269,7 +269,7 @@ impl Page {
         let (status, title, text, button) = match self {
             Page::Confirm(address) => {
                 question = format!(
-                    "We will email {} before the paid time runs out.",
+                    "We will email {} before the paid time runs out, hosting ends or data is deleted.",
                     address.as_str()
                 );
                 (
@@ -282,7 +282,7 @@ impl Page {
             Page::Confirmed => (
                 StatusCode::OK,
                 "Reminders are on",
-                "We will email you before the paid time runs out. Every reminder has a link that stops them.",
+                "We will email you before the paid time runs out, hosting ends or data is deleted. Every reminder has a link that stops them.",
                 None,
             ),
             Page::Full => (
@@ -300,7 +300,7 @@ impl Page {
             Page::Stop => (
                 StatusCode::OK,
                 "Stop reminders?",
-                "We will no longer email you before the paid time runs out. Hosting itself is not affected.",
+                "We will no longer email you before the paid time runs out, hosting ends or data is deleted. Hosting itself is not affected.",
                 Some("Stop reminders"),
             ),
             Page::Stopped => (

@@ -1,21 +1,23 @@
 //! Writes the mails, from the templates in `templates/mail/`.
 
 use askama::Template;
-use chrono::DateTime;
 use minca_hosting::document::BucketSecret;
-use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, Reminder};
+use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, LowBalance, Reminder, Urgency};
+use minca_hosting::retention::Cause;
+use minca_hosting::status::StatedNotice;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use tokio::sync::Semaphore;
 
 use super::enrollment::{CONFIRM_PATH, STOP_PATH};
+use crate::hosting::handler::PAY_PATH;
 use crate::hosting::{Settings, SubscriptionService};
 use crate::smtp::{Email, SmtpClient, SmtpError};
+use crate::web::FormatNumber;
 use bucket::Recipient;
 
 /// The values of the `kind` label.
-pub(in crate::hosting) const MAIL_KINDS: &[&str] =
-    &["confirmation", "warning", "ran_out", "over_quota", "lapsed"];
+pub(in crate::hosting) const MAIL_KINDS: &[&str] = &["confirmation", "balance", "notice"];
 
 /// The values of the `outcome` label.
 pub(in crate::hosting) const MAIL_OUTCOMES: &[&str] = &["sent", "rejected", "failed"];
@@ -55,7 +57,23 @@ struct ConfirmationBody<'a> {
 #[template(path = "mail/reminder.txt")]
 struct ReminderBody<'a> {
     common: &'a Common<'a>,
-    reminder: Reminder,
+    content: &'a Content<'a>,
+    pay_url: Option<String>,
+}
+
+/// Everything that a reminder states.
+pub(super) struct Content<'a> {
+    pub(super) reminder: Reminder,
+    pub(super) notices: Vec<StatedNotice>,
+    /// In seconds since 1970.
+    pub(super) now: u64,
+    pub(super) retention_days: u64,
+    /// Whether a monthly payment works but does not cover the charge.
+    pub(super) renews: bool,
+    /// The query of the payment page, if the host has one and a payment would help.
+    pub(super) payment_query: Option<String>,
+    /// The page on which a monthly payment is changed, if the subscription has one.
+    pub(super) manage_url: Option<&'a str>,
 }
 
 impl Mailer {
@@ -97,25 +115,49 @@ impl Mailer {
         &self,
         id: &ContentId,
         recipient: &Recipient,
-        reminder: Reminder,
+        content: &Content<'_>,
         secret: &BucketSecret,
     ) -> askama::Result<Email> {
         let (common, host) = (self.common(recipient, secret), &self.host_name);
-        let subject = match &reminder {
-            Reminder::Warning { runs_out_at, .. } => {
-                format!("Your paid time at {host} runs out on {}", date(runs_out_at))
+        let reminder = &content.reminder;
+        let subject = match (reminder.notice, reminder.balance) {
+            (Some((notice, urgency)), _) => {
+                let (end, deletion) = (notice.ends_at.long_date(), notice.delete_at.long_date());
+                let service = if notice.cause.affects_all_spaces() {
+                    "Your hosting"
+                } else {
+                    "Hosting of some of your data"
+                };
+                match (urgency, notice.cause) {
+                    (Urgency::Final, _) => {
+                        format!("Last reminder: {host} deletes data on {deletion}")
+                    }
+                    (_, Cause::Idle) => {
+                        format!("Your unused account at {host} is deleted on {deletion}")
+                    }
+                    (Urgency::Ended, _) => {
+                        format!("{service} at {host} has ended; the data is kept until {deletion}")
+                    }
+                    _ => format!("{service} at {host} ends on {end}"),
+                }
             }
-            Reminder::Grace { lapses_at } => {
-                format!("Your hosting at {host} ends on {}", date(lapses_at))
+            _ if reminder.is_renewal_failing => {
+                format!("Your monthly payment to {host} has failed")
             }
-            Reminder::FreePlan { .. } => format!("You are back on the free plan at {host}"),
-            Reminder::OverQuota { .. } => format!("You are over the free storage limit at {host}"),
-            Reminder::Lapsed { .. } => format!("Your hosting at {host} has ended"),
+            (None, Some(LowBalance::RunsOut(at))) => {
+                format!("Your paid time at {host} runs out on {}", at.long_date())
+            }
+            (None, Some(LowBalance::FreePlan(_))) => {
+                format!("You are back on the free plan at {host}")
+            }
+            (None, _) => format!("Your paid time at {host} has run out"),
         };
-        let name = format!("{id} {} {}", recipient.revision, kind(&reminder));
+        let name = format!("{id} {} {subject}", recipient.revision);
+        let pay_url = |query| format!("{}{PAY_PATH}?{query}", self.host_url);
         let body = ReminderBody {
             common: &common,
-            reminder,
+            content,
+            pay_url: content.payment_query.as_ref().map(pay_url),
         };
         Ok(Email {
             to: recipient.address.clone(),
@@ -133,28 +175,46 @@ impl Mailer {
             host_url: &self.host_url,
             space: match recipient.subscription {
                 SubscriptionId::Account(_) => None,
-                SubscriptionId::Space(space) => Some(
-                    space
-                        .to_string()
-                        .chars()
-                        .take(SPACE_PREFIX_CHARACTERS)
-                        .collect(),
-                ),
+                SubscriptionId::Space(space) => Some(prefix(&space)),
             },
             unsubscribe_url: format!("{}{STOP_PATH}?t={token}", self.host_url),
         }
     }
 }
 
-impl Common<'_> {
-    /// The service that ends without payment. Members' accounts may still host a space afterwards.
-    fn service(&self) -> &'static str {
-        match self.space {
-            Some(_) => "the space's own subscription",
-            None => "hosting",
-        }
+impl Content<'_> {
+    /// The paragraph about one notice: its dates, its spaces and the remedy.
+    fn paragraph(&self, stated: &StatedNotice) -> String {
+        let notice = stated.notice;
+        let spaces = match &*Vec::from_iter(stated.spaces.iter().map(prefix)).join(", ") {
+            "" => String::new(),
+            list => format!(" This concerns spaces whose IDs start with {list}."),
+        };
+        let remedy = match notice.cause {
+            Cause::Lapsed => {
+                "A payment before that day keeps everything and brings it back online."
+            }
+            Cause::Left => {
+                "Any monthly payment is cancelled. To keep the data here, add this host in your \
+                 app again."
+            }
+            Cause::NotAllowed => "To keep the data here, contact the host's operator.",
+            Cause::Idle => "To keep the account, open your app and let it sync once.",
+            Cause::Quota => "To keep everything online, pay, or remove some data.",
+            Cause::SharedSpaceLimit => {
+                "To keep it online, any member can pay for the space in its hosting settings."
+            }
+            Cause::Removed => "If this is a mistake, ask the space's members to add you again.",
+            Cause::PassDeleted => "If you did not mean to leave the space, join it again.",
+        };
+        format!(
+            "{}{spaces} {remedy}",
+            notice.describe(self.now, u64::long_date)
+        )
     }
+}
 
+impl Common<'_> {
     /// The hosted data, as the object of a sentence.
     fn hosted(&self) -> String {
         match &self.space {
@@ -180,24 +240,17 @@ impl SubscriptionService {
 
 /// One of [`MAIL_KINDS`].
 pub(super) fn kind(reminder: &Reminder) -> &'static str {
-    match reminder {
-        Reminder::Warning { .. } => "warning",
-        Reminder::Grace { .. } | Reminder::FreePlan { .. } => "ran_out",
-        Reminder::OverQuota { .. } => "over_quota",
-        Reminder::Lapsed { .. } => "lapsed",
-    }
+    reminder.notice.map_or("balance", |_| "notice")
 }
 
 fn message_id(name: &str, secret: &BucketSecret) -> String {
     minca_record::hex::encode(&secret.keyed_hash(&format!("message {name}"))[..16])
 }
 
-/// The day in UTC, such as `5 March 2027`.
-fn date(seconds: &u64) -> String {
-    let time = i64::try_from(*seconds).ok();
-    let time = time.and_then(|seconds| DateTime::from_timestamp(seconds, 0));
-    time.map_or_else(
-        || "a later date".to_owned(),
-        |time| time.format("%-d %B %Y").to_string(),
-    )
+fn prefix(space: &ContentId) -> String {
+    space
+        .to_string()
+        .chars()
+        .take(SPACE_PREFIX_CHARACTERS)
+        .collect()
 }

@@ -10,6 +10,7 @@ mod delivery;
 mod enrollment;
 mod mailer;
 
+pub use delivery::PendingRecipients;
 pub(super) use delivery::spawn_delivery;
 pub(super) use enrollment::{CONFIRM_PATH, STOP_PATH, request, serve_page};
 pub use mailer::Mailer;

@@ -121,13 +121,13 @@ impl SubscriptionService {
             {
                 return Ok(());
             }
-            self.reconcile(id).await?;
+            self.merge_backup(id).await?;
         }
         Err("a subscription kept changing during its backup".into())
     }
 
     /// Merges a subscription's backup and ledger into the database. Returns whether that changed.
-    pub(crate) async fn reconcile(&self, id: &SubscriptionId) -> Result<bool, Error> {
+    pub(crate) async fn merge_backup(&self, id: &SubscriptionId) -> Result<bool, Error> {
         let backup = self.bucket.subscription_backup(id, &self.secret).await?;
         if let SubscriptionBackup::Unreadable(_) = backup {
             return Err(
@@ -136,8 +136,8 @@ impl SubscriptionService {
                     .into(),
             );
         }
-        let now = self.latest_time().await?;
-        let mut is_changed = merge_backup(&self.store, id, &backup, now).await?;
+        let delete_at = self.delete_at().await?;
+        let mut is_changed = merge_backup(&self.store, id, &backup, delete_at).await?;
         if self.policy.pricing.is_some() {
             let merged = merge_ledger(&self.store, &self.bucket, &self.secret, id).await?;
             if merged.unreadable > 0 {

@@ -1,13 +1,28 @@
 //! Posts payments and measured usage to ledgers (08 §18).
 
-use minca_hosting::billing::{Entry, Posting, Terms};
+use std::collections::BTreeSet;
+
+use minca_hosting::billing::{Entry, Money, Posting, State, Terms};
+use minca_hosting::quota::Limits;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use store::{StoreError, Topic, quota_usage};
+use store::{Milestone, StoreError, Topic, Usage, quota_usage};
 
 use super::SubscriptionService;
 
+/// A longer gap between heartbeats is an outage.
+pub(in crate::hosting) const MAX_HEARTBEAT_GAP_SECONDS: u64 = 60 * 60;
+
 /// How often a lower rate is reconsidered during a restore.
 const RESTORE_RETRY_SECONDS: u64 = 5 * 60;
+
+/// How often the subscriptions of one account check which of them pays for a space.
+const SIBLING_POLL_SECONDS: u64 = 60 * 60;
+
+/// The usage of a subscription's carry space, and the limits that apply to it.
+pub(super) struct Measurement {
+    pub(super) usage: Usage,
+    pub(super) limits: Limits,
+}
 
 impl SubscriptionService {
     /// Adds the postings that are not duplicates, at the subscription's current size, and creates
@@ -19,22 +34,14 @@ impl SubscriptionService {
         id: &SubscriptionId,
         postings: &[Posting],
     ) -> Result<Vec<Entry>, StoreError> {
-        let subscription = self.store.subscription(id).await?;
         let now = self.billing_time().await?;
-        let recorded = subscription.as_ref().map(|found| found.ledger.terms());
-        let bytes = match subscription.and_then(|subscription| subscription.referrer_id()) {
-            Some(referrer) => {
-                quota_usage(&self.store, &self.policy, &referrer, now)
-                    .await?
-                    .1
-                    .bytes
-            }
-            None => 0,
-        };
-        let mut terms = self.policy.terms(id, bytes);
-        if let Some(recorded) = recorded
-            && self.may_be_undercounted(terms, recorded).await?
-        {
+        let found = self.store.subscription(id).await?;
+        let subscription = found.unwrap_or_else(|| Subscription::new(*id, now));
+        let measured = self.measure(&subscription, now).await?;
+        let siblings = self.siblings(&subscription).await?;
+        let mut terms = self.terms(&subscription, &measured, &siblings).await?;
+        let recorded = subscription.ledger.terms();
+        if self.may_be_undercounted(&subscription, terms).await? {
             terms = recorded;
         }
         let entries = self
@@ -48,41 +55,141 @@ impl SubscriptionService {
         Ok(entries)
     }
 
-    /// Charges the subscription for `bytes` from now on. A small change, or a decrease during a
-    /// restore, is deferred: the result is then the time at which to call again.
-    /// `now` is the [`billing_time`](Self::billing_time).
-    pub(crate) async fn meter(
+    /// Measures a subscription's spaces at `now`, the [`billing_time`](Self::billing_time).
+    pub(super) async fn measure(
         &self,
         subscription: &Subscription,
-        bytes: u64,
         now: u64,
-    ) -> Result<Option<u64>, StoreError> {
-        let (id, ledger) = (&subscription.id, &subscription.ledger);
-        let terms = self.policy.terms(id, bytes);
-        let due = ledger.metering_due(terms, now);
-        if due != Some(now) {
-            return Ok(due);
+    ) -> Result<Measurement, StoreError> {
+        let (mut usage, mut attached) = (Usage::default(), Vec::new());
+        if let Some(referrer) = subscription.referrer_id() {
+            attached = self.store.subscriptions_for(&referrer).await?;
+            usage = self.store.usage(&referrer).await?;
         }
-        if self.may_be_undercounted(terms, ledger.terms()).await? {
+        let limits = Limits::new(&attached, &self.policy, now);
+        Ok(Measurement { usage, limits })
+    }
+
+    /// Charges the subscription for `measured` from now on, and updates its `ledger`. A small change,
+    /// or a decrease during a restore, is deferred. Returns the time at which to call again.
+    pub(super) async fn meter(
+        &self,
+        subscription: &mut Subscription,
+        measured: &Measurement,
+    ) -> Result<Option<u64>, StoreError> {
+        let (id, now) = (subscription.id, measured.limits.now);
+        if subscription.ledger.balance().state(now) == State::Lapsed {
+            return Ok(None);
+        }
+        let siblings = self.siblings(subscription).await?;
+        let terms = self.terms(subscription, measured, &siblings).await?;
+        let poll_at = (!siblings.is_empty()).then_some(now + SIBLING_POLL_SECONDS);
+        let due = subscription.ledger.metering_due(terms, now);
+        if due != Some(now) {
+            return Ok(due.into_iter().chain(poll_at).min());
+        }
+        if self.may_be_undercounted(subscription, terms).await? {
             return Ok(Some(now + RESTORE_RETRY_SECONDS));
         }
-        self.store.append_to_ledger(id, terms, &[], now).await?;
-        Ok(None)
+        self.store.append_to_ledger(&id, terms, &[], now).await?;
+        subscription.ledger = self.store.ledger_state(&id).await?;
+        for sibling in siblings {
+            self.store.request_review(&sibling.id).await?;
+        }
+        Ok(poll_at)
+    }
+
+    /// The account's other subscriptions that are in service.
+    async fn siblings(&self, subscription: &Subscription) -> Result<Vec<Subscription>, StoreError> {
+        let Some(carry) = &subscription.carry else {
+            return Ok(Vec::new());
+        };
+        let mut siblings = self.store.subscriptions_of(&carry.account).await?;
+        siblings.retain(|other| other.id != subscription.id && other.is_served());
+        Ok(siblings)
+    }
+
+    /// The charge for what the subscription receives. Of an account's subscriptions that host a
+    /// space, one pays for it: the oldest with money, or else the oldest with an overdraft.
+    async fn terms(
+        &self,
+        subscription: &Subscription,
+        Measurement { usage, limits }: &Measurement,
+        siblings: &[Subscription],
+    ) -> Result<Terms, StoreError> {
+        let now = limits.now;
+        let rank = |each: &Subscription| {
+            let state = each.ledger.balance().state(now);
+            (
+                state == State::Lapsed,
+                state == State::Grace,
+                each.created_at,
+                each.id,
+            )
+        };
+        let mut paid_elsewhere = BTreeSet::new();
+        for sibling in siblings {
+            if let Some(carry) = &sibling.carry
+                && sibling.ledger.balance().state(now) != State::Lapsed
+                && rank(sibling) < rank(subscription)
+            {
+                let (_, report) = quota_usage(&self.store, &self.policy, &carry.space, now).await?;
+                paid_elsewhere.extend(report.hosted.into_iter().chain([carry.space]));
+            }
+        }
+        let mut usage = usage.clone();
+        (usage.passed).retain(|passed| !paid_elsewhere.contains(&passed.space));
+        if (subscription.referrer_id()).is_some_and(|space| paid_elsewhere.contains(&space)) {
+            usage.carry_space_bytes = 0;
+        }
+        let mut terms = self
+            .policy
+            .terms(&subscription.id, usage.evaluate(limits, now).bytes);
+        terms.is_paused = subscription.lifecycle.is_suspended;
+        if !subscription.is_served() {
+            (terms.bytes, terms.monthly_rate) = (0, Money::ZERO);
+        }
+        Ok(terms)
     }
 
     /// Whether the rate may have fallen only because spaces are still being restored.
     async fn may_be_undercounted(
         &self,
+        subscription: &Subscription,
         measured: Terms,
-        recorded: Terms,
     ) -> Result<bool, StoreError> {
-        Ok(measured.monthly_rate < recorded.monthly_rate
+        Ok(subscription.is_served()
+            && measured.monthly_rate < subscription.ledger.terms().monthly_rate
             && !self.store.is_restore_complete().await?)
     }
 
-    /// The time for new ledger entries, in seconds since 1970. It is the earlier of this process's
-    /// clock and the database's, so that one fast clock cannot charge for the future.
+    /// The time at which balances are read and changed, in seconds since 1970. Read it before the
+    /// balance.
+    ///
+    /// It is the earlier of this process's clock and the database's, so that one fast clock cannot
+    /// charge for the future. After an outage it stays at the last heartbeat until the next one has
+    /// excluded the outage from all balances.
     pub(crate) async fn billing_time(&self) -> Result<u64, StoreError> {
+        self.before_outage(self.system_time().await?).await
+    }
+
+    /// Like [`Self::billing_time`], by this process's clock alone. Requests use it, because their
+    /// signatures were checked against that clock.
+    pub(crate) async fn subscription_time(&self) -> Result<u64, StoreError> {
+        self.before_outage((self.clock)()).await
+    }
+
+    async fn before_outage(&self, now: u64) -> Result<u64, StoreError> {
+        if self.policy.pricing.is_none() {
+            return Ok(now);
+        }
+        let heartbeat = self.store.milestone(Milestone::Heartbeat).await?;
+        let is_outage = |at: &u64| now.saturating_sub(*at) > MAX_HEARTBEAT_GAP_SECONDS;
+        Ok(heartbeat.filter(is_outage).unwrap_or(now))
+    }
+
+    /// The earlier of this process's clock and the database's, in seconds since 1970.
+    pub(in crate::hosting) async fn system_time(&self) -> Result<u64, StoreError> {
         Ok((self.clock)().min(self.store.database_clock().await?))
     }
 }

@@ -4,6 +4,9 @@
 
 mod backup;
 mod ledger;
+mod notices;
+mod renewals;
+mod review;
 mod shared_space_limit;
 
 use std::sync::Arc;
@@ -12,9 +15,9 @@ use std::time::Duration;
 use bucket::{Bucket, SubscriptionBackup};
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;
-use minca_hosting::references::EndReason;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use store::{
     Control, ControlError, LeaderLease, RetentionClock, Scope, Store, StoreError, Topic,
     check_clock,
@@ -22,6 +25,10 @@ use store::{
 use tokio::time::timeout;
 
 use super::{BillingMetrics, Mailer};
+use crate::payments::PaymentProvider;
+
+pub(super) use ledger::MAX_HEARTBEAT_GAP_SECONDS;
+pub(super) use review::Reviewed;
 
 /// Bounds the retries of a write that conflicts with concurrent changes.
 pub(super) const MAX_ATTEMPTS: u32 = 8;
@@ -42,6 +49,8 @@ pub struct SubscriptionService {
     pub(super) control: Control,
     pub(super) bucket: Bucket,
     pub(super) mailer: Option<Arc<Mailer>>,
+    /// The payment provider, and the host's key, which marks its payments there.
+    pub(super) payments: Option<(Arc<dyn PaymentProvider>, Did)>,
     pub(super) secret: Arc<BucketSecret>,
     pub(super) policy: Policy,
     pub(super) clock: fn() -> u64,
@@ -68,6 +77,7 @@ impl SubscriptionService {
             bucket,
             policy,
             mailer: None,
+            payments: None,
             clock,
             metrics: None,
         }
@@ -106,6 +116,34 @@ impl SubscriptionService {
             mailer: mailer.map(Arc::new),
             ..self
         }
+    }
+
+    /// Takes payments through `provider`, unless it is `None`. `host` is the host's key.
+    #[must_use]
+    pub fn with_payments(
+        self,
+        provider: Option<Arc<dyn PaymentProvider>>,
+        host: Did,
+    ) -> SubscriptionService {
+        SubscriptionService {
+            payments: provider.map(|provider| (provider, host)),
+            ..self
+        }
+    }
+
+    /// Whether the host sends mail.
+    pub fn sends_reminders(&self) -> bool {
+        self.mailer.is_some()
+    }
+
+    /// Whether subscribers can pay on a checkout page.
+    pub fn takes_payments(&self) -> bool {
+        self.payments.is_some()
+    }
+
+    /// The payment provider, if there is one.
+    pub fn provider(&self) -> Option<&dyn PaymentProvider> {
+        self.payments.as_ref().map(|(provider, _)| &**provider)
     }
 
     pub(crate) fn policy(&self) -> &Policy {
@@ -155,9 +193,8 @@ impl SubscriptionService {
     }
 
     /// The deletion time of a space whose last reference ends now, in seconds since 1970.
-    pub(super) async fn delete_at(&self, reason: EndReason) -> Result<u64, StoreError> {
-        let now = self.latest_time().await?;
-        Ok(now.saturating_add(reason.retention_seconds()))
+    pub(super) async fn delete_at(&self) -> Result<u64, StoreError> {
+        Ok(self.policy.deletion_date(self.latest_time().await?))
     }
 
     /// The current time, in seconds since 1970. The database's clock is a lower bound, so that a

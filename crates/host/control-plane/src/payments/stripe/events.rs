@@ -1,12 +1,13 @@
 //! Translates Stripe's events and objects into ledger postings.
 
 use minca_hosting::billing::{Event, Money, Posting};
+use minca_hosting::lifecycle::Renewal;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use serde_json::Value;
 
 use super::{FUND_KEY, HOST_KEY};
-use crate::payments::{Transfer, WebhookError};
+use crate::payments::{RenewalChange, Transfer, WebhookError};
 
 /// The largest charge that Stripe accepts.
 const MAX_CENTS: i64 = 99_999_999;
@@ -14,12 +15,19 @@ const MAX_CENTS: i64 = 99_999_999;
 /// The longest object id that Stripe issues.
 const MAX_ID_BYTES: usize = 255;
 
-/// The movement of money that an event reports.
+/// The longest time between two monthly payments.
+const MONTH_SECONDS: u64 = 31 * 24 * 60 * 60;
+
+/// What an event reports.
 pub(super) enum Change {
     /// The event's object is a paid session or invoice.
     Payment,
     /// The event's object is a refund or dispute.
     Reversal(Reversal),
+    /// The event's object is the invoice of a monthly payment that could not be charged.
+    FailedRenewal,
+    /// The event's object is a monthly payment, which Stripe calls a subscription.
+    Renewal,
 }
 
 /// A refund or dispute.
@@ -31,33 +39,68 @@ pub(super) struct Reversal {
 }
 
 impl Change {
-    /// Returns `None` if the event moves no money.
+    /// Returns `None` if the event changes nothing at the host.
     pub(super) fn of(event: &Value) -> Option<Change> {
         let object = &event["data"]["object"];
-        let (kind, is_reinstated) = match event["type"].as_str()? {
-            // A delayed payment method completes its session unpaid. The first payment of a monthly
-            // session is reported by its invoice.
-            "checkout.session.completed" | "checkout.session.async_payment_succeeded" => {
-                let is_paid = object["mode"] == "payment" && object["payment_status"] == "paid";
-                return is_paid.then_some(Change::Payment);
-            }
-            "invoice.paid" => return (object["amount_paid"] != 0).then_some(Change::Payment),
-            "refund.created" | "refund.updated" | "refund.failed" => {
-                let status = object["status"].as_str();
-                ("refund", matches!(status, Some("failed" | "canceled")))
-            }
-            "charge.dispute.funds_withdrawn" => ("dispute", false),
-            "charge.dispute.funds_reinstated" => ("dispute", true),
-            _ => return None,
-        };
-        Some(Change::Reversal(Reversal {
-            kind,
+        let dispute = |is_reinstated| Reversal {
+            kind: "dispute",
             is_reinstated,
-        }))
+        };
+        Some(match event["type"].as_str()? {
+            "checkout.session.completed"
+            | "checkout.session.async_payment_succeeded"
+            | "invoice.paid" => is_settled(object).then_some(Change::Payment)?,
+            "invoice.payment_failed" => Change::FailedRenewal,
+            "customer.subscription.updated" | "customer.subscription.deleted" => Change::Renewal,
+            "refund.created" | "refund.updated" | "refund.failed" => {
+                Change::Reversal(Reversal::of_refund(object))
+            }
+            "charge.dispute.funds_withdrawn" => Change::Reversal(dispute(false)),
+            "charge.dispute.funds_reinstated" => Change::Reversal(dispute(true)),
+            _ => return None,
+        })
     }
 }
 
+/// Whether a session's or an invoice's money has arrived. A delayed payment method completes its
+/// session unpaid. The first payment of a monthly session is reported by its invoice.
+pub(super) fn is_settled(object: &Value) -> bool {
+    if object["mode"].is_null() {
+        let is_paid = object["status"]
+            .as_str()
+            .is_none_or(|status| status == "paid");
+        is_paid && object["amount_paid"] != 0 && object["paid_out_of_band"] != true
+    } else {
+        object["mode"] == "payment" && object["payment_status"] == "paid"
+    }
+}
+
+/// Whether a dispute can still be won.
+pub(super) fn is_undecided(dispute: &Value) -> bool {
+    matches!(
+        dispute["status"].as_str(),
+        Some("needs_response" | "under_review")
+    )
+}
+
 impl Reversal {
+    pub(super) fn of_refund(refund: &Value) -> Reversal {
+        Reversal {
+            kind: "refund",
+            is_reinstated: matches!(refund["status"].as_str(), Some("failed" | "canceled")),
+        }
+    }
+
+    /// `None` for an inquiry, which withdraws no money.
+    pub(super) fn of_dispute(dispute: &Value) -> Option<Reversal> {
+        let is_reinstated = dispute["status"] == "won";
+        let is_withdrawn = is_reinstated || dispute["status"] == "lost" || is_undecided(dispute);
+        is_withdrawn.then_some(Reversal {
+            kind: "dispute",
+            is_reinstated,
+        })
+    }
+
     /// Adds the postings for `object` to those of the payment that it reverses.
     pub(super) fn append_to(
         &self,
@@ -81,20 +124,14 @@ impl Reversal {
 
 /// The credit for a paid session or invoice. `None` if it belongs to another product or host.
 pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, WebhookError> {
-    let is_session = object["mode"] == "payment";
-    let (metadata, amount_member) = match &object["parent"]["subscription_details"] {
-        _ if is_session => (&object["metadata"], "amount_total"),
-        // The layout before API version 2025-03-31.
-        Value::Null => (&object["subscription_details"]["metadata"], "amount_paid"),
-        details => (&details["metadata"], "amount_paid"),
+    let (metadata, amount_member) = if object["mode"] == "payment" {
+        (&object["metadata"], "amount_total")
+    } else {
+        (&subscription_details(object)["metadata"], "amount_paid")
     };
-    let payee = metadata[HOST_KEY].as_str();
-    let is_ours = payee.is_none_or(|payee| payee == host.to_string());
-    let Some(id) = metadata[FUND_KEY].as_str().filter(|_| is_ours) else {
+    let Some(subscription) = payee(metadata, host)? else {
         return Ok(None);
     };
-    let subscription = SubscriptionId::parse(id)
-        .map_err(|_| WebhookError::Invalid("its metadata has a malformed subscription id"))?;
     let postings = vec![Posting {
         key: key("card", object)?,
         event: Event::Payment(amount(object, amount_member)?),
@@ -102,16 +139,98 @@ pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, Web
     Ok(Some(Transfer {
         subscription,
         postings,
+        renewal: None,
     }))
 }
 
+/// The monthly payment that an invoice belongs to, as of its charge at `now`.
+pub(super) fn renewal_of_invoice(
+    invoice: &Value,
+    host: Did,
+    now: u64,
+) -> Result<Option<(SubscriptionId, RenewalChange)>, WebhookError> {
+    let details = subscription_details(invoice);
+    let id = details["subscription"]
+        .as_str()
+        .or(invoice["subscription"].as_str());
+    let is_failing = !is_settled(invoice);
+    // A first charge that fails starts no monthly payment.
+    let id = id.filter(|_| !is_failing || invoice["billing_reason"] != "subscription_create");
+    let Some((subscription, id)) = payee(&details["metadata"], host)?.zip(id) else {
+        return Ok(None);
+    };
+    let renewal = Renewal {
+        id: valid_id(Some(id))?,
+        amount: amount(
+            invoice,
+            if is_failing {
+                "amount_due"
+            } else {
+                "amount_paid"
+            },
+        )?,
+        next_at: invoice["created"]
+            .as_u64()
+            .unwrap_or(now)
+            .saturating_add(MONTH_SECONDS),
+        is_failing,
+    };
+    Ok(Some((subscription, RenewalChange::Set(renewal))))
+}
+
+/// The state of one of Stripe's subscriptions. `None` if it belongs to another product or host.
+pub(super) fn renewal(
+    object: &Value,
+    host: Did,
+) -> Result<Option<(SubscriptionId, RenewalChange)>, WebhookError> {
+    let Some(subscription) = payee(&object["metadata"], host)? else {
+        return Ok(None);
+    };
+    let (id, status) = (valid_id(object["id"].as_str())?, object["status"].as_str());
+    let is_failing = matches!(status, Some("past_due" | "unpaid"));
+    let is_cancelled = object["cancel_at_period_end"] == true || !object["cancel_at"].is_null();
+    if is_cancelled || !(is_failing || matches!(status, Some("active" | "trialing"))) {
+        return Ok(Some((subscription, RenewalChange::End(id))));
+    }
+    let item = &object["items"]["data"][0];
+    let next_at = item["current_period_end"].as_u64();
+    let renewal = Renewal {
+        id,
+        amount: amount(&item["price"], "unit_amount")?,
+        next_at: next_at
+            .or(object["current_period_end"].as_u64())
+            .unwrap_or(0),
+        is_failing,
+    };
+    Ok(Some((subscription, RenewalChange::Set(renewal))))
+}
+
+fn subscription_details(invoice: &Value) -> &Value {
+    match &invoice["parent"]["subscription_details"] {
+        // The layout before API version 2025-03-31.
+        Value::Null => &invoice["subscription_details"],
+        details => details,
+    }
+}
+
+/// The subscription that an object's metadata names, if it is one of `host`.
+fn payee(metadata: &Value, host: Did) -> Result<Option<SubscriptionId>, WebhookError> {
+    let is_ours = (metadata[HOST_KEY].as_str()).is_none_or(|payee| payee == host.to_string());
+    let id = metadata[FUND_KEY].as_str().filter(|_| is_ours);
+    let id = id.map(SubscriptionId::parse).transpose();
+    id.map_err(|_| WebhookError::Invalid("its metadata has a malformed subscription id"))
+}
+
 fn key(prefix: &str, object: &Value) -> Result<String, WebhookError> {
+    Ok(format!("{prefix}:{}", valid_id(object["id"].as_str())?))
+}
+
+fn valid_id(id: Option<&str>) -> Result<String, WebhookError> {
     let is_valid = |id: &&str| {
         (1..=MAX_ID_BYTES).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic())
     };
-    let id = object["id"].as_str().filter(is_valid);
-    let id = id.ok_or(WebhookError::Invalid("its object has no valid id"))?;
-    Ok(format!("{prefix}:{id}"))
+    let id = id.filter(is_valid).map(str::to_owned);
+    id.ok_or(WebhookError::Invalid("its object has no valid id"))
 }
 
 fn amount(object: &Value, member: &str) -> Result<Money, WebhookError> {

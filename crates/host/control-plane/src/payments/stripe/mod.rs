@@ -2,6 +2,7 @@
 //! and past payments carry over.
 
 mod events;
+mod records;
 mod signature;
 
 use std::time::Duration;
@@ -9,11 +10,13 @@ use std::{fmt, io};
 
 use async_trait::async_trait;
 use minca_hosting::billing::Money;
+use minca_record::did::Did;
+use minca_record::file_name::encode_uri_component;
 use reqwest::{RequestBuilder, StatusCode};
 use serde_json::Value;
 
-use super::{Checkout, PaymentProvider, ProviderError, Transfer, Webhook, WebhookError};
-use events::Change;
+use super::{Checkout, PaymentProvider, ProviderError, Records, Transfer, Webhook, WebhookError};
+use events::{Change, Reversal};
 
 /// The version of requests. Webhooks have the version of their endpoint, which may be older.
 const API_VERSION: &str = "2026-12-16.endive";
@@ -27,7 +30,8 @@ const HOST_KEY: &str = "minca_host";
 /// Clients abandon a `pay` request after 15 s.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-const MAX_RESPONSE_BYTES: usize = 1 << 20;
+/// Enough for a page of 100 invoices.
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// A Stripe account's credentials and addresses.
 pub struct StripeSettings {
@@ -59,6 +63,32 @@ impl Stripe {
         let client = outbound::client_builder(&[])?.timeout(TIMEOUT).build();
         let client = client.map_err(io::Error::other)?;
         Ok(Stripe { settings, client })
+    }
+
+    /// Whether the key moves real money. Stripe's keys state their mode.
+    fn is_live(&self) -> bool {
+        self.settings.secret_key.split('_').nth(1) != Some("test")
+    }
+
+    /// Whether an event or object is from the key's mode, live or test.
+    fn has_own_mode(&self, object: &Value) -> bool {
+        (object["livemode"].as_bool()).is_none_or(|is_live| is_live == self.is_live())
+    }
+
+    /// The postings of a refund or dispute, after those of the payment that it reverses.
+    async fn read_reversal(
+        &self,
+        reversal: &Reversal,
+        object: &Value,
+        host: Did,
+    ) -> Result<Option<Transfer>, WebhookError> {
+        let Some(intent) = object["payment_intent"].as_str() else {
+            return Ok(None);
+        };
+        let payment = events::payment(&self.find_payment(intent).await?, host)?;
+        payment
+            .map(|payment| reversal.append_to(payment, object))
+            .transpose()
     }
 
     /// The Checkout session or invoice that a payment intent paid, or null.
@@ -110,7 +140,10 @@ impl Stripe {
         let code = body["error"]["code"].as_str().unwrap_or("no error code");
         let remedy = match status {
             StatusCode::UNAUTHORIZED => "check the secret key",
-            StatusCode::FORBIDDEN => "let the key write Checkout Sessions and read Invoices",
+            StatusCode::FORBIDDEN => {
+                "let the key write Checkout Sessions and Subscriptions, and read Invoices, Charges \
+                 and Disputes"
+            }
             _ => "see the request log in Stripe's dashboard",
         };
         let cause = format!("HTTP {status} ({code}); {remedy}");
@@ -151,7 +184,11 @@ impl PaymentProvider for Stripe {
         ];
         if checkout.request.is_monthly {
             form.push(("line_items[0][price_data][recurring][interval]", "month"));
+        } else {
+            // That invoice has no metadata, so the payment counts only through its session.
+            form.push(("invoice_creation[enabled]", "true"));
         }
+        form.extend((checkout.note.as_deref()).map(|note| ("custom_text[submit][message]", note)));
         let request = self.client.post(self.url("checkout/sessions")).form(&form);
         let session = self.send(request).await?;
         let url = session["url"].as_str().ok_or_else(unexpected_response)?;
@@ -162,18 +199,56 @@ impl PaymentProvider for Stripe {
         signature::verify(webhook, &self.settings.webhook_secret)?;
         let event: Value = serde_json::from_slice(webhook.body)
             .map_err(|_| WebhookError::Invalid("it is not JSON"))?;
-        let object = &event["data"]["object"];
-        match (Change::of(&event), object["payment_intent"].as_str()) {
-            (Some(Change::Payment), _) => events::payment(object, webhook.host),
-            (Some(Change::Reversal(reversal)), Some(intent)) => {
-                let paid = self.find_payment(intent).await?;
-                let payment = events::payment(&paid, webhook.host)?;
-                payment
-                    .map(|payment| reversal.append_to(payment, object))
-                    .transpose()
-            }
-            _ => Ok(None),
+        if !self.has_own_mode(&event) {
+            tracing::warn!(
+                "ignored a webhook from Stripe's other mode, live or test: check that the API key \
+                 and the webhook secret are from the same mode"
+            );
+            return Ok(None);
         }
+        let (object, host) = (&event["data"]["object"], webhook.host);
+        let of_invoice = || events::renewal_of_invoice(object, host, webhook.now);
+        let renewal = match Change::of(&event) {
+            None => None,
+            Some(Change::Reversal(reversal)) => {
+                return self.read_reversal(&reversal, object, host).await;
+            }
+            Some(Change::Payment) => {
+                let payment = events::payment(object, host)?;
+                let renewal = of_invoice()?.map(|(_, change)| change);
+                return Ok(payment.map(|payment| Transfer { renewal, ..payment }));
+            }
+            Some(Change::FailedRenewal) => of_invoice()?,
+            Some(Change::Renewal) => events::renewal(object, host)?,
+        };
+        Ok(renewal.map(|(subscription, change)| Transfer {
+            subscription,
+            postings: Vec::new(),
+            renewal: Some(change),
+        }))
+    }
+
+    async fn records(&self, host: Did, since: u64) -> Result<Records, ProviderError> {
+        self.list_records(host, since).await
+    }
+
+    async fn cancel_renewal(&self, id: &str) -> Result<(), ProviderError> {
+        let url = self.url(&format!("subscriptions/{}", encode_uri_component(id)));
+        let Err(error) = self.send(self.client.delete(&url)).await else {
+            return Ok(());
+        };
+        // Stripe refuses to cancel a subscription twice.
+        match self.send(self.client.get(&url)).await {
+            Ok(current) if current["status"] == "canceled" => Ok(()),
+            _ => Err(error),
+        }
+    }
+
+    async fn check(&self) -> Result<bool, ProviderError> {
+        for path in records::LISTS {
+            self.first(path, &[("limit", "1")]).await?;
+        }
+        Ok(self.is_live())
     }
 }
 

@@ -1,0 +1,100 @@
+//! Builds and signs a subscription's status (08 §7).
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use minca_hosting::status::{Fund, QuotaNotice, Status};
+use minca_hosting::subscription::{State, Subscription, SubscriptionId};
+use store::{StoreError, quota_usage};
+
+use super::Handler;
+use crate::hosting::response::ApiError;
+
+impl Handler {
+    /// The subscription's signed status, as JSON.
+    pub(super) async fn status(self: &Arc<Self>, id: SubscriptionId) -> Result<String, ApiError> {
+        let service = &*self.service;
+        let (store, policy) = (&service.store, &service.policy);
+        let now = service.subscription_time().await?;
+        let found = store.subscription(&id).await?;
+        let (usage, report) = match found.as_ref().and_then(|found| found.referrer_id()) {
+            Some(referrer) => Some(quota_usage(store, policy, &referrer, now).await?),
+            None => None,
+        }
+        .unzip();
+        let host = self.key.did();
+        let mut status = Status::new(id, found.as_ref(), report.as_ref(), policy, host, now);
+        status.at = (service.clock)();
+        if status.plan.is_some() {
+            // A paying account keeps its notice for later, but has no quota to report it against.
+            status.full = status.quota.and(usage).and_then(|usage| usage.notice);
+        } else if let Some(carry) = found.as_ref().and_then(|found| found.carry.as_ref()) {
+            let is_full = report.is_some_and(|report| report.are_files_paused);
+            let since = store
+                .track_quota_reached(&carry.space, is_full, now)
+                .await?;
+            status.full = since.map(|since| QuotaNotice {
+                since,
+                until: since.saturating_add(policy.grace_seconds),
+            });
+        }
+        service
+            .report_shared_space_limits(&mut status, found.as_ref())
+            .await?;
+        Box::pin(self.report_notices(&mut status, found.as_ref())).await?;
+        if found.is_none() && policy.pricing.is_some() {
+            // A debt outlives its subscription, and the next payment settles it first.
+            let balance = store
+                .ledger_state(&id)
+                .await?
+                .balance()
+                .amount(now)
+                .micros();
+            status.fund = (balance != 0).then_some(Fund { balance, daily: 0 });
+        }
+        // If a paid host reports no subscription, or a lapsed one, and no carry space, the client
+        // closes its carry space permanently (06 §4). Such a status must first be confirmed against
+        // the backup.
+        let reports_no_service = !policy.is_free
+            && !status.is_carrying
+            && matches!(status.state, State::None | State::Lapsed);
+        let revision = found.map(|subscription| subscription.revision);
+        match id {
+            SubscriptionId::Account(_)
+                if reports_no_service && !service.is_current(&id, revision).await? =>
+            {
+                let message =
+                    "the host cannot confirm this subscription against its backup: try again later";
+                return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message));
+            }
+            SubscriptionId::Space(space) if status.is_carrying => {
+                let hosted = store.hosting_states(&[space]).await?.pop().flatten();
+                status.read_key = hosted.and_then(|hosted| hosted.read_key);
+            }
+            _ => {}
+        }
+        self.run_blocking(move |handler| status.sign(&handler.key).to_json())
+            .await
+    }
+
+    /// Sets `notices` and `offline`. A date that cannot be backed up is left out.
+    async fn report_notices(
+        &self,
+        status: &mut Status,
+        subscription: Option<&Subscription>,
+    ) -> Result<(), StoreError> {
+        let service = &*self.service;
+        if let Some(subscription) = subscription
+            && service.commit_to_dates(subscription).await.is_ok()
+        {
+            status.notices = service.notices(subscription).await?;
+        }
+        if let SubscriptionId::Space(space) = status.subscription
+            && let Some((holder, notice)) = service.offline_notice(&space).await?
+            && service.commit_to_dates(&holder).await.is_ok()
+        {
+            status.offline = Some(notice);
+        }
+        Ok(())
+    }
+}

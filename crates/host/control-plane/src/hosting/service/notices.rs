@@ -1,0 +1,123 @@
+//! Reads notices for statuses, mails and the operator (08 §11.2).
+
+use bucket::Recipient;
+use jobs::Error;
+use minca_hosting::reminder::Progress;
+use minca_hosting::retention::{Cause, Ending, Notice};
+use minca_hosting::shared_space_limit::SharedSpaceLimit;
+use minca_hosting::status::StatedNotice;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+use store::{StoreError, Usage};
+
+use super::SubscriptionService;
+
+/// Bounds the size of a status, which apps store.
+const MAX_SPACES_PER_NOTICE: usize = 10;
+
+/// Bounds the cost of explaining why a space is offline, which anyone may ask.
+const MAX_RETAINING_PASSES: usize = 4;
+
+impl SubscriptionService {
+    /// The subscription's open notices, with the spaces that they affect.
+    pub(crate) async fn notices(
+        &self,
+        subscription: &Subscription,
+    ) -> Result<Vec<StatedNotice>, StoreError> {
+        let notices: Vec<_> = subscription.lifecycle.retention.notices().collect();
+        let mut affected = Vec::new();
+        if notices
+            .iter()
+            .any(|notice| !notice.cause.affects_all_spaces())
+        {
+            affected.extend(self.usage_of(subscription).await?.retained());
+            for (space, limit) in self.shared_limits_of(subscription).await? {
+                let cause = Cause::SharedSpaceLimit;
+                affected.extend(limit.stops_at().map(|at| (space, Ending { cause, at })));
+            }
+        }
+        let with_spaces = |notice: Notice| {
+            let covered = affected.iter().filter(|(_, ending)| notice.covers(*ending));
+            let spaces = covered.map(|(space, _)| *space).take(MAX_SPACES_PER_NOTICE);
+            let spaces = spaces.collect();
+            StatedNotice { notice, spaces }
+        };
+        Ok(notices.into_iter().map(with_spaces).collect())
+    }
+
+    /// Backs up a subscription's dates. They may be stated only afterwards, because a restore could
+    /// otherwise move them earlier.
+    pub(in crate::hosting) async fn commit_to_dates(
+        &self,
+        subscription: &Subscription,
+    ) -> Result<(), Error> {
+        let (id, revision) = (&subscription.id, subscription.revision);
+        if subscription.lifecycle.retention.delete_at().is_none()
+            || self.store.is_subscription_backed_up(id, revision).await?
+        {
+            return Ok(());
+        }
+        self.back_up(id).await
+    }
+
+    /// Why a space that is not hosted is still retained: the notice with the latest date, and its
+    /// subscription.
+    pub(crate) async fn offline_notice(
+        &self,
+        space: &ContentId,
+    ) -> Result<Option<(Subscription, Notice)>, StoreError> {
+        let store = &self.store;
+        if store
+            .hosting_states(&[*space])
+            .await?
+            .pop()
+            .flatten()
+            .is_some()
+        {
+            return Ok(None);
+        }
+        let mut found = Vec::new();
+        for subscription in store
+            .subscriptions_retaining(space, MAX_RETAINING_PASSES)
+            .await?
+        {
+            let usage = self.usage_of(&subscription).await?;
+            let own = usage.retained().find(|(retained, _)| retained == space);
+            let lifecycle = &subscription.lifecycle;
+            let ending = own.map(|(_, ending)| ending).or(lifecycle.ending());
+            let notice = ending.and_then(|ending| lifecycle.retention.notice_for(ending));
+            found.extend(notice.map(|notice| (subscription, notice)));
+        }
+        Ok(found.into_iter().max_by_key(|(_, notice)| notice.delete_at))
+    }
+
+    /// What each confirmed address has been told. An unreadable one has been told nothing.
+    pub(super) async fn progress_of_addresses(
+        &self,
+        id: &SubscriptionId,
+    ) -> Result<Vec<Progress>, StoreError> {
+        let rows = self.store.recipients_of(id).await?;
+        let opened = rows.iter().filter_map(|row| {
+            let recipient = Recipient::open(&row.id, row.sealed.as_ref()?, &self.secret);
+            Some(recipient.map(|opened| opened.progress).unwrap_or_default())
+        });
+        Ok(opened.collect())
+    }
+
+    pub(super) async fn shared_limits_of(
+        &self,
+        subscription: &Subscription,
+    ) -> Result<Vec<(ContentId, SharedSpaceLimit)>, StoreError> {
+        match (&subscription.carry, self.policy.free_tier) {
+            (Some(carry), Some(_)) => self.store.shared_space_limits_for(&carry.space).await,
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    async fn usage_of(&self, subscription: &Subscription) -> Result<Usage, StoreError> {
+        match subscription.referrer_id() {
+            Some(referrer) => self.store.usage(&referrer).await,
+            None => Ok(Usage::default()),
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Reviews one subscription: stops or resumes its service, applies its quota, meters it and updates
+//! its notices (08 §8.3, §11.2, §17). A review deletes nothing, so any process may run one.
+
+use minca_hosting::lifecycle::idle_deadline;
+use minca_hosting::retention::Clocks;
+use minca_hosting::review::{Outlook, QuotaReview};
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use store::{StoreError, SubscriptionChange, Topic, Usage, WriteOutcome};
+
+use super::ledger::Measurement;
+use super::{MAX_ATTEMPTS, SubscriptionService};
+
+/// A subscription after its review.
+pub(in crate::hosting) struct Reviewed {
+    pub(in crate::hosting) subscription: Subscription,
+    pub(in crate::hosting) usage: Usage,
+    /// When it is deleted, if it references no data. In seconds since 1970.
+    pub(in crate::hosting) expires_at: Option<u64>,
+    /// When to review it again even if nothing changes.
+    pub(in crate::hosting) next_at: Option<u64>,
+}
+
+impl SubscriptionService {
+    /// Reviews a subscription in this process, so that a change takes effect before it is reported.
+    pub(crate) async fn review_now(&self, id: &SubscriptionId) -> Result<(), StoreError> {
+        self.review(id, self.read_clocks().await?).await?;
+        self.control.notify().await;
+        // This review may have overwritten a newer one by the leader.
+        self.store.request_review(id).await
+    }
+
+    /// Restarts the idle period of an account that signed a request. Writes at most once a day.
+    pub(crate) async fn record_activity(&self, id: &SubscriptionId) -> Result<(), StoreError> {
+        if let Some(idle_at) = self.idle_deadline_from((self.clock)())
+            && self
+                .store
+                .idle_deadline(id)
+                .await?
+                .is_some_and(|current| current < idle_at)
+        {
+            self.store.postpone_idle_deadline(id, idle_at).await?;
+            self.review_now(id).await?;
+        }
+        Ok(())
+    }
+
+    pub(in crate::hosting) fn idle_deadline_from(&self, now: u64) -> Option<u64> {
+        Some(idle_deadline(self.policy.idle_seconds()?, now))
+    }
+
+    pub(in crate::hosting) async fn read_clocks(&self) -> Result<Clocks, StoreError> {
+        let now = self.billing_time().await?;
+        let clock = self.retention.read().await?;
+        Ok(Clocks {
+            now,
+            trusted: clock.trusted(),
+            latest: clock.latest().max((self.clock)()),
+        })
+    }
+
+    /// Returns `None` if the subscription does not exist.
+    pub(in crate::hosting) async fn review(
+        &self,
+        id: &SubscriptionId,
+        clocks: Clocks,
+    ) -> Result<Option<Reviewed>, StoreError> {
+        for _ in 0..MAX_ATTEMPTS {
+            let Some(subscription) = self.store.subscription(id).await? else {
+                self.store
+                    .record_usage(id, 0, None, None, clocks.now)
+                    .await?;
+                return Ok(None);
+            };
+            if let Some(reviewed) = Box::pin(self.try_review(subscription, clocks)).await? {
+                return Ok(Some(reviewed));
+            }
+        }
+        let message = "a subscription kept changing during its review";
+        Err(StoreError::Unavailable(message.to_owned()))
+    }
+
+    /// Returns `None` if the subscription changed concurrently.
+    async fn try_review(
+        &self,
+        mut subscription: Subscription,
+        clocks: Clocks,
+    ) -> Result<Option<Reviewed>, StoreError> {
+        let (store, policy, id) = (&self.store, &self.policy, subscription.id);
+        // The end of the restore requests another review.
+        let is_restoring = store.is_restoring().await?;
+        let before = subscription.lifecycle.clone();
+        subscription.update_service(policy, clocks);
+        if subscription.lifecycle != before && !self.save(&mut subscription).await? {
+            return Ok(None);
+        }
+        let mut measured = self.measure(&subscription, clocks.now).await?;
+        let mut deadlines = Vec::new();
+        if subscription.is_served() {
+            let applied = self.apply_quota(&subscription, &mut measured, clocks, is_restoring);
+            deadlines.extend(applied.await?);
+        } else if let Some(referrer) = subscription.referrer_id() {
+            store.apply_pause(&referrer).await?;
+        }
+        deadlines.extend(self.meter(&mut subscription, &measured).await?);
+        let unpaid_from = Some(subscription.unpaid_from());
+        deadlines.extend(unpaid_from.filter(|at| (clocks.now + 1..u64::MAX).contains(at)));
+
+        let mut idle_at = None;
+        if policy.free_tier_for(&id).is_some() {
+            let stored = store.idle_deadline(&id).await?;
+            idle_at = stored.or(self.idle_deadline_from(clocks.latest));
+        }
+        if !is_restoring {
+            let before = subscription.lifecycle.retention.clone();
+            let updated = self.update_notices(&mut subscription, &measured, idle_at, clocks);
+            deadlines.extend(updated.await?);
+            if subscription.lifecycle.retention != before && !self.save(&mut subscription).await? {
+                return Ok(None);
+            }
+        }
+
+        let expires_at = subscription.expires_at(idle_at, policy);
+        let sweep_at = subscription.lifecycle.retention.delete_at().or(expires_at);
+        let Measurement { usage, limits } = measured;
+        let bytes = usage.evaluate(&limits, clocks.trusted).bytes;
+        store
+            .record_usage(&id, bytes, idle_at, sweep_at, clocks.now)
+            .await?;
+        if let SubscriptionId::Space(space) = &id {
+            // The space counts for its members' accounts unless it pays for itself.
+            store.request_reviews_for_space(space).await?;
+        }
+        Ok(Some(Reviewed {
+            subscription,
+            usage,
+            expires_at,
+            next_at: deadlines.into_iter().min(),
+        }))
+    }
+
+    /// Admits, withholds and resumes passes, and updates `measured`. Returns the next deadline.
+    async fn apply_quota(
+        &self,
+        subscription: &Subscription,
+        measured: &mut Measurement,
+        clocks: Clocks,
+        is_restoring: bool,
+    ) -> Result<Option<u64>, StoreError> {
+        let (store, tier) = (&self.store, self.policy.free_tier);
+        let Some(referrer) = subscription.referrer_id() else {
+            return Ok(None);
+        };
+        let review = QuotaReview::decide(&measured.usage, &measured.limits, tier, clocks);
+        if let (Some((notice, clears_at)), Some(carry)) = (review.notice, &subscription.carry) {
+            store
+                .renew_quota_notice(&carry.account, notice, clears_at)
+                .await?;
+            measured.usage.notice = Some(notice);
+        }
+        let report = &review.report;
+        let waiting: Vec<_> = report.waiting.iter().map(|(space, _)| *space).collect();
+        store
+            .set_quota_state(&referrer, &waiting, report.are_files_paused)
+            .await?;
+        if !review.changes.is_empty() && !is_restoring {
+            store.change_passes(&referrer, &review.changes, 0).await?;
+            measured.usage = store.usage(&referrer).await?;
+        }
+        Ok(review.next_at)
+    }
+
+    /// Opens, postpones and withdraws notices, without saving them. Returns the next deadline.
+    async fn update_notices(
+        &self,
+        subscription: &mut Subscription,
+        measured: &Measurement,
+        idle_at: Option<u64>,
+        clocks: Clocks,
+    ) -> Result<Option<u64>, StoreError> {
+        let shared_limits = self.shared_limits_of(subscription).await?;
+        let outlook = Outlook {
+            subscription,
+            usage: &measured.usage,
+            limits: &measured.limits,
+            shared_limits: &shared_limits,
+            idle_at,
+            policy: &self.policy,
+            clocks,
+        };
+        let (endings, next_at) = outlook.endings();
+        let retention = &mut subscription.lifecycle.retention;
+        retention.update(endings, self.policy.retention_days, clocks.latest);
+        if retention.needs_final_warning(clocks.now) {
+            let addresses = self.progress_of_addresses(&subscription.id).await?;
+            retention.wait_for_warnings(
+                |notice| addresses.iter().all(|address| address.is_warned_of(notice)),
+                clocks,
+            );
+        }
+        Ok(next_at)
+    }
+
+    /// Writes a change as the next revision. False if the subscription changed after it was read.
+    pub(in crate::hosting) async fn save(
+        &self,
+        subscription: &mut Subscription,
+    ) -> Result<bool, StoreError> {
+        let replaces = Some(subscription.revision);
+        subscription.revision += 1;
+        let change = SubscriptionChange::new(subscription, replaces);
+        let outcome = self.store.write_subscription(&change).await?;
+        self.control.publish(Topic::Subscriptions).await;
+        Ok(outcome == WriteOutcome::Written)
+    }
+}

@@ -1,0 +1,126 @@
+//! Lists Stripe's records, for the reconciliation.
+
+use std::time::Duration;
+
+use minca_record::did::Did;
+use serde_json::Value;
+
+use super::events::{self, Reversal};
+use super::{Stripe, unexpected_response};
+use crate::payments::{ProviderError, Records, RenewalChange, Transfer, WebhookError};
+
+/// Stripe's largest page.
+const PAGE_SIZE: &str = "100";
+
+const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A dispute can be decided months after it was opened, so disputes are listed this much further
+/// back.
+const DISPUTE_LOOK_BACK_SECONDS: u64 = 275 * 24 * 60 * 60;
+
+/// The lists that the host reads.
+pub(super) const LISTS: [&str; 5] = [
+    "checkout/sessions",
+    "invoices",
+    "refunds",
+    "disputes",
+    "subscriptions",
+];
+
+impl Stripe {
+    pub(super) async fn list_records(
+        &self,
+        host: Did,
+        since: u64,
+    ) -> Result<Records, ProviderError> {
+        let mut records = Records::default();
+        let refunds = self.list("refunds", since, None, Some).await?;
+        let disputes_since = since.saturating_sub(DISPUTE_LOOK_BACK_SECONDS);
+        let disputes = self.list("disputes", disputes_since, None, Some).await?;
+        for (path, status) in [("checkout/sessions", "complete"), ("invoices", "paid")] {
+            let credit = |paid: Value| {
+                events::is_settled(&paid).then(|| events::payment(&paid, host).transpose())?
+            };
+            for transfer in self.list(path, since, Some(status), credit).await? {
+                records.add(transfer);
+            }
+        }
+        let refunds = refunds
+            .iter()
+            .map(|refund| (refund, Some(Reversal::of_refund(refund))));
+        let disputes = disputes
+            .iter()
+            .map(|dispute| (dispute, Reversal::of_dispute(dispute)));
+        for (object, reversal) in refunds.chain(disputes) {
+            let Some(reversal) = reversal else { continue };
+            match self.read_reversal(&reversal, object, host).await {
+                Ok(None) => {}
+                Err(WebhookError::Provider(error)) => return Err(error),
+                Ok(Some(transfer)) => {
+                    if events::is_undecided(object) {
+                        records.disputed.insert(transfer.subscription);
+                    }
+                    records.transfers.push(transfer);
+                }
+                Err(_) => records.invalid += 1,
+            }
+        }
+        let read = |object: Value| events::renewal(&object, host).transpose();
+        for renewal in self.list("subscriptions", 0, None, read).await? {
+            match renewal {
+                Ok((id, RenewalChange::Set(renewal))) => {
+                    records.renewals.entry(id).or_default().push(renewal);
+                }
+                Ok((_, RenewalChange::End(_))) => {}
+                Err(_) => records.invalid += 1,
+            }
+        }
+        Ok(records)
+    }
+
+    /// Applies `read` to each object that was created since a time and has `status`. Returns the
+    /// results oldest first.
+    async fn list<T>(
+        &self,
+        path: &str,
+        since: u64,
+        status: Option<&str>,
+        read: impl Fn(Value) -> Option<T>,
+    ) -> Result<Vec<T>, ProviderError> {
+        let (since, mut after, mut results) = (since.to_string(), None::<String>, Vec::new());
+        loop {
+            let mut query = vec![("limit", PAGE_SIZE), ("created[gte]", &since)];
+            query.extend(status.map(|status| ("status", status)));
+            query.extend(after.as_deref().map(|id| ("starting_after", id)));
+            let request = self.client.get(self.url(path)).query(&query);
+            let mut page = self.send(request.timeout(PAGE_TIMEOUT)).await?;
+            let Value::Array(objects) = page["data"].take() else {
+                return Err(unexpected_response());
+            };
+            let last = objects
+                .last()
+                .and_then(|last| last["id"].as_str().map(str::to_owned));
+            let objects = objects
+                .into_iter()
+                .filter(|object| self.has_own_mode(object));
+            results.extend(objects.filter_map(&read));
+            if page["has_more"] != true {
+                results.reverse();
+                return Ok(results);
+            }
+            if last.is_none() || last == after {
+                return Err(unexpected_response());
+            }
+            after = last;
+        }
+    }
+}
+
+impl Records {
+    fn add(&mut self, transfer: Result<Transfer, WebhookError>) {
+        match transfer {
+            Ok(transfer) => self.transfers.push(transfer),
+            Err(_) => self.invalid += 1,
+        }
+    }
+}
