@@ -156,8 +156,8 @@ async fn replaying_an_attach_or_detach_has_no_effect() {
     assert_eq!(status(&detach.send(&host).await)["carrying"], false);
     let detached = host.subscription_row().await.unwrap();
     assert_eq!(
-        (detached.paid_until, detached.carry),
-        (row.paid_until, None)
+        (detached.paid_until, detached.is_served()),
+        (row.paid_until, false)
     );
     // A replay of the first attach, as a retrying proxy might send.
     assert_eq!(status(&attach.send(&host).await)["carrying"], false);

@@ -151,7 +151,8 @@ async fn a_request_writes_its_backup_without_a_leader_and_replays_have_no_effect
             assert_eq!(status(&response)["carrying"], false);
         }
     }
-    assert_eq!(leader.backup().unwrap().revision, revision + 1);
+    // One revision for the detach, and one for its notice.
+    assert_eq!(leader.backup().unwrap().revision, revision + 2);
 }
 
 #[tokio::test]

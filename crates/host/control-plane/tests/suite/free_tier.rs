@@ -6,7 +6,6 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use minca_hosting::billing::{Event, Money, Posting};
 use minca_hosting::policy::{DEFAULT_QUOTA_BYTES, FreeTier, Policy, Pricing};
-use minca_hosting::quota::PassState;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde_json::{Value, json};
@@ -37,6 +36,7 @@ static CLOCKS: [AtomicU64; 11] = [const { AtomicU64::new(0) }; 11];
 fn policy(free_tier: Option<FreeTier>) -> Policy {
     Policy {
         quota: None,
+        retention_days: TIER.keep_days,
         pricing: Some(Pricing {
             per_gb: Money::from_cents(100),
             min_payment: Money::from_cents(100),
@@ -251,10 +251,9 @@ async fn an_account_gets_notice_loses_its_largest_space_pays_and_runs_out() {
     // Rewriting the pass changes nothing.
     fixture.write_pass(numbered(1), false).await;
     assert_eq!(fixture.hosted().await, [0]);
-    fixture.run_until(until + 20 * DAY - 1).await;
-    assert_eq!(fixture.references(numbered(1)).await.delete_at, None);
     fixture.run_until(until + 20 * DAY).await;
-    assert!(fixture.references(numbered(1)).await.delete_at > Some(fixture.now()));
+    let delete_at = fixture.status("subscription").await["deleteAt"].clone();
+    assert_eq!(delete_at, policy(None).deletion_date(until));
 
     fixture.pay(id("subscription"), 1).await;
     fixture.round().await;
@@ -324,26 +323,10 @@ async fn neither_a_clock_jump_nor_a_restore_ends_a_notice_or_an_idle_period_earl
         .await
         .unwrap();
     let before_any_round = fixture.host.service.sweep().await.unwrap();
-    assert!(before_any_round.ran && before_any_round.deleted_subscriptions == 0);
+    assert_eq!(before_any_round.deleted_subscriptions, 0);
     assert_eq!(fixture.sweep().await, 0);
     assert_eq!(fixture.hosted().await, [0]);
     assert!(fixture.status("subscription").await["full"]["since"].as_u64() >= Some(now));
-}
-
-#[tokio::test]
-async fn only_an_idle_account_without_a_balance_expires() {
-    let mut fixture = Fixture::start::<3>(policy(Some(TIER)), 182).await;
-    for name in ["subscription", "other", "account"] {
-        fixture.carry("PUT", name).await;
-    }
-    fixture.pay(id("other"), 1).await;
-    fixture.run_for(3).await;
-    fixture.status("account").await;
-    assert_eq!(fixture.sweep().await, 1);
-    let store = &fixture.host.store;
-    assert_eq!(store.subscription(&id("subscription")).await.unwrap(), None);
-    let idle = store.idle_subscriptions(fixture.now(), None, 9).await;
-    assert_eq!(idle.unwrap(), [], "the next sweep reads no account");
 }
 
 #[tokio::test]
@@ -390,23 +373,14 @@ async fn a_stopped_space_is_hosted_only_while_it_pays_for_itself() {
     fixture.run_for(31).await;
     assert_eq!(fixture.status("subscription").await["spaces"], 0);
     assert!(fixture.references(club.id()).await.is_hosted);
-    // The retention follows the grace.
-    let store = Arc::clone(&fixture.host.store);
-    let lapses_at = store
-        .subscription(&own)
-        .await
-        .unwrap()
-        .unwrap()
-        .lapses_at(&policy(Some(TIER)));
-    assert!(lapses_at > fixture.now());
-    let keep_until = Some(lapses_at + 20 * DAY);
-    let usage = store.usage(&carry_space()).await.unwrap();
-    assert_eq!(usage.passed[0].state, PassState::Withheld { keep_until });
-    assert_eq!(fixture.sweep().await, 1);
+    // Its own subscription retains it for a whole period after the grace.
+    assert_eq!(fixture.sweep().await, 0);
+    let delete_at = fixture.host.space_status(&club).await["deleteAt"].clone();
+    assert_eq!(delete_at, policy(None).deletion_date(fixture.now()));
     assert!(!fixture.references(club.id()).await.is_hosted);
 
     fixture.pay(own, 2).await;
-    status(&fixture.host.submit_pass(&club, &pass).await);
+    fixture.round().await;
     assert!(fixture.references(club.id()).await.is_hosted);
 }
 
@@ -427,11 +401,9 @@ async fn without_a_free_tier_an_account_is_metered_lapses_and_returns() {
     fixture.restart(doubled).await;
     assert_eq!(daily(&fixture).await, 202_000);
 
-    assert_eq!(fixture.sweep().await, 1);
+    assert_eq!(fixture.sweep().await, 0);
     assert_eq!(fixture.hosted().await, [0; 0]);
     fixture.pay(id("subscription"), 2).await;
-    fixture.carry("PUT", "subscription").await;
-    fixture.write_pass(numbered(0), false).await;
     fixture.round().await;
     assert_eq!(
         (fixture.hosted().await, daily(&fixture).await),
@@ -453,6 +425,7 @@ async fn an_ordinary_space_is_refused_as_a_carry_space() {
     for name in ["subscription", "other"] {
         fixture.carry("DELETE", name).await;
     }
+    assert_eq!(fixture.sweep().await, 2);
     let body = attach_body(&key("account"), None);
     let call = SignedCall::new("PUT", &key("account"), body, fixture.now());
     assert_error(&call.send(&fixture.host).await, 400);

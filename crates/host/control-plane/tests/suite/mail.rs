@@ -12,13 +12,11 @@ use control_plane::hosting::{BillingMetrics, LeaderJobs, Mailer, SubscriptionSer
 use control_plane::smtp::SmtpClient;
 use jobs::JobMetrics;
 use limits::AddressKey;
-use minca_hosting::policy::{FreeTier, Policy, Pricing};
+use minca_hosting::policy::Policy;
 use minca_hosting::request::Request;
-use minca_hosting::status::QuotaNotice;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use serde_json::json;
-use sqlx::{Connection, SqliteConnection};
 use store::postgres::{PostgresOptions, migrate};
 use store::{LeaderLease, RecipientRow, Store, SubscriptionChange, WriteOutcome};
 use tempfile::TempDir;
@@ -257,7 +255,7 @@ fn unsubscribe_link(mail: &ReceivedMail) -> &str {
 
 #[tokio::test]
 #[ignore = "needs Mailpit"]
-async fn each_stage_is_mailed_once_and_the_address_is_deleted_after_the_last() {
+async fn each_stage_is_mailed_once_and_the_address_outlives_the_subscription() {
     let world = World::new(Security::StartTls).await;
     let node = world.node("data").await;
     node.set_paid_until(now() + 100 * DAY).await;
@@ -287,16 +285,20 @@ async fn each_stage_is_mailed_once_and_the_address_is_deleted_after_the_last() {
             .await
             .unwrap()
     );
-    eventually!(node.rows().await.is_empty());
+    node.until_scanned().await;
+    assert_eq!(node.rows().await.len(), 1);
 
     let mails = world.reminders().await;
-    let subjects = ["runs out on", "runs out on", "ends on", "has ended"];
+    let subjects = ["runs out on", "runs out on", "has run out"];
     assert_eq!(mails.len(), subjects.len());
     for (mail, subject) in mails.iter().zip(subjects) {
         assert!(mail.subject.contains(subject), "{}", mail.subject);
         assert_eq!(mail.to, "ann@a.example");
-        assert!(mail.text.contains("as long as a member's account hosts it"));
-        assert!(!mail.text.contains("hosting ends") && !mail.text.contains("will be deleted"));
+        assert!(
+            mail.text.contains("No deletion date is set"),
+            "{}",
+            mail.text
+        );
         assert_eq!(
             mail.header("List-Unsubscribe-Post"),
             Some("List-Unsubscribe=One-Click")
@@ -308,9 +310,7 @@ async fn each_stage_is_mailed_once_and_the_address_is_deleted_after_the_last() {
         );
     }
     assert_ne!(mails[0].header("Message-ID"), mails[1].header("Message-ID"));
-    assert_eq!(node.count("warning", "sent"), 2);
-    let objects = world.objects("recipients");
-    assert!(matches!(&objects[..], [only] if only.extension().unwrap() == "removed"));
+    assert_eq!(node.count("balance", "sent"), 3);
 }
 
 #[tokio::test]
@@ -482,7 +482,7 @@ async fn a_failed_login_or_tls_handshake_sends_nothing_and_drops_no_address() {
         let broken = world.node_with(Arc::clone(&node.store), &url, now);
         assert_eq!(broken.remind(1, "bob@b.example").await.status, 503, "{url}");
         let term = broken.lead(lease);
-        eventually!(broken.count("warning", "failed") > 0);
+        eventually!(broken.count("balance", "failed") > 0);
         term.jobs.stop().await;
     }
     assert!(plain.mails().await.is_empty());
@@ -499,8 +499,8 @@ async fn an_outage_is_retried_and_only_an_unknown_mailbox_is_dropped() {
     node.set_paid_until(now() + 10 * DAY).await;
     world.enroll(&node, 1, "ann@a.example").await;
     let until_failed_again = async || {
-        let before = node.count("warning", "failed");
-        eventually!(node.count("warning", "failed") >= before + 2);
+        let before = node.count("balance", "failed");
+        eventually!(node.count("balance", "failed") >= before + 2);
     };
     world.smtp.refuse_senders(Some(550)).await;
     let _term = node.become_leader().await;
@@ -524,7 +524,7 @@ async fn an_outage_is_retried_and_only_an_unknown_mailbox_is_dropped() {
     std::fs::create_dir_all(&folder).unwrap();
     std::fs::write(folder.join("a".repeat(32) + ".json"), document.to_string()).unwrap();
     world.restore(&node).await;
-    eventually_eq!(node.count("warning", "rejected"), 1);
+    eventually_eq!(node.count("balance", "rejected"), 1);
     eventually_eq!(node.rows().await.len(), 1);
 }
 
@@ -584,8 +584,8 @@ async fn a_lost_reply_repeats_the_message_id_and_a_slow_recipient_blocks_no_othe
     assert_eq!(node.remind(1, "ann@a.example").await.status, 200);
     node.open("POST", confirm_link(&world.smtp.mails().await[1]))
         .await;
-    eventually_eq!(leader.count("warning", "sent"), 1);
-    assert_eq!(leader.count("warning", "failed"), 1);
+    eventually_eq!(leader.count("balance", "sent"), 1);
+    assert_eq!(leader.count("balance", "failed"), 1);
     let mails = world.reminders().await;
     assert!(mails.len() == 2 && mails.iter().all(|mail| mail.to == "ann@a.example"));
     assert_eq!(
@@ -618,7 +618,7 @@ async fn two_leaders_and_leader_changes_on_postgres_send_each_mail_once() {
     let sent = || {
         nodes
             .iter()
-            .map(|node| node.count("warning", "sent"))
+            .map(|node| node.count("balance", "sent"))
             .sum::<u64>()
     };
     // Each term ends as soon as one more mail is out, while others are in flight.
@@ -693,7 +693,7 @@ async fn the_reference_hosts_confirmed_addresses_and_unsubscribe_links_are_impor
     world.restore(&node).await;
     node.set_paid_until(now() + 10 * DAY).await;
     let _term = node.become_leader().await;
-    eventually_eq!(node.count("warning", "sent"), 1);
+    eventually_eq!(node.count("balance", "sent"), 1);
     node.until_scanned().await;
     let mails = world.reminders().await;
     assert!(matches!(&mails[..], [only] if only.to == "b@a.example"));
@@ -704,65 +704,4 @@ async fn the_reference_hosts_confirmed_addresses_and_unsubscribe_links_are_impor
     .await;
     world.restore(&node).await;
     eventually_eq!(node.rows().await.len(), 1);
-}
-
-#[tokio::test]
-#[ignore = "needs Mailpit"]
-async fn a_quota_notice_is_mailed_once_and_only_while_the_account_is_over_its_quota() {
-    let mut world = World::new(Security::None).await;
-    let dollar = minca_hosting::billing::Money::from_cents(100);
-    world.policy.pricing = Some(Pricing {
-        per_gb: dollar,
-        min_payment: dollar,
-    });
-    world.policy.free_tier = Some(FreeTier {
-        account_bytes: 1_000_000,
-        space_writers: 10,
-        space_bytes: 1_000_000,
-        window_days: 30,
-        grace_days: 30,
-        keep_days: 30,
-        idle_days: None,
-    });
-    let node = world.node("data").await;
-    let attach = String::from_utf8(attach_body(&key("account"), None)).unwrap();
-    assert_eq!(node.send_signed("PUT", "carry", &attach).await.status, 200);
-    node.send_signed("POST", "remind", r#"{"email":"ann@a.example"}"#)
-        .await;
-    node.open("POST", confirm_link(&world.smtp.mails().await[0]))
-        .await;
-    let notice = QuotaNotice {
-        since: 1,
-        until: 4_102_444_800,
-    };
-    let account = key("account").did();
-    node.store
-        .renew_quota_notice(&account, notice, notice.until)
-        .await
-        .unwrap();
-    let _term = node.become_leader().await;
-    node.until_recorded(1).await;
-    node.until_scanned().await;
-    assert_eq!(node.count("over_quota", "sent"), 0);
-
-    let file = world.folder.path().join("data").join(store::DATABASE_FILE);
-    let mut sql = SqliteConnection::connect(&format!("sqlite://{}", file.display()))
-        .await
-        .unwrap();
-    sqlx::raw_sql("UPDATE spaces SET bytes = 2000000")
-        .execute(&mut sql)
-        .await
-        .unwrap();
-    node.until_recorded(2).await;
-    node.until_scanned().await;
-    let mails = world.reminders().await;
-    assert!(matches!(&mails[..], [only] if only.text.contains("hosted from 1 January 2100")));
-
-    sqlx::raw_sql("UPDATE quota_notices SET until = 2")
-        .execute(&mut sql)
-        .await
-        .unwrap();
-    node.until_recorded(3).await;
-    let mail = world.reminders().await.pop().unwrap();
-    assert!(mail.text.contains("notice ended on 1 January 1970"));
 }

@@ -6,6 +6,7 @@ mod attach;
 mod cluster;
 mod free_tier;
 mod job_isolation;
+mod life_cycles;
 mod mail;
 mod payments;
 mod restore;
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 use bucket::{Bucket, FolderStore};
 use control_plane::hosting::{LeaderJobs, Settings, SubscriptionService, routes};
+use control_plane::payments::PaymentProvider;
 use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity};
 use jobs::JobMetrics;
 use minca_hosting::policy::Policy;
@@ -56,7 +58,6 @@ fn settings() -> Settings {
         name: "Example \"hosting\"".to_owned(),
         price: "$4 a month".to_owned(),
         terms: "https://host.example/terms".to_owned(),
-        payments: None,
         requests_per_minute: 60,
         failures_per_minute: 120,
         bad_signatures_per_minute: 20,
@@ -125,15 +126,22 @@ impl Host {
         policy: Policy,
         clock: fn() -> u64,
     ) -> Host {
+        Host::start_with_provider(store, folder, settings, (policy, None), clock).await
+    }
+
+    async fn start_with_provider(
+        store: Arc<Store>,
+        folder: Arc<TempDir>,
+        settings: &Settings,
+        (policy, provider): (Policy, Option<Arc<dyn PaymentProvider>>),
+        clock: fn() -> u64,
+    ) -> Host {
         let objects = FolderStore::open(folder.path().join("bucket"), "host").await;
         let bucket = Bucket::new(Arc::new(objects.unwrap()), "").unwrap();
-        let service = Arc::new(SubscriptionService::new(
-            Arc::clone(&store),
-            bucket,
-            attach::secret(),
-            policy,
-            clock,
-        ));
+        let service = Arc::new(
+            SubscriptionService::new(Arc::clone(&store), bucket, attach::secret(), policy, clock)
+                .with_payments(provider, key("host").did()),
+        );
         let job_metrics = JobMetrics::register(&instrumentation::Registry::new()).unwrap();
         let (leadership, lease) = watch::channel(None);
         let jobs = LeaderJobs::start(Arc::clone(&service), lease, job_metrics.clone());

@@ -160,7 +160,7 @@ async fn a_rejected_pass_creates_no_subscription() {
 }
 
 #[tokio::test]
-async fn a_lapsed_space_subscription_is_swept() {
+async fn a_lapsed_space_is_retained_but_not_hosted() {
     static CLOCK: AtomicU64 = AtomicU64::new(0);
     let now = std::time::SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap().as_secs();
@@ -182,9 +182,13 @@ async fn a_lapsed_space_subscription_is_swept() {
         (&lapsed["state"], &lapsed["carrying"]),
         (&json!("lapsed"), &json!(false))
     );
-    assert_eq!(host.service.sweep().await.unwrap().deleted_subscriptions, 1);
+    assert_eq!(host.service.sweep().await.unwrap().deleted_subscriptions, 0);
+    host.jobs.stop().await;
+    host.service.billing_round().await.unwrap();
     assert!(!host.is_hosted(&club).await);
-    assert_eq!(host.space_status(&club).await["state"], "none");
+    let status = host.space_status(&club).await;
+    assert_eq!(status["offline"]["cause"], "lapsed");
+    assert!(status["deleteAt"].as_u64() >= Some(now + 30 * DAY));
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use jobs::JobMetrics;
 use minca_hosting::billing::{Money, Terms};
 use minca_hosting::document::BucketSecret;
 use minca_hosting::subscription::{JsonText, Subscription, SubscriptionId};
-use store::LeaderLease;
+use store::{LeaderLease, Milestone};
 use testkit::eventually;
 use testkit::flaky_bucket::PutFault;
 use tokio::sync::watch;
@@ -37,6 +37,7 @@ async fn run_term(host: &Host, lease: LeaderLease) {
 async fn a_restore_brings_back_balances_and_spent_payments() {
     let mut host = Host::start().await;
     let ids = [account(), space(1)];
+    host.submit_pass().await;
     let payments = ids.map(|id| host.charge(id, 1_000, false));
     host.deliver_all(&payments[0].events).await;
     let snapshot = host.snapshot();
@@ -120,6 +121,7 @@ async fn ledgers_that_cannot_be_backed_up_do_not_stop_the_flush_of_the_others() 
 #[tokio::test]
 async fn a_gap_of_over_an_hour_between_heartbeats_is_not_charged() {
     let mut host = Host::start().await;
+    host.submit_pass().await;
     let payment = host.charge(space(1), 1_000, false);
     host.deliver_all(&payment.events).await;
     let lease = acquire_leadership(&host.store).await;
@@ -142,7 +144,7 @@ async fn a_gap_of_over_an_hour_between_heartbeats_is_not_charged() {
     for _ in 0..2 {
         put_heartbeat(&host, last_heartbeat, &secret()).await;
         host.store
-            .set_billing_heartbeat(last_heartbeat)
+            .set_milestone(Milestone::Heartbeat, last_heartbeat)
             .await
             .unwrap();
         run_term(&host, lease).await;
@@ -160,6 +162,7 @@ async fn put_heartbeat(host: &Host, at: u64, secret: &BucketSecret) {
 /// A host on which space 1 has ten dollars and costs a cent a day.
 async fn funded_host() -> (Host, LeaderLease) {
     let host = Host::start().await;
+    host.submit_pass().await;
     host.deliver_all(&host.charge(space(1), 1_000, false).events)
         .await;
     let lease = acquire_leadership(&host.store).await;
@@ -195,7 +198,7 @@ async fn an_outage_is_excluded_even_if_the_rate_has_since_fallen_to_zero() {
     advance(10 * DAY);
     host.policy.pricing.as_mut().unwrap().per_gb = Money::ZERO;
     host.service().billing_round().await.unwrap();
-    assert_eq!(host.cents(space(1)).await, Some(990));
+    assert_eq!(host.status(space(1)).await["daily"], 0);
     run_term(&host, lease).await;
     assert_eq!(host.cents(space(1)).await, Some(1_000));
 }
@@ -216,9 +219,9 @@ async fn a_lower_rate_is_recorded_only_after_the_restore() {
         Duration::from_secs(600),
     );
     let lease = &leases.await.unwrap()[0];
-    let loading = testkit::accounts::space("public");
+    let loading = testkit::accounts::space("private");
     let mut subscription = Subscription::new(SubscriptionId::Space(loading.id()), START);
-    subscription.revision = 1;
+    (subscription.revision, subscription.paid_until) = (1, START + DAY);
     subscription.pass = Some(JsonText::parse("{}").unwrap());
     let backups = [(
         subscription,

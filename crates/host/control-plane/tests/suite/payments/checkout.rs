@@ -149,7 +149,7 @@ async fn suspensions_the_allowlist_and_a_missing_provider_prevent_payments() {
     assert_eq!(host.pay(account(), false).await.0, 200);
 
     host.policy.allowlist = None;
-    host.settings.payments = None;
+    host.takes_payments = false;
     host.restart();
     assert_eq!(host.pay(space(1), false).await.0, 404);
     assert_eq!(host.pay(account(), false).await.0, 404);
@@ -204,6 +204,7 @@ async fn a_silent_provider_times_out_before_the_client_does() {
             is_monthly: false,
         },
         product: String::new(),
+        note: None,
         success_url: String::new(),
         cancel_url: String::new(),
     };

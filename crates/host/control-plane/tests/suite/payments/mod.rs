@@ -22,13 +22,16 @@ use control_plane::payments::{Stripe, StripeSettings};
 use instrumentation::Registry;
 use limits::AddressKey;
 use minca_hosting::billing::Money;
+use minca_hosting::pass::pass_body;
 use minca_hosting::policy::{Policy, Pricing};
-use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::subscription::{JsonText, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use object_store::memory::InMemory;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use store::{Middleware, Next, Operation, Store, StoreError, StoreResult};
+use store::{
+    Middleware, NewSpace, Next, Operation, Store, StoreError, StoreResult, SubscriptionChange,
+};
 use tempfile::TempDir;
 use testkit::flaky_bucket::FlakyBucket;
 use testkit::stripe_server::{
@@ -71,8 +74,12 @@ fn account() -> SubscriptionId {
     SubscriptionId::Account(key("subscription").did())
 }
 
+/// Only space 1 has a constitution, and can therefore have a pass.
 fn space(number: u64) -> SubscriptionId {
-    SubscriptionId::Space(ContentId::of(&number.to_be_bytes()))
+    SubscriptionId::Space(match number {
+        1 => crate::space::space("public").id(),
+        _ => ContentId::of(&number.to_be_bytes()),
+    })
 }
 
 fn provider(api_url: String) -> Stripe {
@@ -116,6 +123,7 @@ struct Host {
     store: Arc<Store>,
     fault: Arc<StoreFault>,
     settings: Settings,
+    takes_payments: bool,
     policy: Policy,
     registry: Registry,
     routes: Router,
@@ -139,12 +147,12 @@ impl Host {
         let objects = FlakyBucket::without_faults(Arc::new(InMemory::new()));
         let mut host = Host {
             settings: Settings {
-                payments: Some(Arc::new(provider(stripe.url()))),
                 requests_per_minute: u32::MAX,
                 ..super::settings()
             },
             bucket: Bucket::new(Arc::new(objects.clone()), "").unwrap(),
             store: open_store(folder.path(), &fault).await,
+            takes_payments: true,
             policy: policy(),
             registry: Registry::new(),
             routes: Router::new(),
@@ -160,7 +168,9 @@ impl Host {
     fn service(&self) -> SubscriptionService {
         let (store, bucket) = (Arc::clone(&self.store), self.bucket.clone());
         let policy = self.policy.clone();
+        let provider = (self.takes_payments).then(|| Arc::new(provider(self.stripe.url())) as _);
         SubscriptionService::new(store, bucket, secret(), policy, now)
+            .with_payments(provider, key("host").did())
     }
 
     /// Applies the current settings, and resets the metrics and the per-minute limits.
@@ -239,6 +249,22 @@ impl Host {
         let (status, body) = self.call("GET", id, "", String::new()).await;
         assert_eq!(status, 200, "{body}");
         serde_json::from_str(text(&body["payload"])).unwrap()
+    }
+
+    /// Creates the subscription of space 1 with a pass, without which it is not charged.
+    async fn submit_pass(&self) {
+        let constitution = crate::space::space("public");
+        let pass = String::from_utf8(pass_body(&constitution, None).canonical()).unwrap();
+        let subscription = Subscription {
+            pass: JsonText::parse(&pass),
+            ..Subscription::new(space(1), now())
+        };
+        let space = NewSpace::from(&constitution);
+        let change = SubscriptionChange {
+            space: Some(&space),
+            ..SubscriptionChange::new(&subscription, None)
+        };
+        self.store.write_subscription(&change).await.unwrap();
     }
 
     /// Requests a checkout page for ten dollars.

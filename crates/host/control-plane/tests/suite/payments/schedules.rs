@@ -22,7 +22,7 @@ const ROUNDS: usize = 10;
 const MICROS_PER_CENT: i64 = 10_000;
 
 /// More than the number of store operations or bucket requests that a webhook makes.
-const MAX_STEPS: usize = 15;
+const MAX_STEPS: usize = 60;
 
 /// Stops a webhook at one of its store operations or bucket requests.
 #[derive(Clone, Copy, Debug)]
@@ -177,8 +177,8 @@ impl Schedule {
 
         let before = self.history.len();
         if !changes.is_empty() {
-            // A posting measures the size again. Nothing is stored, but a space pays for 1 GB.
-            self.expect_rate(matches!(self.id, SubscriptionId::Space(_)).into());
+            // A posting measures the size again. Nothing is hosted, so nothing is charged.
+            self.expect_rate(0);
             for change in changes {
                 if self.history.iter().all(|(_, known)| *known != change) {
                     self.history.push((now(), change));

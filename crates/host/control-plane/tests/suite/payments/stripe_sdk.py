@@ -54,7 +54,7 @@ price = {
     "product_data": {"name": 'Hosting at Example "hosting"'},
 }
 for mode, recurrence, placement in [
-    ("payment", {}, {"metadata": metadata}),
+    ("payment", {}, {"metadata": metadata, "invoice_creation": {"enabled": True}}),
     ("subscription", {"recurring": {"interval": "month"}}, {"subscription_data": {"metadata": metadata}}),
 ]:
     params = {

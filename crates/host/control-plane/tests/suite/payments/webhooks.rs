@@ -1,10 +1,15 @@
 //! Verifying and applying Stripe's webhooks.
 
+use std::sync::Arc;
+
 use futures::future::join_all;
 use serde_json::{Value, json};
 use testkit::stripe_server::{WEBHOOK_PATH, WEBHOOK_SECRET, deliver, signature};
 
-use super::{DAY, Host, START, account, advance, now, policy, space, text, upstream_cases};
+use super::{
+    DAY, Host, START, account, advance, new_folder, now, policy, provider, space, text,
+    upstream_cases,
+};
 
 #[tokio::test]
 async fn upstreams_webhook_examples_pass() {
@@ -30,7 +35,10 @@ async fn upstreams_webhook_examples_pass() {
 #[tokio::test]
 async fn concurrent_deliveries_over_the_public_port_are_credited_once() {
     let payer = Host::start().await;
-    let host = crate::Host::start_with(&payer.settings, policy(), || START).await;
+    let (store, folder) = (Arc::clone(&payer.store), Arc::new(new_folder()));
+    let billing = (policy(), Some(Arc::new(provider(payer.stripe.url())) as _));
+    let host =
+        crate::Host::start_with_provider(store, folder, &payer.settings, billing, || START).await;
     let event = &payer.charge(space(1), 700, false).events[0];
     let responses = join_all((0..8).map(|_| deliver(host.address, event, START))).await;
     assert!(responses.iter().all(|response| response.status == 200));
@@ -42,6 +50,7 @@ async fn concurrent_deliveries_over_the_public_port_are_credited_once() {
 #[tokio::test]
 async fn a_monthly_checkout_is_credited_per_invoice_in_both_layouts() {
     let host = Host::start().await;
+    host.submit_pass().await;
     let checkout = host.checkout(space(1), true).await;
     let first = host.stripe.complete(&checkout);
     host.deliver_all(&first.events).await;
@@ -105,6 +114,7 @@ async fn refunds_and_disputes_give_the_same_balance_in_any_order() {
 #[tokio::test]
 async fn a_lost_dispute_ends_service_and_takes_at_most_the_payment() {
     let host = Host::start().await;
+    host.submit_pass().await;
     let payment = host.charge(space(1), 1_000, false);
     host.deliver_all(&payment.events).await;
     advance(3 * DAY);

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::future::join_all;
 use minca_hosting::billing::MONTH_SECONDS;
 use minca_hosting::policy::Policy;
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::{JsonText, Subscription, SubscriptionId};
 use serde_json::json;
+use store::SubscriptionChange;
 
 use super::{AdminPort, Reply, TOKEN, did, new_space, priced, with_free_tier};
 use crate::NOW;
@@ -95,6 +96,16 @@ async fn the_statement_adds_up_to_the_current_balance() {
     let space = new_space("club").space;
     let ledger = format!("subscriptions/{space}/ledger");
     assert_eq!(port.api(&ledger).await.status, 404);
+    let subscription = Subscription {
+        pass: JsonText::parse("{}"),
+        ..Subscription::new(SubscriptionId::Space(space), NOW)
+    };
+    let passed = new_space("club");
+    let change = SubscriptionChange {
+        space: Some(&passed),
+        ..SubscriptionChange::new(&subscription, None)
+    };
+    port.host.store.write_subscription(&change).await.unwrap();
     for (amount, key) in [("5", "one"), ("-1", "two")] {
         port.credit(space, amount, key).await.json();
         CLOCK.fetch_add(MONTH_SECONDS, Ordering::Relaxed);
@@ -133,12 +144,12 @@ async fn the_statement_adds_up_to_the_current_balance() {
 async fn the_export_has_one_row_per_subscription_across_pages() {
     let port = AdminPort::start(with_free_tier(), || NOW).await;
     let id = port.subscribe(1, NOW).await;
+    port.credit(id, "7.25", "one").await.json();
     port.host
         .store
-        .record_usage(&id, 1_234, None, NOW)
+        .record_usage(&id, 1_234, None, None, NOW)
         .await
         .unwrap();
-    port.credit(id, "7.25", "one").await.json();
     let ids = (0..520).map(|number| SubscriptionId::Space(new_space(&number.to_string()).space));
     let unpaid = Vec::from_iter(ids.map(|id| (Subscription::new(id, NOW), None)));
     port.host

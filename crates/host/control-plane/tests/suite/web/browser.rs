@@ -40,7 +40,7 @@ async fn record(
         .append_to_ledger(id, terms, postings, at)
         .await
         .unwrap();
-    store.record_usage(id, bytes, None, at).await.unwrap();
+    store.record_usage(id, bytes, None, None, at).await.unwrap();
 }
 
 /// Adds spaces of the given sizes to subscription number 1.
@@ -142,6 +142,8 @@ async fn the_pages_work_in_chromium() {
         },
         policy: with_free_tier(),
         has_checkout: true,
+        manage_url: None,
+        sends_reminders: true,
         has_tls: false,
         non_html_response: front::upgrade_required,
     };

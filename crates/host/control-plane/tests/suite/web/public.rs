@@ -13,6 +13,8 @@ fn site(policy: Policy) -> Site {
         settings: settings(),
         policy,
         has_checkout: true,
+        manage_url: None,
+        sends_reminders: true,
         has_tls: false,
         non_html_response: front::upgrade_required,
     }

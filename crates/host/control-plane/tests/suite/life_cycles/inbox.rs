@@ -1,0 +1,131 @@
+//! An SMTP server in the test's process, which is fast enough for thousands of mails.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
+
+use super::world::now;
+
+#[derive(Clone, Debug)]
+pub(super) struct Mail {
+    pub(super) received_at: u64,
+    pub(super) subject: String,
+    pub(super) text: String,
+}
+
+#[derive(Default)]
+struct State {
+    is_down: bool,
+    by_address: HashMap<String, Vec<Mail>>,
+}
+
+pub(super) struct Inbox {
+    pub(super) url: String,
+    state: Arc<Mutex<State>>,
+    task: JoinHandle<()>,
+}
+
+impl Mail {
+    /// The link that contains `path`, without its origin.
+    pub(super) fn link(&self, path: &str) -> &str {
+        let start = self
+            .text
+            .find(path)
+            .unwrap_or_else(|| panic!("no {path} in {self:?}"));
+        self.text[start..].split_whitespace().next().unwrap()
+    }
+
+    /// Each paragraph that states a deletion date, with that date in seconds since 1970.
+    pub(super) fn dates(&self) -> impl Iterator<Item = (u64, &str)> {
+        self.text.split("\n\n").filter_map(|paragraph| {
+            let (_, rest) = paragraph.split_once("is kept until ")?;
+            let (date, _) = chrono::NaiveDate::parse_and_remainder(rest, "%d %B %Y").unwrap();
+            let midnight = date.and_time(chrono::NaiveTime::MIN).and_utc();
+            Some((midnight.timestamp().cast_unsigned(), paragraph))
+        })
+    }
+}
+
+impl Inbox {
+    pub(super) async fn start() -> Inbox {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("smtp://{}?tls=none", listener.local_addr().unwrap());
+        let state = Arc::<Mutex<State>>::default();
+        let shared = Arc::clone(&state);
+        let task = tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                if !shared.lock().is_down {
+                    tokio::spawn(serve(stream, Arc::clone(&shared)));
+                }
+            }
+        });
+        Inbox { url, state, task }
+    }
+
+    pub(super) fn set_down(&self, is_down: bool) {
+        self.state.lock().is_down = is_down;
+    }
+
+    /// Removes and returns the mails to `address`, oldest first.
+    pub(super) fn take(&self, address: &str) -> Vec<Mail> {
+        self.state
+            .lock()
+            .by_address
+            .remove(address)
+            .unwrap_or_default()
+    }
+}
+
+impl Drop for Inbox {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) -> std::io::Result<()> {
+    stream.set_nodelay(true)?;
+    let (reader, mut writer) = stream.split();
+    let (mut lines, mut address) = (BufReader::new(reader).lines(), String::new());
+    writer.write_all(b"220 ready\r\n").await?;
+    while let Some(line) = lines.next_line().await? {
+        if let Some(rest) = line.strip_prefix("RCPT TO:<") {
+            rest.trim_end_matches('>').clone_into(&mut address);
+        } else if line == "DATA" {
+            writer.write_all(b"354 go on\r\n").await?;
+            let mut message = String::new();
+            while let Some(line) = lines.next_line().await?.filter(|line| line != ".") {
+                // A leading dot is doubled in transit.
+                message.extend([line.strip_prefix('.').unwrap_or(&line), "\n"]);
+            }
+            let mut state = state.lock();
+            state
+                .by_address
+                .entry(address.clone())
+                .or_default()
+                .push(decode(&message));
+        }
+        writer.write_all(b"250 ok\r\n").await?;
+    }
+    Ok(())
+}
+
+/// Unfolds the subject, and decodes the parts of quoted-printable that ASCII text needs.
+fn decode(message: &str) -> Mail {
+    let (headers, body) = message.split_once("\n\n").unwrap();
+    let headers = headers.replace("\n ", " ");
+    let subject = headers
+        .lines()
+        .find_map(|line| line.strip_prefix("Subject: "));
+    Mail {
+        received_at: now(),
+        subject: subject.unwrap().to_owned(),
+        text: body
+            .replace("=\n", "")
+            .replace("=3D", "=")
+            .replace("=20", " "),
+    }
+}

@@ -1,0 +1,11 @@
+//! Subscriptions from their first payment to the deletion of their data, in simulated time.
+//!
+//! The handlers, the leader's jobs, the store, the Stripe client and the SMTP client are the
+//! production code. The tests stand in for the worker, which applies passes and deletes orphans.
+
+mod deletion;
+mod inbox;
+mod model;
+mod money;
+mod user;
+mod world;

@@ -1,0 +1,483 @@
+//! Random life cycles, checked against what each subscriber did, paid and was told.
+//!
+//! `LIFE_CYCLES` sets their number, and `FIRST_SEED` the first host's seed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minca_hosting::billing::Money;
+use minca_hosting::quota::PassState;
+use minca_record::content_id::ContentId;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use serde_json::Value;
+use testkit::stripe_server::{MONTH, Payment};
+
+use super::user::User;
+use super::world::{DAY, HOUR, MB, START, World, day, free_tier, now, payload, priced};
+
+const USERS_PER_HOST: u64 = 50;
+
+/// Subscribers act until the first of these days, so that most have ended by the second.
+const ACTIVE_DAYS: u64 = 100;
+const TOTAL_DAYS: u64 = 230;
+
+const IDLE_DAYS: u64 = 70;
+
+/// One subscriber, as the subscriber and Stripe know it.
+struct Life {
+    user: User,
+    spaces: [ContentId; 2],
+    has_address: bool,
+    /// Stripe's payments minus its reversals.
+    cents: i64,
+    refundable: Vec<Payment>,
+    /// The open dispute's event and amount.
+    dispute: Option<(Value, i64)>,
+    /// The checkout page of the monthly payment, and when it is next charged.
+    renewal: Option<(String, u64)>,
+    /// Webhooks that may still arrive, late or for a second time.
+    webhooks: Vec<Value>,
+    is_suspended: bool,
+    has_left: bool,
+    /// The spaces that the account gave up or was removed from.
+    unwanted: BTreeSet<ContentId>,
+    active_at: u64,
+    /// The latest date stated for each space.
+    stated: BTreeMap<ContentId, u64>,
+    /// When each final warning about a space arrived.
+    warned: BTreeMap<ContentId, Vec<u64>>,
+    checked: BTreeSet<ContentId>,
+    /// What the subscriber did, for a failure's message.
+    history: Vec<(u64, &'static str)>,
+}
+
+struct Simulation {
+    world: World,
+    rng: StdRng,
+    seed: u64,
+    /// The mail server is down until the first time, and then works until the second.
+    mail_outage: (u64, u64),
+    counts: BTreeMap<&'static str, u64>,
+}
+
+impl Simulation {
+    fn count(&mut self, event: &'static str) {
+        *self.counts.entry(event).or_default() += 1;
+    }
+
+    async fn sign_up(&mut self, number: u64) -> Life {
+        let user = User::new(number);
+        let mut life = Life {
+            spaces: [user.space, ContentId::of(user.space.digest())],
+            user,
+            has_address: self.rng.random_bool(0.7),
+            cents: 0,
+            refundable: Vec::new(),
+            dispute: None,
+            renewal: None,
+            webhooks: Vec::new(),
+            is_suspended: false,
+            has_left: false,
+            unwanted: BTreeSet::new(),
+            active_at: now(),
+            stated: BTreeMap::new(),
+            warned: BTreeMap::new(),
+            checked: BTreeSet::new(),
+            history: Vec::new(),
+        };
+        if self.world.policy.free_tier.is_none() || self.rng.random_bool(0.5) {
+            self.pay(&mut life).await;
+            self.world.deliver(&life.webhooks).await;
+        }
+        assert_eq!(life.user.attach(&self.world).await, 200);
+        if life.has_address {
+            life.user.confirm_address(&self.world).await;
+        }
+        for space in life.spaces {
+            self.world
+                .set_pass(life.user.carry_space, space, true)
+                .await;
+            let bytes = *[MB / 20, MB / 2, MB].choose(&mut self.rng).unwrap();
+            self.world.resize(space, bytes).await;
+        }
+        life
+    }
+
+    /// Delivers each event now or loses it, and keeps it for a later delivery.
+    async fn notify(&mut self, life: &mut Life, events: Vec<Value>) {
+        if self.rng.random_bool(0.6) {
+            self.world.deliver(&events).await;
+        }
+        life.webhooks.extend(events);
+    }
+
+    async fn record_payment(&mut self, life: &mut Life, payment: Payment) {
+        life.cents += payment.cents;
+        self.notify(life, payment.events.clone()).await;
+        life.refundable.push(payment);
+    }
+
+    async fn pay(&mut self, life: &mut Life) {
+        let is_monthly = life.renewal.is_none() && self.rng.random_bool(0.25);
+        let dollars = *[5, 5, 10, 25].choose(&mut self.rng).unwrap();
+        if let Ok(checkout) = life.user.checkout(&self.world, dollars, is_monthly).await {
+            life.active_at = now();
+            let payment = self.world.stripe.complete(&checkout);
+            self.record_payment(life, payment).await;
+            if is_monthly {
+                life.renewal = Some((checkout, now() + MONTH));
+            }
+        }
+    }
+
+    /// Stripe charges the monthly payment if it is due, and may decide a dispute.
+    async fn run_stripe(&mut self, life: &mut Life) {
+        if let Some((checkout, _)) = life.renewal.take_if(|(_, at)| *at <= now())
+            && self.world.stripe.is_renewing(&checkout)
+        {
+            let (stripe, mut next_at) = (&self.world.stripe, now() + MONTH);
+            match self.rng.random_range(0..4) {
+                0 => return self.notify(life, vec![stripe.cancel(&checkout)]).await,
+                1 => {
+                    next_at = now() + 7 * DAY;
+                    self.notify(life, vec![stripe.fail_renewal(&checkout)])
+                        .await;
+                }
+                _ => self.record_payment(life, stripe.renew(&checkout)).await,
+            }
+            life.renewal = Some((checkout, next_at));
+        }
+        if let Some((dispute, cents)) = life.dispute.take_if(|_| self.rng.random_bool(0.04)) {
+            if self.rng.random_bool(0.5) {
+                life.cents += cents;
+                self.notify(life, vec![self.world.stripe.reinstate(&dispute)])
+                    .await;
+            } else {
+                self.world.stripe.lose(&dispute);
+            }
+        }
+    }
+
+    /// Performs one random action of the subscriber, another member or the operator.
+    async fn act(&mut self, life: &mut Life) -> Option<&'static str> {
+        let (world, user) = (&mut self.world, life.user.clone());
+        let space = *life.spaces.choose(&mut self.rng).unwrap();
+        let is_hosted = world.is_hosted(space).await;
+        Some(match self.rng.random_range(0..16) {
+            0..=1 if is_hosted => {
+                world.resize(space, self.rng.random_range(0..4 * MB)).await;
+                "upload"
+            }
+            2..=3 => {
+                self.pay(life).await;
+                "payment"
+            }
+            4 => {
+                let late = life.webhooks.choose(&mut self.rng)?;
+                world.deliver(std::slice::from_ref(late)).await;
+                "late webhook"
+            }
+            5 => {
+                let payment = life.refundable.pop()?;
+                life.cents -= payment.cents;
+                let events = vec![world.stripe.refund(&payment, payment.cents)];
+                self.notify(life, events).await;
+                "refund"
+            }
+            6 if life.dispute.is_none() => {
+                let payment = life.refundable.pop()?;
+                life.cents -= payment.cents;
+                let event = world.stripe.dispute(&payment);
+                life.dispute = Some((event.clone(), payment.cents));
+                self.notify(life, vec![event]).await;
+                "dispute"
+            }
+            7 if is_hosted => {
+                let path = format!("suspensions/{}", user.account.did());
+                world.admin("PUT", &path, Value::Null).await;
+                life.is_suspended = true;
+                "suspension"
+            }
+            8 => {
+                let (_, response) = user.leave(world).await;
+                life.has_left = true;
+                self.read_status(life, &payload(&response)).await;
+                "leave"
+            }
+            9 if life.has_left && life.checked.is_empty() => {
+                life.has_left = user.attach(world).await != 200;
+                "return"
+            }
+            10 if is_hosted => {
+                world.set_pass(user.carry_space, space, false).await;
+                life.unwanted.insert(space);
+                "deleted pass"
+            }
+            11 if is_hosted => {
+                let removed = BTreeSet::from([user.account.did()]);
+                world
+                    .store()
+                    .set_removed_accounts(&space, &removed)
+                    .await
+                    .unwrap();
+                life.unwanted.insert(space);
+                "removal"
+            }
+            12 if world.is_hosted(user.space).await => {
+                user.sync(world).await;
+                life.active_at = now();
+                "sync"
+            }
+            13.. => {
+                let status = user.status(world).await;
+                life.active_at = now();
+                self.read_status(life, &status).await;
+                "status"
+            }
+            _ => return None,
+        })
+    }
+
+    /// The spaces that a notice without a list of spaces applies to: those not ended before it.
+    async fn spaces_in_service(&self, life: &Life) -> Vec<ContentId> {
+        let usage = self
+            .world
+            .store()
+            .usage(&life.user.carry_space)
+            .await
+            .unwrap();
+        let hosted = usage
+            .passed
+            .iter()
+            .filter(|each| each.state == PassState::Hosted);
+        hosted.map(|each| each.space).collect()
+    }
+
+    async fn read_status(&self, life: &mut Life, status: &Value) {
+        for notice in status["notices"].as_array().into_iter().flatten() {
+            let spaces = match notice["spaces"].as_array() {
+                Some(ids) => ids
+                    .iter()
+                    .map(|id| ContentId::parse(id.as_str().unwrap()).unwrap())
+                    .collect(),
+                None => self.spaces_in_service(life).await,
+            };
+            life.state(&spaces, notice["deleteAt"].as_u64().unwrap());
+        }
+    }
+
+    async fn read_mail(&mut self, life: &mut Life) {
+        for mail in life.user.mails(&self.world) {
+            self.count("mail");
+            for (date, paragraph) in mail.dates() {
+                let mut spaces = life.spaces.to_vec();
+                spaces.retain(|space| paragraph.contains(&space.to_string()[..8]));
+                if spaces.is_empty() {
+                    spaces = self.spaces_in_service(life).await;
+                }
+                life.state(&spaces, date);
+                for space in spaces
+                    .into_iter()
+                    .filter(|_| date <= mail.received_at + 7 * DAY)
+                {
+                    life.warned.entry(space).or_default().push(mail.received_at);
+                }
+            }
+        }
+    }
+
+    /// Checks the subscriber's spaces that were deleted since the last call.
+    async fn check_deletions(&mut self, life: &mut Life) {
+        for space in life.spaces {
+            if !self.world.deleted.contains_key(&space) || !life.checked.insert(space) {
+                continue;
+            }
+            self.count("deletion");
+            let context = format!(
+                "seed {}, day {}, after {:?}",
+                self.seed,
+                day(now()),
+                life.history
+            );
+            let stated = life.stated.get(&space).copied().unwrap_or(0);
+            assert!(
+                now() >= stated,
+                "deleted before the stated day {}: {context}",
+                day(stated)
+            );
+            assert!(!life.is_suspended, "deleted during a suspension: {context}");
+            let mut warnings = life.warned.get(&space).into_iter().flatten();
+            let is_warned = warnings.any(|at| at + 3 * DAY <= now());
+            assert!(
+                is_warned || !life.has_address,
+                "deleted without a warning: {context}"
+            );
+            let paid = life.user.paid_cents(&self.world).await;
+            assert_eq!(paid, life.cents, "deleted without asking Stripe: {context}");
+            assert!(
+                life.dispute.is_none(),
+                "deleted during a dispute: {context}"
+            );
+            if life.has_left || life.unwanted.contains(&space) {
+                continue;
+            }
+            let balance = life.user.balance_cents(&self.world).await;
+            assert!(balance <= 0, "deleted while paid for: {context}");
+            let subscription = self
+                .world
+                .store()
+                .subscription(&life.user.id())
+                .await
+                .unwrap();
+            if self.world.policy.free_tier.is_some() && subscription.is_none() {
+                let is_idle = now() >= life.active_at + IDLE_DAYS * DAY;
+                assert!(is_idle, "deleted while in use: {context}");
+            }
+        }
+    }
+
+    /// Causes at most one fault or change of settings.
+    async fn disturb(&mut self) -> Option<&'static str> {
+        let (world, rng) = (&mut self.world, &mut self.rng);
+        Some(match rng.random_range(0..70) {
+            0 => {
+                let per_gb = Money::from_cents(rng.random_range(200_000..1_500_000));
+                world.policy.pricing.as_mut().unwrap().per_gb = per_gb;
+                world.policy.retention_days = *[3, 30, 45].choose(rng).unwrap();
+                world.restart().await;
+                "new price and retention"
+            }
+            1..=3 if now() >= self.mail_outage.1 => {
+                // Shorter than the time for which a deletion waits.
+                let end = now() + rng.random_range(1..=9) * DAY;
+                self.mail_outage = (end, end + 15 * DAY);
+                "mail outage"
+            }
+            4 => {
+                world.stop_for(rng.random_range(2 * HOUR..40 * DAY)).await;
+                world.review().await;
+                world.send_mail().await;
+                "host outage"
+            }
+            5 => {
+                world.set_clock_error(rng.random_range(-60..60) * DAY.cast_signed());
+                world.run_jobs().await;
+                world.set_clock_error(0);
+                world.service.heartbeat().await.unwrap();
+                "clock jump"
+            }
+            6 => {
+                world.restore().await;
+                "restore"
+            }
+            7..=12 => {
+                world.reconcile().await;
+                "reconciliation"
+            }
+            _ => return None,
+        })
+    }
+
+    async fn run(&mut self) {
+        let mut lives = Vec::new();
+        for number in 0..USERS_PER_HOST {
+            lives.push(self.sign_up(number).await);
+        }
+        self.world.run_jobs().await;
+        while now() < START + TOTAL_DAYS * DAY {
+            self.world
+                .advance(self.rng.random_range(HOUR..4 * DAY))
+                .await;
+            self.world.inbox.set_down(now() < self.mail_outage.0);
+            let is_active = now() < START + ACTIVE_DAYS * DAY;
+            for life in &mut lives {
+                self.run_stripe(life).await;
+                if life.is_suspended && self.rng.random_bool(0.05) {
+                    let path = format!("suspensions/{}", life.user.account.did());
+                    self.world.admin("DELETE", &path, Value::Null).await;
+                    life.is_suspended = false;
+                }
+                if self.rng.random_bool(if is_active { 0.1 } else { 0.01 })
+                    && let Some(action) = self.act(life).await
+                {
+                    life.history.push((day(now()), action));
+                    self.count(action);
+                }
+            }
+            self.world.run_jobs().await;
+            self.check(&mut lives).await;
+            if let Some(fault) = self.disturb().await {
+                self.count(fault);
+                lives
+                    .iter_mut()
+                    .for_each(|life| life.history.push((day(now()), fault)));
+                self.check(&mut lives).await;
+            }
+        }
+        self.world.reconcile().await;
+        for life in &lives {
+            let paid = life.user.paid_cents(&self.world).await;
+            assert_eq!(
+                paid, life.cents,
+                "the ledger differs from Stripe: seed {}",
+                self.seed
+            );
+        }
+    }
+
+    async fn check(&mut self, lives: &mut [Life]) {
+        for life in lives {
+            self.read_mail(life).await;
+            self.check_deletions(life).await;
+        }
+    }
+}
+
+impl Life {
+    fn state(&mut self, spaces: &[ContentId], date: u64) {
+        for space in spaces {
+            let stated = self.stated.entry(*space).or_default();
+            *stated = date.max(*stated);
+        }
+    }
+}
+
+fn setting(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|value| value.parse().unwrap())
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn random_life_cycles_lose_neither_data_nor_money() {
+    let default = if testkit::is_exhaustive() {
+        10_000
+    } else {
+        300
+    };
+    let hosts = setting("LIFE_CYCLES")
+        .unwrap_or(default)
+        .div_ceil(USERS_PER_HOST);
+    let mut counts = BTreeMap::new();
+    for seed in (setting("FIRST_SEED").unwrap_or(0)..).take(hosts as usize) {
+        let mut policy = if seed % 3 == 2 { free_tier() } else { priced() };
+        if let Some(tier) = &mut policy.free_tier {
+            tier.idle_days = Some(IDLE_DAYS);
+        }
+        let mut simulation = Simulation {
+            world: World::start(policy).await,
+            rng: StdRng::seed_from_u64(seed),
+            seed,
+            mail_outage: (0, 0),
+            counts,
+        };
+        Box::pin(simulation.run()).await;
+        simulation.world.store().close().await;
+        counts = simulation.counts;
+    }
+    println!("{} life cycles: {counts:?}", hosts * USERS_PER_HOST);
+    assert!(
+        counts["deletion"] > hosts * USERS_PER_HOST / 4,
+        "too little is ever deleted"
+    );
+}

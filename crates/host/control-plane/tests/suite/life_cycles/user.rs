@@ -1,0 +1,205 @@
+//! An account with a subscription, and the requests that its app makes.
+
+use minca_hosting::billing::{Event, Money};
+use minca_hosting::lifecycle::idle_deadline;
+use minca_hosting::request::Request;
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+use minca_record::derive::{SpaceKey, identity_key};
+use minca_record::signing::SigningKey;
+use serde_json::{Value, json};
+use testkit::accounts::{invite, private_space};
+use testkit::stripe_server::Payment;
+
+use super::inbox::Mail;
+use super::world::{MB, World, day, host_time, payload};
+
+#[derive(Clone)]
+pub(super) struct User {
+    pub(super) account: SigningKey,
+    pub(super) subscription: SigningKey,
+    pub(super) carry_space: ContentId,
+    /// A space that the user can host.
+    pub(super) space: ContentId,
+    pub(super) address: String,
+    pub(super) invite: String,
+}
+
+fn seed(purpose: &str, number: u64) -> [u8; 32] {
+    *ContentId::of(format!("{purpose} {number}").as_bytes()).digest()
+}
+
+impl User {
+    pub(super) fn new(number: u64) -> User {
+        User::with_subscription(number, number)
+    }
+
+    /// The account `number`, with the subscription key and the carry space of `subscription`.
+    pub(super) fn with_subscription(number: u64, subscription: u64) -> User {
+        let account = identity_key(&seed("account", number));
+        let key = SpaceKey::new(seed("carry space", subscription));
+        let carry = private_space(&[account.did()], &key);
+        User {
+            invite: invite(&carry, Some(&key), None, &account, None),
+            account,
+            subscription: identity_key(&seed("subscription", subscription)),
+            carry_space: carry.id(),
+            space: ContentId::of(&seed("space", number)),
+            address: format!("user{subscription}@mail.example"),
+        }
+    }
+
+    /// Pays, unless `dollars` is 0, and then subscribes, confirms an address and stores `bytes`.
+    pub(super) async fn sign_up(world: &mut World, number: u64, dollars: u64, bytes: u64) -> User {
+        let user = User::new(number);
+        if dollars > 0 {
+            user.pay(world, dollars).await;
+        }
+        user.start(world, bytes).await;
+        user
+    }
+
+    /// Like [`User::sign_up`], with a megabyte.
+    pub(super) async fn customer(world: &mut World, dollars: u64) -> User {
+        User::sign_up(world, 1, dollars, MB).await
+    }
+
+    pub(super) async fn start(&self, world: &mut World, bytes: u64) {
+        assert_eq!(self.attach(world).await, 200);
+        self.confirm_address(world).await;
+        world.set_pass(self.carry_space, self.space, true).await;
+        world.resize(self.space, bytes).await;
+        world.run_jobs().await;
+    }
+
+    pub(super) fn id(&self) -> SubscriptionId {
+        SubscriptionId::Account(self.subscription.did())
+    }
+
+    pub(super) async fn call(
+        &self,
+        world: &World,
+        method: &str,
+        resource: &str,
+        body: Value,
+    ) -> (u16, String) {
+        let target = format!("/host/subscriptions/{}{resource}", self.subscription.did());
+        let body = if body.is_null() {
+            String::new()
+        } else {
+            body.to_string()
+        };
+        let request = Request {
+            method,
+            target: &target,
+            body: body.as_bytes(),
+        };
+        let header = (
+            "authorization",
+            &*request.authorize(&self.subscription, host_time()),
+        );
+        world.request((method, &target), &[header], body).await
+    }
+
+    /// Counts as activity, like every signed request.
+    pub(super) async fn status(&self, world: &World) -> Value {
+        payload(&self.call(world, "GET", "", Value::Null).await.1)
+    }
+
+    /// The subscription as the operator sees it.
+    pub(super) async fn view(&self, world: &World) -> Value {
+        let details = world
+            .admin("GET", &format!("subscriptions/{}", self.id()), Value::Null)
+            .await;
+        details["subscription"].clone()
+    }
+
+    /// The day of the status's deletion date.
+    pub(super) async fn deletion_day(&self, world: &World) -> Option<u64> {
+        self.status(world).await["deleteAt"].as_u64().map(day)
+    }
+
+    pub(super) async fn attach(&self, world: &World) -> u16 {
+        let body = json!({ "account": self.account.did().to_string(), "invite": self.invite });
+        self.call(world, "PUT", "/carry", body).await.0
+    }
+
+    pub(super) async fn leave(&self, world: &World) -> (u16, String) {
+        self.call(world, "DELETE", "/carry", Value::Null).await
+    }
+
+    /// Records a connected device, as the worker does.
+    pub(super) async fn sync(&self, world: &World) {
+        if let Some(period) = world.policy.idle_seconds() {
+            let idle_at = idle_deadline(period, host_time());
+            world
+                .store()
+                .record_sync(&self.space, idle_at)
+                .await
+                .unwrap();
+        }
+    }
+
+    pub(super) async fn confirm_address(&self, world: &World) {
+        let body = json!({ "email": self.address });
+        assert_eq!(self.call(world, "POST", "/remind", body).await.0, 200);
+        let mail = self.mails(world).pop().unwrap();
+        let confirmed = world.request(
+            ("POST", mail.link("/host/remind/confirm")),
+            &[],
+            String::new(),
+        );
+        assert_eq!(confirmed.await.0, 200);
+    }
+
+    /// Takes the mails that have arrived.
+    pub(super) fn mails(&self, world: &World) -> Vec<Mail> {
+        world.inbox.take(&self.address)
+    }
+
+    /// The checkout page, or the status of the refusal.
+    pub(super) async fn checkout(
+        &self,
+        world: &World,
+        dollars: u64,
+        is_monthly: bool,
+    ) -> Result<String, u16> {
+        let body =
+            json!({ "amount": dollars.to_string(), "method": "checkout", "monthly": is_monthly });
+        let (status, body) = self.call(world, "POST", "/pay", body).await;
+        let body: Value = serde_json::from_str(&body).unwrap();
+        body["checkout"].as_str().map(str::to_owned).ok_or(status)
+    }
+
+    pub(super) async fn pay(&self, world: &World, dollars: u64) -> Payment {
+        let payment = world
+            .stripe
+            .complete(&self.checkout(world, dollars, false).await.unwrap());
+        world.deliver(&payment.events).await;
+        payment
+    }
+
+    /// Starts a monthly payment, and returns its checkout page.
+    pub(super) async fn pay_monthly(&self, world: &World, dollars: u64) -> String {
+        let checkout = self.checkout(world, dollars, true).await.unwrap();
+        world
+            .deliver(&world.stripe.complete(&checkout).events)
+            .await;
+        checkout
+    }
+
+    /// The ledger's payments minus its reversals, in cents.
+    pub(super) async fn paid_cents(&self, world: &World) -> i64 {
+        let entries = world.store().ledger_entries(&self.id()).await.unwrap();
+        let events = entries.iter().map(|entry| entry.event);
+        let from_stripe = events.filter(|event| !matches!(event, Event::Credit(_)));
+        from_stripe
+            .fold(Money::ZERO, |sum, event| sum + event.amount())
+            .cents()
+    }
+
+    pub(super) async fn balance_cents(&self, world: &World) -> i64 {
+        let ledger = world.store().ledger_state(&self.id()).await.unwrap();
+        ledger.balance().amount(host_time()).cents()
+    }
+}

@@ -1,0 +1,484 @@
+//! One host with its database, bucket, Stripe account and mail server, and the passage of time.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::http::Request;
+use bucket::{Bucket, restore_subscriptions};
+use control_plane::admin::{AddressList, Admin, AdminToken};
+use control_plane::hosting::{Mailer, Period, Settings, SubscriptionService, routes};
+use control_plane::payments::{Stripe, StripeSettings};
+use control_plane::smtp::SmtpClient;
+use limits::AddressKey;
+use minca_hosting::billing::Money;
+use minca_hosting::pass::pass_key;
+use minca_hosting::policy::{FreeTier, Policy, Pricing};
+use minca_record::content_id::ContentId;
+use object_store::memory::InMemory;
+use serde_json::Value;
+use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
+use store::{
+    BackedUpSpace, ChangedPass, Control, Holder, Lease, Milestone, NewSpace, PassTarget, Shard,
+    Store, are_references_known, check_clock,
+};
+use tempfile::TempDir;
+use testkit::flaky_bucket::FlakyBucket;
+use testkit::stripe_server::{SECRET_KEY, StripeServer, WEBHOOK_PATH, WEBHOOK_SECRET, signature};
+use tower::ServiceExt;
+
+use super::inbox::Inbox;
+use crate::attach::secret;
+use crate::{key, settings};
+
+pub(super) const HOUR: u64 = 3_600;
+pub(super) const DAY: u64 = 24 * HOUR;
+pub(super) const MB: u64 = 1_000_000;
+
+/// Noon on some day.
+pub(super) const START: u64 = 21_000 * DAY + 12 * HOUR;
+
+const ADMIN_TOKEN: &str = "the operator's token";
+
+thread_local! {
+    static TIME: Cell<u64> = const { Cell::new(START) };
+    static CLOCK_ERROR: Cell<i64> = const { Cell::new(0) };
+}
+
+/// The true time.
+pub(super) fn now() -> u64 {
+    TIME.get()
+}
+
+/// The time according to the host and its database.
+pub(super) fn host_time() -> u64 {
+    now().saturating_add_signed(CLOCK_ERROR.get())
+}
+
+/// A megabyte costs five dollars for 30 days.
+pub(super) fn priced() -> Policy {
+    let pricing = Pricing {
+        per_gb: Money::from_cents(500_000),
+        min_payment: Money::from_cents(500),
+    };
+    Policy {
+        pricing: Some(pricing),
+        quota: None,
+        ..Policy::paid()
+    }
+}
+
+/// Like [`priced`], with 200 kB for free.
+pub(super) fn free_tier() -> Policy {
+    let tier = FreeTier {
+        account_bytes: MB / 5,
+        space_writers: 10,
+        space_bytes: MB / 2,
+        window_days: 30,
+        grace_days: 30,
+        keep_days: 30,
+        idle_days: Some(180),
+    };
+    Policy {
+        free_tier: Some(tier),
+        ..priced()
+    }
+}
+
+struct Database {
+    store: Arc<Store>,
+    sql: SqliteConnection,
+    /// The worker's lease.
+    lease: Lease,
+    _folder: TempDir,
+}
+
+pub(super) struct World {
+    pub(super) policy: Policy,
+    pub(super) stripe: StripeServer,
+    pub(super) inbox: Inbox,
+    pub(super) objects: FlakyBucket<InMemory>,
+    pub(super) service: Arc<SubscriptionService>,
+    /// When each space was deleted.
+    pub(super) deleted: BTreeMap<ContentId, u64>,
+    /// The size of each space in the bucket.
+    stored: BTreeMap<ContentId, u64>,
+    /// The records in each carry space: whether each space's pass is present or deleted.
+    passes: BTreeMap<(ContentId, ContentId), bool>,
+    database: Database,
+    bucket: Bucket,
+    provider: Arc<Stripe>,
+    smtp: SmtpClient,
+    routes: Router,
+    requests: Cell<u32>,
+}
+
+impl Database {
+    async fn create() -> Database {
+        // Prefers memory, because syncing to disk would dominate the running time.
+        let folder = tempfile::tempdir_in("/dev/shm")
+            .or_else(|_| tempfile::tempdir())
+            .unwrap();
+        let store = Store::open_sqlite(folder.path())
+            .await
+            .unwrap()
+            .with_clock(host_time);
+        let url = format!(
+            "sqlite://{}",
+            folder.path().join(store::DATABASE_FILE).display()
+        );
+        let ttl = Duration::from_secs(DAY);
+        let leases = store
+            .acquire_leases(Holder([2; 16]), &[Shard(0)], ttl)
+            .await;
+        Database {
+            lease: leases.unwrap()[0],
+            store: Arc::new(store),
+            sql: SqliteConnection::connect(&url).await.unwrap(),
+            _folder: folder,
+        }
+    }
+}
+
+pub(super) fn stripe_client(stripe: &StripeServer, secret_key: &str) -> Stripe {
+    let settings = StripeSettings {
+        api_url: stripe.url(),
+        secret_key: secret_key.to_owned(),
+        webhook_secret: WEBHOOK_SECRET.to_owned(),
+        manage_url: Some("https://billing.stripe.test/login".to_owned()),
+    };
+    Stripe::new(settings).unwrap()
+}
+
+fn new_space(space: ContentId) -> NewSpace {
+    NewSpace {
+        space,
+        constitution: b"{}".to_vec(),
+        read_key: None,
+    }
+}
+
+impl World {
+    pub(super) async fn start(policy: Policy) -> World {
+        TIME.set(START);
+        CLOCK_ERROR.set(0);
+        let (stripe, inbox) = (StripeServer::start().await, Inbox::start().await);
+        stripe.set_clock(now);
+        let objects = FlakyBucket::without_faults(Arc::new(InMemory::new()));
+        let bucket = Bucket::new(Arc::new(objects.clone()), "").unwrap();
+        let database = Database::create().await;
+        let store = Arc::clone(&database.store);
+        let service =
+            SubscriptionService::new(store, bucket.clone(), secret(), policy.clone(), now);
+        let mut world = World {
+            provider: Arc::new(stripe_client(&stripe, SECRET_KEY)),
+            smtp: SmtpClient::new(&inbox.url, "host@host.example", None).unwrap(),
+            service: Arc::new(service),
+            deleted: BTreeMap::new(),
+            stored: BTreeMap::new(),
+            passes: BTreeMap::new(),
+            routes: Router::new(),
+            requests: Cell::new(0),
+            policy,
+            stripe,
+            inbox,
+            objects,
+            database,
+            bucket,
+        };
+        world.restart().await;
+        world.run_jobs().await;
+        world
+    }
+
+    pub(super) fn store(&self) -> &Store {
+        &self.database.store
+    }
+
+    /// Applies the current policy.
+    pub(super) async fn restart(&mut self) {
+        let settings = Settings {
+            name: "Example".to_owned(),
+            requests_per_minute: u32::MAX,
+            ..settings()
+        };
+        let (store, bucket) = (Arc::clone(&self.database.store), self.bucket.clone());
+        let policy = self.policy.clone();
+        let service =
+            SubscriptionService::new(Arc::clone(&store), bucket, secret(), policy, host_time)
+                .with_payments(Some(Arc::clone(&self.provider) as _), key("host").did())
+                .with_mailer(Some(Mailer::new(self.smtp.clone(), &settings)));
+        self.service = Arc::new(service);
+        // The tests are the worker, and apply no changes that a request could wait for.
+        self.execute("CREATE TRIGGER IF NOT EXISTS no_outbox BEFORE INSERT ON outbox BEGIN SELECT RAISE(IGNORE); END").await;
+        let admin = Admin {
+            control: Control::new(Arc::clone(&store)),
+            addresses: Arc::new(AddressList::load(Arc::clone(&store), drop).await.unwrap()),
+            service: Some(Arc::clone(&self.service)),
+            clock: host_time,
+            host_name: settings.name.clone(),
+            max_backup_lag: Duration::from_secs(90),
+            store,
+        };
+        let token = AdminToken::new(ADMIN_TOKEN.to_owned());
+        let api = control_plane::admin::routes(admin, token);
+        self.routes = routes(Arc::clone(&self.service), key("host"), &settings).merge(api);
+    }
+
+    pub(super) async fn use_stripe_key(&mut self, secret_key: &str) {
+        self.provider = Arc::new(stripe_client(&self.stripe, secret_key));
+        self.restart().await;
+    }
+
+    pub(super) async fn execute(&mut self, sql: &str) {
+        let statement = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
+        statement.execute(&mut self.database.sql).await.unwrap();
+    }
+
+    /// Each request comes from a new address, so that no rate limit applies.
+    pub(super) async fn request(
+        &self,
+        (method, path): (&str, &str),
+        headers: &[(&str, &str)],
+        body: String,
+    ) -> (u16, String) {
+        self.requests.set(self.requests.get() + 1);
+        let client = AddressKey::of(std::net::Ipv4Addr::from(self.requests.get()).into());
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .extension(client);
+        let request = headers.iter().fold(request, |request, (name, value)| {
+            request.header(*name, *value)
+        });
+        let response = self
+            .routes
+            .clone()
+            .oneshot(request.body(Body::from(body)).unwrap());
+        let response = response.await.unwrap();
+        let status = response.status().as_u16();
+        let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
+        (status, String::from_utf8(body.to_vec()).unwrap())
+    }
+
+    /// Calls the admin API, and expects success.
+    pub(super) async fn admin(&self, method: &str, path: &str, body: Value) -> Value {
+        let token = format!("Bearer {ADMIN_TOKEN}");
+        let headers = [
+            ("authorization", &*token),
+            ("content-type", "application/json"),
+        ];
+        let target = (method, &*format!("/admin/{path}"));
+        let (status, body) = self.request(target, &headers, body.to_string()).await;
+        assert_eq!(status, 200, "{body}");
+        serde_json::from_str(&body).unwrap()
+    }
+
+    /// The public status of a space.
+    pub(super) async fn space_status(&self, space: ContentId) -> Value {
+        let target = ("GET", &*format!("/host/spaces/{space}"));
+        payload(&self.request(target, &[], String::new()).await.1)
+    }
+
+    pub(super) async fn deliver(&self, events: &[Value]) {
+        for event in events {
+            let body = event.to_string();
+            let header = (
+                "stripe-signature",
+                &*signature(&body, WEBHOOK_SECRET, now()),
+            );
+            let (status, body) = self.request(("POST", WEBHOOK_PATH), &[header], body).await;
+            assert_eq!(status, 200, "{body}");
+        }
+    }
+
+    /// Writes or deletes a pass, and applies it as the worker does.
+    pub(super) async fn set_pass(
+        &mut self,
+        carry_space: ContentId,
+        space: ContentId,
+        is_present: bool,
+    ) {
+        self.passes.insert((carry_space, space), is_present);
+        let changed = ChangedPass {
+            carry_space,
+            key: pass_key(&space),
+            version: space,
+        };
+        let target = is_present.then(|| PassTarget {
+            space: new_space(space),
+            is_waiting: false,
+        });
+        let Database { store, lease, .. } = &self.database;
+        let delete_at = self.policy.deletion_date(host_time());
+        store
+            .apply_pass(lease, &changed, target.as_ref(), delete_at)
+            .await
+            .unwrap();
+    }
+
+    /// Uploads or deletes data, as any member of the space could.
+    pub(super) async fn resize(&mut self, space: ContentId, bytes: u64) {
+        self.stored.insert(space, bytes);
+        let id = minca_record::hex::encode(space.digest());
+        self.execute(&format!(
+            "UPDATE spaces SET file_bytes = {bytes} WHERE id = x'{id}'"
+        ))
+        .await;
+    }
+
+    pub(super) async fn is_hosted(&self, space: ContentId) -> bool {
+        self.store().hosting_states(&[space]).await.unwrap()[0].is_some()
+    }
+
+    /// Runs each of the leader's jobs once, except the periodic reconciliation, and then deletes
+    /// the orphans that are due.
+    pub(super) async fn run_jobs(&mut self) {
+        self.service.heartbeat().await.unwrap();
+        self.review().await;
+        self.send_mail().await;
+        // An outage of Stripe fails the sweep.
+        let report = self.service.sweep().await.unwrap_or_default();
+        if report.deleted_subscriptions + report.detached_subscriptions + report.released_spaces > 0
+        {
+            self.review().await;
+        }
+        assert!(self.service.flush_if_last().await);
+        self.delete_orphans().await;
+    }
+
+    pub(super) async fn review(&self) {
+        while !self.service.billing_round().await.unwrap() {}
+    }
+
+    pub(super) async fn send_mail(&self) {
+        let service = &self.service;
+        for id in service.pending_recipients().await.unwrap().to_remind {
+            // An outage of the mail server fails the step.
+            if service.remind(id).await.unwrap_or(false) {
+                service.back_up_recipient(&id).await.unwrap();
+            }
+        }
+    }
+
+    pub(super) async fn reconcile(&self) {
+        self.service.reconcile(Period::Recent).await.unwrap();
+    }
+
+    async fn delete_orphans(&mut self) {
+        let Database { store, lease, .. } = &self.database;
+        let trusted = check_clock(store, host_time()).await.unwrap().trusted();
+        for space in store
+            .orphaned_spaces(lease.shard, trusted, 999)
+            .await
+            .unwrap()
+        {
+            if are_references_known(store, trusted).await.unwrap()
+                && store
+                    .begin_deleting_orphan(lease, &space, trusted)
+                    .await
+                    .unwrap()
+            {
+                while !store.delete_rows(lease, &space).await.unwrap() {}
+                store.finish_deleting(lease, &space).await.unwrap();
+                self.stored.remove(&space);
+                self.passes
+                    .retain(|(carry_space, _), _| *carry_space != space);
+                self.deleted.entry(space).or_insert(now());
+            }
+        }
+    }
+
+    /// Lets time pass as if the host had been running, without running its jobs.
+    pub(super) async fn advance(&mut self, seconds: u64) {
+        TIME.set(now() + seconds);
+        let columns = ["uptime", "trusted", "candidate", "high_water", "observed"];
+        let changes = columns.map(|name| format!("{name} = {name} + {seconds}"));
+        self.execute(&format!(
+            "UPDATE retention_clock SET {}",
+            changes.join(", ")
+        ))
+        .await;
+        self.store()
+            .set_milestone(Milestone::Heartbeat, host_time())
+            .await
+            .unwrap();
+    }
+
+    /// Runs the jobs once a day until `day`, counted from the start.
+    pub(super) async fn run_until(&mut self, day: u64) {
+        self.run_jobs().await;
+        while now() < START + day * DAY {
+            self.advance(DAY).await;
+            self.run_jobs().await;
+        }
+    }
+
+    /// Lets time pass with the host stopped.
+    pub(super) async fn stop_for(&mut self, seconds: u64) {
+        TIME.set(now() + seconds);
+        self.restart().await;
+    }
+
+    /// Makes the clocks of the host and the database wrong by `seconds`, or right with 0.
+    pub(super) fn set_clock_error(&self, seconds: i64) {
+        CLOCK_ERROR.set(seconds);
+    }
+
+    /// Loses the database, and restores it from the bucket as `holdfast restore` and a worker do.
+    pub(super) async fn restore(&mut self) {
+        self.database.store.close().await;
+        self.database = Database::create().await;
+        self.restart().await;
+        let Database { store, lease, .. } = &self.database;
+        let backed_up = |space: &ContentId| BackedUpSpace {
+            space: new_space(*space),
+            revision: 1,
+            last_written_at: 0,
+            by_operator: false,
+        };
+        let spaces: Vec<_> = self.stored.keys().map(backed_up).collect();
+        store
+            .schedule_restores(lease, &spaces, false)
+            .await
+            .unwrap();
+        let (secret, policy) = (secret(), &self.policy);
+        let restored =
+            restore_subscriptions(store, &self.bucket, &secret, policy, host_time()).await;
+        assert_eq!(restored.unwrap().unreadable, 0);
+        // The leader is running before the spaces are complete.
+        self.service.heartbeat().await.unwrap();
+        self.review().await;
+        for ((carry_space, space), is_present) in self.passes.clone() {
+            self.set_pass(carry_space, space, is_present).await;
+        }
+        for (space, bytes) in self.stored.clone() {
+            self.resize(space, bytes).await;
+        }
+        self.execute("UPDATE spaces SET restore_priority = NULL")
+            .await;
+        self.run_jobs().await;
+    }
+
+    /// The day on which a space was deleted, counted from the start.
+    pub(super) fn deleted_on(&self, space: ContentId) -> Option<u64> {
+        self.deleted.get(&space).map(|at| day(*at))
+    }
+}
+
+/// The UTC day of a time, counted from the start.
+pub(super) fn day(time: u64) -> u64 {
+    time / DAY - START / DAY
+}
+
+/// The content of a signed status.
+pub(super) fn payload(response: &str) -> Value {
+    let signed: Value = serde_json::from_str(response).unwrap();
+    let payload = signed["payload"]
+        .as_str()
+        .unwrap_or_else(|| panic!("{response}"));
+    serde_json::from_str(payload).unwrap()
+}
