@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 
 use super::output::format_error;
 use crate::admin_client::AdminClient;
+use control_plane::payments::PaymentProvider;
 use server::admin_access;
 use server::config::{Config, Environment, LimitReport, LoadedConfig, Resources};
 use server::roles::{HostError, connect_to_worker, link_credentials, listen};
@@ -19,6 +20,7 @@ use server::storage::bucket::CommandBucket;
 use server::storage::database::Database;
 use server::storage::ownership::{OpenMode, Ownership};
 use server::storage::{StorageError, data_folder, host_key};
+use store::Milestone;
 
 /// Longest time that one check may take.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -160,6 +162,10 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
         "cluster",
         with_timeout(Arc::clone(&storage).cluster()).await,
     )?;
+    if let Ok(Some(provider)) = storage.config.payments() {
+        let checked = with_timeout(Arc::clone(&storage).payments(provider)).await;
+        report.line("stripe", checked)?;
+    }
     if let Some(storage) = Arc::into_inner(storage) {
         let _ = tokio::time::timeout(TIMEOUT, storage.close()).await;
     }
@@ -354,6 +360,36 @@ impl Storage {
             Some(skew @ store::ClockProblem::Skew(_)) => bail!(skew),
             Some(problem) => Ok(Finding::Warn(problem.to_string())),
         }
+    }
+
+    /// Tests the key, and that the leader reconciles every hour.
+    async fn payments(self: Arc<Self>, provider: Arc<dyn PaymentProvider>) -> Result<Finding> {
+        let mode = if provider.check().await? {
+            "live"
+        } else {
+            "test"
+        };
+        let mut reconciled_at = None;
+        if let Some(database) = &self.database {
+            reconciled_at = database
+                .store()
+                .milestone(Milestone::Reconciliation)
+                .await?;
+        }
+        let hours = reconciled_at.map(|at| clock::unix_seconds().saturating_sub(at) / 3_600);
+        Ok(match hours {
+            Some(..3) => Finding::Ok(format!(
+                "the {mode} key works, and the ledgers are reconciled"
+            )),
+            Some(hours) => Finding::Warn(format!(
+                "the {mode} key works, but the ledgers were last reconciled {hours} hours ago: check \
+                 that the workers run and have the Stripe secrets"
+            )),
+            None => Finding::Warn(format!(
+                "the {mode} key works, but the ledgers were never reconciled: start the host, and \
+                 give its workers the Stripe secrets"
+            )),
+        })
     }
 
     /// A front-end must reach every worker. Workers do not connect to each other.

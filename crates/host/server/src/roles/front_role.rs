@@ -55,11 +55,15 @@ impl FrontRole {
                 routes
             }
         });
+        let service = services.subscriptions.as_deref();
+        let provider = service.and_then(|service| service.provider());
         let pages = services.policy.clone().map(|policy| {
             public_routes(Site {
                 settings: api.clone(),
                 policy,
-                has_checkout: api.payments.is_some(),
+                has_checkout: provider.is_some(),
+                manage_url: provider.and_then(|provider| provider.manage_url().map(str::to_owned)),
+                sends_reminders: service.is_some_and(|service| service.sends_reminders()),
                 has_tls: front.tls.is_some(),
                 non_html_response: front::upgrade_required,
             })

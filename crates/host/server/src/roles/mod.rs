@@ -98,10 +98,7 @@ impl Host {
     ) -> Result<Host, HostError> {
         let operator = OperatorPorts::bind(config, port)?;
         let tls = config.tls()?;
-        let api = control_plane::hosting::Settings {
-            payments: config.payments()?,
-            ..config.hosting.api()
-        };
+        let (api, payments) = (config.hosting.api(), config.payments()?);
         let registry = operator.registry();
         let metrics = Metrics::register(registry, &process, config.role, config.uses_postgres())?;
         let database = services::open_database(config, &operator, &metrics).await?;
@@ -119,7 +116,7 @@ impl Host {
         operator.set_unready("waiting for the bucket");
         let (policy, smtp) = (config.hosting()?, config.smtp()?);
         let services = Box::pin(Services::start(
-            config, &process, database, policy, smtp, &metrics,
+            config, &process, database, policy, smtp, payments, &metrics,
         ))
         .await?;
         let token = admin_access::token(config)?;

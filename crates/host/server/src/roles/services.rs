@@ -9,6 +9,7 @@ use bucket::Bucket;
 use clock::unix_seconds;
 use control_plane::admin::{AddressList, Admin, AdminToken};
 use control_plane::hosting::{Mailer, SubscriptionService};
+use control_plane::payments::PaymentProvider;
 use control_plane::smtp::SmtpClient;
 use front::SuspendedAddresses;
 use jobs::Runner;
@@ -73,6 +74,7 @@ impl Services {
         database: Database,
         mut policy: Option<Policy>,
         smtp: Option<SmtpClient>,
+        payments: Option<Arc<dyn PaymentProvider>>,
         metrics: &Metrics,
     ) -> Result<Services, StorageError> {
         let bucket = open_bucket(config).await?;
@@ -105,6 +107,7 @@ impl Services {
                 policy,
                 unix_seconds,
             )
+            .with_payments(payments, key.did())
             .with_review_interval(config.hosting.review_interval);
             let service =
                 service.with_mailer(smtp.map(|smtp| Mailer::new(smtp, &config.hosting.api())));

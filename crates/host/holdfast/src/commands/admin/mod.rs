@@ -11,7 +11,7 @@ use control_plane::admin::{
     AuditView, ClusterView, PaidUntilRequest, QuotaRequest, SpaceView, SubscriptionDetails,
     SubscriptionView, SuspendedView, WorkerView,
 };
-use control_plane::hosting::SweepReport;
+use control_plane::hosting::{ReconcileReport, SweepReport};
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
@@ -111,8 +111,10 @@ enum AdminCommand {
     },
     /// List the suspended accounts, spaces and IP addresses
     Suspended(ConfigArgs),
-    /// Clean up lapsed subscriptions now instead of at the next scheduled sweep
+    /// Release the data whose deletion date has passed now, instead of at the next hourly sweep
     Sweep(ConfigArgs),
+    /// Compare all ledgers with Stripe, and add the payments, refunds and disputes that they lack
+    Reconcile(ConfigArgs),
     /// Show the audit log of changes, newest first
     Audit {
         /// Maximum number of entries
@@ -194,6 +196,11 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
             runner.list("suspensions", after, usize::MAX).await
         }
         AdminCommand::Sweep(_) => runner.call::<SweepReport>(Method::POST, "sweep").await,
+        AdminCommand::Reconcile(_) => {
+            runner
+                .call::<ReconcileReport>(Method::POST, "reconcile")
+                .await
+        }
         AdminCommand::Audit { last, .. } => {
             let before = |last: &AuditView| format!("before={}", last.id);
             runner.list("audit", before, *last).await

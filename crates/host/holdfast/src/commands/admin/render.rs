@@ -6,7 +6,7 @@ use control_plane::admin::{
     AuditView, QuotaState, SpaceUsageView, SpaceView, SubscriptionDetails, SubscriptionView,
     SuspendedKind, SuspendedView, UsageView,
 };
-use control_plane::hosting::SweepReport;
+use control_plane::hosting::{ReconcileReport, SweepReport};
 use indicatif::HumanBytes;
 use minca_hosting::subscription::SubscriptionId;
 use serde::Serialize;
@@ -30,6 +30,12 @@ impl Render for SubscriptionView {
         if let (Some(balance), Some(rate)) = (self.balance, self.daily_rate) {
             let (balance, rate) = (format_dollars(balance), format_dollars(rate));
             let _ = write!(out, "  balance {balance}, {rate} a day");
+        }
+        if self.renews {
+            out += "  renews monthly";
+        }
+        if let Some(at) = self.delete_at {
+            let _ = write!(out, "  data kept until {}", format_date(at));
         }
         format!("{out}  {quota}")
     }
@@ -66,6 +72,9 @@ impl Render for SubscriptionDetails {
         }
         if let Some(space) = &subscription.carry_space {
             let _ = write!(out, "\nCarry space:  {space}");
+        }
+        for notice in &subscription.notices {
+            let _ = write!(out, "\nNotice:       {}", notice.text);
         }
         match &self.usage {
             Some(usage) => out += &usage_lines(usage, is_space_subscription(&subscription.id)),
@@ -125,6 +134,8 @@ fn space_line(space: &SpaceUsageView) -> String {
         QuotaState::Hosted => "hosted",
         QuotaState::Withheld => "withheld: the account is over its quota",
         QuotaState::OverSharedSpaceLimit => "withheld: the space is over the shared-space limit",
+        QuotaState::Removed => "withheld: the account was removed from the space",
+        QuotaState::Retained => "not hosted",
         QuotaState::QuotaReached => "waiting: the storage quota is used up",
         QuotaState::SpaceLimitReached => "waiting: the limit on spaces is reached",
     };
@@ -203,6 +214,25 @@ impl Render for SuspendedView {
             SuspendedKind::Address => "address",
         };
         format!("{kind}  {}", self.id)
+    }
+}
+
+impl Render for ReconcileReport {
+    fn render(&self) -> String {
+        let (compared, added) = (self.compared, self.added_entries);
+        let mut out =
+            format!("Stripe records compared: {compared}. Ledger entries added: {added}.");
+        if let invalid @ 1.. = self.invalid {
+            let _ = write!(
+                out,
+                "\nRecords that cannot be applied: {invalid}. Look in Stripe for payments with the \
+                 metadata `minca_fund` in another currency or with a malformed id."
+            );
+        }
+        for id in &self.charged_without_hosting {
+            let _ = write!(out, "\nCharged monthly, but hosts nothing: {id}");
+        }
+        out
     }
 }
 

@@ -55,12 +55,7 @@ table! {
         #[arg(value_name = "DAYS", default_value = "30", value_parser = units::count(0..=3_650))]
         pub grace_days: u32,
 
-        /// Days that a space is retained after its hosting ended for exceeding a limit
-        #[arg(value_name = "DAYS", default_value = "30", value_parser = units::count(1..=3_650))]
-        pub keep_days: u32,
-
-        /// Days without a request from any of its devices after which a free account is deleted, or
-        /// 0 to keep it
+        /// Days without a sync or a request after which a free account ends, or 0 to keep it
         #[arg(value_name = "DAYS", default_value = "180", value_parser = units::count(0..=3_650))]
         pub idle_days: u32,
     }
@@ -78,14 +73,14 @@ impl BillingConfig {
 
 impl FreeTierConfig {
     /// The limits; `None` if there is no free tier.
-    pub(super) fn limits(&self) -> Option<FreeTier> {
+    pub(super) fn limits(&self, keep_days: u64) -> Option<FreeTier> {
         self.enabled.then(|| FreeTier {
             account_bytes: self.account_size,
             space_writers: self.space_writers.into(),
             space_bytes: self.space_size,
             window_days: self.window_days.into(),
             grace_days: self.grace_days.into(),
-            keep_days: self.keep_days.into(),
+            keep_days,
             idle_days: Some(self.idle_days.into()).filter(|days| *days > 0),
         })
     }

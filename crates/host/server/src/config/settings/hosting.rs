@@ -80,6 +80,10 @@ table! {
         )]
         pub grace_period: Duration,
 
+        /// Days for which data is kept after its hosting has ended, for whatever reason
+        #[arg(value_name = "DAYS", default_value = "30", value_parser = units::count(1..=3_650))]
+        pub retention_days: u32,
+
         /// Pause between billing rounds, which measure the spaces that have changed and apply
         /// charges and quotas
         #[arg(
@@ -106,14 +110,13 @@ table! {
 }
 
 impl HostingConfig {
-    /// The settings of the hosting API, apart from [`Config::payments`].
+    /// The settings of the hosting API.
     pub fn api(&self) -> control_plane::hosting::Settings {
         control_plane::hosting::Settings {
             name: self.name.clone(),
             url: self.url.clone().unwrap_or_default(),
             price: self.price.clone(),
             terms: self.terms.clone(),
-            payments: None,
             requests_per_minute: self.requests_per_minute,
             failures_per_minute: FAILURES_PER_MINUTE,
             bad_signatures_per_minute: BAD_SIGNATURES_PER_MINUTE,
@@ -175,7 +178,11 @@ impl Config {
     /// would be open to the network.
     pub fn hosting(&self) -> Result<Option<Policy>, HostingConfigError> {
         let hosting = &self.hosting;
-        let (pricing, free_tier) = (self.billing.pricing(), self.free_tier.limits());
+        let retention_days = hosting.retention_days.into();
+        let (pricing, free_tier) = (
+            self.billing.pricing(),
+            self.free_tier.limits(retention_days),
+        );
         match (pricing, free_tier) {
             (None, Some(_)) => return Err(HostingConfigError::FreeTierWithoutPrice),
             (Some(_), _) if !hosting.enabled => {
@@ -192,7 +199,7 @@ impl Config {
         });
         let accounts = accounts.collect::<Result<BTreeSet<_>, _>>()?;
         let allowlist = Some(accounts).filter(|accounts| !accounts.is_empty());
-        let policy = if hosting.free {
+        let mut policy = if hosting.free {
             Policy::free(allowlist)
         } else {
             Policy {
@@ -205,6 +212,7 @@ impl Config {
                 ..Policy::paid()
             }
         };
+        policy.retention_days = retention_days;
         policy
             .check(self.is_reachable_remotely())
             .map_err(HostingConfigError::Open)?;
