@@ -4,17 +4,18 @@ use anyhow::{Result, anyhow};
 
 use super::output::{Output, escape_control, format_date, format_error, write_hint};
 use super::program::Advice;
-use minca_client::api::{Notice, Subscriber};
+use minca_client::api::{HostNotice, Notice, Subscriber, Warning};
 use minca_client::hosts::api::CallError;
 use minca_client::{Member, MemberError};
+use minca_hosting::retention::Cause;
 
 const CHECK_URL: &str = "Check that the URL is that of a host that accepts subscriptions";
 
 /// The remedy for close code 4003, which has several causes.
-const ADMISSION_DENIED: &str = "The account may have been removed (`holdfast member leave --force` \
-    drops the space), or its invite predates a key change (pass a new one to `holdfast member \
-    join`). Otherwise the host does not store the space (see `holdfast member host status`) or is \
-    still restoring it, or this device's clock is wrong";
+const ADMISSION_DENIED: &str = "The account may have been removed, or its invite predates a key change \
+    (pass a new one to `holdfast member join`). Otherwise the host does not store the space (see \
+    `holdfast member host status`) or is still restoring it, or this device's clock is wrong. The \
+    copy on this device is not affected";
 
 /// Appends the remedy to a command's error, if it is one of the library's.
 pub fn add_hint(error: anyhow::Error) -> anyhow::Error {
@@ -36,6 +37,7 @@ pub fn take_messages(member: &mut Member) -> Vec<String> {
         Notice::Failed(MemberError::DetachFailed(_) | MemberError::DepartureUnconfirmed(_)) => {
             escape_control(&notice.to_string())
         }
+        Notice::Host(warning) => escape_control(&format!("{notice} {}.", Advice(&remedy(warning)))),
         Notice::Failed(error) => with_hint(&notice.to_string(), error),
         _ => escape_control(&notice.to_string()),
     });
@@ -50,6 +52,57 @@ pub(super) fn print_notices(member: &mut Member, json: bool, out: Output<'_>) ->
         writeln!(out, "{message}")?;
     }
     Ok(())
+}
+
+/// Formats a host's warning with its remedy.
+pub(super) fn explain_warning(notice: &HostNotice) -> String {
+    escape_control(&format!("{notice} {}.", Advice(&remedy(notice))))
+}
+
+fn remedy(notice: &HostNotice) -> String {
+    let (cause, spaces) = match &notice.warning {
+        Warning::Ending(stated) => (stated.notice.cause, stated.spaces.clone()),
+        Warning::OverLimit(over) => (Cause::SharedSpaceLimit, vec![over.space]),
+        Warning::OverQuota(_) => (Cause::Quota, Vec::new()),
+        Warning::Suspended => return "Contact the host's operator".to_owned(),
+    };
+    let url = &notice.origin;
+    match (cause, notice.space) {
+        (Cause::Lapsed, Some(space)) => {
+            format!(
+                "To keep it, pay with `holdfast member host pay {url} <dollars> --space {space}`"
+            )
+        }
+        _ => remedy_for(cause, url, spaces.first().map(ToString::to_string)),
+    }
+}
+
+/// No remedy may delete anything, because this device may have the last copy.
+fn remedy_for(cause: Cause, url: &str, space: Option<String>) -> String {
+    let pay = format!("`holdfast member host pay {url} <dollars>`");
+    match (cause, space) {
+        (Cause::Lapsed, None) => format!("To keep everything, pay with {pay}"),
+        (Cause::Lapsed, Some(space)) => format!(
+            "A payment brings it back: the subscriber can use {pay}, and anyone can pay at \
+             {url}/host/pay?space={space}"
+        ),
+        (Cause::Left, _) => format!("To keep it there, run `holdfast member host use {url}`"),
+        (Cause::NotAllowed, _) => "To keep it there, contact the host's operator".to_owned(),
+        (Cause::Idle, _) => "Any sync withdraws this notice".to_owned(),
+        (Cause::Quota, _) => format!("To keep everything online, pay with {pay}"),
+        (Cause::SharedSpaceLimit, space) => {
+            let space = space.unwrap_or_else(|| "<id>".to_owned());
+            format!(
+                "To keep it online, any member can run `holdfast member host pay {url} <dollars> \
+                 --space {space}`, and then `holdfast member host keep-space {url} --space {space}`"
+            )
+        }
+        (Cause::Removed, _) => format!(
+            "The copy on this device remains readable. If the account was added again, run \
+             `holdfast member host use {url}`"
+        ),
+        (Cause::PassDeleted, _) => "To keep it, join the space again".to_owned(),
+    }
 }
 
 /// Control characters are escaped, since an error may quote a host.
@@ -73,9 +126,11 @@ fn hint(error: &MemberError) -> Option<String> {
         MemberError::HostKeyChanged(url) => format!(
             "If you trust the new key, run `holdfast member host leave {url} --force` and repeat this command"
         ),
+        MemberError::Offline { origin, space, notice } => {
+            remedy_for(notice.cause, origin, Some(space.to_string()))
+        }
         MemberError::SubscriptionEnded(url) => format!(
-            "See `holdfast member host status`. To subscribe again, run `holdfast member host leave {url}`, \
-             then `holdfast member host use {url}`"
+            "See `holdfast member host status`. To subscribe again, run `holdfast member host use {url}`"
         ),
         MemberError::PaidTimeRemains(until) => format!(
             "It is paid until {}: use `--give-up-paid-time` to leave anyway",
@@ -95,9 +150,9 @@ fn hint(error: &MemberError) -> Option<String> {
             "Pass the invite, its link, or its key (did:key:zDn…) from `holdfast member access`".to_owned()
         }
         MemberError::LinkTooLarge(_) => "Omit `--link` for a long invite".to_owned(),
-        MemberError::NoMailbox(_) => "Try again later, or use a long invite".to_owned(),
+        MemberError::NoMailbox(_) => "Check the address in the link. If it is right, try again later or use a long invite".to_owned(),
         error if error.is_former_member() => {
-            "This account is no longer a member: `holdfast member leave` drops the space".to_owned()
+            "This account is no longer a member. The copy on this device remains readable".to_owned()
         }
         error if error.is_admission_denied() => ADMISSION_DENIED.to_owned(),
         _ => return None,

@@ -10,6 +10,7 @@ use minca_record::json::{Object, Value};
 
 use super::hints::print_notices;
 use super::output::{Output, display_name, escape_control, print_json, visibility_label};
+use super::program::Advice;
 use super::sync::print_space_summaries;
 use super::unlock::FolderArgs;
 use crate::member::program::MEMBER;
@@ -146,5 +147,8 @@ pub(super) async fn recover(
         "Recovered the account {}",
         member.folder().account().did()
     )?;
-    print_space_summaries(&member, &outcomes, false, out)
+    print_space_summaries(&member, &outcomes, false, out)?;
+    let note = "Files stay at the host until they are read, so it may have their only copy. \
+        `holdfast member file get` downloads one.";
+    Ok(writeln!(out, "{}", Advice(note))?)
 }

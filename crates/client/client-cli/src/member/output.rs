@@ -2,10 +2,10 @@
 
 use crate::member::program::Advice;
 use anyhow::{Result, anyhow};
-use clock::UnixTime;
 use minca_record::json::Object;
 
 use minca_client::api::Notice;
+pub(super) use minca_client::api::format_date;
 use minca_client::folder::entry::SpaceEntry;
 use minca_client::replica::{Record, Replica, WriteError};
 use minca_client::space::SpaceError;
@@ -78,12 +78,6 @@ pub(super) fn write_hint(error: &WriteError) -> Option<&'static str> {
         }
         _ => return None,
     })
-}
-
-/// Formats Unix seconds as `YYYY-MM-DD`.
-pub(super) fn format_date(seconds: u64) -> String {
-    let timestamp = UnixTime::from_milliseconds(seconds.saturating_mul(1000)).to_string();
-    timestamp.split('T').next().unwrap_or_default().to_owned()
 }
 
 /// Warns a member if the space's key needs a change that this device cannot make.

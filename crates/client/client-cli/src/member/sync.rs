@@ -23,6 +23,9 @@ const HELLO_INTERVAL: Duration = Duration::from_secs(300);
 /// Interval at which `--watch` looks for other clients' writes in the folder and the mirrors.
 const MIRROR_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Interval at which `--watch` asks for the hosts' notices.
+const NOTICE_INTERVAL: Duration = Duration::from_secs(3600);
+
 /// `holdfast member sync`
 #[derive(Clone, Debug, Args)]
 pub(super) struct SyncArgs {
@@ -192,7 +195,7 @@ fn space_name(member: &Member, space: ContentId) -> String {
 async fn watch(member: &mut Member, space: ContentId, out: Output<'_>) -> Result<()> {
     let mut entry = member.folder().space(space)?;
     let mut replica = member.replica(space)?;
-    let mut backoff = ReconnectBackoff::default();
+    let (mut backoff, mut last_check) = (ReconnectBackoff::default(), Instant::now());
     loop {
         let nodes = nodes_to_dial(&entry, &replica);
         let node = nodes.first().ok_or(MemberError::NoHost)?;
@@ -201,7 +204,10 @@ async fn watch(member: &mut Member, space: ContentId, out: Output<'_>) -> Result
             Ok(connection) => {
                 backoff.reset();
                 writeln!(out, "Connected. Waiting for changes; stop with Ctrl-C.")?;
-                match watch_connection(connection, member, &mut entry, &mut replica, out).await? {
+                let (replica, last_check) = (&mut replica, &mut last_check);
+                match watch_connection(connection, member, &mut entry, replica, last_check, out)
+                    .await?
+                {
                     ConnectionError::Journal(error) => bail!(error),
                     source => MemberError::Sync {
                         unacknowledged: 0,
@@ -232,6 +238,7 @@ async fn watch_connection(
     member: &mut Member,
     entry: &mut SpaceEntry,
     replica: &mut Replica,
+    last_check: &mut Instant,
     out: Output<'_>,
 ) -> Result<ConnectionError> {
     let (mut known_count, mut last_hello) = (replica.store().len(), Instant::now());
@@ -244,6 +251,14 @@ async fn watch_connection(
         if !replica.sync_mirrors()?.is_empty() || last_hello.elapsed() >= HELLO_INTERVAL {
             connection.send_hello(replica);
             last_hello = Instant::now();
+        }
+        if last_check.elapsed() >= NOTICE_INTERVAL {
+            Box::pin(member.check_subscriptions()).await?;
+            for node in nodes_to_dial(entry, replica) {
+                Box::pin(member.check_space(entry, &node)).await?;
+            }
+            print_notices(member, false, out)?;
+            *last_check = Instant::now();
         }
         if !changed(replica) {
             continue;

@@ -12,6 +12,7 @@ use minca_record::time::parse_date_time;
 use super::sync::PassAge;
 use super::{Member, MemberError, Notice, Result};
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
+use crate::hosts::api::HostClient;
 use crate::hosts::passes::{close_carry_space, update_passes};
 use crate::hosts::registry::{RegisteredHost, list_hosts, remove_carrier};
 use crate::hosts::{account_spaces, links, memberships};
@@ -23,6 +24,7 @@ const CLOSE_RETRY_PERIOD_MS: u64 = 30 * 24 * 3600 * 1000;
 impl Member {
     /// Updates each of the account's hosts. A host's failure is a notice.
     pub(super) async fn sync_account(&mut self) -> Result<PassAge> {
+        Box::pin(self.check_subscriptions()).await?;
         let mut pass_age = PassAge::Established;
         // Reload the list each time: syncing the registry may reveal a host added by another device.
         let mut updated = BTreeSet::new();
@@ -32,6 +34,7 @@ impl Member {
             match Box::pin(self.update_host(&host, PassAge::Established)).await {
                 Ok(PassAge::New) => pass_age = PassAge::New,
                 Ok(PassAge::Established) => {}
+                Err(MemberError::SubscriptionEnded(url)) if self.has_reported_end(&url) => {}
                 Err(error) => self.notices.push(Notice::Failed(error)),
             }
             // Keyed by subscription. If two devices subscribed concurrently, the device whose
@@ -62,7 +65,7 @@ impl Member {
             Err(error) if error.is_admission_denied() => return Err(ended()),
             connection => connection?,
         };
-        if carry.record(CARRY_CLOSED).is_some() {
+        if carry.record(CARRY_CLOSED).is_some() && !is_resumed(host).await {
             connection.close(&mut carry).await;
             return Err(ended());
         }
@@ -219,6 +222,14 @@ impl Member {
         }
         Ok(())
     }
+}
+
+/// Returns whether a host serves a carry space although it is closed. A payment overrides a closing
+/// that followed a lapse (08 §10.4).
+async fn is_resumed(host: &RegisteredHost) -> bool {
+    let client = HostClient::new(&host.url);
+    let subscription = client.subscription(host.host, host.subscription_key());
+    (subscription.status().await).is_ok_and(|response| response.status.is_carrying)
 }
 
 /// Returns whether to stop notifying a host that was left at `closed_at` (Unix milliseconds).

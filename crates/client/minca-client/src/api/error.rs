@@ -1,11 +1,14 @@
 //! The errors of [`Member`](super::Member).
 
 use minca_access::{InviteError, OpenLinkError, SealInviteError};
+use minca_hosting::retention;
+use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::url::{RelayUrl, UrlError};
 use minca_sync::close::Close;
 use thiserror::Error;
 
+use super::host_notices::describe;
 use crate::client::mailbox::MailboxError;
 use crate::client::reconnect::DisconnectReason;
 use crate::client::{ConnectError, ConnectionError};
@@ -63,6 +66,16 @@ pub enum MemberError {
         /// The cause.
         source: ConnectionError,
     },
+    /// The host denied admission, and has stated why.
+    #[error("the host does not serve the space. {}", describe(notice).trim_end_matches('.'))]
+    Offline {
+        /// The host's URL.
+        origin: String,
+        /// The space.
+        space: ContentId,
+        /// The cause and the deletion date.
+        notice: retention::Notice,
+    },
     /// The records are in sync, but the host stopped fetching files.
     #[error("the host did not fetch all files; the subscription may be over quota")]
     FilesNotStored,
@@ -111,8 +124,9 @@ pub enum MemberError {
     DetachFailed(#[source] Box<MemberError>),
     /// The host at this origin does not store the account's registry.
     #[error(
-        "the host at {0} has no data for this account: check the recovery code and the host's \
-         address, and that the subscription has not ended"
+        "the host at {0} has no data for this account: check the recovery code, in which a typo \
+         gives another account, and the host's address. An account that never subscribed here is \
+         not stored, and needs new invites to its spaces"
     )]
     AccountNotFound(String),
 
@@ -184,6 +198,7 @@ impl MemberError {
     pub fn disconnect_reason(&self) -> Option<DisconnectReason> {
         match self {
             MemberError::Connect(ConnectError::Dial(error)) => Some(error.disconnect_reason()),
+            MemberError::Offline { .. } => Some(DisconnectReason::Closed(Close::NotAReader.code())),
             MemberError::Sync { source, .. } => Some(source.disconnect_reason()),
             _ => None,
         }

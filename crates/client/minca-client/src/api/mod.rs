@@ -15,6 +15,7 @@
 
 mod carry;
 mod error;
+mod host_notices;
 mod invites;
 mod joining;
 mod leaving;
@@ -24,13 +25,14 @@ mod subscription;
 mod sync;
 
 pub use error::{MemberError, Subscriber};
+pub use host_notices::{HostNotice, Warning, format_date};
 pub use invites::{Closing, CreatedInvite, DEFAULT_LINK_LIFETIME};
 pub use joining::resolve_invite;
 pub use notice::Notice;
 pub use subscription::{HostInfo, Unsubscribe};
 pub use sync::{SyncOutcome, SyncStats, nodes_to_dial};
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
@@ -53,6 +55,8 @@ pub struct Member {
     folder: MemberFolder,
     timeout: Duration,
     notices: Vec<Notice>,
+    /// The hosts' recent warnings, and when each became a notice.
+    warnings: Vec<(HostNotice, Instant)>,
     uploaded: watch::Sender<(u64, u64)>,
 }
 
@@ -63,6 +67,7 @@ impl Member {
             folder,
             timeout: DEFAULT_TIMEOUT,
             notices: Vec::new(),
+            warnings: Vec::new(),
             uploaded: watch::Sender::default(),
         }
     }

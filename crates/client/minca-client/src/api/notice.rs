@@ -5,7 +5,7 @@ use std::fmt;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
-use super::MemberError;
+use super::{HostNotice, MemberError};
 use crate::replica::{MaintenanceEvent, Replica, WriteError};
 
 /// An event for the user, from [`Member::take_notices`](super::Member::take_notices). Its `Display`
@@ -32,6 +32,8 @@ pub enum Notice {
     SpaceAdded(ContentId),
     /// Another device of the account left this space.
     SpaceLeft(ContentId),
+    /// A host warns of a loss of service or data.
+    Host(HostNotice),
     /// A step failed without failing the call. Unless the call was forced, the next sync retries it.
     Failed(MemberError),
 }
@@ -86,6 +88,7 @@ impl fmt::Display for Notice {
                     "Left the space {space}, as another device of the account did"
                 )
             }
+            Notice::Host(notice) => write!(f, "Notice from {}: {notice}", notice.origin),
             Notice::Failed(error) => write!(f, "Warning: {error}"),
         }
     }

@@ -11,6 +11,7 @@ use minca_record::content_id::ContentId;
 use minca_record::url::NodeUrl;
 use zeroize::Zeroizing;
 
+use super::host_notices::offline_error;
 use super::sync::PassAge;
 use super::{Member, MemberError, Notice, Result, Subscriber, SyncOutcome, parse_node_url};
 use crate::client::{Connection, Options};
@@ -65,14 +66,16 @@ impl HostInfo {
     /// Checks that the host stores an account's registry, without touching the disk.
     ///
     /// # Errors
-    /// [`MemberError::AccountNotFound`] or [`MemberError::Connect`].
+    /// [`MemberError::AccountNotFound`], [`MemberError::Offline`] or [`MemberError::Connect`].
     pub async fn check_account(&self, account: &Account) -> Result<()> {
         let mut registry = Replica::in_memory(&account_spaces::registry(account)?, account)?;
         let url = parse_node_url(&self.node())?;
         match Box::pin(Connection::open(&url, &mut registry, Options::default())).await {
             Ok(connection) => connection.close(&mut registry).await,
             Err(error) if error.is_admission_denied() => {
-                return Err(MemberError::AccountNotFound(self.origin.clone()));
+                let offline = offline_error(&self.node(), registry.space().id()).await;
+                let not_found = || MemberError::AccountNotFound(self.origin.clone());
+                return Err(offline.unwrap_or_else(not_found));
             }
             Err(error) => return Err(error.into()),
         }
@@ -167,8 +170,8 @@ impl Member {
         Err(MemberError::NotCarried)
     }
 
-    /// Ends the subscription at `url`. The host releases the spaces that it carried only for this
-    /// account.
+    /// Ends the subscription at `url`. The host cancels any monthly payment, and deletes the
+    /// spaces that it carried only for this account on a date that becomes a notice.
     ///
     /// # Errors
     /// [`MemberError::UnknownHost`], [`MemberError::PaidTimeRemains`] or
@@ -183,7 +186,11 @@ impl Member {
         {
             return Err(MemberError::PaidTimeRemains(response.status.paid_until));
         }
-        let failure = subscription.detach().await.err();
+        let detached = subscription.detach().await;
+        if let Ok(response) = &detached {
+            self.report_warnings(&host.url, &response.status);
+        }
+        let failure = detached.err();
         let is_detached = failure.is_none();
         if let Some(error) = failure {
             let error = MemberError::DetachFailed(Box::new(self.call_error(&host, error)));

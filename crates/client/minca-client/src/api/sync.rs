@@ -166,6 +166,9 @@ impl Member {
                     entry.nodes.push(pinned.clone());
                 })?;
             }
+            if result.is_ok() {
+                Box::pin(self.check_space(entry, &node)).await?;
+            }
             outcomes.push(SyncOutcome {
                 space: entry.space.id(),
                 url: Some(node),
@@ -231,7 +234,8 @@ impl Member {
     /// use).
     ///
     /// # Errors
-    /// [`MemberError::InvalidNodeUrl`], [`MemberError::Connect`] or [`MemberError::Folder`].
+    /// [`MemberError::InvalidNodeUrl`], [`MemberError::Connect`], [`MemberError::Offline`] or
+    /// [`MemberError::Folder`].
     pub async fn connect(
         &self,
         entry: &mut SpaceEntry,
@@ -239,7 +243,13 @@ impl Member {
         replica: &mut Replica,
     ) -> Result<Connection> {
         let url = parse_node_url(node)?;
-        let connection = Box::pin(Connection::open(&url, replica, Options::default())).await?;
+        let connection = match Box::pin(Connection::open(&url, replica, Options::default())).await {
+            Err(error) if error.is_admission_denied() && entry.purpose == Purpose::Records => {
+                let explained = Box::pin(self.explain_denial(node, entry.space.id())).await;
+                return Err(explained.unwrap_or_else(|| error.into()));
+            }
+            connection => connection?,
+        };
         if url.pin().is_none() {
             let pinned = pinned_url(&url, connection.node());
             self.update_entry(entry, |entry| {
@@ -295,10 +305,12 @@ impl Member {
             }
             connection.sync_until_level(replica, self.timeout).await?;
             let node = connection.node();
-            let files = replica.unconfirmed_files(&node);
-            let total = files.iter().map(|file| file.size).sum();
+            // The host may have deleted a file that it confirmed earlier, so ask about all of them.
+            let files = replica.complete_files();
+            let unconfirmed = replica.unconfirmed_files(&node);
+            let total = unconfirmed.iter().map(|file| file.size).sum();
             let report = |replica: &Replica| {
-                let sent = files.iter().map(|file| {
+                let sent = unconfirmed.iter().map(|file| {
                     let chunks = replica.sync().chunks_served(&node, &file.id) as u64;
                     file.size.min(chunks * CHUNK_SIZE)
                 });

@@ -123,10 +123,19 @@ impl Replica {
 
     /// Returns the files of standing versions that this device has and `peer` has not confirmed.
     pub fn unconfirmed_files(&self, peer: &Did) -> Vec<FileRef> {
+        self.files_where(|file| !self.store.is_stored_by(&confirmation_id(file), peer))
+    }
+
+    /// Returns the files of standing versions that this device has.
+    pub fn complete_files(&self) -> Vec<FileRef> {
+        self.files_where(|_| true)
+    }
+
+    fn files_where(&self, is_wanted: impl Fn(&FileRef) -> bool) -> Vec<FileRef> {
         let mut files = BTreeMap::new();
         for version in self.store.versions().filter(|version| !version.is_stub()) {
             for file in file_refs(version) {
-                if !self.store.is_stored_by(&confirmation_id(&file), peer)
+                if is_wanted(&file)
                     && self.sync.files().is_complete(&file.id)
                     && self.gatekeeper().verdict(version, &self.store) == Verdict::Stands
                 {
@@ -151,7 +160,8 @@ impl Replica {
         files: &[FileRef],
         peer: Did,
     ) -> Result<(), JournalError> {
-        let ids: Vec<ContentId> = files.iter().map(confirmation_id).collect();
+        let mut ids: Vec<ContentId> = files.iter().map(confirmation_id).collect();
+        ids.retain(|id| !self.store.is_stored_by(id, &peer));
         self.store.confirm(&ids, peer)
     }
 

@@ -19,13 +19,14 @@ pub(super) enum HostCommand {
     Use(UseArgs),
     /// Show the status of this account's subscriptions.
     Status(StatusArgs),
-    /// Stop using a host. It releases the spaces that it carried only for this account.
+    /// Stop using a host. It cancels any monthly payment, and later deletes the spaces that it
+    /// carried only for this account.
     Leave(LeaveArgs),
     /// Host one space under its own subscription, independent of any account.
     KeepSpace(KeepSpaceArgs),
     /// Add money to a prepaid balance. Prints the checkout page to open.
     Pay(PayArgs),
-    /// Get an email before a balance runs out.
+    /// Get an email before a balance runs out, hosting ends or data is deleted.
     Remind(RemindArgs),
 }
 

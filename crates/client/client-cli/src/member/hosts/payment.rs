@@ -31,11 +31,24 @@ pub(super) async fn pay(member: &mut Member, args: &PayArgs, out: Output<'_>) ->
         "this host takes no monthly payments: omit `--monthly`"
     );
     let subscription = select(member, &client, &info, &args.subscription)?;
+    let is_renewing = args.monthly
+        && subscription
+            .status()
+            .await
+            .is_ok_and(|known| known.status.renews);
     let checkout = subscription.pay(args.dollars, args.monthly).await;
     let checkout = checkout.map_err(MemberError::from)?;
     let period = if args.monthly { " a month" } else { "" };
     writeln!(out, "Open this page to pay ${}{period}:", args.dollars)?;
     writeln!(out, "  {}", escape_control(&checkout))?;
+    match &args.subscription.space {
+        _ if !is_renewing => {}
+        Some(_) => writeln!(
+            out,
+            "This adds to a monthly payment that the space already has."
+        )?,
+        None => writeln!(out, "This replaces the account's current monthly payment.")?,
+    }
     if let Some(manage) = fund.manage_url.as_ref().filter(|_| args.monthly) {
         writeln!(out, "You can cancel at {}", escape_control(manage))?;
     }

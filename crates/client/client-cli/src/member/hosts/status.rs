@@ -2,17 +2,18 @@
 
 use anyhow::{Result, ensure};
 use clock::UnixTime;
-use indicatif::HumanBytes;
+use indicatif::DecimalBytes;
 use minca_hosting::billing::Money;
-use minca_hosting::status::Status;
-use minca_hosting::subscription::State;
+use minca_hosting::status::{StatedNotice, Status};
+use minca_hosting::subscription::{Plan, State};
 use minca_record::json::{Object, Value};
 
 use super::StatusArgs;
-use crate::member::hints::explain;
+use crate::member::hints::{explain, explain_warning};
 use crate::member::output::{Output, escape_control, format_date, print_json};
 use crate::member::program::MEMBER;
 use minca_client::Member;
+use minca_client::api::HostNotice;
 use minca_client::hosts::registry::RegisteredHost;
 
 /// The result of a status request.
@@ -93,6 +94,9 @@ pub(super) fn print_status(
     for line in format_status(status, now) {
         writeln!(out, "  {line}")?;
     }
+    for notice in HostNotice::all(&host.url, status) {
+        writeln!(out, "{}", explain_warning(&notice))?;
+    }
     let is_paid = matches!(status.state, State::Active | State::Grace);
     if is_paid && !status.is_carrying {
         let url = escape_control(&host.url);
@@ -123,9 +127,23 @@ pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
         let balance = Money::from_cents(Money::from_micros(fund.balance).cents());
         let daily = Money::from_micros(fund.daily.cast_signed());
         let balance = format!("${balance}").replace("$-", "-$");
-        lines.push(format!("balance  {balance}, spending ${daily} a day"));
+        let is_charged =
+            matches!(status.state, State::Active | State::Grace) && status.plan != Some(Plan::Free);
+        lines.push(match (is_charged, fund.daily) {
+            (true, _) => format!("balance  {balance}, spending ${daily} a day"),
+            (false, 0) => format!("balance  {balance}, nothing is charged"),
+            (false, _) => {
+                format!(
+                    "balance  {balance}, nothing is charged; paid hosting would cost ${daily} a day"
+                )
+            }
+        });
+        if fund.balance < 0 {
+            lines.push("         the next payment first settles this debt".to_owned());
+        }
     }
-    if status.paid_until > 0 {
+    // After the paid time, `paidUntil` is derived from the end of the grace period.
+    if status.paid_until > 0 && status.state == State::Active {
         let renews = if status.renews {
             ", renews automatically"
         } else {
@@ -136,9 +154,13 @@ pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
             format_date(status.paid_until)
         ));
     }
+    lines.extend((status.delete_at()).map(|at| format!("kept     until {}", format_date(at))));
     lines.push(format!("spaces   {}", status.spaces));
     lines.extend(
-        match (status.bytes.map(HumanBytes), status.quota.map(HumanBytes)) {
+        match (
+            status.bytes.map(DecimalBytes),
+            status.quota.map(DecimalBytes),
+        ) {
             (Some(bytes), Some(quota)) => Some(format!("storage  {bytes} of {quota}")),
             (Some(bytes), None) => Some(format!("storage  {bytes}")),
             (None, Some(quota)) => Some(format!("storage  at most {quota}")),
@@ -146,12 +168,9 @@ pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
         },
     );
     if let Some(full) = status.full {
-        let (since, until) = (format_date(full.since), format_date(full.until));
+        let since = format_date(full.since);
         lines.push(match status.plan {
-            Some(_) => format!(
-                "full     since {since}: if usage is over the quota after {until}, the largest \
-                 spaces go offline; pay or remove data"
-            ),
+            Some(_) => format!("full     since {since}; this counts spaces that are not hosted"),
             None => format!("full     since {since}: no new spaces or files are accepted"),
         });
     }
@@ -203,6 +222,18 @@ fn to_json(
             Money::from_micros(fund.daily.cast_signed()).to_string(),
         );
     }
+    if let Some(at) = status.delete_at() {
+        json.insert("deleteAt", at);
+    }
+    json.insert(
+        "notices",
+        Value::array(status.notices.iter().map(StatedNotice::to_json)),
+    );
+    json.insert(
+        "over",
+        Value::array(status.over.iter().map(|over| over.to_json())),
+    );
+    json.insert("suspended", status.is_suspended);
     json.insert("at", status.at);
     json.insert("age", now.saturating_sub(status.at));
     json
@@ -233,7 +264,7 @@ mod tests {
         Status {
             subscription: SubscriptionId::Account(did),
             host: did,
-            state: State::Grace,
+            state: State::Active,
             paid_until: 1_790_000_000,
             renews: true,
             is_carrying: true,
@@ -250,16 +281,19 @@ mod tests {
             plan: None,
             over: Vec::new(),
             usage: None,
+            notices: Vec::new(),
+            offline: None,
+            is_suspended: false,
         }
     }
 
     #[test]
     fn formats_a_full_status() {
         let expected = [
-            "state    grace period: unpaid and ending soon",
+            "state    active",
             "paid     until 2026-09-21, renews automatically",
             "spaces   3",
-            "storage  15.00 GiB of 10.00 GiB",
+            "storage  16.11 GB of 10.74 GB",
             "full     since 2026-09-21: no new spaces or files are accepted",
             "updated  2 hours ago",
         ];
@@ -267,23 +301,39 @@ mod tests {
     }
 
     #[test]
-    fn formats_a_balance_and_the_date_of_a_notice() {
-        let metered = Status {
-            plan: Some(Plan::Free),
-            fund: Some(Fund {
-                balance: 4_987_654,
+    fn a_balance_is_spent_only_while_it_pays_for_hosting() {
+        let line = |state, plan, balance| {
+            let fund = Some(Fund {
+                balance,
                 daily: 3_333,
-            }),
-            ..status()
+            });
+            format_status(
+                &Status {
+                    state,
+                    plan,
+                    fund,
+                    ..status()
+                },
+                NOW,
+            )
+            .join(
+                "
+",
+            )
         };
-        let lines = format_status(&metered, NOW);
-        assert_eq!(lines[1], "plan     free");
-        assert_eq!(lines[2], "balance  $4.98, spending $0.003333 a day");
+        let paid = line(State::Active, Some(Plan::Paid), 4_987_654);
         assert!(
-            lines[6].contains("after 2026-09-26, the largest"),
-            "{}",
-            lines[6]
+            paid.contains("balance  $4.98, spending $0.003333 a day"),
+            "{paid}"
         );
+        let free = line(State::Active, Some(Plan::Free), 0);
+        assert!(free.contains("balance  $0, nothing is charged"), "{free}");
+        let deleted = line(State::None, None, -5_000_000);
+        assert!(
+            deleted.contains("-$5, nothing") && deleted.contains("settles this debt"),
+            "{deleted}"
+        );
+        assert!(!line(State::Grace, None, -1).contains("paid     until"));
     }
 
     #[test]
@@ -299,7 +349,7 @@ mod tests {
         let expected = [
             "state    lapsed: unpaid",
             "spaces   3",
-            "storage  at most 10.00 GiB",
+            "storage  at most 10.74 GB",
             "updated  just now",
         ];
         assert_eq!(format_status(&minimal, NOW), expected);

@@ -100,9 +100,20 @@ pub(super) async fn leave(member: Member, args: &LeaveArgs, out: Output<'_>) -> 
         force: args.force,
         give_up_paid_time: args.give_up_paid_time,
     };
+    let host = member.host(&args.url)?;
+    let fresh = member.host_status(&host).await.ok();
+    let renews = fresh
+        .or(host.last_status())
+        .is_some_and(|status| status.renews);
     let left = Box::pin(member.unsubscribe(&args.url, options)).await;
     print_notices(&mut member, false, out)?;
     left?;
+    if renews {
+        writeln!(
+            out,
+            "The host cancels the monthly payment when it learns that the account has left."
+        )?;
+    }
     Ok(writeln!(
         out,
         "This account's spaces are no longer synced with that host."

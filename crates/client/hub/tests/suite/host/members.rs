@@ -1,6 +1,8 @@
 //! Recovered accounts, viewers and removed members.
 
 use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
 
 use minca_client::space::OpenedBody;
 use minca_client::sync::gatekeeper::author_account;
@@ -162,5 +164,44 @@ fn withdrawn_changes_stay_with_their_author_and_readable_for_their_receivers() {
     assert_eq!(
         (is_refused, removed.read("last").as_deref()),
         ([true; 3], Some("withdrawn"))
+    );
+}
+
+#[test]
+fn sync_and_watch_show_when_hosting_ends_and_what_to_do() {
+    let host = Host::start(&["--hosting-enabled=true"]);
+    let alice = Device::new(host.path("alice"));
+    let refused = failure(&mut alice.command(&["init", "--host", &host.url()]));
+    let (_, rest) = refused.split_once("Pay for the subscription ").unwrap();
+    let subscription = rest.split(' ').next().unwrap();
+    let paid_until = |days_ago: u64| {
+        let date = minca_client::api::format_date(clock::unix_seconds() - days_ago * 86_400);
+        output(&mut host.command(&["admin", "paid-until", subscription, &date]));
+    };
+    paid_until(5);
+    alice.run(&["sync", "--host", &host.url()]);
+    alice.write("a", "a");
+
+    let synced = alice.command(&["sync"]).output().unwrap();
+    assert!(synced.status.success());
+    let printed = String::from_utf8([synced.stdout, synced.stderr].concat()).unwrap();
+    let mut watch = alice
+        .command(&["watch"])
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let warned = BufReader::new(watch.stderr.take().unwrap()).lines().next();
+    watch.kill().and_then(|()| watch.wait()).unwrap();
+    for text in [printed, warned.unwrap().unwrap()] {
+        assert!(
+            text.contains("is kept until") && text.contains("pay with `hub member"),
+            "{text}"
+        );
+    }
+    paid_until(40);
+    let error = failure(&mut alice.command(&["sync"]));
+    assert!(
+        error.contains("not paid for") && !error.contains("leave"),
+        "{error}"
     );
 }

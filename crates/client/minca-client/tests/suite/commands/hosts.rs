@@ -311,12 +311,12 @@ async fn device_learns_that_another_device_left_the_host() {
     }
     run_ok(&first, &["host", "leave", &host.url]).await;
     let (synced, _) = run_with_output(&second, &["sync"]).await;
-    assert!(synced.contains("host leave"), "{synced}");
+    assert!(synced.contains("left the host"), "{synced}");
     let status = run_ok(&second, &["host", "status"]).await;
     assert!(status.contains("carries no spaces"), "{status}");
     // Later syncs skip the host once it has reported that nothing is attached.
     let (synced, _) = run_with_output(&second, &["sync"]).await;
-    assert!(!synced.contains("host leave"), "{synced}");
+    assert!(!synced.contains("left the host"), "{synced}");
     run_ok(&second, &["host", "leave", &host.url]).await;
     run_ok(&second, &["host", "use", &host.url]).await;
     run_ok(&first, &["host", "use", &host.url]).await;

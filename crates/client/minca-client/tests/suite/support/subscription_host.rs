@@ -244,6 +244,7 @@ impl State {
                     subscription: self.subscriptions.get(&subscription),
                     policy: &self.policy,
                     now,
+                    billing_time: now,
                 };
                 let attached = match attach(body, context) {
                     Ok(attached) => attached,

@@ -1,0 +1,243 @@
+//! Fetches the hosts' dated notices, and finds out why a host refuses a space (08 §11.2).
+//!
+//! A failed request is ignored: the sync itself reports an unreachable host.
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use clock::UnixTime;
+use minca_hosting::retention::{self, Cause};
+use minca_hosting::status::{OverSpace, QuotaNotice, StatedNotice, Status};
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+use minca_record::url::NodeUrl;
+
+use super::{Member, MemberError, Notice, Result};
+use crate::folder::entry::{SpaceEntry, is_same_node};
+use crate::hosts::api::HostClient;
+use crate::hosts::memberships;
+
+/// A process that keeps running repeats an unchanged notice after this long.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
+/// Shorter than a call's usual timeout, because the sync waits for the request.
+const TIMEOUT: Duration = Duration::from_secs(12);
+
+/// A warning from a host. Its `Display` form states the cause and the dates, but no remedy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostNotice {
+    /// The host's URL.
+    pub origin: String,
+    /// The space, if the warning is from that space's own status instead of the account's.
+    pub space: Option<ContentId>,
+    /// The content.
+    pub warning: Warning,
+}
+
+/// The content of a [`HostNotice`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Warning {
+    /// A service ends or has ended, and its deletion date is set.
+    Ending(StatedNotice),
+    /// A space is over the shared-space limit, and no deletion date is known.
+    OverLimit(OverSpace),
+    /// The account is over the free quota, and no deletion date is set.
+    OverQuota(QuotaNotice),
+    /// The operator has suspended the account.
+    Suspended,
+}
+
+impl HostNotice {
+    /// The warnings in a status from the host at `origin`.
+    pub fn all(origin: &str, status: &Status) -> Vec<HostNotice> {
+        let mut warnings: Vec<_> = status
+            .notices
+            .iter()
+            .cloned()
+            .map(Warning::Ending)
+            .collect();
+        let has_notice = |cause| status.notices.iter().any(|each| each.notice.cause == cause);
+        let is_listed = |space| {
+            status
+                .notices
+                .iter()
+                .any(|each| each.spaces.contains(space))
+        };
+        let is_self_funded =
+            matches!(status.subscription, SubscriptionId::Space(_)) && status.is_carrying;
+        let over = status
+            .over
+            .iter()
+            .filter(|over| !is_listed(&over.space) && !is_self_funded);
+        warnings.extend(over.copied().map(Warning::OverLimit));
+        let full = status
+            .full
+            .filter(|_| status.plan.is_some() && !has_notice(Cause::Quota));
+        warnings.extend(full.map(Warning::OverQuota));
+        warnings.extend(status.is_suspended.then_some(Warning::Suspended));
+        let notice = |warning| HostNotice {
+            origin: origin.to_owned(),
+            space: match status.subscription {
+                SubscriptionId::Space(space) => Some(space),
+                SubscriptionId::Account(_) => None,
+            },
+            warning,
+        };
+        warnings.into_iter().map(notice).collect()
+    }
+}
+
+impl fmt::Display for HostNotice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let now = UnixTime::now().seconds();
+        match &self.warning {
+            Warning::Ending(StatedNotice { notice, spaces }) => {
+                f.write_str(&describe(notice))?;
+                let spaces = spaces.iter().chain(&self.space).map(ToString::to_string);
+                match &*Vec::from_iter(spaces).join(", ") {
+                    "" => Ok(()),
+                    list => write!(f, " This concerns {list}."),
+                }
+            }
+            Warning::OverLimit(OverSpace { space, until, .. }) => write!(
+                f,
+                "The space {space} is over the limit for shared spaces, so its free hosting {} on {}.",
+                if *until > now { "ends" } else { "ended" },
+                format_date(*until)
+            ),
+            Warning::OverQuota(notice) if notice.until > now => write!(
+                f,
+                "The account is over the free quota. New spaces wait, and from {} the largest go offline.",
+                format_date(notice.until)
+            ),
+            Warning::OverQuota(_) => f.write_str(
+                "The account's spaces do not fit into the free quota, so some of them are not hosted.",
+            ),
+            Warning::Suspended => f.write_str(
+                "The operator has suspended this account. Nothing is charged or deleted meanwhile.",
+            ),
+        }
+    }
+}
+
+/// A notice's cause and dates, as two sentences.
+pub(super) fn describe(notice: &retention::Notice) -> String {
+    notice.describe(UnixTime::now().seconds(), format_date)
+}
+
+/// Formats Unix seconds as `YYYY-MM-DD`, in UTC.
+pub fn format_date(seconds: u64) -> String {
+    let timestamp = UnixTime::from_milliseconds(seconds.saturating_mul(1000)).to_string();
+    timestamp.split('T').next().unwrap_or_default().to_owned()
+}
+
+impl Member {
+    /// Adds the warnings about the account's subscriptions to the [notices](Member::notices).
+    /// [`sync`](Member::sync) does this itself; call it periodically when staying connected.
+    ///
+    /// # Errors
+    /// [`MemberError`] if the account's registry cannot be read.
+    pub async fn check_subscriptions(&mut self) -> Result<()> {
+        for host in self.hosts()? {
+            let client = HostClient::new(&host.url).with_timeout(TIMEOUT);
+            let subscription = client.subscription(host.host, host.subscription_key());
+            if let Ok(response) = subscription.status().await {
+                self.report_warnings(&host.url, &response.status);
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`check_subscriptions`](Member::check_subscriptions), for a space that `node` hosts for
+    /// someone else or under the space's own subscription.
+    ///
+    /// # Errors
+    /// [`MemberError`] if the account's registry cannot be read.
+    pub async fn check_space(&mut self, entry: &SpaceEntry, node: &str) -> Result<()> {
+        let space = entry.space.id();
+        let mut own_nodes = self.hosts()?.into_iter().filter_map(|host| host.node());
+        let is_own_host = own_nodes.any(|own| is_same_node(&own, node));
+        let registry = self.registry()?;
+        let listed =
+            registry.and_then(|registry| memberships::find(&registry, space, UnixTime::now()));
+        if (!is_own_host || listed.is_some_and(|listed| listed.is_synced_with(node)))
+            && let Some((origin, status)) = space_status(node, space).await
+        {
+            self.report_warnings(&origin, &status);
+        }
+        Ok(())
+    }
+
+    pub(super) fn report_warnings(&mut self, origin: &str, status: &Status) {
+        (self.warnings).retain(|(_, reported_at)| reported_at.elapsed() < REPEAT_INTERVAL);
+        for notice in HostNotice::all(origin, status) {
+            if self.warnings.iter().all(|(known, _)| *known != notice) {
+                self.warnings.push((notice.clone(), Instant::now()));
+                self.notices.push(Notice::Host(notice));
+            }
+        }
+    }
+
+    /// Whether a warning has already said why the host at `origin` stopped serving the account.
+    pub(super) fn has_reported_end(&self, origin: &str) -> bool {
+        let now = UnixTime::now().seconds();
+        let is_end = |warning: &Warning| match warning {
+            Warning::Ending(StatedNotice { notice, .. }) => {
+                matches!(notice.cause, Cause::Lapsed | Cause::NotAllowed) && notice.ends_at <= now
+            }
+            warning => *warning == Warning::Suspended,
+        };
+        let mut known = self.warnings.iter().map(|(known, _)| known);
+        known.any(|known| known.origin == origin && known.space.is_none() && is_end(&known.warning))
+    }
+
+    /// The reason why `node` denied admission to `space`, if the host has stated one.
+    pub(super) async fn explain_denial(&self, node: &str, space: ContentId) -> Option<MemberError> {
+        let origin = origin_of(node)?;
+        let removal = self
+            .warnings
+            .iter()
+            .find_map(|(known, _)| match &known.warning {
+                Warning::Ending(StatedNotice { notice, spaces })
+                    if notice.cause == Cause::Removed
+                        && known.origin == origin
+                        && spaces.contains(&space) =>
+                {
+                    Some(*notice)
+                }
+                _ => None,
+            });
+        match removal {
+            Some(notice) => Some(MemberError::Offline {
+                origin,
+                space,
+                notice,
+            }),
+            None => offline_error(node, space).await,
+        }
+    }
+}
+
+/// [`MemberError::Offline`], if `node` retains `space` without serving it.
+pub(super) async fn offline_error(node: &str, space: ContentId) -> Option<MemberError> {
+    let (origin, status) = space_status(node, space).await?;
+    let notice = status.offline?;
+    Some(MemberError::Offline {
+        origin,
+        space,
+        notice,
+    })
+}
+
+/// The public status of `space` at the host of a pinned node URL, and that host's URL.
+async fn space_status(node: &str, space: ContentId) -> Option<(String, Status)> {
+    let (origin, host) = (origin_of(node)?, NodeUrl::parse(node).ok()?.pin()?);
+    let client = HostClient::new(&origin).with_timeout(TIMEOUT);
+    let response = client.space_subscription(host, space).status().await.ok()?;
+    Some((origin, response.status))
+}
+
+/// A host serves its API at the address of its sync endpoint.
+fn origin_of(node: &str) -> Option<String> {
+    minca_hosting::device::origin(&format!("http{}", node.strip_prefix("ws")?)).ok()
+}
