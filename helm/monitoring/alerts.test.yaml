@@ -638,9 +638,9 @@ tests:
       - {series: 'minca_host_checkouts_total{job="holdfast", instance="a", outcome="unavailable"}', values: 0+1x60}
       - {series: 'minca_host_webhooks_total{job="holdfast", instance="a", outcome="applied"}', values: 0+1x60}
       - {series: 'minca_host_webhooks_total{job="holdfast", instance="a", outcome="unverified"}', values: 0+50x60}
-      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="warning", outcome="sent"}', values: 0+2x60}
-      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="warning", outcome="failed"}', values: 0+1x60}
-      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="warning", outcome="rejected"}', values: 0+5x60}
+      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="notice", outcome="sent"}', values: 0+2x60}
+      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="notice", outcome="failed"}', values: 0+1x60}
+      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="notice", outcome="rejected"}', values: 0+5x60}
       - {series: 'minca_host_reviews_overdue{job="holdfast", instance="a"}', values: 90000x20 300x40}
       - {series: 'minca_host_ledger_entries_awaiting_backup{job="holdfast", instance="a"}', values: 9000x20 30x40}
     promql_expr_test:
@@ -656,8 +656,8 @@ tests:
       - {series: 'minca_host_checkouts_total{job="holdfast", instance="a", outcome="created"}', values: 0x60}
       - {series: 'minca_host_checkouts_total{job="holdfast", instance="a", outcome="unavailable"}', values: 0x5 2x55}
       - {series: 'minca_host_webhooks_total{job="holdfast", instance="a", outcome="failed"}', values: 0x5 2x55}
-      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="warning", outcome="sent"}', values: 0x60}
-      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="warning", outcome="failed"}', values: 0x5 2x55}
+      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="notice", outcome="sent"}', values: 0x60}
+      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="notice", outcome="failed"}', values: 0x5 2x55}
     promql_expr_test:
       - {expr: *firing, eval_time: 45m, exp_samples: []}
 
@@ -707,6 +707,32 @@ tests:
         exp_samples:
           - {labels: '{alertname="HoldfastWebhookInvalid", severity="warning", job="holdfast"}', value: 1}
 
+  - name: a proxy drops the webhooks until Stripe repeats one
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_reconciliation_differences_total{job="holdfast", instance="a", kind="missed"}', values: 0x10 1x60}
+      - {series: 'minca_host_webhooks_total{job="holdfast", instance="a", outcome="duplicate"}', values: 0x40 1x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 20m, exp_samples: []}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="HoldfastWebhooksMissed", severity="warning", job="holdfast"}', value: 1}
+      - {expr: *firing, eval_time: 45m, exp_samples: []}
+
+  - name: the workers cannot reach Stripe for three hours
+    interval: 1m
+    input_series:
+      - {series: 'minca_host_reconciliations_total{job="holdfast", instance="a", outcome="failed"}', values: 0+1x180 180x20}
+      - {series: 'minca_host_reconciliations_total{job="holdfast", instance="a", outcome="ok"}', values: 7x180 8x20}
+    promql_expr_test:
+      - {expr: &reconciliation 'count(ALERTS{alertname="HoldfastReconciliationFailing", alertstate="firing"})', eval_time: 110m, exp_samples: []}
+      - {expr: *reconciliation, eval_time: 130m, exp_samples: [{labels: '{}', value: 1}]}
+      - {expr: *reconciliation, eval_time: 185m, exp_samples: []}
+
   - name: the leader cannot keep up
     interval: 1m
     input_series:
@@ -729,8 +755,8 @@ tests:
       - *up
       - *role
       - *shards
-      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="warning", outcome="sent"}', values: 40x60}
-      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="warning", outcome="failed"}', values: 0x10 4x50}
+      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="notice", outcome="sent"}', values: 40x60}
+      - {series: 'minca_host_mails_total{job="holdfast", instance="a", kind="notice", outcome="failed"}', values: 0x10 4x50}
     promql_expr_test:
       - {expr: *firing, eval_time: 20m, exp_samples: []}
       - expr: *firing

@@ -459,12 +459,40 @@ groups:
       - alert: HoldfastWebhookInvalid
         expr: |
           sum by (job) (increase(minca_host_webhooks_total{job=~"holdfast.*", outcome="invalid"}[6h])) > 0
+          or
+          sum by (job) (increase(minca_host_reconciliation_differences_total{job=~"holdfast.*", kind="invalid"}[6h])) > 0
         labels:
           severity: warning
         annotations:
           summary: A payment event could not be applied
           description: "{{ $labels.job }} rejected an event that Stripe signed in the last 6 hours."
           runbook_url: docs/operations/runbooks.md#holdfastwebhookinvalid
+
+      # A webhook that was in transit during a reconciliation arrives as a duplicate.
+      - alert: HoldfastWebhooksMissed
+        expr: |
+          round(sum by (job) (increase(minca_host_reconciliation_differences_total{job=~"holdfast.*", kind="missed"}[6h])))
+            > sum by (job) (increase(minca_host_webhooks_total{job=~"holdfast.*", outcome="duplicate"}[6h]))
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Webhooks are not arriving
+          description: "{{ $labels.job }} found {{ $value }} entries in Stripe's records that no webhook had delivered."
+          runbook_url: docs/operations/runbooks.md#holdfastwebhooksmissed
+
+      - alert: HoldfastReconciliationFailing
+        expr: |
+          sum by (job) (increase(minca_host_reconciliations_total{job=~"holdfast.*", outcome="failed"}[15m])) > 0
+          unless on (job)
+          sum by (job) (increase(minca_host_reconciliations_total{job=~"holdfast.*", outcome="ok"}[1h])) > 0
+        for: 2h
+        labels:
+          severity: warning
+        annotations:
+          summary: Stripe's records cannot be read
+          description: "{{ $labels.job }} cannot compare its ledgers with Stripe, so lost webhooks go unnoticed and nothing is deleted."
+          runbook_url: docs/operations/runbooks.md#holdfastreconciliationfailing
 
       # This alert and the next detect a backlog. HoldfastJobFailing detects individual failures.
       - alert: HoldfastLedgerBackupBehind

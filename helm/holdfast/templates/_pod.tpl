@@ -45,7 +45,8 @@ rollback restores the old values, and commands run by `kubectl exec` see them.
     {{- $_ := set $files "HOLDFAST_TLS_KEY_FILE" (list $values.tls.existingSecret "tls.key") -}}
     {{- $_ := set $files "HOLDFAST_MAILBOX_TURN_SECRET_FILE" (list $values.turn.existingSecret $values.turn.key) -}}
   {{- end -}}
-  {{- if eq $component "front" -}}
+  {{- /* Front-ends take payments, the leader reconciles them, and doctor tests the key. */ -}}
+  {{- if or $isServer (eq (first .args) "doctor") -}}
     {{- $_ := set $files "HOLDFAST_STRIPE_SECRET_KEY_FILE" (list $values.stripe.existingSecret $values.stripe.secretKey) -}}
     {{- $_ := set $files "HOLDFAST_STRIPE_WEBHOOK_SECRET_FILE" (list $values.stripe.existingSecret $values.stripe.webhookSecretKey) -}}
   {{- end -}}

@@ -29,6 +29,12 @@ export default dashboard("holdfast-billing", "Holdfast / Billing", {
         by("kind", `${hourly("ledger_cents_total")} / 100`)),
     ],
     [
+      graph("Reconciliations per hour", "short", "Comparisons of the ledgers with Stripe's records. Nothing is deleted while they fail.",
+        by("outcome", hourly("reconciliations_total"))),
+      graph("Differences from Stripe per hour", "short", "Missed entries had no webhook and were added. Invalid records need an operator.",
+        by("kind", hourly("reconciliation_differences_total"))),
+    ],
+    [
       graph("Subscriptions", "short", "With a free tier, accounts are always active, so only spaces reach grace or lapse.",
         by("state", metric("subscriptions"), "max")),
       graph("Overdue usage reviews", "short", "Subscriptions that wait to be measured. Rises briefly after a change of price or a restore.",
