@@ -1,21 +1,20 @@
-//! A subscription's life cycle: payment, grace period, expiry, renewal and deletion.
+//! A subscription's life cycle: payment, grace period, lapse and renewal.
 
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use holdfast::admin_client::AdminClient;
 use hyper::Method;
+use minca_client::hosts::passes::close_carry_space;
 use serde_json::{Value, json};
-use testkit::eventually;
 
-use crate::support::{Kit, member, register_secrets, restart_after_sql, sweep, try_member};
+use crate::support::{Kit, edit_carry_space, member, now, register_secrets, sweep, try_member};
 
 const DAY: i64 = 86_400;
 
 /// Sets the subscription's paid-until time to `days` from now.
 async fn pay(kit: &Kit, subscription: &str, days: i64) {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    let paid_until = now.as_secs().saturating_add_signed(days * DAY);
+    let paid_until = now().seconds().saturating_add_signed(days * DAY);
     let client = AdminClient::new(&kit.config().data);
     let path = format!("/admin/subscriptions/{subscription}/paid-until");
     let body = json!({ "paid_until": paid_until }).to_string().into_bytes();
@@ -83,56 +82,33 @@ async fn an_unpaid_subscription_has_a_grace_period_and_can_be_renewed() {
     );
 
     pay(&kit, subscription, -31).await;
-    let report = sweep(&kit).await;
-    assert_eq!(
-        (report.ran, report.deleted_subscriptions),
-        (true, 1),
-        "{report:?}"
-    );
+    let refused = sync_and_list(&kit, &second).await.unwrap_err();
     assert!(
-        sync_and_list(&kit, &second).await.is_err(),
-        "an expired subscription is served"
+        format!("{refused:#}").contains("1 of 1 hosts"),
+        "{refused:#}"
     );
-    // Renewing in time makes all data available again.
-    pay(&kit, subscription, 30).await;
-    use_host(&kit, &first).await;
-    member(&third, &["join", card]).await;
-    assert!(
-        sync_and_list(&kit, &third)
-            .await
-            .unwrap()
-            .contains("in grace")
-    );
+    assert_eq!(sweep(&kit).await.deleted_subscriptions, 0);
 
-    pay(&kit, subscription, -31).await;
-    let report = sweep(&kit).await;
-    assert_eq!(
-        (report.ran, report.deleted_subscriptions),
-        (true, 1),
-        "{report:?}"
-    );
-    // After the retention period, the spaces are deleted.
-    restart_after_sql(
-        &mut kit,
-        "UPDATE spaces SET delete_at = 1 WHERE delete_at IS NOT NULL",
-    )
-    .await;
-    let deleted = "\nminca_host_deletions_total{kind=\"space\"} 3\n";
-    eventually!(kit.metrics().await.contains(deleted));
-    // The device uploads everything again. It uses a new subscription, because the host's address
-    // changed with the restart.
-    let subscription = &expect_payment_required(&mut kit, &first).await;
+    // The renewal needs no device, and survives a closing record that a device delivers late.
+    let lapsed_at = now();
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
     pay(&kit, subscription, 30).await;
-    use_host(&kit, &first).await;
-    let last = temporary.path().join("last");
-    member(&last, &["join", card]).await;
-    assert!(
-        sync_and_list(&kit, &last)
-            .await
-            .unwrap()
-            .contains("in grace")
-    );
-    for device in [&second, &third, &last] {
+    edit_carry_space(&kit, &first, |carry| {
+        close_carry_space(carry, lapsed_at).unwrap();
+    })
+    .await;
+    let guest_card = &format!("{card}-guest");
+    member(&first, &["card", guest_card]).await;
+    member(&third, &["join", guest_card]).await;
+    let listed = sync_and_list(&kit, &third).await.unwrap();
+    assert!(listed.contains("in grace"), "{listed}");
+
+    // The account's other devices carry on, and their new spaces are hosted too.
+    member(&second, &["found", "Later"]).await;
+    let printed = member(&second, &["sync", "--node", &kit.node_url()]).await;
+    assert!(!printed.contains("ended"), "{printed}");
+    use_host(&kit, &second).await;
+    for device in [&second, &third] {
         register_secrets(&mut kit, device);
     }
     kit.finish().await;

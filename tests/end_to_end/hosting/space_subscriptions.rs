@@ -98,15 +98,15 @@ async fn an_operator_sets_the_paid_until_date_and_quota_of_a_space() {
         "{space_info}"
     );
 
-    // A date in the past ends the subscription.
+    // A date in the past ends the service, but the space is retained.
     operator
         .run(&["paid-until", &space, "2020-01-01"])
         .await
         .unwrap();
-    assert_eq!(sweep(&kit).await.deleted_subscriptions, 1);
+    assert_eq!(sweep(&kit).await.deleted_subscriptions, 0);
     let space_info = operator.run(&["space", &space]).await.unwrap();
     assert!(
-        space_info.contains("not hosted") && space_info.contains("No subscription references it."),
+        space_info.contains("not hosted") && space_info.contains(&paid_by),
         "{space_info}"
     );
     try_member(&folder, &["sync"]).await.unwrap_err();

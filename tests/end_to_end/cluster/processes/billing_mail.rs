@@ -14,7 +14,7 @@ use testkit::smtp_server::{ReceivedMail, Security, SmtpServer};
 use testkit::stripe_server::{Payment, SECRET_KEY, StripeServer, WEBHOOK_SECRET, deliver};
 
 use crate::cluster::{TIMEOUT, log, until};
-use crate::support::{BINARY, http_get, member, open_folder, try_member};
+use crate::support::{BINARY, http_get, member, open_folder, recover, try_member};
 
 const PUBLIC_URL: &str = "https://host.example";
 const ALICE: &str = "alice@mail.example";
@@ -32,7 +32,7 @@ struct Service {
 }
 
 impl Service {
-    async fn start() -> Service {
+    async fn start(has_free_tier: bool) -> Service {
         let (stripe, smtp) = (
             StripeServer::start().await,
             SmtpServer::start(Security::None),
@@ -44,7 +44,7 @@ impl Service {
             // About 39 millionths of a dollar per MB and second.
             "--billing-price-per-gb=99999",
             "--billing-min-payment=0.50",
-            "--free-tier-enabled=true",
+            &format!("--free-tier-enabled={has_free_tier}"),
             "--free-tier-account-size=1MB",
             &format!("--stripe-api-url={}", stripe.url()),
             &format!("--stripe-secret-key={SECRET_KEY}"),
@@ -109,11 +109,21 @@ impl Service {
         let link = mail.links().find(|link| link.contains("confirm")).unwrap();
         let path = link.strip_prefix(PUBLIC_URL).unwrap();
         assert_eq!(http_get(self.front(1), path).await.status, 200);
+        self.submit(path, "").await;
+    }
+
+    /// Submits a form as a browser does, and returns the next page.
+    async fn submit(&self, path: &str, form: &str) -> String {
         let request = format!(
-            "POST {path} HTTP/1.1\r\nHost: host.example\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+            "POST {path} HTTP/1.1\r\nHost: host.example\r\nConnection: close\r\n\
+             Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
+            form.len()
         );
-        let confirmed = http(self.front(1), request.as_bytes(), TIMEOUT).await;
-        assert_eq!(confirmed.unwrap().status, 200);
+        let response = http(self.front(1), request.as_bytes(), TIMEOUT)
+            .await
+            .unwrap();
+        assert_eq!(response.status, 200);
+        String::from_utf8(response.body).unwrap()
     }
 
     async fn mails(&self, address: &str) -> Vec<ReceivedMail> {
@@ -197,7 +207,7 @@ async fn is_served(device: &Path, space: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subscribers_sign_up_pay_run_out_lapse_and_return() {
-    let mut service = Service::start().await;
+    let mut service = Service::start(true).await;
     let (url, folder) = (service.url(), tempfile::tempdir().unwrap());
     let (alice, club) = (folder.path().join("alice"), folder.path().join("club"));
 
@@ -221,9 +231,7 @@ async fn subscribers_sign_up_pay_run_out_lapse_and_return() {
     std::fs::write(&film, vec![7; 16_000_000]).unwrap();
     member(&alice, &["file", "put", film.to_str().unwrap()]).await;
     until("the notice", async || status(&alice).await["full"] == true).await;
-    service
-        .expect_mail(ALICE, "over the free storage limit")
-        .await;
+    service.expect_mail(ALICE, "some of your data").await;
     member(&alice, &["write", "app.note", "\"during the notice\""]).await;
     assert!(is_served(&alice, &notes).await);
 
@@ -252,7 +260,7 @@ async fn subscribers_sign_up_pay_run_out_lapse_and_return() {
     let funding = service.pay(&club, &["50", "--space", &space]).await;
     member(&club, &keep).await;
     assert!(is_served(&club, &space).await);
-    service.expect_mail(CLUB, "runs out on").await;
+    service.expect_mail(CLUB, "hosting at").await;
 
     log("refunds leave too little, and both balances run out");
     for (payment, cents) in [(&payment, 499), (&funding, 4_975)] {
@@ -272,7 +280,6 @@ async fn subscribers_sign_up_pay_run_out_lapse_and_return() {
     service.expect_mail(CLUB, "has ended").await;
 
     log("hosting ends for both");
-    service.cluster.run(service.fronts[0], "admin sweep").await;
     until("the space is offline", async || {
         !is_served(&club, &space).await
     })
@@ -299,7 +306,6 @@ async fn subscribers_sign_up_pay_run_out_lapse_and_return() {
             .contains("during the notice")
     );
     service.pay(&club, &["900", "--space", &space]).await;
-    member(&club, &keep).await;
     assert!(is_served(&club, &space).await);
     service.assert_money_entries(6);
 
@@ -337,4 +343,85 @@ async fn subscribers_sign_up_pay_run_out_lapse_and_return() {
             assert!(!log.contains(secret), "{secret} was logged");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lapsed_user_without_devices_pays_from_the_mail_after_a_restore_and_recovers() {
+    let mut service = Service::start(false).await;
+    let (url, folder) = (service.url(), tempfile::tempdir().unwrap());
+    let (lost, new) = (folder.path().join("lost"), folder.path().join("new"));
+    create_account(&lost, "Notes").await;
+    let code = member(&lost, &["recovery-code", "--json"]).await;
+    let code = serde_json::from_str::<Value>(&code).unwrap()["recoveryCode"].take();
+    try_member(&lost, &["host", "use", &url]).await.unwrap_err();
+    let payment = service.pay(&lost, &["50"]).await;
+    member(&lost, &["host", "use", &url]).await;
+    service.subscribe_to_reminders(&lost, ALICE, &[]).await;
+
+    log("a refund ends the service, and the date is mailed");
+    service
+        .deliver(&service.stripe.refund(&payment, 5_000))
+        .await;
+    service.expect_mail(ALICE, "has ended").await;
+    let date = status(&lost).await["deleteAt"].as_u64().unwrap();
+    assert!(date >= unix_seconds() + 29 * 86_400);
+
+    log("the database is lost during the retention");
+    let nodes = [service.workers, service.fronts].concat();
+    service.cluster.stop_all(&nodes).await;
+    service.cluster.erase_database();
+    log(service.cluster.run(service.workers[0], "restore").await);
+    service.cluster.start_all(&nodes).await;
+    until("a sweep has run", async || {
+        let report = service
+            .cluster
+            .run(service.fronts[0], "admin sweep --json")
+            .await;
+        serde_json::from_str::<Value>(&report).unwrap()["ran"] == true
+    })
+    .await;
+    assert_eq!(status(&lost).await["deleteAt"], date);
+    let refused = recover(&new, &url, code.as_str().unwrap())
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        refused.contains("not paid for") && refused.contains("/host/pay"),
+        "{refused}"
+    );
+
+    log("she pays from the mail, and the webhook is lost");
+    let mail = service.mails(ALICE).await.pop().unwrap();
+    let link = mail
+        .links()
+        .find(|link| link.contains("/host/pay"))
+        .unwrap();
+    let page = service
+        .submit(link.strip_prefix(PUBLIC_URL).unwrap(), "amount=20")
+        .await;
+    let checkout = page
+        .split('"')
+        .find(|part| part.starts_with("https://checkout"));
+    service.stripe.complete(checkout.unwrap());
+    let report = service
+        .cluster
+        .run(service.fronts[1], "admin reconcile --json")
+        .await;
+    assert_eq!(
+        serde_json::from_str::<Value>(&report).unwrap()["added_entries"],
+        1
+    );
+    let doctor = service.cluster.run(service.workers[0], "doctor").await;
+    assert!(
+        doctor.contains("the test key works, and the ledgers are reconciled"),
+        "{doctor}"
+    );
+
+    until("the account is recovered", async || {
+        recover(&new, &url, code.as_str().unwrap()).await.is_ok()
+    })
+    .await;
+    assert!(member(&new, &["list"]).await.contains("first note"));
+    assert!(status(&new).await["deleteAt"].is_null());
+    service.cluster.assert_healthy();
 }

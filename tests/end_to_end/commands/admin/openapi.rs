@@ -37,9 +37,8 @@ fn example_arguments(
             json!({ "paid_until": 4_000_000_000_u64 }),
         ),
         "list_spaces" | "flush" | "pause_bucket" | "resume_bucket" | "list_subscriptions"
-        | "list_suspensions" | "sweep" | "list_audit_entries" | "get_openapi" | "export_usage" => {
-            (String::new(), Value::Null)
-        }
+        | "list_suspensions" | "sweep" | "reconcile" | "list_audit_entries" | "get_openapi"
+        | "export_usage" => (String::new(), Value::Null),
         _ => panic!("add example arguments for {operation}"),
     }
 }
@@ -130,17 +129,21 @@ async fn every_operation_matches_the_openapi_document_and_mutations_are_audited(
 
             let response = call(&kit, method, &target, &token, &body).await;
             let text = String::from_utf8_lossy(&response.body);
-            // The only worker cannot be drained.
-            let expected = if id == "drain_worker" {
-                409..410
-            } else {
-                200..300
+            // The only worker cannot be drained, and this host has no payment provider.
+            let expected = match id {
+                "drain_worker" => 409..410,
+                "reconcile" => 404..405,
+                _ => 200..300,
             };
             assert!(expected.contains(&response.status), "{id}: {text}");
             assert_ne!(text, "[]", "{id} returned an empty list");
             assert_documented(&document, operation, &response);
             let added = audit_count().await - before;
-            assert_eq!(added, usize::from(method != "get"), "{id}");
+            assert_eq!(
+                added,
+                usize::from(method != "get" && id != "reconcile"),
+                "{id}"
+            );
         }
     }
     kit.finish().await;

@@ -1,0 +1,174 @@
+//! What a user sees and keeps as months pass: notices, deletion, the return and idle accounts.
+
+use std::process::Stdio;
+
+use serde_json::Value;
+use testkit::eventually;
+
+use super::machine::{Machine, days_from_now, has_deleted};
+use crate::support::{create_link, scrape_metrics};
+
+const FREE_TIER: &[&str] = &["--billing-price-per-gb=5000", "--free-tier-enabled=true"];
+
+fn json(machine: &Machine, device: &str, line: &[&str]) -> Value {
+    let output = machine.member_command(device, line).arg("--json").output();
+    serde_json::from_slice(&output.unwrap().stdout).unwrap()
+}
+
+/// Subscribes a new account with one space, and returns that space's id.
+fn sign_up(machine: &Machine, device: &str) -> String {
+    machine.member(device, &["init"]).unwrap();
+    let space = json(machine, device, &["found", "Notes"])["id"].take();
+    machine
+        .member(device, &["host", "use", &machine.url()])
+        .unwrap();
+    space.as_str().unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn a_lapsed_user_is_told_the_date_and_uploads_the_files_again_after_the_deletion() {
+    let machine = Machine::new(&[]);
+    let (host, url) = (machine.serve(0), machine.url());
+    let id = machine.subscribe().await;
+    let [film, card, copy] =
+        ["film", "card", "copy"].map(|name| machine.path(name).display().to_string());
+    std::fs::write(&film, vec![7; 300_000]).unwrap();
+    let key = json(&machine, "device", &["file", "put", &film])["key"].take();
+    machine
+        .member("device", &["card", &card, "--with-account"])
+        .unwrap();
+
+    // Paid for 90 days, with 30 days of grace.
+    let host = machine.run_until(host, 100).await;
+    eventually!(json(&machine, "device", &["host", "status"])["deleteAt"].is_u64());
+    let date = json(&machine, "device", &["host", "status"])["deleteAt"]
+        .as_u64()
+        .unwrap();
+    assert!((days_from_now(149)..=days_from_now(151)).contains(&date.cast_signed()));
+    let kept = format!("is kept until {}", minca_client::api::format_date(date));
+    let printed = machine.member("device", &["sync"]).unwrap();
+    assert!(
+        printed.contains(&kept) && printed.contains("host pay"),
+        "{printed}"
+    );
+
+    // The date follows the end of service, which a stopped host has delayed.
+    let host = machine.run_until(host, 122).await;
+    eventually!(machine.member("device", &["sync"]).is_err());
+    let error = machine.member("device", &["sync"]).unwrap_err();
+    assert!(
+        error.contains("not paid for") && error.contains("is kept until"),
+        "{error}"
+    );
+    assert!(json(&machine, "device", &["host", "status"])["deleteAt"].as_u64() >= Some(date));
+    assert!(
+        ["leave", "left", "removed"]
+            .iter()
+            .all(|word| !error.contains(word)),
+        "{error}"
+    );
+    let host = machine.run_until(host, 151).await;
+    assert_eq!(machine.sweep().await, 1);
+
+    let host = machine.run_until(host, 154).await;
+    assert_eq!(machine.sweep().await, 0);
+    let host = machine.run_until(host, 155).await;
+    eventually!(has_deleted(&host, "space", 3).await);
+
+    machine.pay(&id, 400).await;
+    machine.member("device", &["host", "use", &url]).unwrap();
+    machine.member("device", &["sync"]).unwrap();
+    machine.member("second", &["join", &card]).unwrap();
+    machine.member("second", &["sync"]).unwrap();
+    machine
+        .member("second", &["file", "get", key.as_str().unwrap(), &copy])
+        .unwrap();
+    assert_eq!(std::fs::read(copy).unwrap(), std::fs::read(film).unwrap());
+}
+
+#[tokio::test]
+async fn a_guests_sync_and_one_open_socket_each_keep_a_free_account() {
+    let machine = Machine::new(FREE_TIER);
+    let host = machine.serve(0);
+    let [_, visited, watched] = ["idle", "visited", "watched"].map(|name| sign_up(&machine, name));
+    // These devices have no account at the host, so they sign no hosting request.
+    for name in ["visited", "watched"] {
+        let (card, guest) = (
+            machine.path("card").display().to_string(),
+            format!("{name}-guest"),
+        );
+        machine.member(name, &["card", &card]).unwrap();
+        machine.member(&guest, &["join", &card]).unwrap();
+        machine.member(&guest, &["sync"]).unwrap();
+        std::fs::remove_file(card).unwrap();
+    }
+    let mut watch = machine.member_command("watched-guest", &["sync", "--watch"]);
+    watch.stdout(Stdio::piped());
+    let mut watch = tokio::process::Command::from(watch)
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let sockets = async || scrape_metrics(host.metrics_address).await;
+    eventually!(
+        sockets()
+            .await
+            .contains(r#"minca_host_sockets{state="open"} 1"#)
+    );
+
+    machine.set_clock(100);
+    machine.member("visited-guest", &["sync"]).unwrap();
+    let postponed = format!(
+        "SELECT count(*) FROM subscriptions WHERE idle_at > {}",
+        days_from_now(279)
+    );
+    eventually!(machine.query(&postponed).await == 2);
+    watch.kill().await.unwrap();
+
+    let host = machine.run_until(host, 160).await;
+    eventually!(
+        machine
+            .query("SELECT count(*) FROM subscriptions WHERE kept_until > 0")
+            .await
+            == 1
+    );
+    let host = machine.run_until(host, 213).await;
+    eventually!(machine.sweep().await == 2);
+    let host = machine.run_until(host, 214).await;
+    eventually!(has_deleted(&host, "space", 3).await);
+    for (device, space) in [("visited-guest", visited), ("watched-guest", watched)] {
+        machine
+            .member(device, &["sync", "--space", &space])
+            .unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_removed_member_stops_paying_and_a_viewer_does_not() {
+    let machine = Machine::new(FREE_TIER);
+    let _host = machine.serve(0);
+    let space = sign_up(&machine, "ada");
+    let join = async |name: &str, invite: &[&str]| {
+        sign_up(&machine, name);
+        let link = create_link(&machine.path("ada"), invite).await;
+        let joined = json(&machine, name, &["join", &link]);
+        machine.member(name, &["sync"]).unwrap();
+        joined["account"].as_str().unwrap().to_owned()
+    };
+    let bob = join("bob", &["open", "editor"]).await;
+    join("viewer", &["view"]).await;
+    let spaces = |device| json(&machine, device, &["host", "status"])["spaces"].take();
+    assert_eq!((spaces("bob"), spaces("viewer")), (3.into(), 3.into()));
+
+    for line in [&["sync"][..], &["remove", &bob], &["sync"]] {
+        machine.member("ada", line).unwrap();
+    }
+    eventually!(spaces("bob") == 2);
+    assert_eq!(spaces("viewer"), 3);
+    let error = machine
+        .member("bob", &["sync", "--space", &space])
+        .unwrap_err();
+    assert!(
+        error.contains("was removed") && !error.contains("leave"),
+        "{error}"
+    );
+}
