@@ -4,7 +4,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use minca_hosting::policy::Policy;
 use minca_hosting::quota::PassState;
 use minca_hosting::review::PassChange;
 use minca_hosting::status::QuotaNotice;
