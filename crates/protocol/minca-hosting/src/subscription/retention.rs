@@ -69,6 +69,8 @@ pub struct Notice {
 pub struct Retention {
     kept_until: u64,
     notices: Vec<OpenNotice>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pass_deleted_at: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -210,11 +212,19 @@ impl Retention {
         self.kept_until
     }
 
+    /// The latest deletion of a pass that had a notice. It outlives the notice, which a suspension
+    /// withdraws, so that a restore knows that the subscription's deleted passes may retain data.
+    pub fn pass_deleted_at(&self) -> Option<u64> {
+        self.pass_deleted_at
+    }
+
     /// Opens a notice for each of `endings` that has none, and withdraws all other notices. A new
     /// notice's retention starts no earlier than `now`.
     pub fn update(&mut self, mut endings: Vec<Ending>, retention_days: u64, now: u64) {
         endings.sort_unstable();
         endings.dedup_by_key(|ending| (ending.cause, ending.at / DAY));
+        let deletions = endings.iter().filter(|it| it.cause == Cause::PassDeleted);
+        self.pass_deleted_at = deletions.map(|it| it.at).max().or(self.pass_deleted_at);
         let open = |ending: Ending| {
             let existing = self.notices.iter().find(|open| open.notice.covers(ending));
             let new_date = deletion_date(ending.at.max(now), retention_days).max(self.kept_until);
@@ -272,6 +282,7 @@ impl Retention {
                 open.notice.delete_at = open.notice.delete_at.max(other.kept_until);
             }
             self.kept_until = self.kept_until.max(other.kept_until);
+            self.pass_deleted_at = self.pass_deleted_at.max(other.pass_deleted_at);
         }
     }
 

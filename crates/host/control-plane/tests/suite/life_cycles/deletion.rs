@@ -142,6 +142,21 @@ async fn a_suspension_pauses_charges_and_deletion_even_across_a_restore() {
 }
 
 #[tokio::test]
+async fn a_deleted_pass_keeps_its_notice_across_a_suspension_and_a_restore() {
+    let mut world = World::start(priced()).await;
+    let user = User::customer(&mut world, 50).await;
+    let path = format!("suspensions/{}", user.account.did());
+    world.set_pass(user.carry_space, user.space, false).await;
+    world.run_until(1).await;
+    world.admin("PUT", &path, Value::Null).await;
+    world.restore().await;
+    world.run_until(40).await;
+    assert!(world.deleted.is_empty());
+    world.admin("DELETE", &path, Value::Null).await;
+    assert_eq!(user.deletion_day(&world).await, Some(40 + 31));
+}
+
+#[tokio::test]
 async fn an_idle_account_is_warned_repeatedly_and_one_that_syncs_is_kept() {
     let mut world = World::start(free_tier()).await;
     let idle = User::sign_up(&mut world, 1, 0, 50_000).await;

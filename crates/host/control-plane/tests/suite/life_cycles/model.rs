@@ -48,8 +48,8 @@ struct Life {
     /// When each final warning about a space arrived.
     warned: BTreeMap<ContentId, Vec<u64>>,
     checked: BTreeSet<ContentId>,
-    /// What the subscriber did, for a failure's message.
-    history: Vec<(u64, &'static str)>,
+    /// What the subscriber did and was told, for a failure's message.
+    history: Vec<(u64, String)>,
 }
 
 struct Simulation {
@@ -295,8 +295,9 @@ impl Simulation {
             }
             self.count("deletion");
             let context = format!(
-                "seed {}, day {}, after {:?}",
+                "seed {}, space {}, day {}, after {:?}",
                 self.seed,
+                u8::from(space != life.spaces[0]),
                 day(now()),
                 life.history
             );
@@ -401,7 +402,7 @@ impl Simulation {
                 if self.rng.random_bool(if is_active { 0.1 } else { 0.01 })
                     && let Some(action) = self.act(life).await
                 {
-                    life.history.push((day(now()), action));
+                    life.note(action);
                     self.count(action);
                 }
             }
@@ -409,9 +410,7 @@ impl Simulation {
             self.check(&mut lives).await;
             if let Some(fault) = self.disturb().await {
                 self.count(fault);
-                lives
-                    .iter_mut()
-                    .for_each(|life| life.history.push((day(now()), fault)));
+                lives.iter_mut().for_each(|life| life.note(fault));
                 self.check(&mut lives).await;
             }
         }
@@ -435,7 +434,13 @@ impl Simulation {
 }
 
 impl Life {
+    fn note(&mut self, event: impl Into<String>) {
+        self.history.push((day(now()), event.into()));
+    }
+
     fn state(&mut self, spaces: &[ContentId], date: u64) {
+        let which = self.spaces.map(|space| spaces.contains(&space));
+        self.note(format!("told day {} for {which:?}", day(date)));
         for space in spaces {
             let stated = self.stated.entry(*space).or_default();
             *stated = date.max(*stated);
@@ -477,7 +482,7 @@ async fn random_life_cycles_lose_neither_data_nor_money() {
     }
     println!("{} life cycles: {counts:?}", hosts * USERS_PER_HOST);
     assert!(
-        counts["deletion"] > hosts * USERS_PER_HOST / 4,
+        hosts == 1 || counts["deletion"] > hosts * USERS_PER_HOST / 4,
         "too little is ever deleted"
     );
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use minca_hosting::constants::{LINKS, PASSES};
 use minca_hosting::link::{HostedLink, MAX_LINKS};
-use minca_hosting::retention::Cause;
+use minca_hosting::retention::{Cause, Retention};
 use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -382,8 +382,8 @@ impl Store {
     }
 }
 
-/// The unclaimed space that a deleted pass named, and the time of the deletion, if a notice from
-/// before the restore is about deleted passes.
+/// The unclaimed space that a deleted pass named, and the time of the deletion, if the
+/// subscription was ever given a notice about a deleted pass.
 async fn withdrawn_before_restore(
     tx: &mut Transaction<'_>,
     carry_space: &ContentId,
@@ -393,14 +393,9 @@ async fn withdrawn_before_restore(
         return Ok(None);
     };
     let attached: Vec<Subscription> = tx.fetch_all(BY_CARRY_SPACE, &[carry_space]).await?;
-    let notices = attached
-        .iter()
-        .flat_map(|each| each.lifecycle.retention.notices());
-    let deletions = notices.filter(|notice| notice.cause == Cause::PassDeleted);
-    Ok(deletions
-        .map(|notice| notice.ends_at)
-        .max()
-        .map(|at| (space, at)))
+    let retentions = attached.iter().map(|each| &each.lifecycle.retention);
+    let at = retentions.filter_map(Retention::pass_deleted_at).max();
+    Ok(at.map(|at| (space, at)))
 }
 
 /// Records that the pass at `key` references `space`.
