@@ -177,8 +177,8 @@ impl Notice {
                  spaces and does not pay for itself"
             ),
             Cause::Removed => format!(
-                "Hosting of a space and its charges ended on {end}, because the account was removed \
-                 from it"
+                "Hosting of a space and its charges ended on {end}, because the subscribing account \
+                 was removed from it"
             ),
             Cause::PassDeleted => {
                 format!("Hosting of a space ended on {end}, because the account's app withdrew it")
@@ -239,6 +239,13 @@ impl Retention {
         };
         self.notices = endings.into_iter().map(open).collect();
         self.raise_kept_until();
+        // A subscriber reads a date for the whole account as a promise for every space that is
+        // still in service. That date also ends every other notice, and with it their warnings.
+        for OpenNotice { notice, .. } in &mut self.notices {
+            if notice.cause.affects_all_spaces() || notice.ends_at > now {
+                notice.delete_at = self.kept_until;
+            }
+        }
     }
 
     /// Whether a deletion is so close that its final warning must have been sent by `now`.
