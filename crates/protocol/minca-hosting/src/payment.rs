@@ -34,6 +34,9 @@ pub enum PayError {
     /// The amount is below this minimum.
     #[error("the smallest payment is ${0}")]
     BelowMinimum(Money),
+    /// The amount would not settle a lapsed account's debt, which takes this much.
+    #[error("the subscription has lapsed with a debt: pay at least ${0} to resume it")]
+    BelowDebt(Money),
     /// The method is missing or not offered.
     #[error(r#"this host offers only the payment method "checkout""#)]
     Method,
@@ -45,9 +48,11 @@ impl PayError {
         match self {
             PayError::NotOffered => 404,
             PayError::AllowlistOnly => 403,
-            PayError::Body | PayError::Amount(_) | PayError::BelowMinimum(_) | PayError::Method => {
-                400
-            }
+            PayError::Body
+            | PayError::Amount(_)
+            | PayError::BelowMinimum(_)
+            | PayError::BelowDebt(_)
+            | PayError::Method => 400,
         }
     }
 }

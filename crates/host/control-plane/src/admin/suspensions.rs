@@ -118,6 +118,13 @@ impl Admin {
         let event = AuditEvent::new(operation).target(&view.id);
         let admin = Arc::clone(&self);
         let update = self.audited(event, async move {
+            if let (SuspensionTarget::Space(space), Some(service)) = (&target, &admin.service)
+                && !is_suspended
+            {
+                // Its references may have ended during the suspension.
+                let until = service.delete_at().await?;
+                admin.store.retain_space(space, until).await?;
+            }
             // A repeated request changes nothing, but still waits for the workers.
             admin.store.set_suspended(&target, is_suspended).await?;
             match target {

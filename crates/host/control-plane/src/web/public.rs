@@ -91,8 +91,8 @@ async fn paid(State(site): State<Arc<Site>>, RawQuery(query): RawQuery) -> Respo
     } else {
         (
             "Return to your app",
-            "If you completed the checkout, your spaces are online and your app shows the new \
-             balance once the payment provider confirms the payment. You can close this tab.",
+            "If you completed the checkout, the balance is credited once the payment provider \
+             confirms the payment. Open your app to see it. You can close this tab.",
         )
     };
     let notice = Notice {

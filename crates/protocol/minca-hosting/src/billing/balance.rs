@@ -140,6 +140,13 @@ impl Balance {
         self.amount - self.accrued(now)
     }
 
+    /// The smallest payment that leaves the balance positive at `now`, in whole dollars so that it
+    /// does not reveal the exact debt. `None` without a debt.
+    pub fn payment_to_revive(&self, now: u64) -> Option<Money> {
+        let debt = (Money::ZERO - self.amount(now)).cents();
+        (debt > 0).then(|| Money::from_cents((debt / 100 + 1) * 100))
+    }
+
     /// The cost of one day at the current rate.
     pub fn daily_rate(&self) -> Money {
         self.cost_of(DAY_SECONDS)

@@ -69,6 +69,17 @@ impl Lifecycle {
         (self.lapsed_at.saturating_sub(DAY)..self.resumed_at).contains(&at)
     }
 
+    /// Resumes a service that the account left, as a payment at `now` does, and returns whether it
+    /// did. A monthly payment that has yet to be cancelled expresses no such wish.
+    pub fn undo_leaving(&mut self, now: u64) -> bool {
+        let can_resume = self.renewals.is_empty() && self.stopped.is_none();
+        let Some(left_at) = self.left_at.take_if(|_| can_resume) else {
+            return false;
+        };
+        (self.lapsed_at, self.resumed_at) = (left_at, now);
+        true
+    }
+
     /// Whether a monthly payment is set up and has not failed.
     pub fn renews(&self) -> bool {
         self.renewals.iter().any(|renewal| !renewal.is_failing)

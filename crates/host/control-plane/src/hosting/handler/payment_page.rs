@@ -95,13 +95,12 @@ impl Handler {
         let subscription = self.find_payee(payee).await?;
         let is_stated = service.commit_to_dates(&subscription).await.is_ok();
         let delete_at = subscription.lifecycle.retention.delete_at();
-        // Whole dollars, so that the page does not reveal the exact debt.
-        let debt = (Money::ZERO - subscription.ledger.balance().amount(now)).cents();
+        let debt = subscription.ledger.balance().payment_to_revive(now);
         let mut shown = PaymentPage {
             host_name: &self.settings.name,
             kept_until: delete_at.filter(|_| is_stated).map(u64::long_date),
-            minimum: Money::from_cents((debt / 100 + 1) * 100).max(pricing.min_payment),
-            has_debt: debt > 0,
+            minimum: debt.unwrap_or(Money::ZERO).max(pricing.min_payment),
+            has_debt: debt.is_some(),
             error: None,
             checkout_url: None,
         };
@@ -158,7 +157,9 @@ impl Handler {
             }
             (None, None) => None,
         };
-        found.filter(|found| found.is_served() || is_lapsed(found)).ok_or_else(|| {
+        let can_resume =
+            |found: &Subscription| is_lapsed(found) || found.lifecycle.clone().undo_leaving(0);
+        found.filter(|found| found.is_served() || can_resume(found)).ok_or_else(|| {
             let message = "the link is incomplete, or a payment would not bring any data back. Use \
                            the hosting settings of your app instead";
             ApiError::new(StatusCode::NOT_FOUND, message)

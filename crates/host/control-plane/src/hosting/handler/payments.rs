@@ -3,7 +3,7 @@
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use limits::AddressKey;
-use minca_hosting::billing::Event;
+use minca_hosting::billing::{Event, State};
 use minca_hosting::call::RouteError;
 use minca_hosting::payment::{PayError, PayRequest};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
@@ -56,6 +56,16 @@ impl Handler {
         {
             let message = "this host takes no payments for this subscription";
             return Err(ApiError::new(StatusCode::FORBIDDEN, message));
+        }
+        let now = self.service.subscription_time().await?;
+        let balance = *store.ledger_state(&id).await?.balance();
+        // Several members may each pay part of a space's debt.
+        if matches!(id, SubscriptionId::Account(_))
+            && balance.state(now) == State::Lapsed
+            && let Some(needed) = balance.payment_to_revive(now)
+            && request.amount < needed
+        {
+            return Err(PayError::BelowDebt(needed).into());
         }
         let note = match current.as_ref().filter(|_| request.is_monthly) {
             Some(current) => second_renewal_note(current, request)?,

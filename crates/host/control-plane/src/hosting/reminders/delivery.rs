@@ -200,7 +200,8 @@ impl SubscriptionService {
         let mut notices = lifecycle.retention.notices();
         let needs_payment = reminder.balance.is_some()
             || reminder.is_renewal_failing
-            || notices.any(|notice| matches!(notice.cause, Cause::Lapsed | Cause::Quota));
+            || notices
+                .any(|notice| matches!(notice.cause, Cause::Lapsed | Cause::Quota | Cause::Left));
         let query = || payment_query(&subscription.id, &self.secret);
         let has_renewal = !lifecycle.renewals.is_empty();
         let provider = self.provider();
@@ -210,6 +211,7 @@ impl SubscriptionService {
             now,
             retention_days: self.policy.retention_days,
             renews: lifecycle.renews(),
+            payment_to_revive: subscription.ledger.balance().payment_to_revive(now),
             payment_query: (needs_payment && provider.is_some())
                 .then(query)
                 .transpose()?,

@@ -1,6 +1,7 @@
 //! Writes the mails, from the templates in `templates/mail/`.
 
 use askama::Template;
+use minca_hosting::billing::Money;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, LowBalance, Reminder, Urgency};
 use minca_hosting::retention::Cause;
@@ -70,6 +71,8 @@ pub(super) struct Content<'a> {
     pub(super) retention_days: u64,
     /// Whether a monthly payment works but does not cover the charge.
     pub(super) renews: bool,
+    /// The smallest payment that settles the debt, if there is one.
+    pub(super) payment_to_revive: Option<Money>,
     /// The query of the payment page, if the host has one and a payment would help.
     pub(super) payment_query: Option<String>,
     /// The page on which a monthly payment is changed, if the subscription has one.
@@ -190,21 +193,27 @@ impl Content<'_> {
             "" => String::new(),
             list => format!(" This concerns spaces whose IDs start with {list}."),
         };
+        let has_ended = notice.ends_at <= self.now;
+        let amount = self.payment_to_revive.filter(|_| has_ended);
+        let amount = amount.map_or(String::new(), |amount| format!(" of at least ${amount}"));
         let remedy = match notice.cause {
-            Cause::Lapsed => {
-                "A payment before that day keeps everything and brings it back online."
-            }
+            Cause::Lapsed => &format!(
+                "A payment{amount} before that day keeps everything and brings it back online."
+            ),
             Cause::Left => {
                 "Any monthly payment is cancelled. To keep the data here, add this host in your \
-                 app again."
+                 app again. Without a device, any payment has the same effect."
             }
             Cause::NotAllowed => "To keep the data here, contact the host's operator.",
             Cause::Idle => "To keep the account, open your app and let it sync once.",
-            Cause::Quota => "To keep everything online, pay, or remove some data.",
+            Cause::Quota if has_ended => "To bring everything back online, pay.",
+            Cause::Quota => "To keep everything online, pay, or remove some data before then.",
             Cause::SharedSpaceLimit => {
                 "To keep it online, any member can pay for the space in its hosting settings."
             }
-            Cause::Removed => "If this is a mistake, ask the space's members to add you again.",
+            Cause::Removed => {
+                "If this is a mistake, ask a member to host the space and add you again."
+            }
             Cause::PassDeleted => "If you did not mean to leave the space, join it again.",
         };
         format!(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use minca_hosting::billing::{Entry, Money, Posting, State, Terms};
+use minca_hosting::billing::{Entry, Event, Money, Posting, State, Terms};
 use minca_hosting::quota::Limits;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::{Milestone, StoreError, Topic, Usage, quota_usage};
@@ -35,6 +35,8 @@ impl SubscriptionService {
         postings: &[Posting],
     ) -> Result<Vec<Entry>, StoreError> {
         let now = self.billing_time().await?;
+        // First, because the retry of a posting is a duplicate.
+        self.undo_leaving(id, postings).await?;
         let found = self.store.subscription(id).await?;
         let subscription = found.unwrap_or_else(|| Subscription::new(*id, now));
         let measured = self.measure(&subscription, now).await?;
@@ -53,6 +55,22 @@ impl SubscriptionService {
         }
         self.control.publish(Topic::Subscriptions).await;
         Ok(entries)
+    }
+
+    /// Lets a new payment or credit bring back an account that left, which may have no device.
+    async fn undo_leaving(
+        &self,
+        id: &SubscriptionId,
+        postings: &[Posting],
+    ) -> Result<(), StoreError> {
+        let is_deposit = |posting: &Posting| matches!(posting.event, Event::Payment(amount) | Event::Credit(amount) if amount > Money::ZERO);
+        while postings.iter().all(is_deposit)
+            && let Some(mut subscription) = self.store.subscription(id).await?
+            && subscription.lifecycle.undo_leaving((self.clock)())
+            && !self.store.has_postings(id, postings).await?
+            && !self.save(&mut subscription).await?
+        {}
+        Ok(())
     }
 
     /// Measures a subscription's spaces at `now`, the [`billing_time`](Self::billing_time).

@@ -193,7 +193,7 @@ impl SubscriptionService {
     }
 
     /// The deletion time of a space whose last reference ends now, in seconds since 1970.
-    pub(super) async fn delete_at(&self) -> Result<u64, StoreError> {
+    pub(crate) async fn delete_at(&self) -> Result<u64, StoreError> {
         Ok(self.policy.deletion_date(self.latest_time().await?))
     }
 

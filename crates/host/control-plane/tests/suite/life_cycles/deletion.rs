@@ -157,6 +157,45 @@ async fn a_deleted_pass_keeps_its_notice_across_a_suspension_and_a_restore() {
 }
 
 #[tokio::test]
+async fn a_space_gets_a_new_retention_period_after_its_suspension() {
+    let mut world = World::start(priced()).await;
+    let user = User::customer(&mut world, 5).await;
+    let path = format!("suspensions/{}", user.space);
+    world.admin("PUT", &path, Value::Null).await;
+    user.leave(&world).await;
+    world.run_until(60).await;
+    world.admin("DELETE", &path, Value::Null).await;
+    world.run_until(95).await;
+    assert_eq!(world.deleted_on(user.space), Some(60 + 31));
+}
+
+#[tokio::test]
+async fn a_payment_brings_back_an_account_that_left() {
+    let mut world = World::start(priced()).await;
+    let user = User::customer(&mut world, 5).await;
+    user.leave(&world).await;
+    world.run_until(20).await;
+    let mail = user.mails(&world).pop().unwrap();
+    let page = world.request(("GET", mail.link("/host/pay")), &[], String::new());
+    assert_eq!(page.await.0, 200);
+    user.pay(&world, 5).await;
+    world.run_until(40).await;
+    assert!(world.is_hosted(user.space).await);
+}
+
+#[tokio::test]
+async fn a_payment_that_would_not_revive_the_balance_is_refused_and_the_mail_names_the_amount() {
+    let mut world = World::start(priced()).await;
+    let user = User::customer(&mut world, 5).await;
+    world.run_until(62).await;
+    let mail = user.mails(&world).pop().unwrap();
+    assert!(mail.text.contains("at least $6"), "{mail:?}");
+    assert!(user.checkout(&world, 5, false).await.is_err());
+    user.pay(&world, 6).await;
+    assert!(world.is_hosted(user.space).await);
+}
+
+#[tokio::test]
 async fn an_idle_account_is_warned_repeatedly_and_one_that_syncs_is_kept() {
     let mut world = World::start(free_tier()).await;
     let idle = User::sign_up(&mut world, 1, 0, 50_000).await;

@@ -136,11 +136,13 @@ pub(super) const RETAIN_SPACE: &str = "UPDATE spaces
 /// An existing pass keeps its position, never returns to waiting, and stays withheld. An account's
 /// new pass for a stopped space waits. A pass for a restored space never does while the space is
 /// unclaimed or the restore lasts: it may have retained the space before, so only a review may
-/// withhold it.
+/// withhold it. For the same reason, a space that is stored but offline does not wait for quota.
 const UPSERT_PASS: &str = "INSERT INTO passes AS p
         (carry_space, key, space, is_waiting, read_key, constitution)
     VALUES ($1, $2, $3,
-        ($4 OR ($2 <> 'own' AND EXISTS (SELECT 1 FROM shared_space_limits WHERE space = $3 AND is_stopped)))
+        ($4 AND NOT EXISTS (
+            SELECT 1 FROM spaces WHERE id = $3 AND NOT is_hosted AND deleting_since IS NULL
+        ) OR ($2 <> 'own' AND EXISTS (SELECT 1 FROM shared_space_limits WHERE space = $3 AND is_stopped)))
             AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $3 AND (is_unclaimed
                 OR EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring'))),
         $5, $6)

@@ -92,6 +92,19 @@ impl Store {
         })
     }
 
+    /// Keeps a space until at least `until` (seconds since 1970) if nothing references it.
+    pub fn retain_space<'a>(&'a self, space: &'a ContentId, until: u64) -> StoreFuture<'a, ()> {
+        let op = Operation::new("retain_space", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let locked = tx.lock_spaces(&[*space]).await?;
+            let sql = "UPDATE spaces SET retain_until = $2 WHERE id = $1 AND retain_until < $2";
+            tx.execute(sql, &[space, &until]).await?;
+            hosting_state::recompute(&mut tx, &[*space], &locked).await?;
+            tx.commit().await
+        })
+    }
+
     /// Whether `target` is suspended.
     pub fn is_suspended<'a>(&'a self, target: &'a SuspensionTarget) -> StoreFuture<'a, bool> {
         let op = Operation::new("is_suspended", "subscriptions");
