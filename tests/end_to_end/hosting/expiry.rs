@@ -105,9 +105,8 @@ async fn an_unpaid_subscription_has_a_grace_period_and_can_be_renewed() {
 
     // The account's other devices carry on, and their new spaces are hosted too.
     member(&second, &["found", "Later"]).await;
-    let printed = member(&second, &["sync", "--node", &kit.node_url()]).await;
-    assert!(!printed.contains("ended"), "{printed}");
     use_host(&kit, &second).await;
+    member(&second, &["sync"]).await;
     for device in [&second, &third] {
         register_secrets(&mut kit, device);
     }

@@ -37,6 +37,9 @@ async fn a_lapsed_user_is_told_the_date_and_uploads_the_files_again_after_the_de
     machine
         .member("device", &["card", &card, "--with-account"])
         .unwrap();
+    machine.member("device", &["sync"]).unwrap();
+    machine.member("second", &["join", &card]).unwrap();
+    machine.member("second", &["host", "use", &url]).unwrap();
 
     // Paid for 90 days, with 30 days of grace.
     let host = machine.run_until(host, 100).await;
@@ -76,10 +79,12 @@ async fn a_lapsed_user_is_told_the_date_and_uploads_the_files_again_after_the_de
     eventually!(has_deleted(&host, "space", 3).await);
 
     machine.pay(&id, 400).await;
+    let printed = machine.member("second", &["host", "use", &url]).unwrap();
+    assert!(printed.contains("has 1 of the files"), "{printed}");
     machine.member("device", &["host", "use", &url]).unwrap();
     machine.member("device", &["sync"]).unwrap();
-    machine.member("second", &["join", &card]).unwrap();
-    machine.member("second", &["sync"]).unwrap();
+    let printed = machine.member("second", &["sync"]).unwrap();
+    assert!(!printed.contains("of the files"), "{printed}");
     machine
         .member("second", &["file", "get", key.as_str().unwrap(), &copy])
         .unwrap();
@@ -171,4 +176,32 @@ async fn a_removed_member_stops_paying_and_a_viewer_does_not() {
         error.contains("was removed") && !error.contains("leave"),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn an_account_over_its_quota_leaves_and_returns_to_its_subscription_and_all_its_spaces() {
+    let machine = Machine::new(&[
+        "--billing-price-per-gb=5000",
+        "--free-tier-enabled=true",
+        "--free-tier-account-size=100KB",
+    ]);
+    let (_host, url) = (machine.serve(0), machine.url());
+    let large = sign_up(&machine, "device");
+    for name in ["One", "Two", "Three"] {
+        machine.member("device", &["found", name]).unwrap();
+    }
+    machine.member("device", &["sync"]).unwrap();
+    let film = machine.path("film").display().to_string();
+    std::fs::write(&film, vec![7; 300_000]).unwrap();
+    for line in [&["file", "put", &film, "--space", &large][..], &["sync"]] {
+        machine.member("device", line).unwrap();
+    }
+    let status = || json(&machine, "device", &["host", "status"]);
+    let before = status();
+
+    machine.member("device", &["host", "leave", &url]).unwrap();
+    machine.member("device", &["host", "use", &url]).unwrap();
+    machine.member("device", &["sync"]).unwrap();
+    assert_eq!(status()["spaces"], before["spaces"]);
+    assert_eq!(machine.query("SELECT count(*) FROM subscriptions").await, 1);
 }

@@ -86,7 +86,10 @@ fn remedy_for(cause: Cause, url: &str, space: Option<String>) -> String {
             "A payment brings it back: the subscriber can use {pay}, and anyone can pay at \
              {url}/host/pay?space={space}"
         ),
-        (Cause::Left, _) => format!("To keep it there, run `holdfast member host use {url}`"),
+        (Cause::Left, _) => format!(
+            "To keep it there, run `holdfast member host use {url}`. If no device has the account, pay \
+             from the host's mail or ask its operator for a credit"
+        ),
         (Cause::NotAllowed, _) => "To keep it there, contact the host's operator".to_owned(),
         (Cause::Idle, _) => "Any sync withdraws this notice".to_owned(),
         (Cause::Quota, _) => format!("To keep everything online, pay with {pay}"),
@@ -98,8 +101,8 @@ fn remedy_for(cause: Cause, url: &str, space: Option<String>) -> String {
             )
         }
         (Cause::Removed, _) => format!(
-            "The copy on this device remains readable. If the account was added again, run \
-             `holdfast member host use {url}`"
+            "The copy on this device remains readable. To bring the space back online, a \
+             current member runs `holdfast member host use {url}`"
         ),
         (Cause::PassDeleted, _) => "To keep it, join the space again".to_owned(),
     }

@@ -116,8 +116,8 @@ pub enum MemberError {
     /// The host accepted several carry spaces without attaching any.
     #[error("the host accepted the carry space but does not carry it: contact its operator")]
     NotCarried,
-    /// Unsubscribing would forfeit the time until this Unix second.
-    #[error("the subscription has paid time left, which leaving forfeits")]
+    /// Unsubscribing would leave the time until this Unix second unused.
+    #[error("the subscription has paid time left, which is not refunded")]
     PaidTimeRemains(u64),
     /// The host could not be told to end the subscription.
     #[error("could not notify the host: {0}")]

@@ -32,6 +32,8 @@ pub enum Notice {
     SpaceAdded(ContentId),
     /// Another device of the account left this space.
     SpaceLeft(ContentId),
+    /// Neither a host nor this device has this many of a space's files.
+    FilesMissing(ContentId, usize),
     /// A host warns of a loss of service or data.
     Host(HostNotice),
     /// A step failed without failing the call. Unless the call was forced, the next sync retries it.
@@ -88,6 +90,11 @@ impl fmt::Display for Notice {
                     "Left the space {space}, as another device of the account did"
                 )
             }
+            Notice::FilesMissing(space, count) => write!(
+                f,
+                "Warning: neither the host nor this device has {count} of the files in {space}. Sync \
+                 the device that added them, which may have the only copy."
+            ),
             Notice::Host(notice) => write!(f, "Notice from {}: {notice}", notice.origin),
             Notice::Failed(error) => write!(f, "Warning: {error}"),
         }

@@ -19,8 +19,8 @@ use crate::folder::entry::pinned_url;
 use crate::hosts::api::{CallError, HostClient};
 use crate::hosts::passes::close_carry_space;
 use crate::hosts::registry::{
-    RegisteredHost, carry_generation, find_host, list_hosts, remove_carrier, remove_host,
-    save_carrier, save_host,
+    RegisteredHost, carry_generation, find_host, former_seed, keep_seed, list_hosts,
+    remove_carrier, remove_host, save_carrier, save_host,
 };
 use crate::hosts::{account_spaces, memberships};
 use crate::identity::Account;
@@ -100,7 +100,7 @@ impl HostInfo {
 pub struct Unsubscribe {
     /// Proceed even if the host is unreachable or refuses. Syncs retry notifying it for 30 days.
     pub force: bool,
-    /// Proceed even if paid time remains, which is forfeited.
+    /// Proceed even if paid time remains, which the host does not refund.
     pub give_up_paid_time: bool,
 }
 
@@ -209,6 +209,7 @@ impl Member {
             self.remove_node_from_spaces(&node)?;
         }
         let mut registry = self.open_registry()?;
+        keep_seed(&mut registry, &carry, &host, now)?;
         remove_carrier(&mut registry, &carry, now)?;
         remove_host(&mut registry, &host.url, now)?;
         drop(registry);
@@ -304,7 +305,7 @@ fn parse_origin(url: &str) -> Result<String> {
     })
 }
 
-/// Saves the host in the registry, generating a subscription seed if the host is new.
+/// Saves the host in the registry, generating a subscription seed if the account never used it.
 fn register_host(registry: &mut Replica, info: &HostInfo) -> Result<RegisteredHost> {
     let (now, did) = (UnixTime::now(), info.description.did);
     let mut host = match find_host(registry, &info.origin) {
@@ -313,7 +314,10 @@ fn register_host(registry: &mut Replica, info: &HostInfo) -> Result<RegisteredHo
             url: info.origin.clone(),
             host: did,
             generation: carry_generation(registry, &did),
-            seed: Zeroizing::new(random_bytes(&mut SystemRandomness)?),
+            seed: Zeroizing::new(match former_seed(registry, &did) {
+                Some(seed) => seed,
+                None => random_bytes(&mut SystemRandomness)?,
+            }),
             since: now.to_string(),
             name: String::new(),
             peer: None,

@@ -188,8 +188,19 @@ impl Member {
         pass_age: PassAge,
     ) -> Result<SyncStats> {
         let before = replica.store().len();
-        let connection = self.pull(entry, node, replica, pass_age).await?;
+        let mut connection = self.pull(entry, node, replica, pass_age).await?;
         let (node, received) = (connection.node(), replica.store().len() - before);
+        let absent = replica.absent_files();
+        match connection
+            .count_missing(replica, &absent, self.timeout)
+            .await
+        {
+            Ok(0) => {}
+            Ok(count) => self
+                .notices
+                .push(Notice::FilesMissing(entry.space.id(), count)),
+            Err(error) => return Err(close_after_error(connection, replica, error).await),
+        }
         let written = self.maintain(entry, replica)?;
         self.push(connection, replica, &written).await?;
         Ok(SyncStats {

@@ -119,4 +119,27 @@ impl Connection {
         }
         Ok(())
     }
+
+    /// Asks the host once about each of `files`, and returns how many it lacks.
+    ///
+    /// # Errors
+    /// [`ConnectionError`] if the connection fails or the host does not answer within `timeout`.
+    pub async fn count_missing(
+        &mut self,
+        replica: &mut Replica,
+        files: &[FileRef],
+        timeout: Duration,
+    ) -> Result<usize, ConnectionError> {
+        let node = self.node;
+        for window in files.chunks(PROBE_WINDOW) {
+            for file in window {
+                let effects = replica.probe_file(node, *file);
+                self.apply_effects(effects);
+            }
+            let is_answered = |replica: &Replica| !replica.sync().is_probing(&node);
+            self.drive(replica, timeout, is_answered).await?;
+        }
+        let is_missing = |file: &&FileRef| !replica.sync().peer_has_file(&node, &file.id);
+        Ok(files.iter().filter(is_missing).count())
+    }
 }

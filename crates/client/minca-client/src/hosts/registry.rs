@@ -205,6 +205,36 @@ pub fn save_carrier(
     registry.write_if_changed(CARRIERS, &carrier_key(carry_space), Some(body.into()), now)
 }
 
+/// Saves the subscription's seed in its carrier's record, which outlives the host's record.
+pub fn keep_seed(
+    registry: &mut Replica,
+    carry_space: &ContentId,
+    host: &RegisteredHost,
+    now: UnixTime,
+) -> Result<Option<Version>, WriteError> {
+    let key = carrier_key(carry_space);
+    let record = registry.record(&key);
+    let Some(mut body) = record.and_then(|record| record.body.as_object().cloned()) else {
+        return Ok(None);
+    };
+    body.insert("seed", base64url::encode(&*host.seed));
+    registry.write_if_changed(CARRIERS, &key, Some(body.into()), now)
+}
+
+/// Returns the seed of the subscription with which the account last left `host`. That subscription
+/// has its balance, its reminder address and the notice about its data.
+pub fn former_seed(registry: &Replica, host: &Did) -> Option<[u8; 32]> {
+    let host = host.to_string();
+    let seed = |body: &Object| {
+        let seed = base64url::decode_exact(body.str_member("seed")?).ok()?;
+        let generation = body.get("gen").and_then(Value::as_u64);
+        (body.str_member("did")? == host).then_some((generation, seed))
+    };
+    let records = registry.records(Some(CARRIERS)).into_iter();
+    let seeds = records.filter_map(|record| seed(record.body.as_object()?));
+    seeds.max().map(|(_, seed)| seed)
+}
+
 /// Marks a carrier as removed. The record stays, so that its generation is not reused.
 pub fn remove_carrier(
     registry: &mut Replica,

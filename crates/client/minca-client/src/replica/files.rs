@@ -123,20 +123,27 @@ impl Replica {
 
     /// Returns the files of standing versions that this device has and `peer` has not confirmed.
     pub fn unconfirmed_files(&self, peer: &Did) -> Vec<FileRef> {
-        self.files_where(|file| !self.store.is_stored_by(&confirmation_id(file), peer))
+        self.files_where(true, |file| {
+            !self.store.is_stored_by(&confirmation_id(file), peer)
+        })
     }
 
     /// Returns the files of standing versions that this device has.
     pub fn complete_files(&self) -> Vec<FileRef> {
-        self.files_where(|_| true)
+        self.files_where(true, |_| true)
     }
 
-    fn files_where(&self, is_wanted: impl Fn(&FileRef) -> bool) -> Vec<FileRef> {
+    /// Returns the files of standing versions that this device lacks.
+    pub fn absent_files(&self) -> Vec<FileRef> {
+        self.files_where(false, |_| true)
+    }
+
+    fn files_where(&self, is_complete: bool, is_wanted: impl Fn(&FileRef) -> bool) -> Vec<FileRef> {
         let mut files = BTreeMap::new();
         for version in self.store.versions().filter(|version| !version.is_stub()) {
             for file in file_refs(version) {
                 if is_wanted(&file)
-                    && self.sync.files().is_complete(&file.id)
+                    && self.sync.files().is_complete(&file.id) == is_complete
                     && self.gatekeeper().verdict(version, &self.store) == Verdict::Stands
                 {
                     files.insert(file.id, file);

@@ -278,6 +278,11 @@ impl SyncMachine {
         peer.is_some_and(|peer| peer.probes.is_available(file))
     }
 
+    /// Returns whether a [probe](SyncMachine::probe_file) awaits the peer's answer.
+    pub fn is_probing(&self, peer: &Did) -> bool {
+        (self.peers.get(peer)).is_some_and(|peer| peer.probes.is_pending())
+    }
+
     /// Returns the next message of file data for a peer. Call this only when no other message is
     /// queued for it.
     pub fn next_file_message(&mut self, to: Did) -> Option<Vec<u8>> {

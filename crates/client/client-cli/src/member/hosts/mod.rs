@@ -61,7 +61,7 @@ pub(super) struct LeaveArgs {
     /// Leave even if the host is unreachable or refuses. Later syncs retry notifying it.
     #[arg(long)]
     force: bool,
-    /// Leave even if paid time remains. That time is forfeited.
+    /// Leave even if paid time remains. It is not refunded, but stays with the subscription.
     #[arg(long)]
     give_up_paid_time: bool,
 }

@@ -29,6 +29,11 @@ impl Probes {
         self.available.contains(file)
     }
 
+    /// Returns whether a probe awaits its answer.
+    pub(in crate::sync) fn is_pending(&self) -> bool {
+        !self.in_flight.is_empty()
+    }
+
     pub(in crate::sync) fn on_file(&mut self, message: FileBytes) {
         let file = message.file;
         if let Some((fetch, _)) = self.in_flight.get_mut(&file)

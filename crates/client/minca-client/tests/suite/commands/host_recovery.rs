@@ -175,10 +175,10 @@ async fn leave_resumes_after_any_failed_call() {
         run_ok(&folder, &["host", "leave", &host.url]).await;
         assert!(host.attached().is_empty());
         assert_left(&folder).await;
-        // Returning to the host creates a new subscription.
+        // Returning to the host resumes the subscription.
         run_ok(&folder, &["host", "use", &host.url]).await;
         assert_eq!(host.attached().len(), 1);
-        assert_eq!(host.state().subscriptions.len(), 2);
+        assert_eq!(host.state().subscriptions.len(), 1);
     }
 }
 
