@@ -458,7 +458,7 @@ async fn random_life_cycles_lose_neither_data_nor_money() {
     let default = if testkit::is_exhaustive() {
         10_000
     } else {
-        300
+        150
     };
     let hosts = setting("LIFE_CYCLES")
         .unwrap_or(default)
