@@ -189,6 +189,8 @@ impl Model {
     }
 
     fn add_pass(&mut self, carry_space: u32, space: u32, is_waiting: bool) {
+        let is_stored = self.rows.contains_key(&space) && !self.being_deleted.contains(&space);
+        let is_waiting = is_waiting && (!is_stored || self.is_hosted(space));
         let mut passes = self.passes.iter_mut();
         let existing = passes.find(|pass| (pass.carry_space, pass.space) == (carry_space, space));
         match existing {
