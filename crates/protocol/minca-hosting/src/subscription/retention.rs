@@ -77,7 +77,7 @@ pub struct Retention {
 #[serde(rename_all = "camelCase")]
 struct OpenNotice {
     notice: Notice,
-    /// When a missing warning first postponed it, on the retention clock.
+    /// When a missing warning first postponed it.
     waiting_since: Option<u64>,
 }
 
@@ -262,9 +262,10 @@ impl Retention {
             if open.notice.delete_at >= earliest || is_warned(&open.notice) {
                 continue;
             }
-            let since = *open.waiting_since.get_or_insert(clocks.trusted);
+            // A clock that is ahead moves the date, so it must move the end of the wait too.
+            let end = clocks.latest.max(clocks.now);
+            let since = *open.waiting_since.get_or_insert(end);
             if clocks.trusted < since.saturating_add(MAX_WARNING_WAIT_SECONDS) {
-                let end = clocks.latest.max(clocks.now);
                 open.notice.delete_at = deletion_date(end, FINAL_WARNING_LEAD_SECONDS / DAY);
             }
         }

@@ -97,3 +97,17 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_clock_that_was_ahead_does_not_use_up_the_wait_for_a_warning() {
+    let mut retention = Retention::default();
+    retention.update(lapse(0), 30, 0);
+    let ahead = Clocks {
+        trusted: DAY,
+        ..Clocks::at(50 * DAY)
+    };
+    retention.wait_for_warnings(|_| false, ahead);
+    assert_eq!(retention.delete_at(), Some(53 * DAY));
+    retention.wait_for_warnings(|_| false, Clocks::at(53 * DAY));
+    assert_eq!(retention.delete_at(), Some(56 * DAY));
+}
