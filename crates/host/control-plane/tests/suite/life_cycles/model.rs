@@ -366,6 +366,7 @@ impl Simulation {
                 world.run_jobs().await;
                 world.set_clock_error(0);
                 world.service.heartbeat().await.unwrap();
+                world.send_mail().await;
                 "clock jump"
             }
             6 => {

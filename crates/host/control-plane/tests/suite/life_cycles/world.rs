@@ -337,6 +337,7 @@ impl World {
     /// Runs each of the leader's jobs once, except the periodic reconciliation, and then deletes
     /// the orphans that are due.
     pub(super) async fn run_jobs(&mut self) {
+        self.finish_restores().await;
         self.service.heartbeat().await.unwrap();
         self.review().await;
         self.send_mail().await;
@@ -347,7 +348,16 @@ impl World {
             self.review().await;
         }
         assert!(self.service.flush_if_last().await);
+        self.finish_restores().await;
         self.delete_orphans().await;
+    }
+
+    /// Restores new spaces, as the worker does. Nothing is deleted until it has.
+    async fn finish_restores(&mut self) {
+        self.execute(
+            "UPDATE spaces SET restore_priority = NULL WHERE restore_priority IS NOT NULL",
+        )
+        .await;
     }
 
     pub(super) async fn review(&self) {
@@ -458,8 +468,6 @@ impl World {
         for (space, bytes) in self.stored.clone() {
             self.resize(space, bytes).await;
         }
-        self.execute("UPDATE spaces SET restore_priority = NULL")
-            .await;
         self.run_jobs().await;
     }
 
