@@ -20,6 +20,7 @@
 //! - [`migration`] converts the reference host's balances.
 //! - [`billing`] has the prices, prepaid balances and their ledgers (08 §18).
 
+pub mod allowances;
 mod auth;
 pub mod billing;
 pub mod call;

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use minca_record::content_id::ContentId;
 
-use crate::subscription::policy::{DEFAULT_QUOTA_BYTES, Policy};
+use crate::allowances::ceiling_of;
+use crate::subscription::policy::Policy;
 use crate::subscription::retention::{Cause, Ending};
 use crate::subscription::{Plan, Subscription};
 
@@ -135,14 +136,14 @@ impl Limits {
     }
 
     /// The usage in bytes from which no new files are accepted. `None` means unlimited. A free
-    /// account may exceed its quota during a notice, up to [`DEFAULT_QUOTA_BYTES`].
+    /// account may exceed its quota during a notice, up to its ceiling.
     pub fn file_quota(&self) -> Option<u64> {
-        let floor = if self.is_free_tier {
-            DEFAULT_QUOTA_BYTES
-        } else {
-            0
-        };
-        self.quota.map(|quota| quota.max(floor))
+        self.quota.filter(|_| !self.is_free_tier)
+    }
+
+    /// The most bytes that the host keeps for an account on the free plan. `None` for any other.
+    pub fn free_ceiling(&self) -> Option<u64> {
+        self.quota.filter(|_| self.is_free_tier).map(ceiling_of)
     }
 
     fn is_reached(&self, bytes: u64) -> bool {

@@ -343,7 +343,7 @@ fn runs_out_at(subscription: &Subscription, policy: &Policy, now: u64) -> Option
     };
     let lifecycle = &subscription.lifecycle;
     let is_renewed = subscription.renewed_until(end).is_some_and(|at| at > now);
-    let is_exempt = policy.is_free || lifecycle.is_suspended || lifecycle.ending().is_some();
+    let is_exempt = policy.is_free || lifecycle.is_on_hold() || lifecycle.ending().is_some();
     let at = granted_until.max(subscription.ledger.balance().depleted_at());
     (at > 0 && !is_exempt && !is_renewed).then_some(at)
 }

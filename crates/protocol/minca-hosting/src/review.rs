@@ -156,7 +156,7 @@ impl Outlook<'_> {
     pub fn endings(&self) -> (Vec<Ending>, Option<u64>) {
         let (subscription, clocks) = (self.subscription, self.clocks);
         let lifecycle = &subscription.lifecycle;
-        if lifecycle.is_suspended || subscription.referrer_id().is_none() {
+        if lifecycle.is_on_hold() || subscription.referrer_id().is_none() {
             return (Vec::new(), None);
         }
         let mut endings: Vec<_> = self.usage.retained().map(|(_, ending)| ending).collect();

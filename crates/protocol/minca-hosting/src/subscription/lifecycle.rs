@@ -34,6 +34,9 @@ pub struct Lifecycle {
     pub lapsed_at: u64,
     /// Whether the operator has suspended the subscribing account or space.
     pub is_suspended: bool,
+    /// Whether the operator has suspended this subscription alone.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_own_suspension: bool,
     /// The notices and their dates.
     pub retention: Retention,
     /// The monthly payments at the payment provider, oldest first.
@@ -55,6 +58,16 @@ pub struct Renewal {
 }
 
 impl Lifecycle {
+    /// Whether either kind of suspension pauses the service, its charges and its deletion.
+    pub fn is_on_hold(&self) -> bool {
+        self.is_suspended || self.has_own_suspension
+    }
+
+    /// Whether the subscription itself asks for its spaces to be hosted.
+    pub fn is_in_service(&self) -> bool {
+        self.ending().is_none() && !self.has_own_suspension
+    }
+
     /// What has ended the service. A second cause does not replace the first.
     pub fn ending(&self) -> Option<Ending> {
         let cause = Cause::Left;
@@ -90,7 +103,7 @@ impl Subscription {
     /// Whether it has a carry space or pass, and its service has neither ended nor been suspended.
     pub fn is_served(&self) -> bool {
         let lifecycle = &self.lifecycle;
-        self.referrer_id().is_some() && lifecycle.ending().is_none() && !lifecycle.is_suspended
+        self.referrer_id().is_some() && lifecycle.ending().is_none() && !lifecycle.is_on_hold()
     }
 
     /// Ends the service at the account's request, and returns whether that changed anything. The
@@ -155,7 +168,7 @@ impl Subscription {
 
     /// When a subscription that references no data is deleted. `None` if it does or never is.
     pub fn expires_at(&self, idle_at: Option<u64>, policy: &Policy) -> Option<u64> {
-        if self.referrer_id().is_some() || policy.is_free || self.lifecycle.is_suspended {
+        if self.referrer_id().is_some() || policy.is_free || self.lifecycle.is_on_hold() {
             return None;
         }
         let end = match policy.free_tier_for(&self.id) {

@@ -59,6 +59,8 @@ pub struct Status {
     pub offline: Option<Notice>,
     /// Whether the operator has suspended the account.
     pub is_suspended: bool,
+    /// The storage ceiling in bytes, if the subscription is so close to it that writes may not fit.
+    pub ceiling: Option<u64>,
 }
 
 /// An entry of a status's `notices` (08 §11.2).
@@ -265,6 +267,7 @@ impl Status {
             notices: Vec::new(),
             offline: None,
             is_suspended: false,
+            ceiling: None,
         };
         let Some(subscription) = subscription else {
             return status;
@@ -291,7 +294,7 @@ impl Status {
             SubscriptionId::Account(_) => {
                 // True during the retention after a lapse too, so that apps keep the subscription.
                 status.is_carrying = subscription.carry.is_some() && lifecycle.left_at.is_none();
-                status.is_suspended = lifecycle.is_suspended;
+                status.is_suspended = lifecycle.is_on_hold();
                 status.quota = status.plan.and(subscription.quota(policy, now));
                 if let Some(usage) = usage.filter(|_| status.is_carrying) {
                     status.spaces = usage.hosted.len() as u64;
@@ -342,6 +345,7 @@ impl Status {
         out.add_optional("notices", (!self.notices.is_empty()).then_some(notices));
         out.add_optional("offline", self.offline.map(notice_json));
         out.add_optional("suspended", self.is_suspended.then_some(true));
+        out.add_optional("ceiling", self.ceiling);
         out.finish()
     }
 
@@ -402,6 +406,7 @@ impl Status {
                 .collect(),
             offline: payload.get("offline").and_then(parse_notice),
             is_suspended: boolean("suspended") == Some(true),
+            ceiling: payload.get("ceiling").and_then(Value::as_u64),
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Admitting and withholding spaces under a quota, and the dates of a notice (08 §17).
 
-use minca_hosting::policy::{DEFAULT_QUOTA_BYTES, FreeTier, Policy};
+use minca_hosting::policy::{FreeTier, Policy};
 use minca_hosting::quota::PassState::{Hosted, Waiting, Withheld};
 use minca_hosting::quota::{
     BlockingLimit, Limits, MAX_SPACES, PassState, QuotaReport, RequestedSpace,
@@ -142,15 +142,14 @@ fn a_waiting_space_counts_on_the_free_tier_but_displaces_no_hosted_one() {
 }
 
 #[test]
-fn a_free_account_stores_files_up_to_the_larger_of_its_quota_and_the_default() {
-    for (quota, cap) in [(100, DEFAULT_QUOTA_BYTES), (1 << 40, 1 << 40)] {
-        let limits = Limits {
-            is_free_tier: true,
-            ..limits(Some(quota))
-        };
-        let is_paused = |bytes| QuotaReport::evaluate(&limits, bytes, &[]).are_files_paused;
-        assert_eq!([cap - 1, cap].map(is_paused), [false, true]);
-    }
+fn only_the_ceiling_limits_the_files_of_a_free_account() {
+    const QUOTA: u64 = 250_000_000;
+    let limits = Limits {
+        is_free_tier: true,
+        ..limits(Some(QUOTA))
+    };
+    assert!(!QuotaReport::evaluate(&limits, 1 << 40, &[]).are_files_paused);
+    assert_eq!(limits.free_ceiling(), Some(4 * QUOTA));
 }
 
 #[test]

@@ -64,6 +64,15 @@ impl History {
         account.is_some_and(|account| view.is_member(account, work))
     }
 
+    /// Whether an account can currently join with this invite key.
+    pub fn is_open_invite(&mut self, invite: &Did) -> bool {
+        self.settle();
+        let (view, _) = self.current_view();
+        let invite = view.arena.names.get_did(invite);
+        let state = invite.and_then(|invite| view.invite(invite));
+        state.is_some_and(|state| state.is_open)
+    }
+
     /// Every account that the history names (03 §3.4), and whether it is currently a member.
     pub fn accounts(&mut self) -> Vec<(Text, bool)> {
         self.settle();
