@@ -13,6 +13,13 @@ CREATE TABLE spaces (
     versions               bigint NOT NULL DEFAULT 0,
     -- The size of its stored files, their chunk lists, and the uploaded parts of incomplete files.
     file_bytes             bigint NOT NULL DEFAULT 0,
+    -- The size of its members' waiting versions, and the part of `bytes` that non-members added
+    -- without effect. Neither is billed.
+    waiting_bytes          bigint NOT NULL DEFAULT 0,
+    outsider_bytes         bigint NOT NULL DEFAULT 0,
+    -- Until `reserved_until`, the space counts with at least this size toward its payer's ceiling.
+    reserved_bytes         bigint NOT NULL DEFAULT 0,
+    reserved_until         bigint NOT NULL DEFAULT 0,
     -- `bytes + file_bytes` when reviews of its subscriptions were last requested.
     reviewed_bytes         bigint NOT NULL DEFAULT 0,
     -- The number of its rows in `file_refs`. At 0, dropping a body skips that table.
@@ -67,6 +74,8 @@ CREATE TABLE spaces (
     read_key               text COLLATE "C",
     -- In a quarantined copy: the id of the space that is being restored to replace it.
     quarantine_of          bytea,
+    -- The subscription that last made room for it, toward whose ceiling it counts.
+    last_payer             text COLLATE "C",
     -- The record key of its passes, by which an unreadable pass is matched to it. Set when the
     -- space is restored or loses a pass; until then the row in `passes` gives the match.
     pass_key               text COLLATE "C"
@@ -89,6 +98,7 @@ CREATE INDEX spaces_with_dropped_files ON spaces (shard, files_to_delete_since, 
     WHERE is_hosted AND files_to_delete_since IS NOT NULL;
 CREATE INDEX spaces_quarantined ON spaces (quarantine_of) WHERE quarantine_of IS NOT NULL;
 CREATE INDEX spaces_by_pass_key ON spaces (pass_key) WHERE pass_key IS NOT NULL;
+CREATE INDEX spaces_by_last_payer ON spaces (last_payer) WHERE last_payer IS NOT NULL;
 CREATE INDEX spaces_unclaimed ON spaces (space) WHERE is_unclaimed;
 CREATE INDEX spaces_by_delete_at ON spaces (shard, delete_at, space) WHERE delete_at IS NOT NULL;
 CREATE INDEX spaces_with_files_to_fetch ON spaces (shard, files_to_fetch_since, space)
@@ -197,6 +207,7 @@ CREATE TABLE records (
 -- up.
 CREATE TABLE waiting (
     space    bigint NOT NULL,
+    since    bigint NOT NULL DEFAULT extract(epoch FROM now())::bigint,
     id       bytea  NOT NULL,
     -- A `WaitingRow`, as JSON.
     metadata bytea  NOT NULL,

@@ -71,6 +71,30 @@ CREATE TABLE usage_history (
 
 CREATE INDEX usage_history_by_day ON usage_history (day);
 
+-- What each payer has recently used (`RecentUsage`). It is not backed up.
+CREATE TABLE payer_usage (
+    hour          bigint NOT NULL DEFAULT 0,
+    egress        bigint NOT NULL DEFAULT 0,
+    public_egress bigint NOT NULL DEFAULT 0,
+    bucket_writes bigint NOT NULL DEFAULT 0,
+    cpu           bigint NOT NULL DEFAULT 0,
+    -- What counted toward its ceiling at its last reservation.
+    kept_bytes    bigint NOT NULL DEFAULT 0,
+    -- What it has reserved for deletes and access changes since it last had room.
+    overdrawn_bytes bigint NOT NULL DEFAULT 0,
+    -- A subscription. A space that the operator added is its own payer.
+    id            text COLLATE "C" PRIMARY KEY
+) WITH (fillfactor = 70);
+
+-- The payers that use the most memory and sockets on each worker.
+CREATE TABLE worker_usage (
+    memory  bigint NOT NULL,
+    sockets bigint NOT NULL,
+    worker  bytea  NOT NULL,
+    id      text COLLATE "C" NOT NULL,
+    PRIMARY KEY (worker, id)
+);
+
 -- The accounts that are or recently were over the free quota (08 §17).
 CREATE TABLE quota_notices (
     since     bigint NOT NULL,
@@ -169,7 +193,7 @@ CREATE INDEX changed_passes_by_shard ON changed_passes (shard, change);
 
 -- Suspended accounts, spaces and client addresses.
 CREATE TABLE suspensions (
-    -- 0: an account. 1: a space. 2: an IPv4 address. 3: an IPv6 address.
+    -- 0: an account. 1: a space. 2: an IPv4 address. 3: an IPv6 address. 4: a subscription.
     kind  smallint NOT NULL,
     -- A DID, a space's id, or an address in hex.
     name  text COLLATE "C" NOT NULL,

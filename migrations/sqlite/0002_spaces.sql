@@ -14,6 +14,11 @@ CREATE TABLE spaces (
     bytes                  INTEGER NOT NULL DEFAULT 0,
     versions               INTEGER NOT NULL DEFAULT 0,
     file_bytes             INTEGER NOT NULL DEFAULT 0,
+    waiting_bytes          INTEGER NOT NULL DEFAULT 0,
+    outsider_bytes         INTEGER NOT NULL DEFAULT 0,
+    reserved_bytes         INTEGER NOT NULL DEFAULT 0,
+    reserved_until         INTEGER NOT NULL DEFAULT 0,
+    last_payer             TEXT,
     reviewed_bytes         INTEGER NOT NULL DEFAULT 0,
     file_refs              INTEGER NOT NULL DEFAULT 0,
     created_at             INTEGER NOT NULL DEFAULT (unixepoch()),
@@ -57,6 +62,7 @@ CREATE INDEX spaces_with_dropped_files ON spaces (shard, files_to_delete_since, 
     WHERE is_hosted AND files_to_delete_since IS NOT NULL;
 CREATE INDEX spaces_quarantined ON spaces (quarantine_of) WHERE quarantine_of IS NOT NULL;
 CREATE INDEX spaces_by_pass_key ON spaces (pass_key) WHERE pass_key IS NOT NULL;
+CREATE INDEX spaces_by_last_payer ON spaces (last_payer) WHERE last_payer IS NOT NULL;
 CREATE INDEX spaces_unclaimed ON spaces (space) WHERE is_unclaimed;
 CREATE INDEX spaces_by_delete_at ON spaces (shard, delete_at, space) WHERE delete_at IS NOT NULL;
 CREATE INDEX spaces_with_files_to_fetch ON spaces (shard, files_to_fetch_since, space)
@@ -143,6 +149,7 @@ CREATE TABLE records (
 
 CREATE TABLE waiting (
     space    INTEGER NOT NULL REFERENCES spaces,
+    since    INTEGER NOT NULL DEFAULT (unixepoch()),
     id       BLOB    NOT NULL,
     metadata BLOB    NOT NULL,
     version  BLOB,

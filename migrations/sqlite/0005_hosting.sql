@@ -48,6 +48,25 @@ CREATE TABLE usage_history (
 
 CREATE INDEX usage_history_by_day ON usage_history (day);
 
+CREATE TABLE payer_usage (
+    id            TEXT    PRIMARY KEY,
+    hour          INTEGER NOT NULL DEFAULT 0,
+    egress        INTEGER NOT NULL DEFAULT 0,
+    public_egress INTEGER NOT NULL DEFAULT 0,
+    bucket_writes INTEGER NOT NULL DEFAULT 0,
+    cpu           INTEGER NOT NULL DEFAULT 0,
+    kept_bytes    INTEGER NOT NULL DEFAULT 0,
+    overdrawn_bytes INTEGER NOT NULL DEFAULT 0
+) STRICT, WITHOUT ROWID;
+
+CREATE TABLE worker_usage (
+    worker  BLOB    NOT NULL,
+    id      TEXT    NOT NULL,
+    memory  INTEGER NOT NULL,
+    sockets INTEGER NOT NULL,
+    PRIMARY KEY (worker, id)
+) STRICT, WITHOUT ROWID;
+
 CREATE TABLE quota_notices (
     account   TEXT    NOT NULL PRIMARY KEY,
     since     INTEGER NOT NULL,

@@ -273,7 +273,7 @@ pub struct Batch {
     pub drop_bodies: Vec<ContentId>,
     /// The new heads of every record the batch touches.
     pub records: Vec<RecordRow>,
-    /// Changes to the waiting versions, which count toward no sum or usage counter.
+    /// Changes to the waiting versions, which count toward no sum.
     pub waiting: WaitingWrites,
     /// The files to fetch for versions that become whole (05 §16.6). The store drops a version's
     /// file references with its body.
@@ -290,6 +290,37 @@ pub struct Batch {
     /// without opening the space. They accompany the inserts of key changes, and may be listed
     /// already.
     pub listed_read_keys: Vec<Did>,
+    /// The space's totals after this batch. `None` keeps the stored ones.
+    pub unbilled: Option<UnbilledBytes>,
+}
+
+/// The parts of a space's data that are not billed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UnbilledBytes {
+    /// Members' waiting versions, which count toward the payer's ceiling.
+    pub waiting: u64,
+    /// Stored versions of non-members that do not stand, which count toward nothing.
+    pub outsiders: u64,
+}
+
+/// How much there is to load when a space opens.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LoadSize {
+    /// The access versions.
+    pub access: Extent,
+    /// The collections, by the length of their names.
+    pub collections: Extent,
+    /// The waiting versions, by the length of their metadata.
+    pub waiting: Extent,
+}
+
+/// A number of rows and their total size.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Extent {
+    /// The number of rows.
+    pub count: u64,
+    /// Their size.
+    pub bytes: u64,
 }
 
 impl Batch {
@@ -408,6 +439,8 @@ pub struct OpenedSpace {
     pub access: Vec<StoredVersion>,
     /// The versions that wait for a dependency, in no particular order.
     pub waiting: Vec<WaitingRow>,
+    /// See [`UnbilledBytes::outsiders`].
+    pub outsider_bytes: u64,
     /// Which versions and files the host accepts.
     pub policy: IngestPolicy,
 }
@@ -415,8 +448,7 @@ pub struct OpenedSpace {
 /// Which data a host accepts for a space. It follows from the space's references.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IngestPolicy {
-    /// Whether it is an account's carry space, whose writers need permission for the account itself
-    /// (08 §10.1).
+    /// Whether a subscription has attached it as a carry space (08 §10.1).
     pub is_carry_space: bool,
     /// Which versions and files are accepted.
     pub mode: IngestMode,

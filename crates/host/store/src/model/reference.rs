@@ -30,6 +30,8 @@ pub struct PassTarget {
     /// withheld, or if the space was restored and is still unclaimed. A new pass for a space that
     /// the shared-space limit has stopped always waits.
     pub is_waiting: bool,
+    /// Whether it must wait even if the space is stored but offline, which otherwise resumes.
+    pub exceeds_ceiling: bool,
 }
 
 /// The references to a space, and their effect.
@@ -74,6 +76,9 @@ pub enum SuspensionTarget {
     Space(ContentId),
     /// A client address: its connections are refused.
     Address(IpAddr),
+    /// One subscription, by its key. Anyone with an invite can attach a space in its founder's name,
+    /// so a subscription does not prove that its account is at fault.
+    Subscription(Did),
 }
 
 /// The subscription that a reference to `space` belongs to, or `None` for the operator's.

@@ -165,6 +165,7 @@ async fn statements_read_only_the_requested_rows() {
         attachments::PAUSE_INPUTS,
         passes::UNCLAIMED_BY_KEY,
         transaction::SPACES,
+        versions::ACCESS_IDS,
         versions::BODIES,
         versions::BYTES_USED,
         versions::WAITING_VERSIONS,

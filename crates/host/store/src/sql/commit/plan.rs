@@ -6,7 +6,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hash::sha256;
 use minca_sync::shallow::Sums;
-use rows::{Batch, RecordRow, VersionRow, WaitingRow};
+use rows::{Batch, RecordRow, UnbilledBytes, VersionRow, WaitingRow};
 
 use super::batch::{
     CounterChanges, HEAD_NOT_STORED, NO_BODY_TO_DROP, NO_STUB_TO_FILL, changes_access,
@@ -83,6 +83,7 @@ pub(super) struct SpaceWrite {
     /// Whether the batch drops a body.
     pub(super) drops: bool,
     pub(super) read_key: Option<Did>,
+    pub(super) unbilled: Option<UnbilledBytes>,
 }
 
 /// Adds a batch's rows to `writes` and advances the space's counters. Changes nothing on a
@@ -135,6 +136,7 @@ pub(super) fn add<'a>(
         in_bucket: !batch.in_bucket.is_empty(),
         drops: !batch.drop_bodies.is_empty(),
         read_key: batch.read_key,
+        unbilled: batch.unbilled,
     });
     Ok(())
 }

@@ -44,6 +44,8 @@ const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
         bytes = s.bytes + requested.added - requested.removed,
         versions = s.versions + requested.versions,
         last_version = requested.last_version,
+        waiting_bytes = coalesce(requested.waiting_bytes, s.waiting_bytes),
+        outsider_bytes = coalesce(requested.outsider_bytes, s.outsider_bytes),
         last_collection = requested.last_collection,
         last_account = requested.last_account,
         last_note = requested.last_note,
@@ -204,6 +206,8 @@ impl Writes<'_> {
             .with("last_collection", |row| row.space.last_collection)
             .with("last_account", |row| row.space.last_account)
             .with("last_note", |row| row.space.last_note)
+            .with("waiting_bytes", |row| row.unbilled.map(|it| it.waiting))
+            .with("outsider_bytes", |row| row.unbilled.map(|it| it.outsiders))
             .with("needs_flush", |row| row.needs_flush)
             .with("in_bucket", |row| row.in_bucket)
             .with("drops", |row| row.drops)

@@ -109,7 +109,7 @@ pub(super) async fn attach(
                 &[&referrer, &account, &read_key, &constitution],
             )
             .await?;
-            passes::upsert(tx, &referrer, SELF_FUNDED_PASS, space, false).await?;
+            passes::upsert(tx, &referrer, SELF_FUNDED_PASS, space, (false, false)).await?;
             space.space
         }
         _ => {
@@ -193,7 +193,7 @@ impl PauseChange {
         };
         let (was_paused, is_restoring): (bool, bool) = (row.get(0)?, row.get(3)?);
         let is_in_service =
-            row.get(1)? || written.is_some_and(|written| written.lifecycle.ending().is_none());
+            row.get(1)? || written.is_some_and(|written| written.lifecycle.is_in_service());
         let is_paused = !is_in_service || row.get(2)?;
         if is_paused == was_paused || (is_paused && is_restoring) {
             return Ok(None);

@@ -18,6 +18,7 @@ pub(crate) mod ledger;
 pub(crate) mod mailbox;
 pub(crate) mod outbox;
 pub(crate) mod passes;
+pub(crate) mod payers;
 pub(crate) mod prune;
 pub(crate) mod quota;
 pub(crate) mod rate_limits;

@@ -19,7 +19,7 @@ use crate::model::{ChangedPass, Lease, NewSpace, PassTarget, Shard};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
-use crate::sql::param::Params;
+use crate::sql::param::{Params, column};
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
 
@@ -136,12 +136,13 @@ pub(super) const RETAIN_SPACE: &str = "UPDATE spaces
 /// An existing pass keeps its position, never returns to waiting, and stays withheld. An account's
 /// new pass for a stopped space waits. A pass for a restored space never does while the space is
 /// unclaimed or the restore lasts: it may have retained the space before, so only a review may
-/// withhold it. For the same reason, a space that is stored but offline does not wait for quota.
+/// withhold it. For the same reason, a space that is stored but offline does not wait for quota,
+/// unless `$7`.
 const UPSERT_PASS: &str = "INSERT INTO passes AS p
         (carry_space, key, space, is_waiting, read_key, constitution)
     VALUES ($1, $2, $3,
         ($4 AND NOT EXISTS (
-            SELECT 1 FROM spaces WHERE id = $3 AND NOT is_hosted AND deleting_since IS NULL
+            SELECT 1 FROM spaces WHERE id = $3 AND NOT is_hosted AND deleting_since IS NULL AND NOT $7
         ) OR ($2 <> 'own' AND EXISTS (SELECT 1 FROM shared_space_limits WHERE space = $3 AND is_stopped)))
             AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $3 AND (is_unclaimed
                 OR EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring'))),
@@ -250,7 +251,7 @@ impl Store {
                 return tx.roll_back().await;
             }
             if let Some((space, at)) = &restored {
-                upsert(&mut tx, carry_space, key, space, false).await?;
+                upsert(&mut tx, carry_space, key, space, (false, false)).await?;
                 tx.execute(WITHDRAW_PASS, &[carry_space, key, at]).await?;
             }
             let keeps_row = match new_space {
@@ -266,15 +267,53 @@ impl Store {
                         .await?;
                 }
             }
-            if let Some(PassTarget { space, is_waiting }) = target {
+            if let Some(PassTarget {
+                space,
+                is_waiting,
+                exceeds_ceiling,
+            }) = target
+            {
                 if old_space.is_some() {
                     tx.execute(FORGET_REMOVAL, &[carry_space, &space.space])
                         .await?;
                 }
-                upsert(&mut tx, carry_space, key, space, *is_waiting).await?;
+                upsert(
+                    &mut tx,
+                    carry_space,
+                    key,
+                    space,
+                    (*is_waiting, *exceeds_ceiling),
+                )
+                .await?;
             }
             hosting_state::recompute(&mut tx, &affected, &locked).await?;
             reviews::request(&mut tx, None, Some(carry_space)).await?;
+            tx.commit().await
+        })
+    }
+
+    /// Dequeues passes of one carry space whose effect has not changed, in one transaction. If they
+    /// `are_recorded`, one whose row has since been deleted stays in the queue.
+    pub fn dequeue_passes<'a>(
+        &'a self,
+        lease: &'a Lease,
+        carry_space: &'a ContentId,
+        passes: &'a [ChangedPass],
+        are_recorded: bool,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("dequeue_passes", "subscriptions");
+        self.run(op, async move {
+            let (mut tx, _) = self.begin_for_space(lease, carry_space).await?;
+            let versions = column(passes, |pass| pass.version);
+            // A requeued change stays for another run, as in `DEQUEUE`.
+            let sql = "DELETE FROM changed_passes
+                WHERE carry_space = $1 AND version = ANY ($2) AND NOT is_requeued AND (NOT $3 OR (
+                    SELECT true FROM passes p WHERE p.carry_space = $1 AND p.key = changed_passes.key
+                ))";
+            tx.execute(sql, &[carry_space, &versions, &are_recorded]).await?;
+            let sql = "UPDATE changed_passes SET is_requeued = false
+                WHERE carry_space = $1 AND version = ANY ($2)";
+            tx.execute(sql, &[carry_space, &versions]).await?;
             tx.commit().await
         })
     }
@@ -406,7 +445,7 @@ pub(super) async fn upsert(
     carry_space: &ContentId,
     key: &str,
     space: &NewSpace,
-    is_waiting: bool,
+    (is_waiting, exceeds_ceiling): (bool, bool),
 ) -> StoreResult<()> {
     let NewSpace {
         space,
@@ -420,6 +459,7 @@ pub(super) async fn upsert(
         &is_waiting,
         read_key,
         constitution,
+        &exceeds_ceiling,
     ];
     tx.execute(UPSERT_PASS, params).await?;
     Ok(())

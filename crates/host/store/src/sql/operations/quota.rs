@@ -23,7 +23,7 @@ const MAX_UNDER_QUOTA: i64 = 8;
 /// One row per pass. Column 7 mirrors `Subscription::unpaid_from` for a self-funded space.
 pub(crate) const PASSED: &str = "SELECT p.pass, p.space,
         greatest(
-            coalesce(s.bytes + s.file_bytes, 0),
+            coalesce(s.bytes + s.file_bytes - s.outsider_bytes, 0),
             CASE WHEN s.is_hosted THEN 0 ELSE coalesce(p.withheld_bytes, 0) END
         ),
         p.is_waiting, p.withheld_bytes IS NOT NULL, p.ended_at,

@@ -59,7 +59,7 @@ pub(crate) const STATUSES: &str = "SELECT requested.id, l.stage, l.since, l.unti
         l.over_bytes, l.under_since, l.clearing_since, l.unserved_since,
         (SELECT count(*) FROM space_users WHERE is_writer = true AND space = requested.id AND day >= $2),
         (SELECT count(*) FROM space_users WHERE is_writer = false AND space = requested.id AND day >= $2),
-        coalesce(s.bytes + s.file_bytes, 0),
+        coalesce(greatest(s.bytes + s.file_bytes - s.outsider_bytes, 0), 0),
         coalesce(s.is_hosted AND s.ingest_mode <> 1, false),
         coalesce(s.by_operator, false)
     FROM unnest($1::bytea[]) AS requested (id)

@@ -61,7 +61,7 @@ pub(super) async fn write(
         &encode_details(subscription)?,
         &replaces,
         &subscription.lifecycle.retention.kept_until(),
-        &subscription.lifecycle.ending().is_some(),
+        &!subscription.lifecycle.is_in_service(),
         &!subscription.lifecycle.renewals.is_empty(),
     ];
     Ok(tx.execute(sql, params).await? > 0)

@@ -1,4 +1,4 @@
-//! Suspended accounts, spaces and client addresses.
+//! Suspended accounts, subscriptions, spaces and client addresses.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -21,6 +21,7 @@ const ACCOUNT: i64 = 0;
 const SPACE: i64 = 1;
 const IPV4: i64 = 2;
 const IPV6: i64 = 3;
+const SUBSCRIPTION: i64 = 4;
 
 const INSERT: &str = "INSERT INTO suspensions (kind, name, space) VALUES ($1, $2, $3)
     ON CONFLICT (kind, name) DO NOTHING";
@@ -31,7 +32,7 @@ const DELETE: &str =
 pub(crate) const PAGE: &str = "SELECT kind, name FROM suspensions
     WHERE (kind, name) > ($1, $2) ORDER BY kind, name LIMIT $3";
 
-/// Suspended accounts, spaces and client addresses.
+/// Suspended accounts, subscriptions, spaces and client addresses.
 impl Store {
     /// Starts or ends a suspension. False if nothing changed. The affected spaces are neither
     /// hosted nor deleted while it lasts. The subscriptions of the account or space record it too,
@@ -46,7 +47,7 @@ impl Store {
             let (kind, name) = primary_key(target);
             let space = match target {
                 SuspensionTarget::Space(space) => Some(*space),
-                SuspensionTarget::Account(_) | SuspensionTarget::Address(_) => None,
+                _ => None,
             };
             let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
             let sql = if is_suspended { INSERT } else { DELETE };
@@ -62,12 +63,21 @@ impl Store {
                     let id = SubscriptionId::Space(*space);
                     tx.fetch_all(subscriptions::BY_ID, &[&id]).await?
                 }
+                SuspensionTarget::Subscription(key) => {
+                    let id = SubscriptionId::Account(*key);
+                    tx.fetch_all(subscriptions::BY_ID, &[&id]).await?
+                }
                 SuspensionTarget::Address(_) => Vec::new(),
             };
             let (mut affected, mut pauses) = (Vec::from_iter(space), Vec::new());
             for mut subscription in subscribers.iter().cloned() {
                 let replaces = Some(subscription.revision);
-                subscription.lifecycle.is_suspended = is_suspended;
+                match target {
+                    SuspensionTarget::Subscription(_) => {
+                        subscription.lifecycle.has_own_suspension = is_suspended
+                    }
+                    _ => subscription.lifecycle.is_suspended = is_suspended,
+                }
                 subscription.revision += 1;
                 subscription_row::write(&mut tx, subscriptions::UPDATE, &subscription, replaces)
                     .await?;
@@ -132,6 +142,7 @@ impl Store {
 fn primary_key(target: &SuspensionTarget) -> (i64, String) {
     match target {
         SuspensionTarget::Account(did) => (ACCOUNT, did.to_string()),
+        SuspensionTarget::Subscription(key) => (SUBSCRIPTION, key.to_string()),
         SuspensionTarget::Space(space) => (SPACE, space.to_string()),
         SuspensionTarget::Address(IpAddr::V4(address)) => (IPV4, hex::encode(&address.octets())),
         SuspensionTarget::Address(IpAddr::V6(address)) => (IPV6, hex::encode(&address.octets())),
@@ -143,6 +154,7 @@ impl FromRow for SuspensionTarget {
         let name: &str = row.get(1)?;
         let target = match row.get(0)? {
             ACCOUNT => Some(SuspensionTarget::Account(codec::did(name)?)),
+            SUBSCRIPTION => Some(SuspensionTarget::Subscription(codec::did(name)?)),
             SPACE => ContentId::parse(name).ok().map(SuspensionTarget::Space),
             IPV4 => hex::decode_exact::<4>(name)
                 .map(|octets| SuspensionTarget::Address(Ipv4Addr::from(octets).into())),

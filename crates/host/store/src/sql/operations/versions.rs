@@ -10,7 +10,10 @@ use minca_sync::item::Item;
 use minca_sync::message::is_system;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
-use rows::{IngestMode, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion, VersionMeta};
+use rows::{
+    Extent, IngestMode, LoadSize, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion,
+    VersionMeta,
+};
 
 use super::hosting_state;
 use crate::codec;
@@ -23,6 +26,7 @@ use crate::sql::backend::LockPolicy;
 use crate::sql::commit::{self, waiting};
 use crate::sql::dialect::Sql;
 use crate::sql::list::{List, ListStatement};
+use crate::sql::param::Params;
 use crate::sql::row::Row;
 
 // The row kinds of `OPEN`.
@@ -32,16 +36,20 @@ const ACCESS_VERSION: i64 = 2;
 /// A file must be fetched, or may be once a withheld version is judged again.
 const PENDING_FILE: i64 = 3;
 const WAITING_VERSION: i64 = 4;
+const OUTSIDER_BYTES: i64 = 5;
 
 /// A single statement, so that everything comes from one snapshot.
 pub(crate) const OPEN: Sql = Sql::PerDatabase {
     postgres: "WITH target AS (
-            SELECT space, restore_priority, is_carry_space, ingest_mode, bytes
+            SELECT space, restore_priority, is_carry_space, ingest_mode, bytes, outsider_bytes
             FROM spaces WHERE id = $1 AND is_hosted
         )
         SELECT 0, NULL::bytea, NULL::text, NULL::text, constitution, NULL::bytea, NULL::bytea,
             target.restore_priority, target.is_carry_space, target.ingest_mode, target.bytes
         FROM target JOIN constitutions USING (space)
+        UNION ALL
+        SELECT 5, NULL, NULL, NULL, NULL, NULL, NULL, outsider_bytes, NULL, NULL, NULL
+        FROM target WHERE outsider_bytes > 0
         UNION ALL
         SELECT 1, NULL, c.name, NULL, c.sum, c.shallow, NULL, c.items, NULL, NULL, NULL
         FROM target JOIN collections c USING (space)
@@ -66,12 +74,15 @@ pub(crate) const OPEN: Sql = Sql::PerDatabase {
             SELECT FROM withheld_versions w WHERE w.space = target.space ORDER BY w.version LIMIT 1
         ) withheld",
     sqlite: "WITH target AS (
-            SELECT space, constitution, restore_priority, is_carry_space, ingest_mode, bytes
+            SELECT space, constitution, restore_priority, is_carry_space, ingest_mode, bytes, outsider_bytes
             FROM spaces WHERE id = $1 AND is_hosted
         )
         SELECT 0, NULL, NULL, NULL, constitution, NULL, NULL,
             restore_priority, is_carry_space, ingest_mode, bytes
         FROM target
+        UNION ALL
+        SELECT 5, NULL, NULL, NULL, NULL, NULL, NULL, outsider_bytes, NULL, NULL, NULL
+        FROM target WHERE outsider_bytes > 0
         UNION ALL
         SELECT 1, NULL, c.name, NULL, c.sum, c.shallow, NULL, c.items, NULL, NULL, NULL
         FROM target CROSS JOIN collections c ON c.space = target.space
@@ -91,6 +102,40 @@ pub(crate) const OPEN: Sql = Sql::PerDatabase {
             SELECT 1 FROM files f INDEXED BY files_to_fetch WHERE f.space = target.space AND f.stage = 0
         ) OR EXISTS (SELECT 1 FROM withheld_versions w WHERE w.space = target.space)",
 };
+
+/// The access versions of the space `$1`, whose collections are `$2`.
+macro_rules! select_access {
+    ($columns:literal) => {
+        concat!(
+            "SELECT ",
+            $columns,
+            " FROM spaces s CROSS JOIN unnest($2::text[]) AS requested (name)
+            INNER JOIN collections c
+                ON c.space = s.space AND sha256(c.name::bytea) = sha256(requested.name::bytea)
+            INNER JOIN versions v /*sqlite INDEXED BY versions_by_item*/
+                ON v.space = c.space AND v.collection = c.collection
+            LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
+            WHERE s.id = $1"
+        )
+    };
+}
+
+pub(crate) const ACCESS_IDS: &str = select_access!("v.id");
+
+/// The fields of a [`LoadSize`]. It reads no body.
+pub(crate) const LOAD_SIZE: &str = concat!(
+    "SELECT access.count, access.bytes,
+        (SELECT count(*) FROM collections WHERE space = target.space),
+        (SELECT coalesce(sum(octet_length(name)), 0) FROM collections WHERE space = target.space),
+        (SELECT count(*) FROM waiting WHERE space = target.space),
+        (SELECT coalesce(sum(octet_length(metadata)), 0) FROM waiting WHERE space = target.space)
+    FROM spaces target CROSS JOIN (",
+    select_access!(
+        "count(*) AS count, coalesce(sum(octet_length(v.envelope) + coalesce(octet_length(n.bytes), 0)
+            + coalesce(octet_length(v.body), 0)), 0) AS bytes"
+    ),
+    ") AS access WHERE target.id = $1 AND target.is_hosted"
+);
 
 /// Sums up the `sys.*` versions only if the space has other collections too.
 pub(crate) const BYTES_USED: &str = "SELECT CASE WHEN s.ingest_mode = 1 AND EXISTS (
@@ -184,11 +229,78 @@ impl Store {
 
 /// Reads and commits of a space's versions.
 impl Store {
-    /// The state that the engine needs to open a space, or `None` if it is not hosted.
+    /// How much [`Store::open_space`] would return. `None` if the space is not hosted.
+    pub fn load_size<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<LoadSize>> {
+        let op = Operation::new("load_size", "lookup").with_kind(Read);
+        self.run(op, async move {
+            let params: Params = &[space, &ACCESS_COLLECTIONS.as_slice()];
+            let Some(row) = self.read_optional::<Row>(LOAD_SIZE, params).await? else {
+                return Ok(None);
+            };
+            let extent = |first: usize| -> StoreResult<Extent> {
+                let (count, bytes) = (row.get(first)?, row.get(first + 1)?);
+                Ok(Extent { count, bytes })
+            };
+            Ok(Some(LoadSize {
+                access: extent(0)?,
+                collections: extent(2)?,
+                waiting: extent(4)?,
+            }))
+        })
+    }
+
+    /// The ids of a space's access versions, from one snapshot and in no order.
+    pub fn access_ids<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
+        let op = Operation::new("access_ids", "read").with_kind(Read);
+        self.run(op, async move {
+            self.read_all(ACCESS_IDS, &[space, &ACCESS_COLLECTIONS.as_slice()])
+                .await
+        })
+    }
+
+    /// Deletes a space's versions that have waited since before `before` (seconds since 1970).
+    pub fn expire_waiting<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        before: u64,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("expire_waiting", "maintenance");
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let sql = "DELETE FROM waiting WHERE space = $1 AND since < $2";
+            if tx.execute(sql, &[&number, &before]).await? > 0 {
+                // The next commit records the exact size.
+                let sql = "UPDATE spaces SET waiting_bytes = least(waiting_bytes, (
+                        SELECT coalesce(sum(octet_length(version)), 0) FROM waiting WHERE space = $1
+                    )) WHERE space = $1";
+                tx.execute(sql, &[&number]).await?;
+            }
+            tx.commit().await
+        })
+    }
+
+    /// The state that the engine needs to open a space, or `None` if it is not hosted. It has the
+    /// whole access history, so check [`Store::load_size`] first.
     pub fn open_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<OpenedSpace>> {
+        self.read_space(space, &ACCESS_COLLECTIONS)
+    }
+
+    /// Like [`Store::open_space`], without the access versions.
+    pub fn space_summary<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Option<OpenedSpace>> {
+        self.read_space(space, &[])
+    }
+
+    fn read_space<'a>(
+        &'a self,
+        space: &'a ContentId,
+        access: &'static [&'static str],
+    ) -> StoreFuture<'a, Option<OpenedSpace>> {
         let op = Operation::new("open_space", "open_space").with_kind(Read);
         self.run(op, async move {
-            let access = ACCESS_COLLECTIONS.as_slice();
             let rows = self.read_all(OPEN, &[space, &access]).await?;
             let Some(mut opened) = decode_opened_space(rows)? else {
                 return Ok(None);
@@ -322,7 +434,7 @@ impl Store {
 
 fn decode_opened_space(rows: Vec<Row>) -> StoreResult<Option<OpenedSpace>> {
     let (mut sums, mut access, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut space_row, mut has_pending_files) = (None, false);
+    let (mut space_row, mut has_pending_files, mut outsider_bytes) = (None, false, 0);
     let mut dids = DidCache::default();
     for row in rows {
         match row.get(0)? {
@@ -332,6 +444,7 @@ fn decode_opened_space(rows: Vec<Row>) -> StoreResult<Option<OpenedSpace>> {
                 sums.push((row.collection_name(2)?, collection_sums));
             }
             ACCESS_VERSION => access.push(decode_version(&row, 1)?),
+            OUTSIDER_BYTES => outsider_bytes = row.get(7)?,
             PENDING_FILE => has_pending_files = true,
             WAITING_VERSION => waiting.push(waiting::decode(row.get(1)?, row.get(4)?, &mut dids)?),
             _ => return Err(corrupt("a query returned an unknown row kind")),
@@ -348,6 +461,7 @@ fn decode_opened_space(rows: Vec<Row>) -> StoreResult<Option<OpenedSpace>> {
         sums,
         access,
         waiting,
+        outsider_bytes,
     }))
 }
 

@@ -116,6 +116,7 @@ pub(crate) fn pass_target(passed: u32) -> PassTarget {
     PassTarget {
         space: new_space(passed),
         is_waiting: false,
+        exceeds_ceiling: false,
     }
 }
 

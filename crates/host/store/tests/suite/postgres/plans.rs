@@ -455,6 +455,7 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
     let written = store.set_quota_state(&carry_space, &waiting, true);
     written.await.unwrap();
     exercise_reviews(store, from, find_passed(true)).await;
+    exercise_payers(store, &lease, from, find_passed(true)).await;
     for target in [
         SuspensionTarget::Space(space(from + 1)),
         SuspensionTarget::Address([10, 0, 0, 1].into()),
@@ -507,6 +508,38 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
         .unwrap();
     let backups = [(Subscription::new(existing.id, 0), None)];
     store.restore_subscriptions(&backups).await.unwrap();
+}
+
+/// Runs the statements that open a space and charge its payer.
+async fn exercise_payers(store: &Store, lease: &Lease, from: u32, passed: ContentId) {
+    let carry_space = space(from);
+    let payer = &store.payers(&passed).await.unwrap()[0].subscription;
+    store.load_size(&carry_space).await.unwrap().unwrap();
+    store.access_ids(&carry_space).await.unwrap();
+    store.expire_waiting(lease, &carry_space, 0).await.unwrap();
+    let unchanged = [changed_pass(from, from + 1, 0)];
+    store
+        .dequeue_passes(lease, &carry_space, &unchanged, true)
+        .await
+        .unwrap();
+    let request = |space| store::StorageRequest {
+        payer,
+        space,
+        limit: 1 << 30,
+        slack: 0,
+        bytes: 1_000,
+        may_overdraw: false,
+    };
+    let room = store.reserve_storage(request(carry_space)).await.unwrap();
+    let remaining = store.reserve_storage(request(passed)).await.unwrap();
+    assert!(remaining <= room - 1_000, "the first reservation counts");
+    store.take_over_storage(&payer.id, &passed).await.unwrap();
+    store.stored_size(&passed).await.unwrap();
+    store
+        .add_usage(&[(payer.id, Default::default())])
+        .await
+        .unwrap();
+    store.recent_usage(&payer.id).await.unwrap();
 }
 
 /// Adds and removes a pass for a carry space, and then prunes its non-system collections.
@@ -562,13 +595,13 @@ async fn every_data_table_is_accessed_by_index() {
     let searched = sqlx::query(
         "SELECT relname::text, seq_scan, idx_scan FROM pg_stat_user_tables
          WHERE relname NOT IN ('deployment', 'watermark', '_sqlx_migrations',
-             'schema_compatibility', 'workers',
+             'schema_compatibility', 'workers', 'worker_usage',
              'bucket_pause', 'flush_requests')",
     )
     .fetch_all(&mut session.0)
     .await
     .unwrap();
-    assert_eq!(searched.len(), 46);
+    assert_eq!(searched.len(), 47);
     let counts = searched
         .iter()
         .map(|row| (row.get(0), row.get(1), row.get(2)));
@@ -582,7 +615,7 @@ async fn every_data_table_is_accessed_by_index() {
 /// The number of sequential scans that the migrations cause: one per index.
 fn migration_scans(table: &str) -> i64 {
     match table {
-        "spaces" => 14,
+        "spaces" => 15,
         "subscriptions" => 7,
         "mail" => 5,
         "files" | "outbox" => 4,

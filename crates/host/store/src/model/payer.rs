@@ -1,0 +1,50 @@
+//! Payers' reservations and usage.
+
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+
+/// A request for room under a payer's ceiling.
+#[derive(Clone, Copy, Debug)]
+pub struct StorageRequest<'a> {
+    /// The payer.
+    pub payer: &'a Subscription,
+    /// The space that is about to grow.
+    pub space: ContentId,
+    /// The most that the payer's spaces may take together.
+    pub limit: u64,
+    /// The bytes that each of its spaces may add without a reservation.
+    pub slack: u64,
+    /// The bytes to reserve, including those of earlier reservations that are not stored yet.
+    pub bytes: u64,
+    /// Whether they may exceed the limit, by a 32nd of it or of the payer's size in total. This lets
+    /// a payer delete even if it is far over its ceiling, as after its paid plan has ended.
+    pub may_overdraw: bool,
+}
+
+/// A resource by which payers are ranked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resource {
+    /// Bytes stored, including retained and superseded data under a ceiling.
+    Storage,
+    /// Bytes of open spaces.
+    Memory,
+    /// Estimated microseconds in about 30 days.
+    Cpu,
+    /// Open sockets.
+    Sockets,
+    /// Writes to the bucket in about 30 days.
+    BucketWrites,
+    /// Bytes sent in about 30 days.
+    Egress,
+}
+
+/// What one payer holds on one worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PayerLoad {
+    /// The payer.
+    pub payer: SubscriptionId,
+    /// Bytes of its open spaces.
+    pub memory: u64,
+    /// The sockets of its open spaces.
+    pub sockets: u64,
+}
