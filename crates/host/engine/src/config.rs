@@ -100,6 +100,9 @@ pub struct EngineConfig {
     pub max_malformed_messages: u32,
     /// Bytes of versions that may wait for their dependencies, including index overhead.
     pub waiting_bytes: usize,
+    /// Memory for the access history and the list of collections. Versions that would exceed it are
+    /// discarded, except that small access changes may take another quarter.
+    pub history_bytes: usize,
     /// Capacity of the refusal cache (08 §17.2).
     pub refusal_cache_size: usize,
     /// Runs of items per store read. A read covers all that one message needs, so it may exceed
@@ -162,6 +165,7 @@ impl Default for EngineConfig {
             hello_interval: 300_000,
             max_malformed_messages: 100,
             waiting_bytes: 512 << 20,
+            history_bytes: 170 << 20,
             refusal_cache_size: 10_000,
             runs_per_read: 64,
             item_cache_bytes: 16 << 20,

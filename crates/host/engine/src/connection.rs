@@ -10,7 +10,7 @@ use minca_sync::envelope::{write_sync, write_who};
 
 use crate::access::{Judge, Presence};
 use crate::event::{Effect, Millis, PeerId, Principal};
-use crate::limits::{CpuLimiter, Requester, Throttled};
+use crate::limits::{CpuLimiter, Throttled};
 use crate::outbox::Outbox;
 
 /// Encodes a sync message from `host` in its envelope (04 §9).
@@ -66,12 +66,16 @@ impl Connection {
     }
 
     /// The account or address that the peer's work is charged to.
-    pub(crate) fn requester(&self, judge: &Judge) -> Requester {
+    pub(crate) fn principal(&self, judge: &Judge) -> Principal {
         let account = self.presence.named_account(judge);
-        Requester {
-            principal: account.map_or(Principal::Address(self.address), Principal::Account),
-            address: self.address,
-        }
+        let member = account.filter(|account| !judge.was_found_removed(account));
+        member.map_or(Principal::Address(self.address), Principal::Account)
+    }
+
+    /// Whether the peer is a member's device. Brings [`Connection::principal`] up to date.
+    pub(crate) fn check_member(&self, judge: &mut Judge) -> bool {
+        let account = self.presence.named_account(judge);
+        account.is_some_and(|account| judge.check_member(&account))
     }
 
     pub(crate) fn io<'a>(
@@ -82,7 +86,7 @@ impl Connection {
         now: Millis,
     ) -> PeerIo<'a> {
         PeerIo {
-            requester: self.requester(judge),
+            principal: self.principal(judge),
             connection: self,
             cpu,
             out,
@@ -127,7 +131,7 @@ impl Connection {
 /// Sends to one peer and charges its CPU budget, at the time of the current event.
 pub(crate) struct PeerIo<'a> {
     connection: &'a mut Connection,
-    requester: Requester,
+    principal: Principal,
     cpu: &'a mut CpuLimiter,
     out: &'a mut Outbox,
     now: Millis,
@@ -144,7 +148,7 @@ impl PeerIo<'_> {
     }
 
     pub(crate) fn principal(&self) -> Principal {
-        self.requester.principal
+        self.principal
     }
 
     /// Whether the host initiates sessions with the peer: its DID sorts first (05 §6.2).
@@ -188,21 +192,21 @@ impl PeerIo<'_> {
     }
 
     pub(crate) fn charge(&mut self, micros: u64) {
-        self.cpu.charge(self.requester, micros);
+        self.cpu.charge(self.principal, micros);
     }
 
     /// When the peer has CPU budget again. May be in the past.
     pub(crate) fn budget_at(&self) -> Millis {
-        self.cpu.free_at(&self.requester)
+        self.cpu.free_at(&self.principal)
     }
 
     /// See [`CpuLimiter::admit`].
     pub(crate) fn admit(&mut self, is_change: bool, is_queued: bool) -> Result<(), Throttled> {
-        self.cpu.admit(&self.requester, is_change, is_queued)
+        self.cpu.admit(&self.principal, is_change, is_queued)
     }
 
     /// Queues the peer until its principal has CPU budget again.
     pub(crate) fn await_budget(&mut self) {
-        self.cpu.enqueue(self.requester, self.connection.id);
+        self.cpu.enqueue(self.principal, self.connection.id);
     }
 }

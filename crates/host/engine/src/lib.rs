@@ -91,11 +91,11 @@ pub use crate::config::EngineConfig;
 pub use crate::costs::CpuCosts;
 pub use crate::engine::Engine;
 pub use crate::event::{
-    Effect, Event, FileEffect, FileEvent, FileFrame, FileRead, JobId, Lane, Metric, Millis, PeerId,
-    PeerMessage, Principal, StoreFailure, UploadOutcome, Verdict,
+    CpuAccount, Effect, Event, FileEffect, FileEvent, FileFrame, FileRead, JobId, Lane, Metric,
+    Millis, PeerId, PeerMessage, Principal, Room, StoreFailure, UploadOutcome, Verdict,
 };
 pub use crate::files::file_frames;
 pub use crate::ingest::Stall;
 pub use crate::limits::PeerScheduler;
-pub use crate::memory::MemoryEstimate;
+pub use crate::memory::{MemoryEstimate, memory_to_open};
 pub use crate::validator::{ValidatedVersion, Validator};

@@ -3,6 +3,8 @@
 //! They are sizes in bytes on a 64-bit machine, including allocator overhead and spare capacity.
 //! The `memory` tests compare them with real allocations.
 
+use rows::LoadSize;
+
 /// An idle engine with an empty history.
 pub(crate) const ENGINE: usize = 12 << 10;
 /// A connected peer.
@@ -15,6 +17,8 @@ pub(crate) const SESSION: usize = 400;
 pub(crate) const NAME: usize = 48;
 /// A collection and its sums, excluding its name.
 pub(crate) const COLLECTION: usize = 240;
+/// An access change, excluding its bytes.
+pub(crate) const ACCESS_CHANGE: usize = 2 << 10;
 /// A cached refusal.
 pub(crate) const REFUSAL: usize = 320;
 /// Memory per byte of a parsed message. Above average, since short values expand many times.
@@ -27,4 +31,18 @@ pub struct MemoryEstimate {
     pub bytes: usize,
     /// The bytes that [`Event::ReleaseMemory`](crate::Event::ReleaseMemory) would free.
     pub reclaimable: usize,
+}
+
+/// The approximate bytes that an engine needs for a stored space of this size.
+pub fn memory_to_open(size: &LoadSize) -> usize {
+    let LoadSize {
+        access,
+        collections,
+        waiting,
+    } = size;
+    let bytes = access.count * ACCESS_CHANGE as u64 + access.bytes
+        + collections.count * COLLECTION as u64 + collections.bytes
+        // The index of a waiting version is about this much larger than its stored metadata.
+        + waiting.count * 300 + waiting.bytes * 13 / 5;
+    usize::try_from(bytes).map_or(usize::MAX, |bytes| bytes.saturating_add(ENGINE))
 }

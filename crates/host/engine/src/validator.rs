@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use minca_access::{Event, EventError, parse_event};
+use minca_access::{Event, EventError, Kind, parse_event};
 use minca_record::content_id::ContentId;
 use minca_record::definition::{DEFINITIONS, DefinitionStatus};
 use minca_record::did::Did;
@@ -28,6 +28,12 @@ const NOTE_CACHE_BYTES: usize = 8 << 20;
 /// Fixed memory per note. Its policy adds up to twice its canonical size.
 const NOTE_OVERHEAD: usize = 512;
 
+/// The approximate size of a version's id and signature in canonical JSON.
+const ID_AND_SIGNATURE_BYTES: usize = 180;
+
+/// Enough for a key change that is sealed to about a hundred members.
+const MAX_SMALL_CHANGE_BYTES: usize = 32 << 10;
+
 /// A version that passed 02 §9 steps 1–6.
 #[derive(Clone, Debug)]
 pub struct ValidatedVersion {
@@ -38,6 +44,31 @@ pub struct ValidatedVersion {
     pub event: Option<Result<Arc<Event>, EventError>>,
     /// The definition it carries, in `sys.collection`.
     pub definition: Option<DefinitionStatus>,
+}
+
+impl ValidatedVersion {
+    /// Its approximate canonical size in bytes.
+    pub fn bytes(&self) -> usize {
+        let version = &self.checked.version;
+        let body = version.body_canonical().map_or(0, <[u8]>::len);
+        version.signed_part().len() + body + ID_AND_SIGNATURE_BYTES
+    }
+
+    /// Whether it may use the room that [`Room::Changes`](crate::Room::Changes) leaves: it is small,
+    /// and an access change, a delete, or a stub that a delete may depend on.
+    pub fn is_small_change(&self) -> bool {
+        let version = &self.checked.version;
+        (self.event.is_some() || version.deleted() || version.is_stub())
+            && self.bytes() <= MAX_SMALL_CHANGE_BYTES
+    }
+
+    /// The key of the invite with which it joins, if it is a join.
+    pub(crate) fn invite(&self) -> Option<Did> {
+        match &self.event.as_ref()?.as_ref().ok()?.kind {
+            Kind::Assign { via_invite, .. } => *via_invite,
+            _ => None,
+        }
+    }
 }
 
 /// The definition in a version; `None` outside `sys.collection`.

@@ -18,19 +18,14 @@ use minca_record::rules::{BodyAccess, FirstVersion};
 use minca_record::topics::TagKey;
 use minca_record::version::{VerifiedVersion, Version};
 
-use crate::event;
 use crate::validator::{ValidatedVersion, parse_definition};
+use crate::{event, memory};
 use rows::{StoredVersion, WaitingRow};
 
 /// Withdrawal reason (02 §9.4): the access change was struck.
 const CHANGE_STRUCK: &str = "change-struck";
 /// Withdrawal reason: the author of the access change lacked permission.
 const CHANGE_REFUSED: &str = "change-refused";
-
-/// Fixed memory per access change, in bytes.
-const EVENT_MEMORY: usize = 2 << 10;
-/// Additional memory per byte of an access change.
-const MEMORY_PER_BYTE: usize = 1;
 
 /// A version to judge, with its context.
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +82,8 @@ pub struct Judge {
     known_read_keys: HashMap<Text, ContentId>,
     /// Total size of the committed access versions.
     stored_bytes: usize,
+    /// The named accounts that [`Judge::check_member`] last found not to be members.
+    former_members: HashSet<Did>,
 }
 
 impl fmt::Debug for Judge {
@@ -98,15 +95,9 @@ impl fmt::Debug for Judge {
 }
 
 impl Judge {
-    /// Replays a space's stored access versions. This is slow, so call it on a blocking thread.
-    ///
-    /// # Errors
-    /// A stored version cannot be decoded.
-    pub fn open(
-        constitution: Constitution,
-        access: &[StoredVersion],
-    ) -> Result<Judge, CorruptAccessError> {
-        let mut judge = Judge {
+    /// A judge with an empty history.
+    pub fn new(constitution: Constitution) -> Judge {
+        Judge {
             body_access: if constitution.is_private() {
                 BodyAccess::Blind
             } else {
@@ -119,19 +110,40 @@ impl Judge {
             fixed: HashSet::new(),
             known_read_keys: HashMap::new(),
             stored_bytes: 0,
-        };
+            former_members: HashSet::new(),
+        }
+    }
+
+    /// Adds stored access versions, in any order. [`Judge::advance`] replays them.
+    ///
+    /// # Errors
+    /// A stored version cannot be decoded.
+    pub fn load(&mut self, access: &[StoredVersion]) -> Result<(), CorruptAccessError> {
         let mut dids = DidCache::default();
         for stored in access {
             let checked = decode_stored(stored, &mut dids).ok_or(CorruptAccessError)?;
             // A version without an event would have been refused.
             let event =
-                parse_stored_event(&checked, judge.space()).map_err(|_| CorruptAccessError)?;
+                parse_stored_event(&checked, self.space()).map_err(|_| CorruptAccessError)?;
             let definition = parse_definition(&checked.version);
             let event = Arc::new(event);
-            judge.add(&event, definition.as_ref());
-            judge.insert_committed(event, &checked.version);
+            self.add(&event, definition.as_ref());
+            self.insert_committed(event, &checked.version);
         }
-        while !judge.history.advance(u64::MAX) {}
+        Ok(())
+    }
+
+    /// Loads and replays a whole history at once, for tools and tests. Its cost has no bound.
+    ///
+    /// # Errors
+    /// As [`Judge::load`].
+    pub fn open(
+        constitution: Constitution,
+        access: &[StoredVersion],
+    ) -> Result<Judge, CorruptAccessError> {
+        let mut judge = Judge::new(constitution);
+        judge.load(access)?;
+        while !judge.advance(u64::MAX) {}
         Ok(judge)
     }
 
@@ -165,6 +177,36 @@ impl Judge {
     /// Whether an account is currently a member, and therefore a reader.
     pub fn is_member(&mut self, account: &Did) -> bool {
         self.history.is_member(account)
+    }
+
+    /// Like [`Judge::is_member`], but repeats the previous answer instead of waiting for a replay.
+    pub(crate) fn check_member(&mut self, account: &Did) -> bool {
+        if self.is_settled() && self.names(account) {
+            if self.is_member(account) {
+                self.former_members.remove(account);
+            } else {
+                self.former_members.insert(*account);
+            }
+        }
+        self.names(account) && !self.was_found_removed(account)
+    }
+
+    /// Whether [`Judge::check_member`] last found a named account not to be a member.
+    pub(crate) fn was_found_removed(&self, account: &Did) -> bool {
+        self.former_members.contains(account)
+    }
+
+    /// Whether an access change is by a former member, or is a join with a closed invite. The
+    /// replay must have caught up.
+    pub(crate) fn is_by_outsider(&mut self, validated: &ValidatedVersion) -> bool {
+        let root = &validated.checked.root;
+        let invite = validated.invite();
+        let invite = invite.filter(|invite| self.history.is_known_invite(invite));
+        match invite {
+            _ if self.is_member(root) => false,
+            Some(invite) => !self.history.is_open_invite(&invite),
+            None => self.names(root),
+        }
     }
 
     /// Every account that the history names, and whether it is currently a member.
@@ -203,12 +245,12 @@ impl Judge {
     }
 
     /// Advances the replay by about `steps` steps. Returns whether it has caught up.
-    pub(crate) fn advance(&mut self, steps: u64) -> bool {
+    pub fn advance(&mut self, steps: u64) -> bool {
         self.history.advance(steps)
     }
 
     /// Whether the replay has caught up.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub fn is_settled(&self) -> bool {
         self.history.is_settled()
     }
 
@@ -246,8 +288,12 @@ impl Judge {
 
     /// Approximate memory use in bytes, including cached views of the history.
     pub(crate) fn memory(&self) -> usize {
-        let events = self.committed.len() * EVENT_MEMORY + self.stored_bytes * MEMORY_PER_BYTE;
-        events + self.history.cache_bytes()
+        self.resident_memory() + self.history.cache_bytes()
+    }
+
+    /// The part of [`Judge::memory`] that the space needs whenever it is open.
+    pub(crate) fn resident_memory(&self) -> usize {
+        self.committed.len() * memory::ACCESS_CHANGE + self.stored_bytes
     }
 
     /// Whether the history contains uncommitted events.

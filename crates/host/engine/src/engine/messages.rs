@@ -43,8 +43,8 @@ impl Engine {
         peer.downloads.cancel(&mut self.out);
         self.fetcher.remove_source(id);
         self.sizes.on_disconnect(&peer.sync);
-        let requester = peer.connection.requester(&self.judge);
-        self.cpu.remove_peer(id, requester, self.peers.is_empty());
+        let principal = peer.connection.principal(&self.judge);
+        self.cpu.remove_peer(id, principal, self.peers.is_empty());
         self.ingest.remove_peer(id);
         self.reads.remove_peer(id);
         self.out.cancel_wake(id);
@@ -55,9 +55,8 @@ impl Engine {
     fn drain_inbox(&mut self, id: PeerId, now: Millis) {
         while let Some(peer) = self.peers.get_mut(id)
             && !peer.connection.presence().is_on_probation()
-            && let requester = peer.connection.requester(&self.judge)
-            && (matches!(requester.principal, Principal::Account(_))
-                || self.cpu.free_at(&requester) <= now)
+            && let principal = peer.connection.principal(&self.judge)
+            && (matches!(principal, Principal::Account(_)) || self.cpu.free_at(&principal) <= now)
             && self.ingest.has_overflow_capacity()
             && let Some((message, bytes)) = peer.inbox.pop()
         {
@@ -144,10 +143,14 @@ impl Engine {
             return;
         };
         self.fetcher.add_source(id, now);
+        let is_identified = !peer.connection.presence().is_blocked();
         let io = &mut peer
             .connection
             .io(&self.judge, &mut self.cpu, &mut self.out, now);
-        peer.downloads.poll(io, &self.config);
+        // A download is charged according to who asks for it.
+        if is_identified {
+            peer.downloads.poll(io, &self.config);
+        }
         peer.sync
             .poll(io, &mut self.sets, &self.ingest, &mut self.reads);
     }
@@ -225,6 +228,7 @@ impl Engine {
         let Some(peer) = self.peers.get_mut(id) else {
             return;
         };
+        peer.connection.check_member(&mut self.judge);
         let (reads, out) = (&mut self.reads, &mut self.out);
         let versions =
             self.ingest
@@ -234,10 +238,10 @@ impl Engine {
         let sender = Sender {
             peer: id,
             did: peer.connection.presence().session(),
-            requester: peer.connection.requester(&self.judge),
+            principal: peer.connection.principal(&self.judge),
         };
         let micros = self.ingest.submit(sender, versions, lane, bytes, now, out);
-        self.cpu.charge(sender.requester, micros);
+        self.cpu.charge(sender.principal, micros);
     }
 
     /// Continues the peers that were blocked on items which have since been loaded.

@@ -85,6 +85,17 @@ impl Engine {
             .load_waiting(rows, &self.judge, &mut self.reads, &mut self.out);
     }
 
+    /// Sets the bytes that non-members have stored without effect. Call before the first event.
+    pub fn load_outsider_bytes(&mut self, bytes: u64) {
+        self.ingest.load_outsider_bytes(bytes);
+    }
+
+    /// Sets the highest ceiling among the space's payers, in bytes, or `None` if one has none. Under
+    /// a ceiling any write may be discarded, so the host takes care not to confirm one by accident.
+    pub fn set_ceiling(&mut self, ceiling: Option<u64>) {
+        self.ingest.set_ceiling(ceiling);
+    }
+
     /// Tells the engine that the store has pending files or withheld versions.
     pub fn fetch_pending_files(&mut self) {
         self.fetcher.rescan();
@@ -135,9 +146,11 @@ impl Engine {
                 job,
                 outcomes,
                 notes_checked,
-            } => {
-                self.ingest
-                    .on_verified(job, outcomes, notes_checked, &mut self.cpu, &mut self.out);
+                room,
+            } => self.on_verified(job, outcomes, notes_checked, room),
+            Event::RoomFreed => {
+                self.fetcher.rescan();
+                self.resume_uploads(now);
             }
             Event::RowsRead { job, rows } => self.on_rows_read(job, rows, now),
             Event::RunsRead { job, runs } => self.on_runs_read(job, runs, now),
@@ -162,7 +175,7 @@ impl Engine {
                 self.sets.set_memory_pressure(is_high);
                 self.ingest.set_memory_pressure(is_high);
             }
-            Event::ThrottleAddress { address, until } => self.cpu.throttle_address(address, until),
+            Event::Throttle { account, until } => self.cpu.throttle(account, until),
             Event::Tick => self.tick(now),
         }
     }
@@ -238,7 +251,7 @@ impl Engine {
     fn principal(&self, id: PeerId) -> Principal {
         let peer = self.peers.get(id);
         peer.map_or(Principal::HOST, |peer| {
-            peer.connection.requester(&self.judge).principal
+            peer.connection.principal(&self.judge)
         })
     }
 
@@ -272,6 +285,27 @@ impl Engine {
     /// Whether a message from this peer, connected or not, is still queued or being ingested.
     pub fn has_pending_messages(&self, peer: PeerId) -> bool {
         self.peers.has_input(peer) || self.ingest.is_ingesting_from(peer)
+    }
+
+    /// The length of the messages whose versions are being ingested.
+    pub fn ingesting_bytes(&self) -> usize {
+        self.ingest.inbound_bytes()
+    }
+
+    /// Whether a connected peer has proved to be a device of a current member.
+    pub fn is_member(&mut self, peer: PeerId) -> bool {
+        let peer = self.peers.get(peer);
+        peer.is_some_and(|peer| peer.connection.check_member(&mut self.judge))
+    }
+
+    /// The part of [`Engine::memory`] that only closing the space frees.
+    pub fn resident_memory(&self) -> usize {
+        self.history_memory() + self.ingest.waiting().memory()
+    }
+
+    /// The memory of the access history and of the list of collections, which never shrink.
+    fn history_memory(&self) -> usize {
+        self.judge.resident_memory() + self.sets.collections_memory()
     }
 
     /// The number of connected peers.

@@ -1,11 +1,13 @@
 //! Routes the results of store reads and file operations to the components that started them.
 
+use minca_record::version::VersionError;
 use minca_sync::item::Item;
 use minca_sync::run::Run;
 
 use super::Engine;
-use crate::event::{FileEvent, JobId, Millis, StoreFailure};
+use crate::event::{FileEvent, JobId, Millis, Room, StoreFailure};
 use crate::reads::{Lookup, Read};
+use crate::validator::ValidatedVersion;
 use rows::{RowSet, StoredVersion};
 
 type StoreResult<T> = Result<T, StoreFailure>;
@@ -119,10 +121,46 @@ impl Engine {
         if let Some((_, Some(bytes))) = self.finish_read(job, bytes, now)
             && self.ingest.on_usage_read(bytes)
         {
-            self.peers
-                .iter_mut()
-                .for_each(|(_, peer)| peer.sync.on_quota_freed(now));
+            self.resume_uploads(now);
         }
+    }
+
+    /// Has the peers send the versions that were discarded again.
+    pub(super) fn resume_uploads(&mut self, now: Millis) {
+        for (_, peer) in self.peers.iter_mut() {
+            peer.sync.on_quota_freed(now);
+        }
+    }
+
+    pub(super) fn on_verified(
+        &mut self,
+        job: JobId,
+        outcomes: Vec<Result<ValidatedVersion, VersionError>>,
+        notes_checked: u64,
+        room: Room,
+    ) {
+        let history_memory = self.history_memory();
+        let is_known = |collection: &str| self.sets.has_collection(collection);
+        let discarded = self
+            .ingest
+            .select_discards(job, &outcomes, room, history_memory, is_known);
+        if let Some(peer) = self
+            .ingest
+            .sender_of(job)
+            .and_then(|id| self.peers.get_mut(id))
+        {
+            for version in discarded
+                .iter()
+                .filter_map(|index| outcomes[*index].as_ref().ok())
+            {
+                let version = &version.checked.version;
+                peer.sync
+                    .record_outcome(version.id(), version.collection(), true);
+            }
+        }
+        let (cpu, out) = (&mut self.cpu, &mut self.out);
+        self.ingest
+            .on_verified(job, outcomes, &discarded, notes_checked, cpu, out);
     }
 
     pub(super) fn on_file_event(&mut self, event: FileEvent, now: Millis) {

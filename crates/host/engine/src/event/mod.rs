@@ -41,7 +41,7 @@ impl PeerId {
 /// address's share, and members' devices use none of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Principal {
-    /// All devices of an account that the space's history names.
+    /// All devices of a member.
     Account(Did),
     /// All other peers from one address, by its id in
     /// [`Event::PeerJoined`].
@@ -51,6 +51,34 @@ pub enum Principal {
 impl Principal {
     /// The host's own work.
     pub const HOST: Principal = Principal::Address(0);
+
+    pub(crate) fn cpu_account(self) -> CpuAccount {
+        match self {
+            Principal::Account(_) => CpuAccount::Payer,
+            Principal::Address(address) => CpuAccount::Address(address),
+        }
+    }
+}
+
+/// Whom the driver charges for CPU time across spaces. Strangers cannot use up the members' share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum CpuAccount {
+    /// The space's payer, for the work of its members.
+    Payer,
+    /// A client address, for the work of all other peers.
+    Address(u64),
+}
+
+/// Which versions of a message fit under the ceiling of one of the space's payers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Room {
+    /// All of them.
+    #[default]
+    All,
+    /// Those that are [small changes](ValidatedVersion::is_small_change).
+    Changes,
+    /// None of them.
+    Nothing,
 }
 
 /// Correlates an effect with the event that reports its result.
@@ -95,7 +123,11 @@ pub enum Event {
         job: JobId,
         outcomes: Vec<Result<ValidatedVersion, VersionError>>,
         notes_checked: u64,
+        /// The others are discarded without confirmation.
+        room: Room,
     },
+    /// There is more room than when something last did not fit.
+    RoomFreed,
     /// The result of [`Effect::ReadRows`].
     RowsRead {
         job: JobId,
@@ -133,8 +165,8 @@ pub enum Event {
     /// Memory pressure started or ended. Under pressure, the engine ingests one message at a time
     /// and caches no idle items.
     MemoryPressure(bool),
-    /// An address exceeded its CPU budget across all spaces and must wait until `until`.
-    ThrottleAddress { address: u64, until: Millis },
+    /// An account is over its share of the CPU across all spaces, and must wait until `until`.
+    Throttle { account: CpuAccount, until: Millis },
     /// The time returned by [`Engine::next_wake`](crate::Engine::next_wake) has been reached.
     Tick,
 }
@@ -174,19 +206,21 @@ pub enum StoreFailure {
 pub enum Effect {
     /// Validate versions (02 §9 steps 1–6) on another thread, fairly queued. `micros` is the
     /// estimated cost. If `in_carry_space`, use
-    /// [`Validator::validate_in_carry_space`](crate::Validator::validate_in_carry_space).
+    /// [`Validator::validate_in_carry_space`](crate::Validator::validate_in_carry_space). If
+    /// `is_new`, reserve storage for them.
     Verify {
         job: JobId,
         principal: Principal,
         peer: PeerId,
         lane: Lane,
         in_carry_space: bool,
+        is_new: bool,
         versions: Vec<Value>,
         micros: u64,
     },
-    /// Reports estimated CPU time spent on an address. The driver may respond with
-    /// [`Event::ThrottleAddress`].
-    CpuUsed { address: u64, micros: u64 },
+    /// Reports estimated CPU time spent on an account. The driver may respond with
+    /// [`Event::Throttle`].
+    CpuUsed { account: CpuAccount, micros: u64 },
     /// Check on another thread that the note in a `who` is currently valid for `session` (04 §6.4).
     CheckWho {
         peer: PeerId,

@@ -6,7 +6,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::FileRef;
 
-use rows::{Batch, RecordRow, VersionFiles, VersionRow, WaitingWrites};
+use rows::{Batch, RecordRow, UnbilledBytes, VersionFiles, VersionRow, WaitingWrites};
 
 /// Builds a batch in which each version appears once, however often it changed.
 #[derive(Debug, Default)]
@@ -23,6 +23,7 @@ pub(super) struct BatchBuilder {
     released: HashMap<ContentId, Vec<FileRef>>,
     read_key: Option<Did>,
     listed_read_keys: Vec<Did>,
+    unbilled: Option<UnbilledBytes>,
 }
 
 impl BatchBuilder {
@@ -44,6 +45,10 @@ impl BatchBuilder {
 
     pub(super) fn list_read_keys(&mut self, read_keys: Vec<Did>) {
         self.listed_read_keys = read_keys;
+    }
+
+    pub(super) fn set_unbilled(&mut self, unbilled: UnbilledBytes) {
+        self.unbilled = Some(unbilled);
     }
 
     pub(super) fn insert(&mut self, row: VersionRow) {
@@ -121,6 +126,7 @@ impl BatchBuilder {
             released: by_version(builder.released),
             read_key: builder.read_key,
             listed_read_keys: builder.listed_read_keys,
+            unbilled: builder.unbilled,
         }
     }
 }

@@ -12,11 +12,8 @@ use minca_record::did::Did;
 use minca_record::version::Version;
 
 use crate::event::{Lane, Millis, PeerId, Principal};
-use crate::limits::{PeerScheduler, Requester};
+use crate::limits::PeerScheduler;
 use crate::validator::ValidatedVersion;
-
-/// The approximate size of a version's id and signature in canonical JSON.
-const ID_AND_SIGNATURE_BYTES: usize = 180;
 
 /// Identifies an inbound batch. Increases in arrival order.
 pub(crate) type BatchId = u64;
@@ -28,16 +25,22 @@ pub(crate) struct Sender {
     pub(crate) peer: PeerId,
     /// The session under which a refusal is cached.
     pub(crate) did: Did,
-    pub(crate) requester: Requester,
+    /// [`Principal::Account`] if the sender is a current member.
+    pub(crate) principal: Principal,
 }
 
 impl Sender {
+    /// Whether its versions may exceed the allowance for outsiders.
+    pub(super) fn is_trusted(&self) -> bool {
+        self.peer == PeerId::BUCKET || matches!(self.principal, Principal::Account(_))
+    }
+
     /// The host itself, as [`PeerId::BUCKET`] or [`PeerId::WAITING`].
     pub(super) fn host(peer: PeerId, did: Did) -> Sender {
         Sender {
             peer,
             did,
-            requester: Requester::HOST,
+            principal: Principal::HOST,
         }
     }
 }
@@ -63,10 +66,8 @@ impl Candidate {
         batch: Option<BatchId>,
         received_at: Millis,
     ) -> Candidate {
-        let version = &validated.checked.version;
-        let body = version.body_canonical().map_or(0, <[u8]>::len);
         Candidate {
-            bytes: version.signed_part().len() + body + ID_AND_SIGNATURE_BYTES,
+            bytes: validated.bytes(),
             validated: Arc::new(validated),
             sender,
             batch,

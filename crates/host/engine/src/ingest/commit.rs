@@ -13,7 +13,7 @@ use crate::config::EngineConfig;
 use crate::event::{Effect, JobId, Metric, Millis, Principal, StoreFailure, Verdict};
 use crate::outbox::Outbox;
 use crate::reads::{Lookup, StoreReads};
-use rows::Batch;
+use rows::{Batch, UnbilledBytes};
 
 /// How long the space counts as receiving live writes after the last push.
 const LIVE_WINDOW: Millis = 1_000;
@@ -110,6 +110,11 @@ impl Ingest {
         }
         let read_keys = judge.uncommitted_read_keys();
         self.pipeline.batch().list_read_keys(read_keys);
+        self.outsiders.count_replayed(judge);
+        self.pipeline.batch().set_unbilled(UnbilledBytes {
+            waiting: self.waiting.members_cost() as u64,
+            outsiders: self.outsiders.used(),
+        });
         let job = out.next_job();
         let batch = self.pipeline.start_commit(job);
         for change in batch.inserts.iter().filter(|row| row.is_access_change()) {
@@ -208,6 +213,7 @@ impl Ingest {
             self.withheld.access_changed(now);
         }
         judge.roll_back();
+        self.outsiders.roll_back();
         // The full replay that follows is not charged to anyone.
         self.unreplayed.clear();
     }

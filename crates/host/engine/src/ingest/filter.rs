@@ -27,6 +27,7 @@ const CARRY_SPACE_FULL: &str = "carry_space_bytes";
 pub(crate) struct IngestFilter {
     policy: IngestPolicy,
     holds: Holds,
+    expects_discards: bool,
     /// Bodies were dropped since usage was last read, so the usage may be an overestimate.
     is_usage_stale: bool,
     /// Bytes committed since the usage read in flight started.
@@ -42,6 +43,7 @@ impl IngestFilter {
         IngestFilter {
             policy,
             holds,
+            expects_discards: false,
             is_usage_stale: false,
             added_during_read: None,
         }
@@ -52,13 +54,23 @@ impl IngestFilter {
         &self.holds
     }
 
-    pub(super) fn is_carry_space(&self) -> bool {
-        self.policy.is_carry_space
+    /// Whether nothing but an attachment hosts the space. Anyone with an invite can attach it, which
+    /// must not make validation stricter for its other payers.
+    pub(super) fn is_only_carry_space(&self) -> bool {
+        matches!(self.policy.mode, IngestMode::SystemOnly { .. })
+    }
+
+    /// Records that any version may be discarded from now on.
+    pub(super) fn expect_discards(&mut self) {
+        self.expects_discards = true;
     }
 
     /// Whether a quota may discard versions of an advertised collection.
     pub(crate) fn may_discard(&self, collection: &str) -> bool {
-        self.is_full() && is_system(collection) && !is_access_collection(&collection.into())
+        (self.expects_discards && self.holds.includes(collection))
+            || (self.is_full()
+                && is_system(collection)
+                && !is_access_collection(&collection.into()))
     }
 
     /// The label of the limit that blocks all file fetches, if any.
@@ -107,7 +119,8 @@ impl IngestFilter {
         (self.is_full() && adds_data).then_some(CARRY_SPACE_FULL)
     }
 
-    fn is_full(&self) -> bool {
+    /// Whether it is a carry space at its size limit.
+    pub(super) fn is_full(&self) -> bool {
         match self.policy.mode {
             IngestMode::SystemOnly {
                 max_bytes,

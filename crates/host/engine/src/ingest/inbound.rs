@@ -1,6 +1,6 @@
 //! Tracks each message of versions from its arrival until its last version is finished.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
@@ -59,6 +59,15 @@ impl InboundBatches {
         self.by_peer.get(&peer).map_or(0, Vec::len)
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.batches.len()
+    }
+
+    /// The sender of the message whose `Verify` is `job`.
+    pub(super) fn peer_of(&self, job: JobId) -> Option<PeerId> {
+        Some(self.batches.get(self.by_job.get(&job)?)?.sender.peer)
+    }
+
     /// Registers a message. `job` identifies its `Verify`.
     pub(super) fn insert(
         &mut self,
@@ -89,6 +98,7 @@ impl InboundBatches {
         &mut self,
         job: JobId,
         outcomes: Vec<Result<ValidatedVersion, VersionError>>,
+        discarded: &BTreeSet<usize>,
         waiting: &WaitingSet,
     ) -> Option<(Sender, Vec<Invalid>)> {
         let id = self.by_job.remove(&job)?;
@@ -98,8 +108,9 @@ impl InboundBatches {
         };
         let mut candidates = Vec::with_capacity(outcomes.len());
         let mut invalid = Vec::new();
-        for (outcome, claimed) in outcomes.into_iter().zip(claimed) {
+        for (index, (outcome, claimed)) in outcomes.into_iter().zip(claimed).enumerate() {
             match outcome {
+                Ok(_) if discarded.contains(&index) => {}
                 Ok(validated) => {
                     let sender = match batch.sender.peer {
                         PeerId::WAITING => waiting.sender(&validated.checked.version.id()),
@@ -138,7 +149,7 @@ impl InboundBatches {
                 Stage::Validated(candidates) => {
                     let candidates = std::mem::take(candidates);
                     batch.stage = Stage::Judging(candidates.len());
-                    enqueue(batch.sender.requester.principal, candidates);
+                    enqueue(batch.sender.principal, candidates);
                 }
                 Stage::Judging(_) => {}
             }

@@ -2,7 +2,6 @@
 //!
 //! Replaying and judging run on the engine's thread, so both stop after `replay_steps` steps.
 
-use minca_access::Kind;
 use minca_record::content_id::ContentId;
 use minca_record::files::file_refs;
 
@@ -40,8 +39,8 @@ impl Ingest {
         let is_done = judge.advance(self.config.replay_steps);
         let micros = self.config.costs.steps(judge.spent() - spent_before);
         let total: u64 = self.unreplayed.values().sum();
-        for (requester, changes) in &self.unreplayed {
-            cpu.charge(*requester, micros * changes / total);
+        for (principal, changes) in &self.unreplayed {
+            cpu.charge(*principal, micros * changes / total);
         }
         if is_done {
             self.unreplayed.clear();
@@ -100,12 +99,22 @@ impl Ingest {
     ) -> Progress {
         let step_limit = judge.spent().saturating_add(self.config.replay_steps);
         while let Some(candidate) = round.pop() {
-            let (requester, spent_before) = (candidate.sender.requester, judge.spent());
-            let decision = decide(&candidate, &self.pipeline.view(round.rows()), &round, judge);
+            let (principal, spent_before) = (candidate.sender.principal, judge.spent());
+            let view = self.pipeline.view(round.rows());
+            let is_new_change =
+                candidate.is_access_change() && view.version(&candidate.id()).is_none();
+            let screened =
+                is_new_change.then(|| self.outsiders.screen(&candidate, judge, &self.waiting));
+            let decision = screened
+                .flatten()
+                .unwrap_or_else(|| decide(&candidate, &view, &round, judge));
+            let decision = self
+                .outsiders
+                .review(&candidate, decision, judge, &self.waiting);
             let steps = judge.spent() - spent_before;
-            cpu.charge(requester, self.config.costs.steps(steps));
+            cpu.charge(principal, self.config.costs.steps(steps));
             if candidate.is_access_change() {
-                *self.unreplayed.entry(requester).or_default() += 1;
+                *self.unreplayed.entry(principal).or_default() += 1;
             }
             match decision {
                 Decision::AwaitReplay => {
@@ -183,7 +192,7 @@ impl Ingest {
         &mut self,
         candidate: &Candidate,
         mut missing: Vec<ContentId>,
-        judge: &Judge,
+        judge: &mut Judge,
         out: &mut Outbox,
         on_deferred: &mut OnDeferred<'_>,
     ) {
@@ -195,22 +204,19 @@ impl Ingest {
             self.waiting_senders.insert(sender.peer);
         }
         let root = candidate.validated.checked.root;
-        let event = candidate.validated.event.as_ref();
         let refusal =
             |id: &ContentId| Some((*id, (*self.refusals.peek(&(sender.did, *id))?).into()));
         let row = WaitingRow {
             id: version.id(),
             root,
-            invite: event.and_then(|event| match &event.as_ref().ok()?.kind {
-                Kind::Assign { via_invite, .. } => via_invite.filter(|_| !judge.names(&root)),
-                _ => None,
-            }),
-            record_seq: event.is_none().then(|| version.seq()),
+            invite: candidate.validated.invite().filter(|_| !judge.names(&root)),
+            record_seq: (!candidate.is_access_change()).then(|| version.seq()),
             bytes: candidate.bytes,
             refused: missing.iter().find_map(refusal),
             missing,
         };
-        let is_named = judge.names_author(&row);
+        let is_former_member = judge.names(&root) && !judge.check_member(&root);
+        let is_named = judge.names_author(&row) && (sender.is_trusted() || !is_former_member);
         let evicted = self
             .waiting
             .insert(row, sender, is_named, || version.canonical());

@@ -31,6 +31,8 @@ mod filter;
 mod gatekeeper;
 mod inbound;
 mod judging;
+mod limits;
+mod outsiders;
 mod overlay;
 mod pipeline;
 mod round;
@@ -40,7 +42,7 @@ mod withheld;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use limits::Cache;
+use ::limits::Cache;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{self, Value};
@@ -52,6 +54,7 @@ use commit::CommitControl;
 pub(crate) use filter::IngestFilter;
 use inbound::InboundBatches;
 pub(crate) use judging::Progress;
+use outsiders::{OVER_ALLOWANCE, Outsiders};
 pub(crate) use pipeline::{Commit, Pipeline};
 pub use waiting::Stall;
 pub(crate) use waiting::WaitingSet;
@@ -61,7 +64,7 @@ use crate::access::Judge;
 use crate::claims;
 use crate::config::EngineConfig;
 use crate::event::{Effect, JobId, Lane, Metric, Millis, PeerId, Principal, StoreFailure, Verdict};
-use crate::limits::{CpuLimiter, Requester};
+use crate::limits::CpuLimiter;
 use crate::memory::{self, MemoryEstimate};
 use crate::outbox::Outbox;
 use crate::reads::{Lookup, StoreReads};
@@ -88,14 +91,17 @@ pub(crate) struct Ingest {
     commits: CommitControl,
     waiting: WaitingSet,
     withheld: WithheldScan,
+    outsiders: Outsiders,
+    /// The memory that the access history and the collections need once everything is committed.
+    history_memory: usize,
     /// Refused versions, so that they are not requested from the same session again. The key
     /// includes the session because a stranger's corrupted copy has the id of the genuine version
     /// (02 §9.5).
     refusals: Cache<(Did, ContentId), &'static str>,
     /// Connected peers that have sent a version which had to wait.
     waiting_senders: BTreeSet<PeerId>,
-    /// The number of access changes awaiting replay, per requester.
-    unreplayed: BTreeMap<Requester, u64>,
+    /// The number of access changes awaiting replay, per principal.
+    unreplayed: BTreeMap<Principal, u64>,
     /// Sizes of finished batches from the bucket that the driver has not been told about.
     restored_batches: Vec<usize>,
     is_restoring: bool,
@@ -118,6 +124,8 @@ impl Ingest {
             commits: CommitControl::new(&config),
             waiting: WaitingSet::new(config.waiting_bytes, policy.mode, is_private),
             withheld: WithheldScan::default(),
+            outsiders: Outsiders::default(),
+            history_memory: 0,
             refusals: Cache::new(config.refusal_cache_size),
             waiting_senders: BTreeSet::new(),
             unreplayed: BTreeMap::new(),
@@ -141,7 +149,30 @@ impl Ingest {
     }
 
     pub(crate) fn was_refused(&self, session: Did, id: ContentId) -> bool {
-        self.refusals.peek(&(session, id)).is_some()
+        let reason = self.refusals.peek(&(session, id));
+        reason.is_some_and(|it| *it != OVER_ALLOWANCE || !self.waiting.is_needed_by_member(&id))
+    }
+
+    pub(crate) fn load_outsider_bytes(&mut self, bytes: u64) {
+        self.outsiders.set_used(bytes);
+    }
+
+    pub(crate) fn set_ceiling(&mut self, ceiling: Option<u64>) {
+        let allowance = self.outsiders.set_ceiling(ceiling);
+        self.waiting
+            .set_allowance(ceiling.map(|_| allowance as usize));
+        if ceiling.is_some() {
+            self.filter.expect_discards();
+        }
+    }
+
+    pub(crate) fn inbound_bytes(&self) -> usize {
+        self.inbound.bytes()
+    }
+
+    /// The sender of the message whose `Verify` is `job`.
+    pub(crate) fn sender_of(&self, job: JobId) -> Option<PeerId> {
+        self.inbound.peer_of(job)
     }
 
     /// The number of a peer's messages that are being ingested.
@@ -276,33 +307,40 @@ impl Ingest {
         let is_from_peer = !matches!(sender.peer, PeerId::BUCKET | PeerId::WAITING);
         out.push(Effect::Verify {
             job,
-            principal: sender.requester.principal,
+            principal: sender.principal,
             peer: sender.peer,
             lane: if claims::are_all_changes(&versions) {
                 Lane::Change
             } else {
                 lane
             },
-            in_carry_space: is_from_peer && self.filter.is_carry_space(),
+            in_carry_space: is_from_peer && self.filter.is_only_carry_space(),
+            is_new: is_from_peer,
             versions,
             micros: self.config.costs.validation_time(count, bytes),
         });
         self.config.costs.validation(count, bytes)
     }
 
-    /// Refuses the invalid versions of a batch and queues the others to be judged.
+    /// Refuses the invalid versions of a batch, drops those at the `discarded` positions, and queues
+    /// the others to be judged.
     pub(crate) fn on_verified(
         &mut self,
         job: JobId,
         outcomes: Vec<Result<ValidatedVersion, VersionError>>,
+        discarded: &BTreeSet<usize>,
         notes_checked: u64,
         cpu: &mut CpuLimiter,
         out: &mut Outbox,
     ) {
-        let Some((sender, invalid)) = self.inbound.on_verified(job, outcomes, &self.waiting) else {
+        discarded.iter().for_each(|_| out.record_limit("ceiling"));
+        let verified = self
+            .inbound
+            .on_verified(job, outcomes, discarded, &self.waiting);
+        let Some((sender, invalid)) = verified else {
             return;
         };
-        cpu.charge(sender.requester, self.config.costs.notes(notes_checked));
+        cpu.charge(sender.principal, self.config.costs.notes(notes_checked));
         for (id, reason) in invalid {
             self.record_refusal(sender.did, id, reason, out);
         }

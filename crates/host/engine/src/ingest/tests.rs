@@ -12,7 +12,7 @@ fn stage(ingest: &mut Ingest, bench: &mut Bench, version: &Object) -> (JobId, Ve
     let sender = Sender {
         peer: PEER,
         did: key(1).did(),
-        requester: bench.connection.requester(&bench.judge),
+        principal: bench.connection.principal(&bench.judge),
     };
     let version = Value::Object(version.clone());
     let outcome = Validator::default().validate(version.clone(), constitution().id());
@@ -20,7 +20,14 @@ fn stage(ingest: &mut Ingest, bench: &mut Bench, version: &Object) -> (JobId, Ve
     let Some(Effect::Verify { job, .. }) = effects(&mut bench.out).pop() else {
         panic!("expected Verify");
     };
-    ingest.on_verified(job, vec![outcome], 0, &mut bench.cpu, &mut bench.out);
+    ingest.on_verified(
+        job,
+        vec![outcome],
+        &BTreeSet::new(),
+        0,
+        &mut bench.cpu,
+        &mut bench.out,
+    );
     judge_and_commit(ingest, bench)
 }
 

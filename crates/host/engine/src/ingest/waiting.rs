@@ -30,13 +30,25 @@ pub enum Stall {
 const ENTRY_MEMORY: usize = 640;
 const DEPENDENCY_MEMORY: usize = 144;
 
-/// The account an entry is charged to. Anyone can generate keys, so all accounts that the access
-/// history does not name share `None`.
-type Owner = Option<Did>;
+/// The share that an entry is charged to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Owner {
+    /// Versions of non-members that no member sent. Anyone can generate keys, so they have one share.
+    Strangers,
+    /// Versions that a member sent for accounts that the access history does not name yet.
+    Unnamed,
+    /// A named account, or an invite, whose holder can sign joins for any number of accounts.
+    Named(Did),
+}
 
-/// Joins are charged to their invite, whose holder can sign them for any number of accounts.
-fn owner(row: &WaitingRow) -> Owner {
-    row.invite.or(Some(row.root))
+impl Owner {
+    fn named(row: &WaitingRow) -> Owner {
+        Owner::Named(row.invite.unwrap_or(row.root))
+    }
+
+    fn is_named(self) -> bool {
+        matches!(self, Owner::Named(_))
+    }
 }
 
 /// Eviction order within a share: records before access changes, then the highest `seq`, then
@@ -90,7 +102,9 @@ impl Share {
 #[derive(Debug, Default)]
 pub(crate) struct WaitingSet {
     limit: usize,
+    /// The limit of [`Owner::Strangers`], unless `allowance` is lower.
     unnamed_limit: usize,
+    allowance: Option<usize>,
     cost: usize,
     arrivals: u64,
     entries: BTreeMap<ContentId, Box<Entry>>,
@@ -133,8 +147,32 @@ impl WaitingSet {
         self.cost
     }
 
+    /// The part of [`Self::cost`] that counts toward the payer's ceiling.
+    pub(super) fn members_cost(&self) -> usize {
+        self.cost
+            - self
+                .shares
+                .get(&Owner::Strangers)
+                .map_or(0, |share| share.cost)
+    }
+
+    /// Sets the bytes that strangers' entries may take under a ceiling.
+    pub(super) fn set_allowance(&mut self, allowance: Option<usize>) {
+        self.allowance = allowance;
+    }
+
+    /// Whether an entry that is not a stranger's waits for `id`.
+    pub(super) fn is_needed_by_member(&self, id: &ContentId) -> bool {
+        let mut dependents = self.dependents(*id).filter_map(|id| self.entries.get(&id));
+        dependents.any(|entry| entry.owner != Owner::Strangers)
+    }
+
+    fn strangers_limit(&self) -> usize {
+        self.unnamed_limit.min(self.allowance.unwrap_or(usize::MAX))
+    }
+
     /// Approximate bytes of memory in use.
-    pub(super) fn memory(&self) -> usize {
+    pub(crate) fn memory(&self) -> usize {
         self.shares.values().map(|share| share.memory).sum()
     }
 
@@ -173,7 +211,7 @@ impl WaitingSet {
         if !self.behind_refusal.is_empty() {
             return Some(Stall::Refused);
         }
-        let has_named = self.shares.keys().any(Option::is_some);
+        let has_named = self.shares.keys().any(|owner| owner.is_named());
         (has_named && !self.is_draining()).then_some(Stall::Missing)
     }
 
@@ -257,7 +295,7 @@ impl WaitingSet {
 
     /// Records the reason a copy of `dependency` was refused, on one entry that waits for it.
     pub(super) fn note_refusal(&mut self, dependency: ContentId, reason: &str) {
-        let is_named = |id: &ContentId| self.entries.get(id).is_some_and(|it| it.owner.is_some());
+        let is_named = |id: &ContentId| self.entries.get(id).is_some_and(|it| it.owner.is_named());
         let dependent = self.dependents(dependency).find(is_named);
         if let Some(entry) = dependent.and_then(|id| self.entries.get_mut(&id))
             && self.behind_refusal.insert(entry.row.id)
@@ -269,9 +307,8 @@ impl WaitingSet {
 
     /// Moves entries out of the unnamed share after an access change named their accounts.
     pub(super) fn promote(&mut self, is_named: impl Fn(&WaitingRow) -> bool) {
-        let unnamed = self.shares.get(&None).into_iter();
-        let promoted: Vec<_> = unnamed
-            .flat_map(|share| share.eviction_order.values())
+        let promoted: Vec<_> = (self.shares.range(..=Owner::Unnamed))
+            .flat_map(|(_, share)| share.eviction_order.values())
             .filter_map(|id| self.entries.get(id))
             .filter(|entry| is_named(&entry.row))
             .map(|entry| entry.row.id)
@@ -280,7 +317,7 @@ impl WaitingSet {
             let Some(mut entry) = self.take_entry(&id) else {
                 continue;
             };
-            entry.owner = owner(&entry.row);
+            entry.owner = Owner::named(&entry.row);
             if entry.row.missing.is_empty() {
                 self.ready.insert(id);
             }
@@ -366,8 +403,8 @@ impl WaitingSet {
     /// therefore has its own limit.
     fn strangers(&self) -> Option<&Share> {
         self.shares
-            .get(&None)
-            .filter(|_| self.unnamed_limit < self.limit)
+            .get(&Owner::Strangers)
+            .filter(|_| self.strangers_limit() < self.limit)
     }
 
     fn dependents(&self, dependency: ContentId) -> impl Iterator<Item = ContentId> {
@@ -379,7 +416,7 @@ impl WaitingSet {
     /// Evicts from the largest share, so one account cannot push out a smaller one's versions.
     fn next_to_evict(&self) -> Option<ContentId> {
         let share = match self.strangers() {
-            Some(unnamed) if unnamed.cost > self.unnamed_limit => unnamed,
+            Some(unnamed) if unnamed.cost > self.strangers_limit() => unnamed,
             _ if self.cost > self.limit => self.shares.values().max_by_key(|share| share.cost)?,
             _ => return None,
         };
@@ -400,7 +437,11 @@ impl WaitingSet {
         self.arrivals += 1;
         self.put_entry(Box::new(Entry {
             sender,
-            owner: owner(&row).filter(|_| is_named),
+            owner: match sender {
+                _ if is_named => Owner::named(&row),
+                Some(sender) if sender.is_trusted() => Owner::Unnamed,
+                _ => Owner::Strangers,
+            },
             rank: (Reverse(row.record_seq), self.arrivals),
             unresolved,
             row,
@@ -425,7 +466,7 @@ impl WaitingSet {
         share.memory += entry.memory();
         share.cost += entry.cost();
         self.cost += entry.cost();
-        if entry.owner.is_some() && entry.row.refused.is_some() {
+        if entry.owner.is_named() && entry.row.refused.is_some() {
             self.behind_refusal.insert(entry.row.id);
         }
         self.entries.insert(entry.row.id, entry);

@@ -14,7 +14,7 @@ mod cpu;
 mod requests;
 mod scheduler;
 
-pub(crate) use cpu::{CpuLimiter, Requester};
+pub(crate) use cpu::CpuLimiter;
 pub(crate) use requests::RequestLimiter;
 pub use scheduler::PeerScheduler;
 

@@ -28,10 +28,10 @@ pub(crate) use slots::IngestSlots;
 use crate::access::Judge;
 use crate::config::EngineConfig;
 use crate::connection::{Connection, Connections, encode};
-use crate::event::{Metric, Millis, PeerId};
+use crate::event::{Metric, Millis, PeerId, Principal};
 use crate::files::Downloads;
 use crate::ingest::{BatchId, Candidate, Commit};
-use crate::limits::{CpuLimiter, Requester};
+use crate::limits::CpuLimiter;
 use crate::memory;
 use crate::outbox::Outbox;
 use crate::reconcile::PeerSync;
@@ -160,11 +160,11 @@ impl Peers {
 
     /// Charges a peer that may have disconnected since the work started.
     pub(crate) fn charge(&self, id: PeerId, micros: u64, judge: &Judge, cpu: &mut CpuLimiter) {
-        let requester = match self.get(id) {
-            Some(peer) => peer.connection.requester(judge),
-            None => cpu.departed_requester(id).unwrap_or(Requester::HOST),
+        let principal = match self.get(id) {
+            Some(peer) => peer.connection.principal(judge),
+            None => cpu.departed_principal(id).unwrap_or(Principal::HOST),
         };
-        cpu.charge(requester, micros);
+        cpu.charge(principal, micros);
     }
 
     /// Schedules a hello to every peer for `time`, unless one is due earlier.

@@ -272,6 +272,14 @@ impl ItemSets {
             reclaimable: self.cache.reclaimable_bytes(),
         }
     }
+
+    pub(crate) fn collections_memory(&self) -> usize {
+        self.collections.memory()
+    }
+
+    pub(crate) fn has_collection(&self, name: &str) -> bool {
+        self.collections.sum(name, Depth::Full).is_some()
+    }
 }
 
 #[cfg(test)]

@@ -112,6 +112,17 @@ fn serving_a_want_does_not_confirm_the_discarded_write_of_a_cache() {
 }
 
 #[test]
+fn a_full_carry_space_keeps_a_body_whose_successor_it_discards() {
+    let (mut host, mut signer, stored) = restricted_host(FULL_CARRY_SPACE, "sys.pass");
+    host.join(1, signer.did);
+    let edit = signer.write(&Draft::after(&stored[0], Some("two")));
+    let last = signer.write(&Draft::after(&edit, Some("three")));
+    host.receive_versions(1, &[to_stub(&edit), last]);
+    host.settle();
+    assert_eq!(host.rows.versions.len(), 2);
+}
+
+#[test]
 fn a_record_can_be_deleted_after_its_edit_was_discarded() {
     for initiates in [true, false] {
         let (mut host, mut signer, stored) = restricted_host(FULL_CARRY_SPACE, "sys.pass");

@@ -248,7 +248,8 @@ fn an_address_throttle_from_other_spaces_affects_only_that_address() {
     }
     assert_eq!(host.cpu_micros, [(7, 12_000)].into());
     let until = host.now + 5_000;
-    host.event(Event::ThrottleAddress { address: 7, until });
+    let account = engine::CpuAccount::Address(7);
+    host.event(Event::Throttle { account, until });
     assert!(!try_reconcile(&mut host, 2));
     host.join_from(7, 3, key(3).did());
     assert!(!try_reconcile(&mut host, 3));

@@ -182,18 +182,20 @@ fn dropped_bodies_free_quota_in_a_carry_space() {
 fn in_a_carry_space_a_note_must_speak_for_the_account() {
     let account = key(1);
     let space = space(&[&account], &[]);
-    for (command, in_carry_space, is_stored) in [
-        ("/", true, true),
-        ("/record", true, false),
-        ("/record", false, true),
+    // Anyone with an invite can attach a space, which must not affect its other subscribers.
+    let also_ordinary = IngestPolicy {
+        is_carry_space: true,
+        mode: IngestMode::All,
+    };
+    for (command, policy, is_stored) in [
+        ("/", system_only(1 << 20, 0), true),
+        ("/record", system_only(1 << 20, 0), false),
+        ("/record", also_ordinary, true),
+        ("/record", IngestPolicy::default(), true),
     ] {
         let device = key(2);
         let node = key(900).did();
         let mut host = Host::new(node, &space);
-        let policy = IngestPolicy {
-            is_carry_space: in_carry_space,
-            mode: IngestMode::All,
-        };
         host.restart_with_policy(policy, node, EngineConfig::default());
         host.join(1, device.did());
         host.take_sent(1);

@@ -8,6 +8,7 @@
 
 mod access;
 mod attacks;
+mod ceiling;
 mod changing_access;
 mod confirmation;
 mod convergence;

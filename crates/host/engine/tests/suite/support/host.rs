@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine::{
-    Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, JobId, Lane, Metric, Millis,
-    PeerId, PeerMessage, StoreFailure, Validator,
+    CpuAccount, Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, JobId, Lane, Metric,
+    Millis, PeerId, PeerMessage, Room, StoreFailure, Validator,
 };
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -41,7 +41,7 @@ pub struct Host {
     pub sent: Vec<(PeerId, Vec<u8>)>,
     pub closed: Vec<(PeerId, u16)>,
     pub throttled: Vec<PeerId>,
-    /// CPU microseconds that the engine reported, by address.
+    /// CPU microseconds that the engine reported, by address. The payer has the address 0.
     pub cpu_micros: BTreeMap<u64, u64>,
     pub metrics: Vec<Metric>,
     pub handled_bytes: usize,
@@ -83,6 +83,8 @@ pub struct Host {
     pub conflicting: Option<ContentId>,
     /// Set when a commit was applied but reported as failed.
     pub in_doubt: bool,
+    /// What fits under the ceiling.
+    pub room: Room,
     rng: Option<StdRng>,
     validator: Validator,
 }
@@ -131,6 +133,7 @@ impl Host {
             fail_one_in: None,
             conflicting: None,
             in_doubt: false,
+            room: Room::All,
             rng: None,
             validator: Validator::default(),
         }
@@ -166,7 +169,11 @@ impl Host {
                         self.throttled.retain(|throttled| *throttled != peer)
                     }
                 }
-                Effect::CpuUsed { address, micros } => {
+                Effect::CpuUsed { account, micros } => {
+                    let address = match account {
+                        CpuAccount::Address(address) => address,
+                        CpuAccount::Payer => 0,
+                    };
                     *self.cpu_micros.entry(address).or_default() += micros;
                 }
                 Effect::Close { peer, code } => self.closed.push((peer, code)),
@@ -288,6 +295,7 @@ impl Host {
                     job,
                     outcomes,
                     notes_checked: 0,
+                    room: self.room,
                 }
             }
             Effect::Verify {
@@ -309,6 +317,7 @@ impl Host {
                     job,
                     outcomes: outcomes.collect(),
                     notes_checked: self.validator.take_notes_checked(),
+                    room: self.room,
                 }
             }
             Effect::CheckWho {

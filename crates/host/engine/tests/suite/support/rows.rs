@@ -19,6 +19,7 @@ use rows::{
 /// The contents of a space's tables.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Rows {
+    pub unbilled: rows::UnbilledBytes,
     pub versions: BTreeMap<ContentId, VersionRow>,
     pub records: BTreeMap<String, RecordRow>,
     pub waiting: BTreeMap<ContentId, (WaitingRow, Vec<u8>)>,
@@ -34,6 +35,7 @@ impl Rows {
     /// # Errors
     /// Describes the first inconsistency between the batch and the stored rows.
     pub fn commit(&mut self, batch: &Batch) -> Result<(), String> {
+        self.unbilled = batch.unbilled.unwrap_or(self.unbilled);
         for (row, version) in &batch.waiting.put {
             let stored = self.waiting.remove(&row.id).map(|(_, version)| version);
             let version = version
