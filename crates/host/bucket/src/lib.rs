@@ -22,6 +22,7 @@ mod client;
 mod delete;
 mod error;
 mod files;
+mod history;
 mod keys;
 mod metadata;
 mod restore;
@@ -39,6 +40,7 @@ pub use client::{Bucket, CheckpointStatus, DeletionKind, DeletionLog};
 pub use delete::delete_space;
 pub use error::{BackupError, BucketError};
 pub use files::{FILE_PART_BYTES, ListedFile, delete_dropped_files};
+pub use history::{HISTORY_PAGE_BYTES, HistoryError, Step, load_history};
 pub use keys::{FileLocation, OWNER_KEY, WriterId};
 pub use metadata::{
     LedgerBackup, Recipient, RecipientBackup, SpaceMetadata, SubscriptionBackup, back_up_metadata,

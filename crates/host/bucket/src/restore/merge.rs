@@ -178,7 +178,7 @@ impl<'a> Merge<'a> {
             for entry in page {
                 let space = &entry.space.space;
                 if store
-                    .open_space(space)
+                    .space_summary(space)
                     .await?
                     .is_none_or(|opened| opened.needs_restore)
                 {
@@ -273,7 +273,7 @@ async fn resume_deletion(store: &Store, lease: &Lease, space: ContentId) -> Resu
         by_operator: true,
     };
     store.schedule_restores(lease, &[row], false).await?;
-    let opened = store.open_space(&space).await?;
+    let opened = store.space_summary(&space).await?;
     if opened.is_some_and(|opened| opened.constitution == PLACEHOLDER) {
         store.unhost_space(lease, &space).await?;
     }

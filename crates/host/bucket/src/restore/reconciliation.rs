@@ -17,7 +17,7 @@ pub async fn schedule_restore(
     space: &ContentId,
 ) -> Result<(), StoreError> {
     let opened = store
-        .open_space(space)
+        .space_summary(space)
         .await?
         .ok_or(StoreError::NotHosted)?;
     let backup = BackedUpSpace {

@@ -4,6 +4,7 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use minca_hosting::attach::open_carry;
 use minca_hosting::document::BucketSecret;
+use minca_hosting::lifecycle::Lifecycle;
 use minca_hosting::pass::pass_key;
 use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
@@ -137,10 +138,10 @@ async fn merge_page(
         }
     }
     for (subscription, _) in page {
-        if subscription.lifecycle.is_suspended
+        if subscription.lifecycle.is_on_hold()
             && let Some(row) = store.subscription(&subscription.id).await?
         {
-            restore_suspension(store, &row).await?;
+            restore_suspensions(store, &row, &Lifecycle::default()).await?;
         }
     }
     Ok(changed)
@@ -174,9 +175,7 @@ pub async fn merge_backup(
                     .mark_subscription_backed_up(id, backup.revision)
                     .await?;
             }
-            if merged.lifecycle.is_suspended != row.lifecycle.is_suspended {
-                restore_suspension(store, &merged).await?;
-            }
+            restore_suspensions(store, &merged, &row.lifecycle).await?;
             return Ok(true);
         }
     }
@@ -184,15 +183,32 @@ pub async fn merge_backup(
     Err(StoreError::Unavailable(message.to_owned()))
 }
 
-/// Starts or ends the suspension of the subscribing account or space, as the subscription records.
-async fn restore_suspension(store: &Store, subscription: &Subscription) -> Result<(), StoreError> {
-    let target = match (&subscription.carry, subscription.id) {
-        (Some(carry), _) => SuspensionTarget::Account(carry.account),
-        (None, SubscriptionId::Space(space)) => SuspensionTarget::Space(space),
-        (None, SubscriptionId::Account(_)) => return Ok(()),
+/// Starts or ends the suspensions in which the subscription differs from its state `before`.
+async fn restore_suspensions(
+    store: &Store,
+    subscription: &Subscription,
+    before: &Lifecycle,
+) -> Result<(), StoreError> {
+    let lifecycle = &subscription.lifecycle;
+    let (own, subscriber) = match subscription.id {
+        SubscriptionId::Account(key) => (
+            Some(SuspensionTarget::Subscription(key)),
+            subscription
+                .carry
+                .as_ref()
+                .map(|carry| SuspensionTarget::Account(carry.account)),
+        ),
+        SubscriptionId::Space(space) => (None, Some(SuspensionTarget::Space(space))),
     };
-    let is_suspended = subscription.lifecycle.is_suspended;
-    store.set_suspended(&target, is_suspended).await.map(drop)
+    for (target, was_suspended, is_suspended) in [
+        (own, before.has_own_suspension, lifecycle.has_own_suspension),
+        (subscriber, before.is_suspended, lifecycle.is_suspended),
+    ] {
+        if let Some(target) = target.filter(|_| is_suspended != was_suspended) {
+            store.set_suspended(&target, is_suspended).await?;
+        }
+    }
+    Ok(())
 }
 
 /// The space that a subscription references directly: its carry space, or the subscribing space. If

@@ -9,10 +9,13 @@ use minca_record::json;
 use minca_record::version::supersedes;
 use parking_lot::Mutex;
 use rows::{RowSet, StoredVersion, VersionMeta};
+use store::Store;
 
+use super::progress::ScrubThrottle;
 use super::report::InconsistencyKind;
 use super::version_index::VersionDigest;
-use crate::error::BucketError;
+use crate::error::{BackupError, BucketError};
+use crate::history::{HistoryError, load_history};
 use crate::segments::encode_version;
 
 /// Validates the versions of one space. Shared between threads.
@@ -43,20 +46,36 @@ pub(super) struct VersionOutcome {
 }
 
 impl VersionChecker {
-    /// Replays the `access` history if all of its versions are valid.
-    pub(super) fn new(constitution: Constitution, access: &[StoredVersion]) -> VersionChecker {
-        let (space, mut validator) = (constitution.id(), Validator::default());
-        let is_valid = |stored| validate(&mut validator, space, &encode_version(stored)).is_ok();
-        let judge = if access.iter().all(is_valid) {
-            Judge::open(constitution, access).ok()
-        } else {
-            None
+    /// Replays the access history if all of its versions are valid.
+    pub(super) async fn load(
+        store: &Store,
+        constitution: Constitution,
+        throttle: ScrubThrottle,
+    ) -> Result<VersionChecker, BackupError> {
+        let space = constitution.id();
+        let is_intact = |space, page: &[StoredVersion]| {
+            let mut validator = Validator::default();
+            let is_valid =
+                |stored| validate(&mut validator, space, &encode_version(stored)).is_ok();
+            page.iter().all(is_valid)
         };
-        VersionChecker {
+        let run = |step| async move {
+            let started_at = std::time::Instant::now();
+            let finished = tokio::task::spawn_blocking(step).await.ok();
+            throttle.pause(started_at).await;
+            finished
+        };
+        let judge = match load_history(store, constitution, None, is_intact, run).await {
+            Ok(judge) => Some(judge),
+            Err(HistoryError::Corrupt) => None,
+            Err(HistoryError::Interrupted) => return Err(BucketError::CheckInterrupted.into()),
+            Err(HistoryError::Store(error)) => return Err(error.into()),
+        };
+        Ok(VersionChecker {
             space,
             judge: judge.map(Mutex::new),
             validators: Mutex::default(),
-        }
+        })
     }
 
     /// Runs `work` with a validator from the pool.

@@ -144,7 +144,7 @@ async fn rewrite_metadata(
     lease: &Lease,
     space: &ContentId,
 ) -> Result<(), BackupError> {
-    let Some(opened) = store.open_space(space).await? else {
+    let Some(opened) = store.space_summary(space).await? else {
         return Ok(());
     };
     let policy = store.read_policy(space).await?;

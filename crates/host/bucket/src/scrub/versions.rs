@@ -11,7 +11,7 @@ use minca_record::json::{self, Value};
 use store::{SegmentRow, SpaceCounters, Store, StoreError};
 
 use super::Scrubber;
-use super::checker::{VersionChecker, join_check};
+use super::checker::VersionChecker;
 use super::report::{InconsistencyKind, RepairSource, ScrubReport};
 use super::segment_scan::scan_segments;
 use super::store_scan::scan_store;
@@ -51,7 +51,7 @@ impl Scrubber<'_> {
             return Ok(None);
         };
         let before = fingerprint(&counters, &rows);
-        let Some(opened) = store.open_space(space).await? else {
+        let Some(opened) = store.space_summary(space).await? else {
             return Ok(None);
         };
         let mut report = ScrubReport::default();
@@ -63,8 +63,7 @@ impl Scrubber<'_> {
             report.add(InconsistencyKind::Constitution, RepairSource::Unrepairable);
             return Ok(Some((report, false)));
         };
-        let replay = move || Arc::new(VersionChecker::new(constitution, &opened.access));
-        let checker = join_check(tokio::task::spawn_blocking(replay)).await?;
+        let checker = Arc::new(VersionChecker::load(store, constitution, self.throttle).await?);
 
         let stored = scan_store(self, &checker, &opened.sums).await?;
         let (mut index, mut kinds) = (stored.index, stored.inconsistencies);

@@ -1,0 +1,83 @@
+//! Loads and replays a stored access history in bounded steps, for every reader of one.
+
+use engine::Judge;
+use minca_record::constitution::Constitution;
+use minca_record::content_id::ContentId;
+use rows::StoredVersion;
+use store::{Store, StoreError};
+
+/// A page has at most this many bytes, or else one version.
+pub const HISTORY_PAGE_BYTES: usize = 1 << 20;
+
+const PAGE_VERSIONS: usize = 500;
+
+/// The replay's steps per [`Step`], which take a few milliseconds.
+const REPLAY_STEPS: u64 = 200_000;
+
+/// Some CPU-bound work on a history. `None` means that a version is corrupt.
+pub type Step = Box<dyn FnOnce() -> Option<Box<Judge>> + Send>;
+
+/// Why a history was not loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum HistoryError {
+    /// The database failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// A stored version cannot be decoded, or fails the caller's check.
+    #[error("a stored access version is corrupt")]
+    Corrupt,
+    /// A step did not finish.
+    #[error("the replay of an access history failed")]
+    Interrupted,
+}
+
+/// Builds a space's [`Judge`]. Dropping the future cancels the work after the current step.
+///
+/// `preloaded` is the whole history, if the caller has read it. `is_intact` checks each page before
+/// it is decoded. `run` performs a step on another thread, and returns `None` if it panics.
+///
+/// # Errors
+/// [`HistoryError`].
+pub async fn load_history<F>(
+    store: &Store,
+    constitution: Constitution,
+    preloaded: Option<Vec<StoredVersion>>,
+    is_intact: fn(ContentId, &[StoredVersion]) -> bool,
+    run: impl Fn(Step) -> F,
+) -> Result<Judge, HistoryError>
+where
+    F: Future<Output = Option<Option<Box<Judge>>>>,
+{
+    let space = constitution.id();
+    let ids = match preloaded {
+        Some(_) => Vec::new(),
+        None => store.access_ids(&space).await?,
+    };
+    let (mut judge, mut remaining) = (Box::new(Judge::new(constitution)), &ids[..]);
+    let mut page = preloaded.unwrap_or_default();
+    while !page.is_empty() || !remaining.is_empty() || !judge.is_settled() {
+        if !remaining.is_empty() {
+            let requested = &remaining[..remaining.len().min(PAGE_VERSIONS)];
+            page = store
+                .versions(&space, requested, HISTORY_PAGE_BYTES)
+                .await?;
+            let last = page
+                .last()
+                .and_then(|last| requested.iter().position(|id| *id == last.id));
+            // Access versions disappear only with their space.
+            remaining = &remaining[last.ok_or(StoreError::NotHosted)? + 1..];
+        }
+        let (page, is_complete) = (std::mem::take(&mut page), remaining.is_empty());
+        let step = run(Box::new(move || {
+            (is_intact(space, &page) && judge.load(&page).is_ok()).then_some(())?;
+            // Replaying a part would have to be undone.
+            if is_complete {
+                judge.advance(REPLAY_STEPS);
+            }
+            Some(judge)
+        }));
+        let finished = step.await.ok_or(HistoryError::Interrupted)?;
+        judge = finished.ok_or(HistoryError::Corrupt)?;
+    }
+    Ok(*judge)
+}
