@@ -54,14 +54,14 @@ pub struct FrontConfig {
 /// Resource limits of one front-end.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Maximum connections that have not upgraded at `/peer`. Further ones get `503`. A quarter of
-    /// them may be mailbox sockets.
+    /// Maximum connections that have not upgraded at `/peer`. A further one evicts a connection of a
+    /// heavier address, or else gets `503`. A quarter of them may be mailbox sockets.
     pub http_connections: usize,
-    /// Maximum HTTP connections per address, as a [`limits::Share`]; further ones get `429`. Behind
+    /// Maximum HTTP connections per address or IPv6 /48; further ones get `429`. Behind
     /// a trusted proxy it limits each client's concurrent requests instead.
     pub http_connections_per_address: usize,
-    /// Maximum open sockets. A further upgrade evicts a pending handshake, or gets
-    /// `503` if there is none.
+    /// Maximum open sockets. A further upgrade evicts a pending handshake or a socket of the heaviest
+    /// payer, or else gets `503`.
     pub sockets: usize,
     /// Maximum open sockets per address, as a [`limits::Share`]. Further upgrades get `429`.
     pub sockets_per_address: usize,
@@ -81,8 +81,9 @@ pub struct Limits {
     /// Minimum sustained rate, in bytes per second, at which a peer must read its output. See
     /// [`Timeouts::send`].
     pub min_send_rate: u32,
-    /// Budget in bytes for buffered messages. Above it, reading pauses, upgrades get `503`, and the
-    /// address with the most incomplete or unread messages loses sockets.
+    /// Budget in bytes for buffered messages. Above it, all but light addresses have their reading
+    /// paused and their upgrades answered with `503`. The address
+    /// with the most incomplete or unread messages loses sockets.
     pub message_memory: usize,
     /// Budget in bytes for one address's buffered messages.
     pub message_memory_per_address: usize,

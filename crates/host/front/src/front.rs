@@ -5,7 +5,8 @@ use crate::connection;
 use crate::http::listener::Rejector;
 use crate::http::server::{Accepted, Endpoint, routes, serve_http};
 use crate::http::tls::Tls;
-use crate::limits::concurrency::AddressPermit;
+use crate::limits::http::HttpPermit;
+use crate::limits::sockets::Rejection;
 use crate::mailbox;
 use crate::metrics::FrontMetrics;
 use crate::routing::Directory;
@@ -18,10 +19,14 @@ use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{OwnedSemaphorePermit, watch};
-use tokio::time::timeout;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+
+/// How long a full listener leaves a proxy's connections in the backlog before it rejects them.
+const BURST_WAIT: Duration = Duration::from_secs(5);
 
 /// The entry point; see [`Front::start`].
 pub struct Front;
@@ -140,68 +145,89 @@ async fn accept<L>(
     // With TLS, rejected connections are just closed. A response would need a TLS handshake, which
     // is the cost that the limits prevent.
     let rejector = tls.is_none().then_some(rejector);
+    let mut may_wait = true;
     loop {
         let (io, from) = listener.accept().await;
-        let Ok(permit) = Arc::clone(&shared.http_connections).try_acquire_owned() else {
-            shared.metrics.record_limit("http_connections");
-            if let Some(rejector) = &rejector {
-                rejector.reject(io, StatusCode::SERVICE_UNAVAILABLE).await;
-            }
-            continue;
-        };
         let is_proxy = shared
             .trusted_proxy
             .as_ref()
             .is_some_and(|proxy| proxy.trusts(from.ip()));
-        let address = AddressKey::of(from.ip());
-        let address_permit = (!is_proxy).then(|| shared.try_acquire_http(address));
-        if matches!(address_permit, Some(None)) {
-            let limit = "http_connections_per_address";
-            shared.metrics.record_limit(limit);
-            if let Some(rejector) = &rejector {
-                rejector.reject(io, StatusCode::TOO_MANY_REQUESTS).await;
-            }
-            continue;
+        let client = (!is_proxy).then(|| AddressKey::of(from.ip()));
+        let mut acquired = shared.http_connections.try_acquire(client);
+        // After a burst from a proxy, no address is heavy until the requests have been read.
+        let deadline = Instant::now() + BURST_WAIT;
+        while acquired.is_err() && is_proxy && may_wait && Instant::now() < deadline {
+            sleep(BURST_WAIT / 500).await;
+            acquired = shared.http_connections.try_acquire(client);
         }
+        may_wait = acquired.is_ok();
+        let permit = match acquired {
+            Ok((permit, has_evicted)) => {
+                if has_evicted {
+                    shared.metrics.record_limit("http_connections");
+                }
+                Arc::new(permit)
+            }
+            Err(rejection) => {
+                let (limit, status) = match rejection {
+                    Rejection::Full => ("http_connections", StatusCode::SERVICE_UNAVAILABLE),
+                    Rejection::Address => (
+                        "http_connections_per_address",
+                        StatusCode::TOO_MANY_REQUESTS,
+                    ),
+                };
+                shared.metrics.record_limit(limit);
+                if let Some(rejector) = &rejector {
+                    rejector.reject(io, status).await;
+                }
+                continue;
+            }
+        };
         let (shared, router) = (Arc::clone(&shared), router.clone());
         let accepted = Accepted {
             from,
             predates_shutdown: shared.phase() == Phase::Serving,
         };
-        let permits = (permit, address_permit.flatten());
         match tls.clone() {
-            None => connections.spawn(serve(io, accepted, permits, shared, router)),
+            None => connections.spawn(serve(io, accepted, permit, shared, router)),
             Some(tls) => connections.spawn(async move {
                 let stream = tokio::select! {
                     stream = tls.accept(io, shared.timeouts.headers, &shared.metrics) => stream,
                     () = shared.shutdown_grace_elapsed() => None,
+                    () = permit.evicted() => None,
                 };
                 if let Some(stream) = stream {
-                    serve(stream, accepted, permits, shared, router).await;
+                    serve(stream, accepted, permit, shared, router).await;
                 }
             }),
         };
     }
 }
 
-/// Serves a connection as HTTP, holding `permits`, and then as a WebSocket if it upgrades.
+/// Serves a connection as HTTP, holding `permit`, and then as a WebSocket if it upgrades.
 async fn serve<S>(
     io: S,
     accepted: Accepted,
-    permits: (OwnedSemaphorePermit, Option<AddressPermit>),
+    permit: Arc<HttpPermit>,
     shared: Arc<Shared>,
     router: Router,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     // Boxed, so that the HTTP state is freed after the upgrade.
-    let serving = Box::pin(serve_http(io, accepted, Arc::clone(&shared), router));
+    let serving = Box::pin(serve_http(
+        io,
+        accepted,
+        Arc::clone(&permit),
+        Arc::clone(&shared),
+        router,
+    ));
     let upgrade = tokio::select! {
         upgrade = serving => upgrade,
         () = shared.reached(Phase::Stopped) => None,
+        () = permit.evicted() => None,
     };
-    let (permit, address_permit) = permits;
-    drop(address_permit);
+    permit.unassign();
     match upgrade {
         Some((upgrade, Endpoint::Peer(target))) => {
             drop(permit);

@@ -35,6 +35,8 @@ struct Inner {
     credit: usize,
     /// Whether the worker is rate limiting the peer.
     is_throttled: bool,
+    /// The payer that the worker has named, until the socket is counted against it.
+    payer: Option<u64>,
     outgoing: VecDeque<Bytes>,
     /// Number of priority messages, which are at the front of `outgoing`.
     priority_count: usize,
@@ -105,6 +107,15 @@ impl Inbox {
 
     pub(crate) fn is_throttled(&self) -> bool {
         self.inner.lock().is_throttled
+    }
+
+    pub(crate) fn set_payer(&self, payer: u64) {
+        self.inner.lock().payer = Some(payer);
+        self.changed.notify_one();
+    }
+
+    pub(crate) fn take_payer(&self) -> Option<u64> {
+        self.inner.lock().payer.take()
     }
 
     pub(crate) fn take_credit(&self) -> usize {

@@ -3,15 +3,13 @@
 use crate::config::{FrontConfig, HostIdentity, Limits, Timeouts};
 use crate::http::proxy::TrustedProxy;
 use crate::limits::address::AddressHasher;
-use crate::limits::concurrency::{AddressLimiter, AddressPermit};
+use crate::limits::http::HttpConnections;
 use crate::limits::sockets::SocketRegistry;
 use crate::limits::suspended::SuspendedAddresses;
 use crate::mailbox::Mailbox;
 use crate::metrics::FrontMetrics;
 use crate::routing::{Directory, Router};
 use instrumentation::gauge_value;
-use limits::AddressKey;
-use limits::Share;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tokio::sync::{Semaphore, watch};
@@ -40,9 +38,7 @@ pub(crate) struct Shared {
     pub(crate) mailbox: Option<Arc<Mailbox>>,
     /// One permit per concurrent signature verification.
     pub(crate) signature_threads: Semaphore,
-    /// One permit per HTTP connection.
-    pub(crate) http_connections: Arc<Semaphore>,
-    http_per_address: Arc<AddressLimiter>,
+    pub(crate) http_connections: Arc<HttpConnections>,
     pub(crate) phase: watch::Sender<Phase>,
     /// Set by [`FrontHandle::announce_shutdown`](crate::FrontHandle::announce_shutdown).
     pub(crate) is_stopping: AtomicBool,
@@ -84,24 +80,11 @@ impl Shared {
                 ))
             }),
             signature_threads: Semaphore::new(limits.signature_threads.max(1)),
-            http_connections: Arc::new(Semaphore::new(limits.http_connections)),
-            http_per_address: Arc::default(),
+            http_connections: Arc::new(HttpConnections::new(&limits)),
             phase: watch::Sender::new(Phase::Serving),
             is_stopping: AtomicBool::new(false),
             metrics,
         }
-    }
-
-    /// Counts an HTTP connection or a proxied request, which already holds a permit of
-    /// `http_connections`, against the share of `address`. `None` if that is used up.
-    pub(crate) fn try_acquire_http(&self, address: AddressKey) -> Option<AddressPermit> {
-        let share = Share {
-            capacity: self.limits.http_connections,
-            max: self.limits.http_connections_per_address,
-        };
-        let used = share.capacity - self.http_connections.available_permits();
-        let allows = |own| share.allows(own, used.saturating_sub(own + 1));
-        self.http_per_address.try_acquire(address, allows)
     }
 
     /// The registries of the sync sockets and of the mailbox's sockets.

@@ -33,7 +33,7 @@ pub struct ToFront {
     /// The id of the lookup or connection.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    #[prost(oneof = "to_front::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "to_front::Kind", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: ::core::option::Option<to_front::Kind>,
 }
 /// Nested message and enum types in `ToFront`.
@@ -59,6 +59,8 @@ pub mod to_front {
         Throttled(bool),
         #[prost(message, tag = "10")]
         Close(super::Close),
+        #[prost(fixed64, tag = "11")]
+        Payer(u64),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -128,6 +128,13 @@ pub enum ToFront {
         /// Whether messages are being delayed.
         is_throttled: bool,
     },
+    /// Names the account that an admitted socket counts against from now on.
+    Payer {
+        /// The socket.
+        connection: ConnectionId,
+        /// A hash of the payer's id.
+        payer: u64,
+    },
     /// Closes the socket after all earlier messages are written. Messages from the peer may still
     /// arrive until the front-end answers with `Closed`.
     Close {
@@ -181,6 +188,7 @@ impl ToFront {
             | Self::SendPriority { connection, .. }
             | Self::Credit { connection, .. }
             | Self::Throttled { connection, .. }
+            | Self::Payer { connection, .. }
             | Self::Close { connection, .. } => &mut connection.0,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use futures::Stream;
-use limits::Share;
+use limits::{Share, SocketRanking};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, Permit};
@@ -18,7 +18,8 @@ use crate::{ConnectionId, End, LINK_QUEUE, LinkSender, ToFront, ToWorker, Worker
 
 /// A worker's limits for all front-ends together.
 ///
-/// Over a connection limit, admissions are refused with 1013. Over a byte limit, the client address
+/// At the connection limit, an admission displaces a connection of the heaviest payer, or else is
+/// refused with 1013. Over a byte limit, the client address
 /// with the most bytes has its largest connection closed with 1013.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -64,9 +65,17 @@ struct State {
     /// The sum of `inbound_bytes` over all connections.
     inbound_bytes: usize,
     connections_by_address: HashMap<u64, usize>,
+    ranking: SocketRanking<Account>,
     limits: Limits,
     has_worker: bool,
     runtime: Handle,
+}
+
+/// A connection counts against its address until the worker names its payer.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Account {
+    Address(u64),
+    Payer(u64),
 }
 
 struct SessionState {
@@ -114,6 +123,7 @@ impl Multiplexer {
             last_id: 0,
             inbound_bytes: 0,
             connections_by_address: HashMap::new(),
+            ranking: SocketRanking::default(),
             limits,
             has_worker: true,
             runtime: Handle::current(),
@@ -271,7 +281,11 @@ impl State {
                     .connections_by_address
                     .get(&address)
                     .map_or(0, |count| *count);
-                if self.connections.len() >= self.limits.connections {
+                let is_full = self.connections.len() >= self.limits.connections;
+                let preemptible = (self.ranking.over_share(self.limits.connections))
+                    .filter(|(account, _)| *account != Account::Address(address))
+                    .map_or(0, |(_, connections)| connections);
+                if is_full && preemptible == 0 {
                     let code = TRY_AGAIN_LATER;
                     self.enqueue(origin, ToFront::Refused { connection, code });
                     return None;
@@ -280,7 +294,10 @@ impl State {
                     capacity: self.limits.connections,
                     max: self.limits.connections_per_address,
                 };
-                if !share.allows(count, self.connections.len() - count) {
+                if !share.allows(
+                    count,
+                    (self.connections.len() - count).saturating_sub(preemptible),
+                ) {
                     self.enqueue(origin, ToFront::Limited { connection });
                     return None;
                 }
@@ -295,6 +312,10 @@ impl State {
                     is_closing: false,
                 };
                 self.connections.insert(self.last_id, connection);
+                if is_full && let Some(victim) = self.ranking.evict() {
+                    self.evict(victim, "the worker has too many connections");
+                }
+                self.ranking.insert(Account::Address(address), self.last_id);
                 self.last_id
             }
             ToWorker::Closed { .. } => {
@@ -331,6 +352,7 @@ impl State {
                 // A priority message would overtake the close.
                 _ if connection.is_closing => return None,
                 ToFront::Close { .. } => connection.is_closing = true,
+                ToFront::Payer { payer, .. } => self.ranking.insert(Account::Payer(payer), id),
                 _ => {}
             }
             connection.origin
@@ -397,6 +419,7 @@ impl State {
 
     fn remove(&mut self, id: u64) -> Option<Origin> {
         let connection = self.connections.remove(&id)?;
+        self.ranking.remove(id);
         self.inbound_bytes -= connection.inbound_bytes;
         if let Some(count @ 2..) = self.connections_by_address.remove(&connection.address) {
             self.connections_by_address
@@ -406,10 +429,7 @@ impl State {
     }
 
     fn evict(&mut self, id: u64, cause: &str) {
-        tracing::warn!(
-            cause,
-            "closing a connection to stay within the message memory limit"
-        );
+        tracing::warn!(cause, "closing a connection to stay within a limit");
         if let Some(origin) = self.remove(id)
             && let Some(session) = self.sessions.get_mut(&origin.session)
         {

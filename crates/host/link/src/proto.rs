@@ -110,6 +110,7 @@ impl From<Frame<ToFront>> for pb::ToFront {
             ToFront::SendPriority { bytes, .. } => Kind::SendPriority(fragment(bytes)),
             ToFront::Credit { bytes, .. } => Kind::Credit(pb::Credit { bytes }),
             ToFront::Throttled { is_throttled, .. } => Kind::Throttled(is_throttled),
+            ToFront::Payer { payer, .. } => Kind::Payer(payer),
             ToFront::Close { code, .. } => Kind::Close(close(code, false)),
         });
         Self { id, kind }
@@ -146,6 +147,7 @@ impl pb::ToFront {
                 connection,
                 is_throttled,
             },
+            Kind::Payer(payer) => ToFront::Payer { connection, payer },
             Kind::Close(close) => ToFront::Close {
                 connection,
                 code: close.code.try_into().ok()?,
@@ -250,6 +252,7 @@ mod tests {
         check(ToFront::SendPriority { connection, bytes: hi() }, 5, &[b"\x3a\x06\x0a\x02hi\x10\x05"], read);
         check(ToFront::Credit { connection, bytes: 9 }, 0, &[b"\x42\x02\x08\x09"], read);
         check(ToFront::Throttled { connection, is_throttled: false }, 0, &[b"\x48\x00"], read);
+        check(ToFront::Payer { connection, payer: 1 }, 0, &[b"\x59\x01", &[0; 7]], read);
         check(ToFront::Close { connection, code: 1013 }, 0, &[b"\x52\x03\x08\xf5\x07"], read);
     }
 

@@ -61,6 +61,7 @@ impl Message for ToFront {
             | Self::Limited { .. }
             | Self::NotOwner { .. }
             | Self::Credit { .. }
+            | Self::Payer { .. }
             | Self::Throttled { .. } => Lane::Control,
             Self::SendPriority { .. } => Lane::Priority,
             Self::Send { .. } | Self::Close { .. } => Lane::Ordinary,

@@ -22,6 +22,9 @@ where
     let mut window = Window::new(INBOUND_WINDOW);
     let mut read_ahead: Option<Bytes> = None;
     while !peer.permit.inbox.is_detached() {
+        if let Some(payer) = peer.permit.inbox.take_payer() {
+            peer.permit.set_payer(payer);
+        }
         window.add_credit(peer.permit.inbox.take_credit());
         let reading = read_ahead.is_none() && peer.permit.inbox.unsent_bytes() <= OUTBOUND_WINDOW;
         let in_flight = window.outstanding() + read_ahead.as_ref().map_or(0, Bytes::len);

@@ -146,7 +146,9 @@ where
         return Ok(Err(Refusal::Limited));
     }
     let host = Arc::clone(&shared);
+    let turn = peer.permit.verification_turn();
     let verify = async {
+        let _turn = turn.await?;
         let _thread = shared.signature_threads.acquire().await.ok()?;
         spawn_blocking(move || claim.verify(&host.identity))
             .await

@@ -1,5 +1,6 @@
 //! The public port: listener, TLS, HTTP server and WebSocket upgrade.
 
+mod body;
 mod cors;
 pub(crate) mod listener;
 pub(crate) mod proxy;

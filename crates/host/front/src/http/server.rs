@@ -1,7 +1,8 @@
 //! Serves HTTP on the public port (04 §3), up to the WebSocket upgrade.
 
-use crate::http::cors;
 use crate::http::upgrade::{is_websocket_request, validate};
+use crate::http::{body, cors};
+use crate::limits::http::HttpPermit;
 use crate::limits::sockets::{Rejection, SocketPermit};
 use crate::mailbox::Mailbox;
 use crate::metrics::HandshakeResult;
@@ -81,6 +82,7 @@ struct Connection {
     shared: Arc<Shared>,
     router: Router,
     accepted: Accepted,
+    permit: Arc<HttpPermit>,
     outcome: Mutex<Outcome>,
 }
 
@@ -127,6 +129,7 @@ pub fn upgrade_required() -> Response<Body> {
 pub(crate) async fn serve_http<S>(
     io: S,
     accepted: Accepted,
+    permit: Arc<HttpPermit>,
     shared: Arc<Shared>,
     router: Router,
 ) -> Option<(Upgrade<S>, Endpoint)>
@@ -138,6 +141,7 @@ where
         shared: Arc::clone(&shared),
         router,
         accepted,
+        permit,
         outcome: Mutex::default(),
     });
     let service = service_fn({
@@ -216,7 +220,7 @@ impl Connection {
     }
 
     /// Applies the per-client limits to a plain request and routes it.
-    async fn route(&self, mut request: Request<Body>) -> Response<Body> {
+    async fn route(&self, request: Request<Body>) -> Response<Body> {
         let shared = &self.shared;
         let address = self.client_address(request.headers());
         if shared.suspended.contains(address) {
@@ -228,12 +232,20 @@ impl Connection {
         }
         // Direct clients were counted when their connection was accepted.
         let is_proxied = address != AddressKey::of(self.accepted.from.ip());
-        let permit = is_proxied.then(|| shared.try_acquire_http(address));
-        if matches!(permit, Some(None)) {
+        if is_proxied && !self.permit.try_assign(address) {
             return self.too_many_requests("http_connections_per_address");
         }
-        request.extensions_mut().insert(address);
+        let (mut parts, unread) = request.into_parts();
+        parts.extensions.insert(address);
+        let (received, _memory) = match body::receive(unread, address, shared).await {
+            Ok(received) => received,
+            Err(status) => return refusal(status),
+        };
+        let request = Request::from_parts(parts, received);
         let Ok(response) = self.router.clone().oneshot(request).await;
+        if is_proxied {
+            self.permit.unassign();
+        }
         response
     }
 
@@ -279,7 +291,7 @@ impl Connection {
         let address = self.client_address(&request.headers);
         let permit = match &endpoint {
             _ if !self.accepted.predates_shutdown => Err(Rejection::Full),
-            Endpoint::Peer(_) if self.shared.sockets.memory.is_full() => {
+            Endpoint::Peer(_) if self.shared.sockets.memory.is_full_for(address) => {
                 self.shared.metrics.record_limit("message_memory");
                 Err(Rejection::Full)
             }

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Counts HTTP connections, or proxied requests, by address.
+/// Counts permits by address.
 #[derive(Debug, Default)]
 pub(crate) struct AddressLimiter {
     counts: Mutex<HashMap<AddressKey, usize>>,

@@ -100,8 +100,20 @@ impl MemoryBudget {
         }
     }
 
-    /// Whether the global budget is exhausted.
-    pub(crate) fn is_full(&self) -> bool {
+    /// Whether the global budget is exhausted for `address`.
+    pub(crate) fn is_full_for(&self, address: AddressKey) -> bool {
+        self.is_exhausted(&self.inner.lock(), address)
+    }
+
+    /// Addresses that buffer little may exceed the budget by an eighth. Heavy ones can keep it full
+    /// indefinitely, by replacing each socket that is evicted.
+    fn is_exhausted(&self, inner: &Inner, address: AddressKey) -> bool {
+        let is_light = inner.address_bytes(address) < self.limit / 256;
+        inner.total >= self.limit + if is_light { self.limit / 8 } else { 0 }
+    }
+
+    #[cfg(test)]
+    fn is_full(&self) -> bool {
         self.inner.lock().total >= self.limit
     }
 
@@ -245,7 +257,7 @@ impl MemoryShare {
     /// Whether both the global and the address's budget allow reading.
     pub(crate) fn may_read(&self) -> bool {
         let inner = self.memory.inner.lock();
-        if inner.total < self.memory.limit
+        if !self.memory.is_exhausted(&inner, self.address)
             && inner.address_bytes(self.address) < self.memory.limit_per_address
         {
             return true;

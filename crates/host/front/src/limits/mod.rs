@@ -2,8 +2,8 @@
 
 pub(crate) mod address;
 pub(crate) mod concurrency;
+pub(crate) mod http;
 pub(crate) mod memory;
-mod pending;
 pub(crate) mod rate;
 pub(crate) mod receive_timer;
 pub(crate) mod send_timer;

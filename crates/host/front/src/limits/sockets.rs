@@ -1,17 +1,17 @@
 //! The registry of open sockets, which enforces the socket limits of 04 §7.2.
 //!
 //! A pending handshake is unauthenticated, so it is preemptible: it does not reduce the share of
-//! other addresses, and a new socket evicts one when the process is full.
+//! other addresses, and a new socket evicts one when the process is full. An admitted socket counts
+//! against its space's payer. The sockets of the heaviest payer are preemptible too.
 
 use crate::config::Limits;
 use crate::inbox::{CloseCommand, Inbox};
 use crate::limits::memory::{MemoryBudget, MemoryShare};
-use crate::limits::pending::PendingHandshakes;
 use crate::limits::rate::{Rate, Throttle};
 use crate::limits::suspended::SuspendedAddresses;
 use crate::metrics::FrontMetrics;
 use limits::AddressKey;
-use limits::Share;
+use limits::{Share, SocketRanking};
 use link::ConnectionId;
 use minca_sync::close::Close;
 use parking_lot::Mutex;
@@ -48,7 +48,9 @@ struct Inner {
     /// With the client's own address, to which suspensions apply.
     connections: HashMap<ConnectionId, (AddressKey, Arc<Inbox>)>,
     /// Pending handshakes that have not been evicted.
-    pending: PendingHandshakes,
+    pending: SocketRanking<AddressKey>,
+    /// Admitted sockets that have not been evicted.
+    by_payer: SocketRanking<u64>,
     admitted: usize,
     addresses: HashMap<AddressKey, AddressUsage>,
     /// Idle addresses are pruned when the map reaches this size.
@@ -70,6 +72,7 @@ struct AddressUsage {
 #[derive(Debug)]
 struct AddressLimits {
     handshakes: Arc<Semaphore>,
+    verifications: Arc<Semaphore>,
     read_bytes: Mutex<Throttle>,
 }
 
@@ -129,7 +132,11 @@ impl SocketRegistry {
             return Err(Rejection::Address);
         }
         let admitted = inner.admitted;
-        if admitted >= limits.sockets {
+        let preemptible = inner
+            .by_payer
+            .over_share(limits.sockets)
+            .map_or(0, |(_, sockets)| sockets);
+        if admitted >= limits.sockets && preemptible == 0 {
             self.metrics.record_limit("sockets");
             return Err(Rejection::Full);
         }
@@ -142,7 +149,8 @@ impl SocketRegistry {
             capacity: limits.sockets,
             max: limits.sockets_per_address,
         };
-        let exceeded_limit = if !share.allows(per_address.open, admitted - per_address.admitted) {
+        let others = (admitted - per_address.admitted).saturating_sub(preemptible);
+        let exceeded_limit = if !share.allows(per_address.open, others) {
             Some("sockets_per_address")
         } else if per_address.redials == 0 && !per_address.upgrade_rate.try_acquire(now) {
             Some("connection_rate_per_address")
@@ -161,10 +169,20 @@ impl SocketRegistry {
         let inbox = Arc::new(Inbox::default());
         let entry = (client, Arc::clone(&inbox));
         inner.connections.insert(connection, entry);
-        inner.pending.insert(address, connection);
-        if admitted + inner.pending.len() > limits.sockets
-            && let Some(evicted) = inner.pending.evict()
-            && let Some((_, evicted)) = inner.connections.get(&evicted)
+        inner.pending.insert(address, connection.0);
+        // Handshakes are not authenticated, so they displace at most a quarter of the sockets.
+        let Inner {
+            pending, by_payer, ..
+        } = &mut *inner;
+        let takes_admitted =
+            preemptible > pending.largest() && pending.count() <= 1 + limits.sockets / 4;
+        if admitted + pending.count() > limits.sockets
+            && let Some(evicted) = if takes_admitted {
+                by_payer.evict()
+            } else {
+                pending.evict()
+            }
+            && let Some((_, evicted)) = inner.connections.get(&ConnectionId(evicted))
         {
             // A closing handshake would keep the descriptor for seconds.
             evicted.close(CloseCommand::Drop);
@@ -178,6 +196,14 @@ impl SocketRegistry {
             address_limits,
             is_admitted: false,
         })
+    }
+
+    /// Adds the body of a plain request to the memory budget, which evicts it through `inbox`.
+    pub(crate) fn body_share(&self, address: AddressKey, inbox: Arc<Inbox>) -> MemoryShare {
+        let mut inner = self.inner.lock();
+        inner.last_id += 1;
+        self.memory
+            .share(ConnectionId(inner.last_id), address, inbox)
     }
 
     /// Closes every admitted socket with `1001`, after its queued output.
@@ -206,7 +232,7 @@ impl SocketRegistry {
 
 impl Inner {
     fn admit(&mut self, address: AddressKey, connection: ConnectionId) {
-        self.pending.remove(address, connection);
+        self.pending.remove(connection.0);
         self.admitted += 1;
         if let Some(per_address) = self.addresses.get_mut(&address) {
             per_address.admitted += 1;
@@ -233,6 +259,7 @@ impl AddressUsage {
             redials: 0,
             address_limits: Arc::new(AddressLimits {
                 handshakes: Arc::new(Semaphore::new(limits.handshakes_per_address)),
+                verifications: Arc::new(Semaphore::new(limits.signature_threads.max(1))),
                 read_bytes: Mutex::new(Throttle::new(limits.read_bytes, now)),
             }),
         }
@@ -269,6 +296,15 @@ impl SocketPermit {
         async move { handshakes.acquire_owned().await.ok() }
     }
 
+    /// Waits until the address may queue for a signature thread. It has few places in that queue, so
+    /// addresses take turns.
+    pub(crate) fn verification_turn(
+        &self,
+    ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
+        let verifications = Arc::clone(&self.address_limits.verifications);
+        async move { verifications.acquire_owned().await.ok() }
+    }
+
     /// Charges input to the address. If that overdraws a limit, returns when to read again.
     pub(crate) fn charge_read(&self, now: Instant, bytes: usize) -> Option<Instant> {
         let total = self.sockets.total_traffic.as_ref();
@@ -291,6 +327,15 @@ impl SocketPermit {
         (self.sockets.inner.lock()).admit(self.address, self.connection);
     }
 
+    /// Counts an admitted socket against a payer.
+    pub(crate) fn set_payer(&self, payer: u64) {
+        self.sockets
+            .inner
+            .lock()
+            .by_payer
+            .insert(payer, self.connection.0);
+    }
+
     /// Admits the socket unless its address has used its `share` of the admitted sockets. Returns
     /// whether the socket is admitted, now or earlier.
     pub(crate) fn try_admit(&mut self, share: Share) -> bool {
@@ -309,7 +354,8 @@ impl Drop for SocketPermit {
         let mut inner = self.sockets.inner.lock();
         inner.admitted -= usize::from(self.is_admitted);
         inner.connections.remove(&self.connection);
-        inner.pending.remove(self.address, self.connection);
+        inner.pending.remove(self.connection.0);
+        inner.by_payer.remove(self.connection.0);
         if let Some(per_address) = inner.addresses.get_mut(&self.address) {
             per_address.open -= 1;
             per_address.admitted -= usize::from(self.is_admitted);

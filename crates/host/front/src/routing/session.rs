@@ -86,6 +86,7 @@ impl Session {
             | ToFront::SendPriority { connection, .. }
             | ToFront::Credit { connection, .. }
             | ToFront::Throttled { connection, .. }
+            | ToFront::Payer { connection, .. }
             | ToFront::Close { connection, .. } => *connection,
         };
         let mut table = self.table.lock();
@@ -140,6 +141,7 @@ fn deliver(inbox: &Inbox, message: ToFront) {
         }
         ToFront::Credit { bytes, .. } => inbox.add_credit(bytes as usize),
         ToFront::Throttled { is_throttled, .. } => inbox.set_throttled(is_throttled),
+        ToFront::Payer { payer, .. } => inbox.set_payer(payer),
         ToFront::Close { code, .. } => inbox.close(CloseCommand::AfterOutput(code)),
         ToFront::ReadPolicy { .. }
         | ToFront::Admitted { .. }

@@ -342,3 +342,53 @@ async fn an_exhausted_memory_budget_refuses_upgrades() {
     let response = http_request(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
     assert!(response.starts_with("HTTP/1.1 503 Node full"), "{response}");
 }
+
+#[tokio::test]
+async fn a_full_process_evicts_the_oldest_socket_of_the_heaviest_payer() {
+    let mut host = Host::start(|config| config.limits.sockets = 6).await;
+    let mut sockets = Vec::new();
+    for (session, payer) in (2..).zip([1, 2, 2, 2, 2, 2]) {
+        let (mut client, connection) = host.admitted(session).await;
+        host.worker
+            .link
+            .send(ToFront::Payer { connection, payer })
+            .await
+            .unwrap();
+        // The socket counts against its payer once its task has run again.
+        for _ in 0..2 {
+            host.worker.send(connection, "hello").await;
+            client.read_binary().await;
+        }
+        sockets.push((client, connection));
+    }
+    let mut newcomer = host.dial(&public_space().to_string()).await;
+    assert_eq!(host.worker.next_closed().await, sockets[1].1);
+    newcomer.log_in(&public_space(), 9, None).await;
+    assert_eq!(host.limit_hits("sockets"), 1);
+}
+
+#[tokio::test]
+async fn unfinished_request_bodies_stay_within_the_memory_budget() {
+    const BUDGET: usize = 4 << 20;
+    let host = Host::start(|config| config.limits.message_memory = BUDGET).await;
+    let head = "POST /host HTTP/1.1\r\nHost: host\r\nContent-Length: 1048576\r\n\r\n";
+    let request = [head.as_bytes(), &vec![b' '; (1 << 20) - 1]].concat();
+    let mut streams = Vec::new();
+    for _ in 0..40 {
+        let mut stream = tokio::net::TcpStream::connect(host.address).await.unwrap();
+        let _ = stream.write_all(&request).await;
+        streams.push(stream);
+    }
+    eventually!(host.limit_hits("message_memory") >= 36);
+    eventually!((1..=BUDGET as i64).contains(&host.metrics.message_memory.get()));
+    drop(streams);
+    eventually_eq!(host.metrics.message_memory.get(), 0);
+}
+
+#[tokio::test]
+async fn an_unfinished_request_body_times_out() {
+    let host = Host::start(|config| config.timeouts.headers = SHORT_DELAY).await;
+    let request = b"POST /host HTTP/1.1\r\nHost: host\r\nContent-Length: 2\r\n\r\n1";
+    let response = http_request(host.address, request).await;
+    assert!(response.starts_with("HTTP/1.1 408"), "{response}");
+}

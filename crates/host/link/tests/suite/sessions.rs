@@ -358,8 +358,14 @@ async fn front_ends_share_the_connection_and_outbound_limits() {
     let (first, mut second) = (worker.connect(Local).await, worker.connect(Local).await);
     let connection = ConnectionId(1);
     let heavy = worker.admit(&first, A).await;
-    worker.admit(&first, B).await;
+    let other = worker.admit(&first, B).await;
     let light = worker.admit(&second, A).await;
+    // No payer is over its share.
+    let payers = [(heavy, 1), (other, 2)];
+    send(
+        &worker.end,
+        payers.map(|(connection, payer)| ToFront::Payer { connection, payer }),
+    );
     send(&second, [admit(1, connection)]);
     expect(&mut second, [ToFront::Limited { connection }]).await;
     worker.admit_from(2, &second, B).await;
@@ -470,4 +476,21 @@ async fn try_send_returns_the_message_if_the_link_is_full_or_down() {
         front.try_send(closed(B)),
         Err(TrySendError::Down(closed(B)))
     );
+}
+
+#[tokio::test]
+async fn a_full_worker_closes_the_oldest_connection_of_the_heaviest_payer() {
+    let mut worker = Worker::start(1 << 20).await;
+    let mut front = worker.connect(Local).await;
+    for (number, payer) in (1..).zip([7, 8, 8, 8]) {
+        let connection = worker
+            .admit_from(number, &front, ConnectionId(number))
+            .await;
+        send(&worker.end, [ToFront::Payer { connection, payer }]);
+        let connection = ConnectionId(number);
+        expect(&mut front, [ToFront::Payer { connection, payer }]).await;
+    }
+    worker.admit_from(5, &front, ConnectionId(5)).await;
+    let (connection, code) = (ConnectionId(2), 1013);
+    expect(&mut front, [ToFront::Close { connection, code }]).await;
 }

@@ -1,0 +1,60 @@
+//! Receives the body of a plain request within the memory budget and a deadline. No route sees a
+//! request before its body is complete, so none can be made to hold an unfinished one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use futures::StreamExt;
+use http::StatusCode;
+use limits::AddressKey;
+use tokio::time::{Instant, sleep};
+
+use crate::inbox::Inbox;
+use crate::limits::memory::{MemoryShare, MemoryUsage};
+use crate::shared::Shared;
+
+/// No route accepts more bytes. A longer body is cut off just beyond this, for its route to refuse.
+const MAX_BODY: usize = 1 << 20;
+
+/// How often a request rechecks an exhausted memory budget.
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Returns the body and its part of the budget, or the status that refuses the request.
+pub(super) async fn receive(
+    body: Body,
+    address: AddressKey,
+    shared: &Shared,
+) -> Result<(Body, MemoryShare), StatusCode> {
+    let (inbox, started) = (Arc::new(Inbox::default()), Instant::now());
+    let mut memory = shared.sockets.body_share(address, Arc::clone(&inbox));
+    let read = async {
+        let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
+        while bytes.len() <= MAX_BODY
+            && let Some(chunk) = chunks.next().await
+        {
+            bytes.extend_from_slice(&chunk.map_err(|_| StatusCode::BAD_REQUEST)?);
+            let (incomplete, incomplete_since) = (bytes.capacity(), Some(started));
+            memory.set(MemoryUsage {
+                incomplete,
+                incomplete_since,
+                ..MemoryUsage::default()
+            });
+            while !memory.may_read() {
+                sleep(MEMORY_POLL_INTERVAL).await;
+            }
+        }
+        Ok::<_, StatusCode>(bytes)
+    };
+    let bytes = tokio::select! {
+        biased;
+        () = inbox.dropped() => return Err(StatusCode::SERVICE_UNAVAILABLE),
+        bytes = read => bytes?,
+        () = sleep(3 * shared.timeouts.headers) => return Err(StatusCode::REQUEST_TIMEOUT),
+    };
+    memory.set(MemoryUsage {
+        in_flight: bytes.capacity(),
+        ..MemoryUsage::default()
+    });
+    Ok((Body::from(bytes), memory))
+}
