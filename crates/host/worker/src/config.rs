@@ -55,9 +55,6 @@ pub struct WorkerConfig {
     pub peers_per_space: usize,
     /// How many times per minute one DID may replace its socket in a space (04 §7.2).
     pub replacements_per_minute: usize,
-    /// Estimated microseconds of CPU time per minute, across all spaces, above which an address is
-    /// throttled.
-    pub cpu_micros_per_address: u64,
     /// Limits that apply to each open space.
     pub engine: Arc<EngineConfig>,
 }
@@ -68,6 +65,12 @@ impl WorkerConfig {
     pub fn max_flush_lag(&self) -> Duration {
         let wait = self.flush_after.saturating_mul(2);
         wait.saturating_add(Duration::from_secs(60))
+    }
+
+    /// A space that would need more bytes of memory than this is not opened. Uploads stop well
+    /// before, so only an import or a lower `space_memory` leads to such a space.
+    pub fn max_space_bytes(&self) -> usize {
+        (self.space_memory.max(32 << 20) / 2).saturating_mul(3)
     }
 
     pub(crate) fn flush_policy(&self) -> FlushPolicy {
@@ -101,7 +104,6 @@ impl Default for WorkerConfig {
             pull_interval: None,
             peers_per_space: 1_024,
             replacements_per_minute: 10,
-            cpu_micros_per_address: 60_000_000,
             engine: Arc::default(),
         }
     }

@@ -10,20 +10,21 @@
 //! 1. `jobs` maintains the bucket and applies control changes.
 //! 2. `connection` routes messages to spaces.
 //! 3. `space` opens spaces and drives their engines.
-//! 4. `batcher` stores versions, `verify` checks them, `files` transfers files and `hosting`
-//!    applies passes.
+//! 4. `batcher` stores versions, `verify` checks them, `files` transfers files, `history`
+//!    replays access histories and `hosting` applies passes.
 //! 5. `shards` manages leases, and `flush_queue` decides when spaces are backed up.
-//! 6. `memory` and `scheduling` share resources between tenants, and `database` tracks outages.
+//! 6. `accounts` and `scheduling` share resources between tenants, and `database` tracks outages.
 
+mod accounts;
 mod batcher;
 mod config;
 mod connection;
 mod database;
 mod files;
 mod flush_queue;
+mod history;
 mod hosting;
 mod jobs;
-mod memory;
 mod metrics;
 mod random;
 mod scheduling;

@@ -11,7 +11,9 @@ use prometheus::{
 /// Label values for the limits that the engine, the parser and a space's admission enforce.
 const LIMITS: &[&str] = &[
     "carry_space_bytes",
+    "ceiling",
     "cpu",
+    "egress",
     "file_reply_timeout",
     "file_requests",
     "hello_collections",
@@ -195,7 +197,7 @@ impl WorkerMetrics {
                  database is down or the shard moves; the front-end then retries.",
                 &[(
                     "result",
-                    &["ok", "not_found", "unavailable", "no_memory", "error"],
+                    &["ok", "not_found", "unavailable", "no_memory", "too_large", "error"],
                 )],
             )?,
             space_open_duration: registry.latency(
@@ -216,8 +218,9 @@ impl WorkerMetrics {
             )?,
             memory_reclaims: registry.counters(
                 "minca_host_space_memory_reclaims_total",
-                "Idle spaces evicted, and active spaces shrunk, under memory pressure.",
-                &[("action", &["evict", "shrink"])],
+                "Responses to memory pressure: idle spaces evicted, active spaces shrunk, and spaces of \
+                 the heaviest payer disconnected.",
+                &[("action", &["evict", "shrink", "disconnect"])],
             )?,
             stalled_spaces: registry.gauges(
                 "minca_host_stalled_spaces",

@@ -14,16 +14,18 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Duration, timeout};
 
+use crate::accounts::{Accounts, UploadBudget};
 use crate::batcher::Batcher;
 use crate::config::WorkerConfig;
 use crate::connection::{Parser, Router, RouterHandle};
 use crate::database::{MonitorMiddleware, StoreMonitor};
-use crate::files::{Downloader, FileCache, UploadBudget, Uploader};
+use crate::files::{Downloader, FileCache, Uploader};
 use crate::flush_queue::FlushQueue;
+use crate::history::HistoryLoader;
 use crate::hosting::{Hosting, HostingContext, PassApplier, UserRecorder};
 use crate::jobs::{JobSetup, Jobs, Pause, Queues};
 use crate::metrics::WorkerMetrics;
-use crate::scheduling::{AddressLimiter, CpuPool};
+use crate::scheduling::{CpuPool, FairSemaphore, PayerIndex};
 use crate::shards::{LeaseManager, LeaseTable, LeaseWatch, ShutdownSteps};
 use crate::space::{BucketSource, EffectServices, OpenSpaces, SpaceOpener, SpaceStorage};
 use crate::verify::VersionVerifier;
@@ -140,6 +142,21 @@ impl Worker {
                 config.max_concurrent_commits,
                 &metrics,
             );
+            let index = PayerIndex::default();
+            let pool = Arc::new(CpuPool::start(
+                config.verify_threads,
+                index.clone(),
+                &metrics,
+            )?);
+            let policy = stores.hosting.as_ref().map(|it| it.policy.clone());
+            let accounts = Arc::new(Accounts::new(
+                store.clone(),
+                policy,
+                index,
+                &config,
+                &metrics,
+            ));
+            let histories = Arc::new(HistoryLoader::new(store.clone(), pool.clone()));
             let users = stores.hosting.as_ref().map(UserRecorder::new);
             let hosting = stores.hosting.map(|hosting| {
                 Arc::new(HostingContext::new(
@@ -150,23 +167,30 @@ impl Worker {
             });
             let passes = hosting.clone().map(|hosting| {
                 let retries = queues.carry_spaces();
-                Arc::new(PassApplier::new(hosting, store.clone(), retries, &metrics))
+                Arc::new(PassApplier::new(
+                    hosting,
+                    store.clone(),
+                    accounts.clone(),
+                    histories.clone(),
+                    retries,
+                    &metrics,
+                ))
             });
 
             // Spaces and their connections.
-            let pool = Arc::new(CpuPool::start(config.verify_threads, &metrics)?);
             let cache = Arc::new(FileCache::new(config.file_cache_bytes));
             let services = EffectServices {
                 storage: Arc::new(SpaceStorage::new(
                     store.clone(),
                     batcher.clone(),
                     config.max_concurrent_bulk_reads,
+                    accounts.clone(),
+                    histories,
                     passes.clone(),
                     hosting.clone(),
                 )),
                 versions: Arc::new(VersionVerifier::new(pool.clone(), &metrics)),
                 notes: Arc::default(),
-                address_limiter: Arc::new(AddressLimiter::new(config.cpu_micros_per_address)),
                 downloader: Arc::new(Downloader::new(
                     node,
                     store.clone(),
@@ -211,7 +235,7 @@ impl Worker {
                 opener,
                 parser,
                 store.clone(),
-                config.max_concurrent_bulk_reads.max(1),
+                FairSemaphore::new(config.max_concurrent_bulk_reads, accounts.index()),
                 leases.clone(),
                 to_front.clone(),
                 &metrics,
@@ -243,6 +267,7 @@ impl Worker {
                 hosting,
                 passes,
                 users,
+                accounts,
             };
             let jobs = Jobs::start(setup, &config, &metrics).await;
             jobs.spawn_probe(monitor.clone(), stores.spaces);

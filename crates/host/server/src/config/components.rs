@@ -49,7 +49,6 @@ impl Config {
             segment_bytes: count(self.bucket.segment_size),
             pull_interval: self.bucket.pull_interval(),
             peers_per_space: count(self.sync.peers_per_space),
-            cpu_micros_per_address: micros(self.sync.cpu_per_address),
             file_memory: count(self.files.upload_memory),
             file_cache_bytes: count(self.files.cache_bytes()),
             engine: Arc::new(self.engine()),
@@ -63,6 +62,7 @@ impl Config {
         EngineConfig {
             cpu_micros_per_minute: micros(sync.cpu_per_account),
             waiting_bytes: count(sync.waiting_quota_per_space),
+            history_bytes: count(self.space_memory / 3).max(16 << 20),
             file_quota: self.files.quota_per_space,
             // With a small budget, a few full send queues would get their peers disconnected.
             max_backlog_bytes: count(self.limits.message_memory / 32)

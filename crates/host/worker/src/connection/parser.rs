@@ -74,11 +74,14 @@ impl Parser {
     ) -> Parser {
         let memory_limit = config.parse_memory.min(Semaphore::MAX_PERMITS);
         Parser {
-            pool,
-            large_parses: FairSemaphore::new((config.verify_threads / 2).min(MAX_LARGE_PARSES)),
+            large_parses: FairSemaphore::new(
+                (config.verify_threads / 2).min(MAX_LARGE_PARSES),
+                pool.index(),
+            ),
             memory: Arc::new(Semaphore::new(memory_limit)),
             memory_limit,
-            memory_queue: FairSemaphore::new(1),
+            memory_queue: FairSemaphore::new(1, pool.index()),
+            pool,
             limit_hits: metrics.limit_hits.clone(),
             version_logged_at: parking_lot::Mutex::default(),
         }
@@ -244,7 +247,7 @@ mod tests {
             ..WorkerConfig::default()
         };
         let parser = Parser::new(
-            Arc::new(CpuPool::start(1, &metrics).unwrap()),
+            Arc::new(CpuPool::start(1, Default::default(), &metrics).unwrap()),
             &config,
             &metrics,
         );

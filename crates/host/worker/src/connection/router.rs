@@ -12,13 +12,14 @@ use minca_record::did::Did;
 use minca_sync::close::Close;
 use prometheus::IntGauge;
 use store::{Store, StoreError};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, timeout};
 
 use super::parser::Parser;
 use super::task::Connection;
 use crate::metrics::WorkerMetrics;
+use crate::scheduling::{FairSemaphore, Submitter};
 use crate::shards::LeaseWatch;
 use crate::space::{self, AuthenticatedPeer, DisconnectCause, Input, RestoreOutcome, SpaceOpener};
 
@@ -76,7 +77,7 @@ pub(crate) struct Router {
     opener: Arc<SpaceOpener>,
     parser: Arc<Parser>,
     store: Arc<Store>,
-    lookups: Arc<Semaphore>,
+    lookups: FairSemaphore,
     leases: LeaseWatch,
     to_front: LinkSender<ToFront>,
     commands: mpsc::Receiver<(ContentId, Input)>,
@@ -93,7 +94,7 @@ impl Router {
         opener: SpaceOpener,
         parser: Parser,
         store: Arc<Store>,
-        max_lookups: usize,
+        lookups: FairSemaphore,
         leases: LeaseWatch,
         to_front: LinkSender<ToFront>,
         metrics: &WorkerMetrics,
@@ -107,7 +108,7 @@ impl Router {
             opener: Arc::new(opener),
             parser: Arc::new(parser),
             store,
-            lookups: Arc::new(Semaphore::new(max_lookups)),
+            lookups,
             leases,
             to_front,
             commands,
@@ -149,8 +150,9 @@ impl Router {
                 read_keys,
             } => {
                 let (store, to_front) = (Arc::clone(&self.store), self.to_front.clone());
-                let permit = Arc::clone(&self.lookups).acquire_owned();
+                let lookups = self.lookups.clone();
                 tokio::spawn(async move {
+                    let permit = lookups.acquire(Submitter::host(space), 1);
                     let policy = match timeout(LOOKUP_QUEUE_TIMEOUT, permit).await {
                         Ok(_permit) => read_policy(&store, &space, &read_keys)
                             .await

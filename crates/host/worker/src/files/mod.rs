@@ -1,11 +1,9 @@
 //! File transfer between an engine and the bucket (05 §16.6).
 
-mod budget;
 mod cache;
 mod download;
 mod upload;
 
-pub(crate) use budget::{FirstPartSlot, Reservation, UploadBudget};
 pub(crate) use cache::FileCache;
 pub(crate) use download::{Download, Downloader};
 pub(crate) use upload::{SpaceUploads, Uploader};

@@ -9,41 +9,47 @@
 //!
 //! Short links (06 §4.2) share this queue, and are copied to where the mailbox finds them.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use backon::Retryable;
+use bucket::HistoryError;
 use jobs::Queue;
+use limits::Cache;
 use minca_hosting::constants::{LINK_KEY_PREFIX, PASSES};
 use minca_hosting::quota::Limits;
 use minca_hosting::subscription::{Carry, Subscription};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::requirement::is_access_collection;
+use parking_lot::Mutex;
 use prometheus::IntCounterVec;
-use rows::{Batch, OpenedSpace, VersionRow};
+use rows::{Batch, VersionRow};
 use store::{ChangedPass, Control, Lease, NewSpace, PassTarget, Shard, Store, StoreError, Topic};
-use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
 use tokio::time::Duration;
 
 use super::context::HostingContext;
 use super::detach::detach_closed;
 use super::quota::QuotaTracker;
 use super::reader::{OpenedCarrySpace, PassRecord, Readers, build_readers};
+use crate::accounts::{Accounts, SpaceAccount};
+use crate::history::HistoryLoader;
 use crate::metrics::WorkerMetrics;
+use crate::scheduling::{FairSemaphore, SpaceLocks, Submitter, estimate_micros};
 
 /// Limits on the passes, and on the bytes of their versions, read per query.
 const PAGE_SIZE: usize = 256;
 const PAGE_BYTES: usize = 4 << 20;
 
-/// Lock stripes, and the carry spaces cached in each (a few hundred bytes per entry).
-const STRIPES: usize = 256;
-const READERS_PER_STRIPE: usize = 8;
+/// The carry spaces whose readers are cached, at a few hundred bytes each.
+const CACHED_READERS: usize = 2_048;
+
+/// The estimated cost of checking and decrypting a pass.
+const PASS_MICROS: u64 = 200;
 
 /// Readers by carry space, with the invites they were built from. Cached because building a reader
 /// verifies signatures.
-type ReaderCache = HashMap<ContentId, (Vec<Carry>, Readers)>;
+type ReaderCache = Mutex<Cache<ContentId, (Arc<[Carry]>, Readers)>>;
 
 /// Whether a commit in a carry space may change the effect of its passes.
 pub(crate) fn may_change_passes(batch: &Batch) -> bool {
@@ -61,8 +67,12 @@ pub(crate) struct PassApplier {
     hosting: Arc<HostingContext>,
     store: Arc<Store>,
     control: Control,
-    /// Striped locks that serialize pass processing per carry space. Each guards its reader cache.
-    stripes: Vec<Mutex<ReaderCache>>,
+    accounts: Arc<Accounts>,
+    histories: Arc<HistoryLoader>,
+    locks: SpaceLocks,
+    /// Long histories are outside the memory budget here, so only one is loaded at a time.
+    long_history: FairSemaphore,
+    readers: ReaderCache,
     retries: Queue<ContentId>,
     results: IntCounterVec,
 }
@@ -74,6 +84,11 @@ struct PageContext<'a> {
     /// The subscriptions that have the carry space attached.
     subscriptions: Vec<Subscription>,
     tracker: QuotaTracker,
+    account: Arc<SpaceAccount>,
+    /// Whether a deleted pass that is not recorded may retain a restored space.
+    has_unclaimed_spaces: bool,
+    /// The passes whose effect has not changed: those that are recorded, and those that are not.
+    unchanged: [Vec<ChangedPass>; 2],
 }
 
 impl PassApplier {
@@ -81,6 +96,8 @@ impl PassApplier {
     pub(crate) fn new(
         hosting: Arc<HostingContext>,
         store: Arc<Store>,
+        accounts: Arc<Accounts>,
+        histories: Arc<HistoryLoader>,
         retries: Queue<ContentId>,
         metrics: &WorkerMetrics,
     ) -> PassApplier {
@@ -88,7 +105,11 @@ impl PassApplier {
             hosting,
             control: Control::new(Arc::clone(&store)),
             store,
-            stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
+            locks: SpaceLocks::default(),
+            long_history: FairSemaphore::new(1, accounts.index()),
+            accounts,
+            histories,
+            readers: Mutex::new(Cache::new(CACHED_READERS)),
             retries,
             results: metrics.passes.clone(),
         }
@@ -160,9 +181,8 @@ impl PassApplier {
         lease: &Lease,
         carry_space: ContentId,
     ) -> Result<bool, StoreError> {
-        let [.., last_byte] = *carry_space.digest();
         // Read under the lock, or a stale page could overwrite a newer pass.
-        let mut cache = self.stripes[usize::from(last_byte) % STRIPES].lock().await;
+        let _lock = self.locks.lock(carry_space).await;
         let store = self.hosting.store();
         let changed = store.changed_passes_in(&carry_space, PAGE_SIZE);
         let changed = self.hosting.read(changed).await?;
@@ -170,12 +190,34 @@ impl PassApplier {
             return Ok(false);
         }
         // Read after the pending passes, so that it includes the changes that marked them.
-        let Some(opened) = self.store.open_space(&carry_space).await? else {
+        let Some(size) = self.store.load_size(&carry_space).await? else {
             return Ok(false);
         };
+        let account = SpaceAccount::open(&self.accounts, carry_space).await?;
+        let _permit = if HistoryLoader::is_paged(&size) {
+            Some(
+                self.long_history
+                    .acquire(Submitter::host(carry_space), size.access.bytes as usize)
+                    .await,
+            )
+        } else {
+            None
+        };
+        let Some(mut stored) = self.histories.read(&account, &size).await? else {
+            return Ok(false);
+        };
+        let judge = match self.histories.replay(&account, &size, &mut stored).await {
+            Ok(judge) => judge,
+            Err(HistoryError::Store(error)) => return Err(error),
+            Err(error) => {
+                tracing::error!(%error, "a carry space could not be opened; its passes are not applied");
+                return Ok(false);
+            }
+        };
+        drop(stored);
         let subscriptions = store.subscriptions_for(&carry_space);
         let subscriptions = self.hosting.read(subscriptions).await?;
-        let Some(readers) = cached_readers(&mut cache, carry_space, &subscriptions).await else {
+        let Some(readers) = self.readers(&account, &subscriptions).await else {
             return Ok(false);
         };
         let usage = self.hosting.read(store.usage(&carry_space)).await?;
@@ -185,10 +227,18 @@ impl PassApplier {
             carry_space,
             tracker: QuotaTracker::new(usage, limits),
             subscriptions,
+            account,
+            has_unclaimed_spaces: self.hosting.read(store.has_unclaimed_spaces()).await?,
+            unchanged: Default::default(),
         };
-        let result = self
-            .apply_all(&mut context, opened, readers, &changed)
-            .await;
+        let opened = OpenedCarrySpace::new(judge, readers);
+        let mut result = self.apply_all(&mut context, opened, &changed).await;
+        for (passes, are_recorded) in context.unchanged.iter().zip([true, false]) {
+            if result.is_ok() && !passes.is_empty() {
+                let dequeued = store.dequeue_passes(lease, &carry_space, passes, are_recorded);
+                result = self.hosting.write(dequeued).await.and(result);
+            }
+        }
         // Even after an error, some passes may have been written.
         self.control.notify().await;
         result
@@ -198,22 +248,18 @@ impl PassApplier {
     async fn apply_all(
         &self,
         context: &mut PageContext<'_>,
-        opened: OpenedSpace,
-        readers: Readers,
+        mut opened: OpenedCarrySpace,
         changed: &[ChangedPass],
     ) -> Result<bool, StoreError> {
         let carry_space = context.carry_space;
-        let open = move || OpenedCarrySpace::open(carry_space, &opened, readers);
-        let Ok(Some(mut opened)) = spawn_blocking(open).await else {
-            tracing::error!("a carry space could not be opened; its passes are not applied");
-            return Ok(false);
-        };
         let mut is_done = true;
         let mut remaining = changed;
         while !remaining.is_empty() {
             let ids: Vec<ContentId> = remaining.iter().map(|pass| pass.version).collect();
             let versions = self.store.versions(&carry_space, &ids, PAGE_BYTES);
             let versions = versions.await?;
+            let bytes = versions.iter().map(|it| it.stored_bytes()).sum();
+            let micros = versions.len() as u64 * PASS_MICROS + estimate_micros(bytes);
             let decode = move || {
                 let records = versions
                     .iter()
@@ -221,7 +267,9 @@ impl PassApplier {
                 let records: Vec<(ContentId, PassRecord)> = records.collect();
                 (records, opened)
             };
-            let Ok((records, returned)) = spawn_blocking(decode).await else {
+            let Some((records, returned)) =
+                self.histories.run(&context.account, micros, decode).await
+            else {
                 return Ok(false);
             };
             opened = returned;
@@ -266,7 +314,13 @@ impl PassApplier {
             PassRecord::Deleted(at) if is_undone(at) => PassRecord::Unreadable,
             record => record,
         };
+        let is_in_effect = context.tracker.is_in_effect(&pass.key);
         let (result, space) = match record {
+            PassRecord::Pass(_) if is_in_effect => {
+                context.unchanged[0].push(pass.clone());
+                self.results.with_label_values(&["valid"]).inc();
+                return Ok(());
+            }
             PassRecord::Pass(parsed) => ("valid", Some(NewSpace::from(parsed.space()))),
             // The record key still identifies the space.
             PassRecord::Unreadable => {
@@ -277,17 +331,38 @@ impl PassApplier {
             PassRecord::Closed(..)
             | PassRecord::Link(_)
             | PassRecord::Deleted(_)
-            | PassRecord::Removed => {
-                context.tracker.remove(&pass.key);
-                ("removed", None)
-            }
+            | PassRecord::Removed => ("removed", None),
         };
+        let is_removed = space.is_none() && context.tracker.remove(&pass.key);
         let space = space.filter(|space| space.space != context.carry_space);
+        let mut exceeds_ceiling = false;
+        if let Some(new) = space
+            .as_ref()
+            .filter(|_| context.tracker.has_ceiling_for(&pass.key))
+        {
+            let bytes = self
+                .hosting
+                .read(self.hosting.store().stored_size(&new.space))
+                .await?;
+            exceeds_ceiling = context.tracker.exceeds_ceiling(bytes);
+        }
         let requested = space.and_then(|space| {
-            let is_waiting = context.tracker.add(&pass.key, space.space)?;
-            Some(PassTarget { space, is_waiting })
+            let is_waiting = context.tracker.add(&pass.key, space.space)? || exceeds_ceiling;
+            Some(PassTarget {
+                space,
+                is_waiting,
+                exceeds_ceiling,
+            })
         });
-        self.write(context, pass, requested.as_ref()).await?;
+        if requested.is_some() && is_in_effect {
+            context.unchanged[0].push(pass.clone());
+        } else if requested.is_none() && !is_removed && !context.has_unclaimed_spaces {
+            context.unchanged[1].push(pass.clone());
+        } else {
+            // The space's metadata is backed up again.
+            context.account.charge_objects(1);
+            self.write(context, pass, requested.as_ref()).await?;
+        }
         self.results.with_label_values(&[result]).inc();
         Ok(())
     }
@@ -316,29 +391,27 @@ impl PassApplier {
         self.control.publish(Topic::Subscriptions).await;
         self.write(context, closing, None).await
     }
-}
 
-/// The readers that decrypt a carry space's records. `None` if building them panics.
-async fn cached_readers(
-    cache: &mut ReaderCache,
-    carry_space: ContentId,
-    subscriptions: &[Subscription],
-) -> Option<Readers> {
-    let attached: Vec<Carry> = subscriptions
-        .iter()
-        .filter_map(|subscription| subscription.carry.clone())
-        .collect();
-    if let Some((cached, readers)) = cache.get(&carry_space)
-        && *cached == attached
-    {
-        return Some(Arc::clone(readers));
+    /// The readers that decrypt a carry space's records. `None` if building them panics.
+    async fn readers(
+        &self,
+        account: &Arc<SpaceAccount>,
+        subscriptions: &[Subscription],
+    ) -> Option<Readers> {
+        let attached: Arc<[Carry]> = subscriptions
+            .iter()
+            .filter_map(|it| it.carry.clone())
+            .collect();
+        let cached = self.readers.lock().get(&account.space());
+        if let Some((_, readers)) = cached.filter(|(cached, _)| *cached == attached) {
+            return Some(readers);
+        }
+        let micros = attached.len() as u64 * PASS_MICROS;
+        let build = move || (build_readers(&attached), attached);
+        let (readers, attached) = self.histories.run(account, micros, build).await?;
+        self.readers
+            .lock()
+            .insert(account.space(), (attached, Arc::clone(&readers)), 1);
+        Some(readers)
     }
-    let build = move || (build_readers(&attached), attached);
-    let (readers, attached) = spawn_blocking(build).await.ok()?;
-    if cache.len() >= READERS_PER_STRIPE {
-        cache.clear();
-    }
-    let entry = (attached, Arc::clone(&readers));
-    cache.insert(carry_space, entry);
-    Some(readers)
 }

@@ -13,6 +13,8 @@ pub(super) struct QuotaTracker {
     usage: Usage,
     /// Spaces by the record key of their pass.
     by_key: HashMap<String, ContentId>,
+    /// The size of the stored spaces that were added since `usage` was read.
+    added_bytes: u64,
 }
 
 impl QuotaTracker {
@@ -24,7 +26,31 @@ impl QuotaTracker {
                 .map(|passed| (pass_key(&passed.space), passed.space))
                 .collect(),
             usage,
+            added_bytes: 0,
         }
+    }
+
+    /// Whether [`QuotaTracker::exceeds_ceiling`] applies to the pass at `key`.
+    pub(super) fn has_ceiling_for(&self, key: &str) -> bool {
+        self.limits.free_ceiling().is_some() && !self.by_key.contains_key(key)
+    }
+
+    /// Whether a new pass for a space that already has `bytes` would take a free account over its
+    /// ceiling. Otherwise new accounts could take turns at hosting a space of any size.
+    pub(super) fn exceeds_ceiling(&mut self, bytes: u64) -> bool {
+        let hosted = self
+            .usage
+            .passed
+            .iter()
+            .filter(|it| it.state == PassState::Hosted);
+        let total = hosted.map(|it| it.bytes).sum::<u64>() + self.added_bytes + bytes;
+        let exceeds = bytes > 0
+            && self
+                .limits
+                .free_ceiling()
+                .is_some_and(|ceiling| total > ceiling);
+        self.added_bytes += if exceeds { 0 } else { bytes };
+        exceeds
     }
 
     /// Adds the space that a pass names. Returns whether it must wait for quota, or `None` if the
@@ -52,10 +78,24 @@ impl QuotaTracker {
         Some(!is_hosted)
     }
 
-    pub(super) fn remove(&mut self, key: &str) {
-        if let Some(space) = self.by_key.remove(key) {
-            self.usage.passed.retain(|passed| passed.space != space);
-        }
+    /// Whether the pass at `key` is recorded as hosted or waiting. Reviews admit those that wait.
+    pub(super) fn is_in_effect(&self, key: &str) -> bool {
+        let space = self.by_key.get(key);
+        let mut passed = self
+            .usage
+            .passed
+            .iter()
+            .filter(|it| Some(&it.space) == space);
+        passed.any(|it| matches!(it.state, PassState::Hosted | PassState::Waiting))
+    }
+
+    /// Returns whether there was a pass at `key`.
+    pub(super) fn remove(&mut self, key: &str) -> bool {
+        let space = self.by_key.remove(key);
+        self.usage
+            .passed
+            .retain(|passed| Some(passed.space) != space);
+        space.is_some()
     }
 }
 

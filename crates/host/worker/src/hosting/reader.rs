@@ -9,11 +9,10 @@ use minca_hosting::constants::{LINK_KEY_PREFIX, PASSES};
 use minca_hosting::link::HostedLink;
 use minca_hosting::pass::Pass;
 use minca_hosting::subscription::Carry;
-use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use rows::{OpenedSpace, StoredVersion};
-
-use crate::database::parse_constitution;
+use minca_record::note::Note;
+use minca_record::version::{VerifiedVersion, check_scope_in_own_space};
+use rows::StoredVersion;
 
 /// Keys to a carry space's records: one for each subscription that has it attached.
 pub(super) type Readers = Arc<[CarrySpaceReader]>;
@@ -47,15 +46,8 @@ pub(super) enum PassRecord {
 }
 
 impl OpenedCarrySpace {
-    /// Replays the access history. `None` if the stored data is invalid.
-    pub(super) fn open(
-        space: ContentId,
-        opened: &OpenedSpace,
-        readers: Readers,
-    ) -> Option<OpenedCarrySpace> {
-        let constitution = parse_constitution(space, &opened.constitution)?;
-        let judge = Judge::open(constitution, &opened.access).ok()?;
-        Some(OpenedCarrySpace { judge, readers })
+    pub(super) fn new(judge: Judge, readers: Readers) -> OpenedCarrySpace {
+        OpenedCarrySpace { judge, readers }
     }
 
     /// Interprets the current version of a record.
@@ -63,6 +55,14 @@ impl OpenedCarrySpace {
         let Some((current, stands)) = self.judge.judge_stored(current) else {
             return PassRecord::Unreadable;
         };
+        // A carry space that is also an ordinary space stores what any of its apps may write.
+        if !is_written_for_account(&current) {
+            return if current.version.key().starts_with(LINK_KEY_PREFIX) {
+                PassRecord::Link(None)
+            } else {
+                PassRecord::Unreadable
+            };
+        }
         if current.version.key().starts_with(LINK_KEY_PREFIX) {
             let link = self
                 .readers
@@ -87,4 +87,16 @@ impl OpenedCarrySpace {
         }
         PassRecord::Unreadable
     }
+}
+
+/// Whether the version's note, if it has one, covers the account itself (08 §10.1).
+fn is_written_for_account(
+    VerifiedVersion {
+        version, author, ..
+    }: &VerifiedVersion,
+) -> bool {
+    let covers = |note| check_scope_in_own_space(version, &note).is_ok();
+    version
+        .proof()
+        .is_none_or(|proof| Note::check(proof, author).is_ok_and(covers))
 }

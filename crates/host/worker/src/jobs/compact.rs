@@ -11,10 +11,10 @@ use prometheus::IntCounterVec;
 use store::{Lease, RetentionClock, Store};
 
 use super::flush::SegmentCounter;
-use super::locks::SpaceLocks;
 use super::pause::Pause;
 use super::scan::{ScanResult, SpaceJob, scan_interval};
 use crate::random::random_writer_id;
+use crate::scheduling::SpaceLocks;
 
 /// The compaction job.
 pub(super) struct Compactor {

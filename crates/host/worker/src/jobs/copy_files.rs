@@ -19,8 +19,9 @@ use rows::{IngestMode, PendingFile, part_bytes};
 use store::{FetchingSpace, Lease, Shard, Store, StoreError};
 
 use super::scan::{ScanResult, SpaceJob};
+use crate::accounts::{FirstPartSlot, UploadBudget};
 use crate::connection::RouterHandle;
-use crate::files::{FirstPartSlot, UploadBudget, Uploader};
+use crate::files::Uploader;
 use crate::hosting::HostingContext;
 
 /// Pending files per store query.

@@ -17,10 +17,10 @@ use tokio::time::{Duration, timeout};
 use tracing::Instrument;
 
 use super::breaker::CircuitBreaker;
-use super::locks::SpaceLocks;
 use super::scan::MIN_INTERVAL;
 use crate::flush_queue::{FlushQueue, Slice};
 use crate::random::random_writer_id;
+use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 
 /// Each run holds one segment in memory. Compaction and deletion together lock fewer spaces than

@@ -9,11 +9,11 @@ use jobs::{Error, Job, Next, Queue, Runner};
 use minca_record::content_id::ContentId;
 use store::{Lease, RetentionClock, Shard, Store, StoreError};
 
-use super::locks::SpaceLocks;
 use super::metadata::MetadataRepair;
 use super::pause::Pause;
 use super::scan::{ScanQueue, ScanResult, SpaceJob, scan_interval};
 use crate::connection::RouterHandle;
+use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 
 /// How soon a deletion that a guard blocked is considered again.

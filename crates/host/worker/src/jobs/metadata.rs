@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use super::breaker::CircuitBreaker;
 use super::flush::backup_job;
-use super::locks::SpaceLocks;
 use super::scan::{ScanResult, SpaceJob};
+use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 
 /// The metadata backup job.

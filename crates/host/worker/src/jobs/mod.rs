@@ -14,7 +14,6 @@ mod copy_files;
 mod flush;
 mod gc;
 mod lag;
-mod locks;
 mod metadata;
 mod orphans;
 mod passes;
@@ -31,22 +30,23 @@ use jobs::{Job, Queue, Runner};
 use store::{Holder, RetentionClock, Store};
 use tokio::time::{Duration, timeout};
 
+use crate::accounts::{Accounts, UploadBudget};
 use crate::config::WorkerConfig;
 use crate::connection::RouterHandle;
 use crate::database::StoreMonitor;
-use crate::files::{UploadBudget, Uploader};
+use crate::files::Uploader;
 use crate::hosting::{HostingContext, PassApplier, UserRecorder};
 use crate::metrics::WorkerMetrics;
 use crate::shards::LeaseWatch;
 use crate::space::OpenSpaces;
 
+use crate::scheduling::SpaceLocks;
 use breaker::CircuitBreaker;
 use compact::Compactor;
 use control::{MaintenanceRequests, Outbox};
 use copy_files::FileCopier;
 use flush::{Flusher, SegmentCounter};
 use gc::GarbageCollector;
-use locks::SpaceLocks;
 use metadata::{MetadataBackup, MetadataRepair};
 use orphans::OrphanCollector;
 pub(crate) use pause::Pause;
@@ -76,6 +76,7 @@ pub(crate) struct JobSetup {
     pub(crate) hosting: Option<Arc<HostingContext>>,
     pub(crate) passes: Option<Arc<PassApplier>>,
     pub(crate) users: Option<Arc<UserRecorder>>,
+    pub(crate) accounts: Arc<Accounts>,
 }
 
 /// The running jobs. Dropping this cancels them.
@@ -85,6 +86,7 @@ pub(crate) struct Jobs {
     maintenance: Runner,
     flusher: Arc<Flusher>,
     pause: Arc<Pause>,
+    accounts: Arc<Accounts>,
 }
 
 impl Jobs {
@@ -110,6 +112,7 @@ impl Jobs {
             hosting,
             passes,
             users,
+            accounts,
         } = setup;
         let outbox = Outbox {
             store: store.clone(),
@@ -126,6 +129,7 @@ impl Jobs {
         let _ = outbox.read().await;
 
         let backup = Runner::new(metrics.jobs.clone());
+        // Flush and compaction share a segment counter, and a deletion must not overlap a write.
         let locks = SpaceLocks::default();
         let segments = SegmentCounter::new(metrics.segments_written.clone());
         let cooldown = config.flush_after.min(MAX_BREAKER_COOLDOWN);
@@ -163,6 +167,7 @@ impl Jobs {
         queues.metadata.spawn(&backup, &leases, Arc::new(metadata));
 
         let maintenance = Runner::new(metrics.jobs.clone());
+        accounts.spawn(&maintenance, worker);
         outbox.spawn(&maintenance, &queues.outbox);
         let requests = MaintenanceRequests {
             store: store.clone(),
@@ -257,6 +262,7 @@ impl Jobs {
             maintenance,
             flusher,
             pause,
+            accounts,
         }
     }
 
@@ -277,6 +283,7 @@ impl Jobs {
     pub(crate) async fn stop_maintenance(&self) {
         let _ = timeout(SHUTDOWN_GRACE, self.pause.shut_down()).await;
         self.maintenance.stop().await;
+        let _ = timeout(SHUTDOWN_GRACE, self.accounts.record_usage(true)).await;
     }
 
     /// Backs up everything committed so far, and returns whether that succeeded.

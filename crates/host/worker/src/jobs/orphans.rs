@@ -9,10 +9,10 @@ use minca_record::content_id::ContentId;
 use store::{Lease, Shard};
 
 use super::gc::{BLOCKED_INTERVAL, deletion_job};
-use super::locks::SpaceLocks;
 use super::pause::Pause;
 use super::scan::{ScanQueue, ScanResult, SpaceJob};
 use crate::hosting::{HostingContext, expire_orphans, prune, spaces_to_prune};
+use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 
 /// Orphaned spaces marked for deletion per run.

@@ -121,7 +121,9 @@ impl Scrubber {
         let (store, bucket) = (&*self.store, &self.bucket);
         let counters = store.space_counters(space).await?.unwrap_or_default();
         let memory = self.space_memory as u64 / MEMORY_DIVISOR;
-        let is_too_large = counters.versions.saturating_mul(VERSION_BYTES) > memory;
+        let size = store.load_size(space).await?;
+        let history = engine::memory_to_open(&size.unwrap_or_default()) as u64;
+        let is_too_large = counters.versions.saturating_mul(VERSION_BYTES) + history > memory;
         let mut success = if is_too_large {
             ScrubOutcome::FilesOnly
         } else {

@@ -13,6 +13,7 @@ use prometheus::IntGauge;
 use tokio::sync::oneshot;
 
 use super::fair_queue::{FairQueue, Submitter};
+use super::payer_index::PayerIndex;
 use crate::metrics::WorkerMetrics;
 
 type Task = Box<dyn FnOnce() + Send>;
@@ -21,15 +22,14 @@ type Task = Box<dyn FnOnce() + Send>;
 pub(crate) struct CpuPool {
     queue: Arc<Queue>,
     queued: IntGauge,
+    index: PayerIndex,
 }
 
-#[derive(Default)]
 struct Queue {
     state: Mutex<State>,
     changed: Condvar,
 }
 
-#[derive(Default)]
 struct State {
     tasks: FairQueue<Task>,
     is_closed: bool,
@@ -37,10 +37,21 @@ struct State {
 
 impl CpuPool {
     /// Starts `threads` threads, at least one.
-    pub(crate) fn start(threads: usize, metrics: &WorkerMetrics) -> std::io::Result<CpuPool> {
+    pub(crate) fn start(
+        threads: usize,
+        index: PayerIndex,
+        metrics: &WorkerMetrics,
+    ) -> std::io::Result<CpuPool> {
         let pool = CpuPool {
-            queue: Arc::default(),
+            queue: Arc::new(Queue {
+                state: Mutex::new(State {
+                    tasks: FairQueue::new(index.clone()),
+                    is_closed: false,
+                }),
+                changed: Condvar::new(),
+            }),
             queued: metrics.cpu_queue.clone(),
+            index,
         };
         metrics.cpu_threads.set(gauge_value(threads.max(1)));
         for number in 0..threads.max(1) {
@@ -56,6 +67,11 @@ impl CpuPool {
             })?;
         }
         Ok(pool)
+    }
+
+    /// The payer of each open space.
+    pub(crate) fn index(&self) -> PayerIndex {
+        self.index.clone()
     }
 
     /// Queues `work`, estimated to take `micros`, without waiting to be polled. The result is
@@ -118,7 +134,7 @@ mod tests {
     #[tokio::test]
     async fn a_flood_does_not_starve_other_lanes_spaces_or_accounts() {
         let metrics = WorkerMetrics::for_test();
-        let pool = CpuPool::start(1, &metrics).unwrap();
+        let pool = CpuPool::start(1, Default::default(), &metrics).unwrap();
         let flooder = Submitter::host(ContentId::of(b"a"));
         let (release, gate) = std::sync::mpsc::sync_channel::<()>(0);
         let _blocker = pool.run(flooder, 1, move || gate.recv());

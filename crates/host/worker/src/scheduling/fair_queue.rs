@@ -1,11 +1,14 @@
-//! Hierarchical fair queueing by cost: across lanes, then spaces, then principals (accounts or
-//! addresses), then peers. A light user is served promptly, and a sole user gets all the capacity.
+//! Hierarchical fair queueing by cost: across lanes, then payers, then spaces, then principals
+//! (accounts or addresses), then peers. A light user is served promptly, and a sole user gets all the
+//! capacity.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use engine::{Lane, PeerId, PeerScheduler, Principal};
 use limits::FairScheduler;
 use minca_record::content_id::ContentId;
+
+use super::payer_index::{PayerId, PayerIndex};
 
 /// The origin and priority of a queued item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -37,24 +40,26 @@ impl Submitter {
 #[derive(Debug)]
 pub(crate) struct FairQueue<T> {
     lanes: FairScheduler<Lane>,
-    spaces: BTreeMap<Lane, FairScheduler<ContentId>>,
-    /// Neither this map nor `waiting` keeps empty entries.
+    index: PayerIndex,
+    payers: BTreeMap<Lane, FairScheduler<PayerId>>,
+    /// The remaining maps keep no empty entries.
+    spaces: HashMap<(Lane, PayerId), FairScheduler<ContentId>>,
     peers: HashMap<(Lane, ContentId), PeerScheduler>,
     waiting: HashMap<Submitter, VecDeque<(T, u64)>>,
 }
 
-impl<T> Default for FairQueue<T> {
-    fn default() -> FairQueue<T> {
+impl<T> FairQueue<T> {
+    pub(crate) fn new(index: PayerIndex) -> FairQueue<T> {
         FairQueue {
             lanes: FairScheduler::default(),
-            spaces: BTreeMap::new(),
+            index,
+            payers: BTreeMap::new(),
+            spaces: HashMap::new(),
             peers: HashMap::new(),
             waiting: HashMap::new(),
         }
     }
-}
 
-impl<T> FairQueue<T> {
     /// Items of one submitter keep their order.
     pub(crate) fn push(&mut self, from: Submitter, item: T, cost: u64) {
         let Submitter {
@@ -74,17 +79,26 @@ impl<T> FairQueue<T> {
         if !is_first_peer {
             return;
         }
-        let spaces = self.spaces.entry(lane).or_default();
+        let payer = self.index.payer_of(space);
+        let spaces = self.spaces.entry((lane, payer)).or_default();
         let is_first_space = spaces.is_empty();
         spaces.enqueue(space);
-        if is_first_space {
+        if !is_first_space {
+            return;
+        }
+        let payers = self.payers.entry(lane).or_default();
+        let is_first_payer = payers.is_empty();
+        payers.enqueue(payer);
+        if is_first_payer {
             self.lanes.enqueue(lane);
         }
     }
 
     pub(crate) fn pop(&mut self) -> Option<T> {
         let lane = self.lanes.dequeue()?;
-        let spaces = self.spaces.get_mut(&lane)?;
+        let payers = self.payers.get_mut(&lane)?;
+        let payer = payers.dequeue()?;
+        let spaces = self.spaces.get_mut(&(lane, payer))?;
         let space = spaces.dequeue()?;
         let peers = self.peers.get_mut(&(lane, space))?;
         let (principal, peer) = peers.dequeue()?;
@@ -108,6 +122,11 @@ impl<T> FairQueue<T> {
         }
         spaces.charge(space, cost, has_more);
         let has_more = !spaces.is_empty();
+        if !has_more {
+            self.spaces.remove(&(lane, payer));
+        }
+        payers.charge(payer, cost, has_more);
+        let has_more = !payers.is_empty();
         self.lanes.charge(lane, cost, has_more);
         Some(item)
     }

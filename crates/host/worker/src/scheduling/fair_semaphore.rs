@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::fair_queue::{FairQueue, Submitter};
+use super::payer_index::PayerIndex;
 
 #[derive(Clone, Debug)]
 pub(crate) struct FairSemaphore(Arc<Mutex<State>>);
@@ -23,10 +24,10 @@ pub(crate) struct Permit(Option<FairSemaphore>);
 
 impl FairSemaphore {
     /// A semaphore with at least one permit.
-    pub(crate) fn new(permits: usize) -> FairSemaphore {
+    pub(crate) fn new(permits: usize, index: PayerIndex) -> FairSemaphore {
         FairSemaphore(Arc::new(Mutex::new(State {
             free: permits.max(1),
-            waiters: FairQueue::default(),
+            waiters: FairQueue::new(index),
         })))
     }
 
@@ -87,7 +88,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_light_user_overtakes_a_thousand_heavy_ones() {
-        let semaphore = FairSemaphore::new(1);
+        let semaphore = FairSemaphore::new(1, PayerIndex::default());
         let served = AtomicUsize::new(0);
         let first = semaphore.acquire(from(1, 0), 1).await;
         let read = async |from, versions| {
@@ -110,7 +111,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_cancelled_waiter_does_not_leak_a_permit() {
-        let semaphore = FairSemaphore::new(1);
+        let semaphore = FairSemaphore::new(1, PayerIndex::default());
         let first = semaphore.acquire(from(1, 0), 1).await;
         let mut cancelled = Box::pin(semaphore.acquire(from(1, 1), 1));
         let mut granted = Box::pin(semaphore.acquire(from(1, 2), 1));

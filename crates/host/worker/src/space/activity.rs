@@ -3,7 +3,7 @@
 use engine::{Engine, MemoryEstimate, Millis};
 use tokio::time::{Duration, Instant};
 
-use crate::memory::{MemoryShare, Pressure, Usage};
+use crate::accounts::{MemoryShare, Pressure, Usage};
 
 /// Estimated memory overhead of a space's task and of each connection.
 const TASK_BYTES: usize = 16 << 10;
@@ -91,6 +91,7 @@ impl Activity {
         self.memory.report(Usage {
             bytes: bytes + TASK_BYTES + engine.peer_count() * CONNECTION_BYTES,
             reclaimable,
+            resident: engine.resident_memory(),
             is_idle,
             last_active: self.last_active,
         });
@@ -101,7 +102,7 @@ impl Activity {
         self.memory.pressure().await
     }
 
-    /// Counts a response to memory pressure: `evict` or `shrink`.
+    /// Counts a response to memory pressure: `evict`, `disconnect` or `shrink`.
     pub(super) fn count_reclaim(&self, action: &str) {
         self.memory.count_reclaim(action);
     }

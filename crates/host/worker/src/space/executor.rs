@@ -4,7 +4,9 @@
 
 use std::sync::Arc;
 
-use engine::{Effect, Event, Metric, Millis, PeerId, StoreFailure};
+use engine::{
+    Effect, Event, Metric, Millis, PeerId, Principal, Room, StoreFailure, ValidatedVersion,
+};
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use link::ToFront;
@@ -17,11 +19,12 @@ use super::file_effects::FileEffects;
 use super::peers::to_connection_id;
 use super::storage::SpaceStorage;
 use super::trace::WriteTrace;
+use crate::accounts::{Demand, SpaceAccount, UploadBudget};
 use crate::batcher::Cost;
 use crate::database::to_store_failure;
-use crate::files::{Downloader, UploadBudget, Uploader};
+use crate::files::{Downloader, Uploader};
 use crate::hosting::{UserRecorder, may_change_passes};
-use crate::scheduling::{AddressLimiter, Submitter};
+use crate::scheduling::Submitter;
 use crate::shards::LeaseWatch;
 use crate::verify::{NoteVerifier, VersionVerifier};
 
@@ -34,7 +37,6 @@ pub(crate) struct EffectServices {
     pub(crate) storage: Arc<SpaceStorage>,
     pub(crate) versions: Arc<VersionVerifier>,
     pub(crate) notes: Arc<NoteVerifier>,
-    pub(crate) address_limiter: Arc<AddressLimiter>,
     pub(crate) downloader: Arc<Downloader>,
     pub(crate) uploader: Arc<Uploader>,
     pub(crate) upload_budget: Arc<UploadBudget>,
@@ -61,7 +63,7 @@ pub(super) struct Executor {
     storage: Arc<SpaceStorage>,
     versions: Arc<VersionVerifier>,
     notes: Arc<NoteVerifier>,
-    address_limiter: Arc<AddressLimiter>,
+    account: Arc<SpaceAccount>,
     files: FileEffects,
     in_flight: FuturesUnordered<BoxFuture<'static, Event>>,
     passes: Passes,
@@ -83,10 +85,11 @@ impl Executor {
     pub(super) fn new(
         services: &EffectServices,
         leases: LeaseWatch,
-        space: ContentId,
+        account: Arc<SpaceAccount>,
         lease: Lease,
         stored: &OpenedSpace,
     ) -> Executor {
+        let space = account.space();
         Executor {
             cost: cost_of(stored.sums.iter().map(|(name, _)| name)),
             space,
@@ -95,9 +98,9 @@ impl Executor {
             storage: Arc::clone(&services.storage),
             versions: Arc::clone(&services.versions),
             notes: Arc::clone(&services.notes),
-            address_limiter: Arc::clone(&services.address_limiter),
+            account: Arc::clone(&account),
             files: FileEffects::new(
-                space,
+                account,
                 Arc::clone(&services.storage),
                 Arc::clone(&services.downloader),
                 services.uploader.for_space(space, lease),
@@ -110,6 +113,23 @@ impl Executor {
                 Passes::NotACarrySpace
             },
             trace: WriteTrace::default(),
+        }
+    }
+
+    pub(super) fn account(&self) -> &SpaceAccount {
+        &self.account
+    }
+
+    /// Starts a review of the space's payers, if one is due.
+    pub(super) fn review_account(&mut self) {
+        if let Some(review) = self.account.review() {
+            self.start(review.map(|has_room| {
+                if has_room {
+                    Event::RoomFreed
+                } else {
+                    Event::Tick
+                }
+            }));
         }
     }
 
@@ -144,6 +164,7 @@ impl Executor {
                 peer,
                 lane,
                 in_carry_space,
+                is_new,
                 versions,
                 micros,
             } => {
@@ -153,14 +174,21 @@ impl Executor {
                     principal,
                     peer,
                 };
-                let verifier = Arc::clone(&self.versions);
+                let (verifier, account) = (Arc::clone(&self.versions), Arc::clone(&self.account));
                 let span = self.trace.verify(job, versions.len());
                 self.start(async move {
                     let outcomes = verifier
                         .verify(from, in_carry_space, versions, micros)
                         .await;
                     drop(span);
+                    let demand = demand_of(outcomes.results.iter().flatten(), principal);
+                    let room = if is_new && demand.bytes > 0 {
+                        account.reserve(demand).await
+                    } else {
+                        Room::All
+                    };
                     Event::Verified {
+                        room,
                         job,
                         outcomes: outcomes.results,
                         notes_checked: outcomes.notes,
@@ -229,6 +257,8 @@ impl Executor {
                     self.cost = cost_of(batch.inserts.iter().map(|row| &row.collection));
                 }
                 let cost = self.cost;
+                self.account
+                    .charge_commit(batch.inserts.iter().map(|row| row.stored_bytes()).sum());
                 let span = self.trace.commit(batch.inserts.len());
                 self.start(async move {
                     let outcome = storage
@@ -241,9 +271,9 @@ impl Executor {
                 let event = self.files.execute(effect)?;
                 self.start_fenced(event.map(Event::File))
             }
-            Effect::CpuUsed { address, micros } => {
-                let until = self.address_limiter.charge(address, micros, now)?;
-                self.start(async move { Event::ThrottleAddress { address, until } })
+            Effect::CpuUsed { account, micros } => {
+                let until = self.account.charge_cpu(account, micros, now)?;
+                self.start(async move { Event::Throttle { account, until } })
             }
             Effect::Send { peer, message } => send(ToFront::Send {
                 connection: to_connection_id(peer),
@@ -294,5 +324,17 @@ fn cost_of<'a>(mut collections: impl Iterator<Item = &'a String>) -> Cost {
         Cost::Unbounded
     } else {
         Cost::Bounded
+    }
+}
+
+fn demand_of<'a>(
+    versions: impl Iterator<Item = &'a ValidatedVersion> + Clone,
+    sender: Principal,
+) -> Demand {
+    let size = |version: &ValidatedVersion| version.bytes() as u64;
+    Demand {
+        bytes: versions.clone().map(size).sum(),
+        change_bytes: versions.filter(|it| it.is_small_change()).map(size).sum(),
+        is_from_member: matches!(sender, Principal::Account(_)),
     }
 }

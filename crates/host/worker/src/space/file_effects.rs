@@ -3,19 +3,19 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use engine::{FileEffect, FileEvent, JobId, PeerId};
+use engine::{FileEffect, FileEvent, JobId, PeerId, StoreFailure};
 use futures::future::{BoxFuture, FutureExt};
-use minca_record::content_id::ContentId;
 use tokio::sync::Mutex;
 
 use super::storage::SpaceStorage;
+use crate::accounts::{Reservation, SpaceAccount, UploadBudget};
 use crate::database::to_store_failure;
-use crate::files::{Download, Downloader, FirstPartSlot, Reservation, SpaceUploads, UploadBudget};
+use crate::files::{Download, Downloader, SpaceUploads};
 use crate::scheduling::Submitter;
 
 /// A space's file transfers in progress.
 pub(super) struct FileEffects {
-    space: ContentId,
+    account: Arc<SpaceAccount>,
     storage: Arc<SpaceStorage>,
     downloader: Arc<Downloader>,
     downloads: HashMap<JobId, Arc<Mutex<Download>>>,
@@ -23,32 +23,31 @@ pub(super) struct FileEffects {
     budget: Arc<UploadBudget>,
     /// Held until each part is uploaded.
     reservations: Arc<parking_lot::Mutex<HashMap<JobId, Reservation>>>,
-    first_part: FirstPartSlot,
 }
 
 impl FileEffects {
     pub(super) fn new(
-        space: ContentId,
+        account: Arc<SpaceAccount>,
         storage: Arc<SpaceStorage>,
         downloader: Arc<Downloader>,
         uploads: SpaceUploads,
         budget: Arc<UploadBudget>,
     ) -> FileEffects {
         FileEffects {
-            space,
+            account,
             storage,
             downloader,
             downloads: HashMap::new(),
             uploads,
             budget,
             reservations: Arc::default(),
-            first_part: FirstPartSlot::default(),
         }
     }
 
     /// Returns the future of the resulting event, if the effect has one.
     pub(super) fn execute(&mut self, effect: FileEffect) -> Option<BoxFuture<'static, FileEvent>> {
-        let (space, storage) = (self.space, Arc::clone(&self.storage));
+        let (account, storage) = (Arc::clone(&self.account), Arc::clone(&self.storage));
+        let space = account.space();
         Some(match effect {
             FileEffect::ListPending { job, after, max } => Box::pin(async move {
                 let files = storage
@@ -58,7 +57,12 @@ impl FileEffects {
                 let quota = match &files {
                     // Even an empty later page needs the quota, for the files already queued.
                     Ok(page) if after.is_some() || !page.files.is_empty() => {
-                        storage.remaining_quota(&space).await
+                        let sizes: Vec<_> = page.files.iter().map(|it| it.file_ref.size).collect();
+                        let limits = tokio::try_join!(
+                            storage.remaining_quota(&space),
+                            account.room_for_files(&sizes)
+                        );
+                        limits.map(|(quota, room)| quota.into_iter().chain(room).min())
                     }
                     _ => Ok(None),
                 };
@@ -88,7 +92,7 @@ impl FileEffects {
                 Box::pin(list.map(move |list| FileEvent::ChunkListRead { job, list }))
             }
             FileEffect::ReserveBudget { job, bytes } => {
-                let (budget, first_part) = (Arc::clone(&self.budget), self.first_part.clone());
+                let (budget, first_part) = (Arc::clone(&self.budget), account.first_part());
                 let reservations = Arc::clone(&self.reservations);
                 Box::pin(async move {
                     if let Some(reservation) = budget.reserve(bytes, first_part).await {
@@ -118,7 +122,11 @@ impl FileEffects {
                 let reservation = self.reservations.lock().remove(&job);
                 let upload = self.uploads.file(file, list);
                 Box::pin(async move {
-                    let outcome = upload.upload_part(part, pieces).await;
+                    let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
+                    let outcome = match account.reserve_part(bytes).await {
+                        Some(_uploading) => upload.upload_part(part, pieces).await,
+                        None => Err(StoreFailure::Unavailable),
+                    };
                     drop(reservation);
                     FileEvent::PartUploaded { job, outcome }
                 })

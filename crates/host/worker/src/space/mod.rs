@@ -2,13 +2,14 @@
 //!
 //! `opener` waits for a peer, loads the space and assembles its `task` from these parts:
 //!
-//! - `peers` admits and disconnects peers, and sends them messages.
+//! - `peers` admits and disconnects peers, and sends them what `egress` lets through.
 //! - `executor` runs the engine's asynchronous effects, through `storage` and `file_effects`.
 //! - `bucket_reader` restores the space and pulls other writers' segments.
 //! - `activity` tracks idleness and reports memory usage.
 
 mod activity;
 mod bucket_reader;
+mod egress;
 mod executor;
 mod file_effects;
 mod input;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use engine::Engine;
+use engine::{Engine, memory_to_open};
 use instrumentation::{record_result, span};
 use link::{LinkSender, ToFront};
 use minca_record::content_id::ContentId;
@@ -22,13 +22,17 @@ use super::metrics::SpaceMetrics;
 use super::open_spaces::OpenSpaces;
 use super::peers::Peers;
 use super::sockets::Sockets;
-use super::storage::{LoadedSpace, Rejection};
+use super::storage::{LoadedSpace, MeasuredSpace, Rejection};
 use super::task::SpaceTask;
+use crate::accounts::MemoryShare;
 use crate::config::WorkerConfig;
 use crate::hosting::UserTracker;
-use crate::memory::{MemoryShare, SpaceMemory};
 use crate::metrics::WorkerMetrics;
 use crate::shards::{LeaseWatch, ShardGuard};
+
+/// A load that takes longer than this starts again if the space's row changes, so that a suspension
+/// does not wait for it.
+const LONG_LOAD: Duration = Duration::from_secs(1);
 
 /// Opens and runs the spaces of a worker.
 pub(crate) struct SpaceOpener {
@@ -37,7 +41,6 @@ pub(crate) struct SpaceOpener {
     node: Did,
     clock: EngineClock,
     leases: LeaseWatch,
-    memory: Arc<SpaceMemory>,
     open_spaces: OpenSpaces,
     services: EffectServices,
     bucket: Arc<BucketSource>,
@@ -59,7 +62,6 @@ impl SpaceOpener {
             node,
             clock: EngineClock::start(),
             leases,
-            memory: Arc::new(SpaceMemory::new(config.space_memory, metrics)),
             open_spaces,
             services,
             bucket: Arc::new(bucket),
@@ -89,44 +91,33 @@ impl SpaceOpener {
         inputs: &mut mpsc::Receiver<Input>,
         to_front: LinkSender<ToFront>,
     ) -> Option<(Box<SpaceTask>, VecDeque<Input>)> {
+        let mut waiters = Waiters::default();
         loop {
-            let mut waiters = Waiters::default();
-            let first = tokio::time::timeout(self.config.idle_timeout, inputs.recv());
-            waiters.handle(first.await.ok()??);
             if waiters.is_empty() {
+                let first = tokio::time::timeout(self.config.idle_timeout, inputs.recv());
+                waiters.handle(first.await.ok()??);
                 continue;
             }
-            let Some(mut guard) = self.leases.guard(&space) else {
+            let Some(guard) = self.leases.guard(&space) else {
                 waiters.reject(Rejection::NotOwner, &to_front).await;
                 continue;
             };
             let (started, span) = (Instant::now(), span!(None, "open_space"));
-            let mut memory = self.memory.share(space);
-            let limit = self.config.memory_wait_timeout;
-            let wait = tokio::select! {
-                wait = waiters.wait_for(&mut memory, inputs, limit) => wait,
-                () = guard.closing() => MemoryWait::ShardClosing,
-            };
-            let rejection = match wait {
-                MemoryWait::Granted => {
-                    let open = self.open(space, guard, memory, &to_front);
-                    match open.instrument(span.clone()).await {
-                        Ok(task) => {
-                            self.count_open(&span, "ok");
-                            let seconds = started.elapsed().as_secs_f64();
-                            self.metrics.space_open_duration.observe(seconds);
-                            return Some((task, waiters.joining));
-                        }
-                        Err(rejection) => rejection,
-                    }
+            let open = self.open(space, guard, &mut waiters, inputs, &to_front);
+            match open.instrument(span.clone()).await {
+                Ok(task) => {
+                    self.count_open(&span, "ok");
+                    let seconds = started.elapsed().as_secs_f64();
+                    self.metrics.space_open_duration.observe(seconds);
+                    return Some((task, waiters.joining));
                 }
-                MemoryWait::TimedOut => Close::TryAgainLater.into(),
-                MemoryWait::ShardClosing => Rejection::NotOwner,
-                MemoryWait::Abandoned => continue,
-                MemoryWait::LinkDown => return None,
-            };
-            self.count_open(&span, result_label(rejection));
-            waiters.reject(rejection, &to_front).await;
+                Err(NotOpened::Rejected(rejection)) => {
+                    self.count_open(&span, result_label(rejection));
+                    waiters.reject(rejection, &to_front).await;
+                }
+                Err(NotOpened::Interrupted) => {}
+                Err(NotOpened::LinkDown) => return None,
+            }
         }
     }
 
@@ -134,28 +125,61 @@ impl SpaceOpener {
         &self,
         space: ContentId,
         mut guard: ShardGuard,
-        memory: MemoryShare,
+        waiters: &mut Waiters,
+        inputs: &mut mpsc::Receiver<Input>,
         to_front: &LinkSender<ToFront>,
-    ) -> Result<Box<SpaceTask>, Rejection> {
-        let (config, lease) = (&self.config, guard.lease());
-        // Registered before the first read, so that the task learns of every later change.
-        let registration = self.open_spaces.register(space);
-        let LoadedSpace {
-            stored,
-            judge,
-            read_key,
-        } = tokio::select! {
-            loaded = self.services.storage.load(space, lease) => loaded?,
-            () = guard.closing() => return Err(Rejection::NotOwner),
+    ) -> Result<Box<SpaceTask>, NotOpened> {
+        let (config, lease, storage) = (&self.config, guard.lease(), &self.services.storage);
+        let load = async {
+            let measured = storage.measure(space, lease).await?;
+            let bytes = memory_to_open(&measured.size);
+            if bytes > config.max_space_bytes() {
+                return Err(Rejection::TooLarge.into());
+            }
+            let mut memory = measured.account.request_memory(bytes);
+            waiters
+                .wait_for(&mut memory, inputs, config.memory_wait_timeout)
+                .await?;
+            // Registered before the state is read, so that the task learns of every later change.
+            let registration = self.open_spaces.register(space);
+            let loaded = tokio::select! {
+                biased;
+                loaded = storage.load(&measured, lease) => loaded?,
+                () = memory.evicted() => return Err(Rejection::from(Close::TryAgainLater).into()),
+                interruption = waiters.interruption(inputs) => return Err(interruption),
+            };
+            Ok::<_, NotOpened>((measured, memory, registration, loaded))
+        };
+        let (
+            MeasuredSpace { account, .. },
+            memory,
+            registration,
+            LoadedSpace {
+                stored,
+                judge,
+                read_key,
+            },
+        ) = tokio::select! {
+            loaded = load => loaded?,
+            () = guard.closing() => return Err(Rejection::NotOwner.into()),
         };
         let (policy, needs_restore) = (stored.policy, stored.needs_restore);
         let sockets = Sockets::new(config.peers_per_space, config.replacements_per_minute);
         let state = HostingState { read_key, policy };
-        let peers = Peers::new(to_front.clone(), sockets, state, registration);
+        let peers = Peers::new(
+            to_front.clone(),
+            sockets,
+            state,
+            registration,
+            Arc::clone(&account),
+        );
 
-        let executor = Executor::new(&self.services, self.leases.clone(), space, lease, &stored);
+        let ceiling = account.ceiling();
+        let executor = Executor::new(&self.services, self.leases.clone(), account, lease, &stored);
         let limits = Arc::clone(&config.engine);
         let mut engine = Engine::new(self.node, stored.sums, judge, read_key, policy, limits);
+        engine.set_ceiling(ceiling);
+        engine.load_outsider_bytes(stored.outsider_bytes);
         engine.load_waiting(stored.waiting);
         if stored.has_pending_files {
             engine.fetch_pending_files();
@@ -192,6 +216,7 @@ impl SpaceOpener {
 fn result_label(rejection: Rejection) -> &'static str {
     match rejection {
         Rejection::NotOwner => "unavailable",
+        Rejection::TooLarge => "too_large",
         Rejection::Refused(Close::NotAReader) => "not_found",
         Rejection::Refused(Close::TryAgainLater) => "no_memory",
         Rejection::Refused(_) => "error",
@@ -204,14 +229,18 @@ struct Waiters {
     joining: VecDeque<Input>,
 }
 
-/// How waiting for memory ended.
-enum MemoryWait {
-    Granted,
-    TimedOut,
-    /// All waiting peers have disconnected.
-    Abandoned,
-    ShardClosing,
+/// Why an attempt to open a space ended.
+enum NotOpened {
+    Rejected(Rejection),
+    /// All waiting peers have disconnected, or the space's row has changed.
+    Interrupted,
     LinkDown,
+}
+
+impl From<Rejection> for NotOpened {
+    fn from(rejection: Rejection) -> NotOpened {
+        NotOpened::Rejected(rejection)
+    }
 }
 
 impl Waiters {
@@ -219,13 +248,17 @@ impl Waiters {
         self.joining.is_empty()
     }
 
-    async fn reject(self, rejection: Rejection, to_front: &LinkSender<ToFront>) {
-        for input in self.joining {
+    async fn reject(&mut self, rejection: Rejection, to_front: &LinkSender<ToFront>) {
+        for input in std::mem::take(&mut self.joining) {
             let Input::Join(AuthenticatedPeer { connection, .. }) = input else {
                 continue;
             };
             let reply = match rejection {
                 Rejection::NotOwner => ToFront::NotOwner { connection },
+                Rejection::TooLarge => ToFront::Refused {
+                    connection,
+                    code: Close::CouldNotOpen.code(),
+                },
                 Rejection::Refused(close) => ToFront::Refused {
                     connection,
                     code: close.code(),
@@ -258,20 +291,37 @@ impl Waiters {
         share: &mut MemoryShare,
         inputs: &mut mpsc::Receiver<Input>,
         limit: Duration,
-    ) -> MemoryWait {
+    ) -> Result<(), NotOpened> {
         let deadline = tokio::time::sleep(limit);
         tokio::pin!(deadline);
         while !self.is_empty() {
             tokio::select! {
                 biased;
-                () = share.granted() => return MemoryWait::Granted,
+                () = share.granted() => return Ok(()),
                 input = inputs.recv() => match input {
                     Some(input) => self.handle(input),
-                    None => return MemoryWait::LinkDown,
+                    None => return Err(NotOpened::LinkDown),
                 },
-                () = &mut deadline => return MemoryWait::TimedOut,
+                () = &mut deadline => return Err(Rejection::from(Close::TryAgainLater).into()),
             }
         }
-        MemoryWait::Abandoned
+        Err(NotOpened::Interrupted)
+    }
+
+    /// Handles the inputs of a long load until one of them ends it. Cancel-safe.
+    async fn interruption(&mut self, inputs: &mut mpsc::Receiver<Input>) -> NotOpened {
+        tokio::time::sleep(LONG_LOAD).await;
+        while let Some(input) = inputs.recv().await {
+            match input {
+                Input::Disconnect { done, .. } => {
+                    let _ = done.send(());
+                    return NotOpened::Interrupted;
+                }
+                // The load may have read the files already.
+                Input::RescanFiles => self.joining.push_back(input),
+                input => self.handle(input),
+            }
+        }
+        NotOpened::LinkDown
     }
 }

@@ -1,5 +1,7 @@
 //! The connections of one open space, and the hosting state under which they were admitted.
 
+use std::sync::Arc;
+
 use engine::{Engine, Millis, PeerId};
 use link::{ConnectionId, LinkSender, ToFront};
 use minca_record::did::Did;
@@ -7,9 +9,12 @@ use minca_sync::close::Close;
 use store::HostingState;
 use tokio::time::Instant;
 
+use super::egress::Egress;
 use super::input::{AuthenticatedPeer, Barrier, DisconnectCause};
 use super::open_spaces::Registration;
 use super::sockets::{Admission, Sockets};
+use crate::accounts::SpaceAccount;
+use crate::scheduling::PayerId;
 
 /// A connection and its peer in the engine have the same number.
 pub(super) fn to_peer_id(connection: ConnectionId) -> PeerId {
@@ -27,6 +32,8 @@ pub(super) struct Peers {
     barriers: Vec<(PeerId, Barrier)>,
     state: HostingState,
     registration: Registration,
+    payer: PayerId,
+    egress: Egress,
 }
 
 impl Peers {
@@ -36,6 +43,7 @@ impl Peers {
         sockets: Sockets,
         state: HostingState,
         registration: Registration,
+        account: Arc<SpaceAccount>,
     ) -> Peers {
         registration.set_state(state);
         Peers {
@@ -44,12 +52,61 @@ impl Peers {
             barriers: Vec::new(),
             state,
             registration,
+            payer: account.payer(),
+            egress: Egress::new(account),
         }
     }
 
     /// Ignores a closed link, which the router detects.
     pub(super) async fn send(&self, message: ToFront) {
         let _ = self.to_front.send(message).await;
+    }
+
+    /// Sends one of the engine's messages, if the payers' allowance permits.
+    pub(super) async fn send_metered(&mut self, message: ToFront, engine: &mut Engine) {
+        let passed = self.egress.pass(message, |connection| {
+            engine.is_member(to_peer_id(connection))
+        });
+        if let Some(message) = passed {
+            self.send(message).await;
+        }
+    }
+
+    /// Sends what was held back and may go now. Returns how many peers were disconnected instead.
+    pub(super) async fn send_held(&mut self, engine: &mut Engine) -> usize {
+        let released = self
+            .egress
+            .release(|connection| engine.is_member(to_peer_id(connection)));
+        let closed = released
+            .iter()
+            .filter(|it| matches!(it, ToFront::Close { .. }))
+            .count();
+        for message in released {
+            self.send(message).await;
+        }
+        closed
+    }
+
+    /// Charges a request for a file. Disconnects the peer if it cannot be served.
+    pub(super) async fn allow_file_request(&self, peer: PeerId, is_member: bool) -> bool {
+        let is_allowed = self.egress.allow_file_request(is_member);
+        if !is_allowed {
+            self.disconnect(to_connection_id(peer), Close::TryAgainLater)
+                .await;
+        }
+        is_allowed
+    }
+
+    /// Tells the front-end whose share a socket uses. The anonymous readers of a payer's public
+    /// spaces have one share, and all its other peers another.
+    pub(super) async fn send_payer(&self, connection: ConnectionId, is_member: bool) {
+        let is_anonymous = !is_member && self.is_public();
+        let payer = self.payer.0 ^ u64::from(is_anonymous);
+        self.send(ToFront::Payer { connection, payer }).await;
+    }
+
+    pub(super) fn is_public(&self) -> bool {
+        self.state.read_key.is_none()
     }
 
     /// Rejects a handshake.

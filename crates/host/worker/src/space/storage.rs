@@ -2,17 +2,19 @@
 
 use std::sync::Arc;
 
+use bucket::HistoryError;
 use engine::{Judge, StoreFailure};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::close::Close;
-use rows::{Batch, OpenedSpace, RowQuery, RowSet, StoredVersion};
+use rows::{Batch, LoadSize, OpenedSpace, RowQuery, RowSet, StoredVersion};
 use store::{Lease, Store, StoreError};
-use tokio::sync::Semaphore;
 use tracing::Span;
 
+use crate::accounts::{Accounts, SpaceAccount};
 use crate::batcher::{Batcher, Cost};
-use crate::database::{parse_constitution, to_store_failure};
+use crate::database::to_store_failure;
+use crate::history::HistoryLoader;
 use crate::hosting::{HostingContext, PassApplier};
 use crate::scheduling::{FairSemaphore, Submitter};
 
@@ -21,6 +23,8 @@ use crate::scheduling::{FairSemaphore, Submitter};
 pub(super) enum Rejection {
     /// The front-end holds the handshake and retries.
     NotOwner,
+    /// It would need more memory than one space may have.
+    TooLarge,
     Refused(Close),
 }
 
@@ -41,6 +45,12 @@ impl From<StoreError> for Rejection {
     }
 }
 
+/// A space whose size and payers are known.
+pub(super) struct MeasuredSpace {
+    pub(super) account: Arc<SpaceAccount>,
+    pub(super) size: LoadSize,
+}
+
 /// The initial state of a space's task.
 pub(super) struct LoadedSpace {
     /// The stored state, without the access versions.
@@ -56,7 +66,9 @@ pub(crate) struct SpaceStorage {
     store: Arc<Store>,
     batcher: Batcher,
     bulk_reads: FairSemaphore,
-    loads: Semaphore,
+    loads: FairSemaphore,
+    accounts: Arc<Accounts>,
+    histories: Arc<HistoryLoader>,
     /// `None` if the host does not offer subscriptions.
     passes: Option<Arc<PassApplier>>,
     hosting: Option<Arc<HostingContext>>,
@@ -67,14 +79,18 @@ impl SpaceStorage {
         store: Arc<Store>,
         batcher: Batcher,
         max_reads: usize,
+        accounts: Arc<Accounts>,
+        histories: Arc<HistoryLoader>,
         passes: Option<Arc<PassApplier>>,
         hosting: Option<Arc<HostingContext>>,
     ) -> SpaceStorage {
         SpaceStorage {
             store,
             batcher,
-            bulk_reads: FairSemaphore::new(max_reads),
-            loads: Semaphore::new(max_reads.max(1)),
+            bulk_reads: FairSemaphore::new(max_reads, accounts.index()),
+            loads: FairSemaphore::new(max_reads, accounts.index()),
+            accounts,
+            histories,
             passes,
             hosting,
         }
@@ -85,19 +101,46 @@ impl SpaceStorage {
         &self.store
     }
 
-    /// Loads a space. `lease` predates the first read, so the result is current for as long as it
-    /// lasts.
-    pub(super) async fn load(
+    /// Finds a space's payers, and how much there is to load. `lease` predates the first read, so
+    /// what is read is current for as long as it lasts.
+    pub(super) async fn measure(
         &self,
         space: ContentId,
         lease: Lease,
-    ) -> Result<LoadedSpace, Rejection> {
+    ) -> Result<MeasuredSpace, Rejection> {
         let settled = self.batcher.settle_space(lease.shard, space).await;
         settled.map_err(|_| Close::CouldNotOpen)?;
-        let permit = self.loads.acquire().await;
+        let _permit = self.loads.acquire(Submitter::host(space), 1).await;
+        let size = self
+            .store
+            .load_size(&space)
+            .await?
+            .ok_or(Close::NotAReader)?;
+        let account = SpaceAccount::open(&self.accounts, space).await?;
+        Ok(MeasuredSpace { account, size })
+    }
+
+    /// Loads a space for which memory is reserved.
+    pub(super) async fn load(
+        &self,
+        measured: &MeasuredSpace,
+        lease: Lease,
+    ) -> Result<LoadedSpace, Rejection> {
+        let (account, size) = (&measured.account, &measured.size);
+        let space = account.space();
+        let permit = self
+            .loads
+            .acquire(
+                Submitter::host(space),
+                1 + engine::memory_to_open(size) / 65_536,
+            )
+            .await;
+        if let Some(hosting) = self.hosting.as_ref().filter(|_| size.waiting.count > 0) {
+            hosting.expire_waiting(&lease, &space).await?;
+        }
         let read_policy = self.store.read_policy(&space).await?;
         let read_key = read_policy.ok_or(Close::NotAReader)?.read_key;
-        let stored = self.store.open_space(&space).await?;
+        let stored = self.histories.read(account, size).await?;
         drop(permit);
         let mut stored = stored.ok_or(Close::NotAReader)?;
         if stored.policy.is_carry_space
@@ -106,21 +149,14 @@ impl SpaceStorage {
             // Apply passes first: a peer whose sums match assumes that its passes are in effect.
             passes.apply(lease, space).await?;
         }
-        let constitution = parse_constitution(space, &stored.constitution).ok_or_else(|| {
-            tracing::error!("a space's stored constitution is invalid");
-            Close::CouldNotOpen
-        })?;
-        // Replaying a long history would block the runtime.
-        let access = std::mem::take(&mut stored.access);
-        let judge = tokio::task::spawn_blocking(move || Judge::open(constitution, &access));
-        let judge = judge.await.map_err(|error| {
-            tracing::error!(%error, "a space's history could not be replayed");
-            Close::CouldNotOpen
-        })?;
-        let judge = judge.map_err(|error| {
-            tracing::error!(%error, "a space could not be opened");
-            Close::CouldNotOpen
-        })?;
+        let judge = match self.histories.replay(account, size, &mut stored).await {
+            Ok(judge) => judge,
+            Err(HistoryError::Store(error)) => return Err(error.into()),
+            Err(error) => {
+                tracing::error!(%error, "a space could not be opened");
+                return Err(Close::CouldNotOpen.into());
+            }
+        };
         Ok(LoadedSpace {
             stored,
             judge,

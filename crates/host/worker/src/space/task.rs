@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use engine::{Effect, Engine, Event, Metric};
+use engine::{Effect, Engine, Event, FileEffect, Metric};
 use link::{ToFront, consume_budget_for};
 use minca_sync::close::Close;
 use rows::StoredVersion;
@@ -18,10 +18,10 @@ use super::bucket_reader::{BucketEvent, BucketReader};
 use super::executor::{Action, Executor};
 use super::input::{AuthenticatedPeer, Input};
 use super::metrics::SpaceMetrics;
-use super::peers::{Peers, to_peer_id};
+use super::peers::{Peers, to_connection_id, to_peer_id};
 use super::sockets::Admission;
+use crate::accounts::Pressure;
 use crate::hosting::UserTracker;
-use crate::memory::Pressure;
 use crate::shards::ShardGuard;
 
 /// The minimum cost of an event for cooperative yielding, in bytes.
@@ -135,6 +135,11 @@ impl SpaceTask {
                             self.activity.report_memory(&self.engine, self.is_idle());
                             None
                         }
+                        Pressure::Evict => {
+                            self.activity.count_reclaim("disconnect");
+                            self.peers.disconnect_all(Close::TryAgainLater).await;
+                            return self.bucket_reader.notify_waiters(RestoreOutcome::Interrupted);
+                        }
                         Pressure::Shrink => {
                             self.activity.count_reclaim("shrink");
                             Some(Event::ReleaseMemory)
@@ -196,7 +201,18 @@ impl SpaceTask {
         if let (Some(users), Event::Committed { outcome, .. }) = (&mut self.users, &event) {
             users.on_commit_finished(outcome.is_ok() && !self.bucket_reader.needs_restore());
         }
+        let identified = match &event {
+            Event::WhoChecked { peer, .. } if self.peers.is_public() => Some(*peer),
+            _ => None,
+        };
+        if let Event::Verified { .. } = event {
+            self.engine.set_ceiling(self.executor.account().ceiling());
+        }
         self.engine.handle(clock.now(), event, &mut effects);
+        (self.executor.account()).set_load(self.engine.peer_count(), self.engine.ingesting_bytes());
+        if let Some(peer) = identified.filter(|peer| self.engine.is_member(*peer)) {
+            self.peers.send_payer(to_connection_id(peer), true).await;
+        }
         if let Some(users) = &mut self.users {
             users.check_membership(&mut self.engine);
             if self.engine.peer_count() > 0 {
@@ -207,9 +223,20 @@ impl SpaceTask {
             if let (Some(users), Effect::Commit { batch, .. }) = (&mut self.users, &effect) {
                 users.on_commit_started(batch);
             }
+            if let Effect::File(FileEffect::Open { peer, .. }) = effect
+                && !self
+                    .peers
+                    .allow_file_request(peer, self.engine.is_member(peer))
+                    .await
+            {
+                self.metrics.count(Metric::Limited("egress"));
+                continue;
+            }
             match self.executor.execute(effect, clock.now()) {
                 None => {}
-                Some(Action::Send(message)) => self.peers.send(message).await,
+                Some(Action::Send(message)) => {
+                    self.peers.send_metered(message, &mut self.engine).await
+                }
                 Some(Action::BatchIngested) => {
                     self.bucket_reader
                         .batch_ingested(|id| self.engine.was_refused(id));
@@ -224,6 +251,10 @@ impl SpaceTask {
                 }
             }
         }
+        for _ in 0..self.peers.send_held(&mut self.engine).await {
+            self.metrics.count(Metric::Limited("egress"));
+        }
+        self.executor.review_account();
         self.executor.trace().after(self.engine.is_ingesting());
         self.metrics.set_stall(self.engine.stall());
         self.activity.update(&self.engine, self.is_idle());
@@ -310,6 +341,7 @@ impl SpaceTask {
             self.handle(Event::PeerLeft { peer }).await;
         }
         self.peers.send(ToFront::Admitted { connection }).await;
+        self.peers.send_payer(connection, false).await;
         if let Some(users) = &self.users
             && self.peers.has_current_key(&authenticated)
         {

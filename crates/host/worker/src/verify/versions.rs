@@ -127,7 +127,7 @@ mod tests {
 
     #[tokio::test]
     async fn outcomes_keep_their_order_and_a_panic_fails_only_its_message() {
-        let pool = CpuPool::start(1, &WorkerMetrics::for_test()).unwrap();
+        let pool = CpuPool::start(1, Default::default(), &WorkerMetrics::for_test()).unwrap();
         let space = space(&[&key(1)], &[]);
         let valid = VersionSigner::new(key(1), &space).write(&Draft::first("a", "one"));
         let verify_with = async |index: usize, version| {

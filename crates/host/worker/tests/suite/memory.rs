@@ -165,7 +165,8 @@ async fn an_active_space_frees_reclaimable_memory() {
     let changes: Vec<_> = (0..200)
         .map(|n| stranger.remove(&key(n).did(), &[]))
         .collect();
-    host.front.send_versions(1, &changes).await;
+    host.front.join(2, space.id(), key(999).did()).await;
+    host.front.send_versions(2, &changes).await;
     let shrinks = host.metrics.memory_reclaims.with_label_values(&["shrink"]);
     eventually!(shrinks.get() > 0);
     let record = VersionSigner::new(key(1), space).write(&Draft::first("a", "one"));

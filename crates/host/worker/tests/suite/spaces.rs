@@ -491,51 +491,39 @@ async fn count_served(front: &mut Front, connection: u64, id: ContentId, max: us
 }
 
 #[tokio::test]
-async fn the_address_rate_limit_spans_spaces() {
+async fn an_address_that_keeps_the_worker_busy_is_throttled() {
     let engine = EngineConfig {
-        // Serving a version costs 20 ms.
+        // Serving a version costs about 20 s.
         costs: engine::CpuCosts {
-            item_nanos: 2_000_000,
+            item_nanos: 2_000_000_000,
             ..Default::default()
         },
+        cpu_micros_per_minute: u64::MAX >> 20,
         ..EngineConfig::default()
     };
-    let (mut host, first, mut signer) = start(WorkerConfig {
-        cpu_micros_per_address: 50_000,
+    let config = WorkerConfig {
         engine: Arc::new(engine),
         ..config()
-    })
-    .await;
-    let second = space(&[&key(1), &key(2)], &[]);
-    host.host_space(&second).await;
-    let mut other_signer = VersionSigner::new(key(1), &second);
-    let mut served_counts = Vec::new();
-    let peers = [
-        (7, 1, &first, &mut signer, 2),
-        (7, 2, &second, &mut other_signer, 10),
-    ];
-    for (address, connection, space, signer, max) in peers {
-        let (version, writer) = (note(signer, "a"), connection + 20);
-        host.front.join(writer, space.id(), key(1).did()).await;
-        host.front.push(writer, &version).await;
-        host.front.next_stored(writer).await;
-        let id = version_id(&version);
-        for (address, connection, max) in [(address, connection, max), (8, connection + 10, 10)] {
-            let peer = key(20 + connection).did();
-            let front = &mut host.front;
-            front
-                .admit_from(address, connection, space.id(), peer)
-                .await;
-            front.next(connection).await;
-            served_counts.push(count_served(front, connection, id, max).await);
-        }
-        host.front.disconnect(writer).await;
-    }
-    let [in_first, other, in_second, ..] = served_counts[..] else {
-        panic!("{served_counts:?}");
     };
-    assert_eq!(in_first, 2);
-    assert!(in_second < other && other < 10, "{served_counts:?}");
+    let (mut host, first, mut signer) = start(config).await;
+    let version = note(&mut signer, "a");
+    host.front.join(1, first.id(), key(1).did()).await;
+    host.front.push(1, &version).await;
+    host.front.next_stored(1).await;
+    // Idle payers lower the average.
+    for number in 2..20 {
+        let other = space(&[&key(number)], &[]);
+        host.host_space(&other).await;
+        host.front.join(number, other.id(), key(number).did()).await;
+    }
+    host.front.join(20, first.id(), key(20).did()).await;
+    assert!(count_served(&mut host.front, 20, version_id(&version), 50).await < 50);
+    assert!(host.limit_hits("cpu") > 0);
+    host.front.join(21, first.id(), key(21).did()).await;
+    assert_eq!(
+        count_served(&mut host.front, 21, version_id(&version), 1).await,
+        1
+    );
 }
 
 #[tokio::test]

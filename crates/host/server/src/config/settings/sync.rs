@@ -28,15 +28,6 @@ table! {
         )]
         pub cpu_per_account: Duration,
 
-        /// Estimated CPU time per minute for one client address across all spaces. Above it,
-        /// requests are throttled
-        #[arg(
-            value_name = "DURATION",
-            default_value = format_duration(Duration::from_micros(WorkerConfig::default().cpu_micros_per_address)),
-            value_parser = units::cpu_time
-        )]
-        pub cpu_per_address: Duration,
-
         /// Database quota per space for versions that arrived before their dependencies. Each
         /// counts about 2kB extra for its index entry in memory. Versions over the quota must be
         /// sent again

@@ -113,7 +113,7 @@ impl Model {
 proptest! {
     #[test]
     fn matches_the_model(steps in steps()) {
-        let mut queue = FairQueue::default();
+        let mut queue = FairQueue::new(PayerIndex::default());
         let mut model = Model::default();
         for (number, step) in steps.into_iter().enumerate() {
             match step {
@@ -133,7 +133,7 @@ proptest! {
 
     #[test]
     fn everything_comes_out_once_and_in_its_submitters_order(steps in steps()) {
-        let mut queue = FairQueue::default();
+        let mut queue = FairQueue::new(PayerIndex::default());
         let mut push: HashMap<Submitter, Vec<usize>> = HashMap::new();
         let mut popped: HashMap<Submitter, Vec<usize>> = HashMap::new();
         let mut record = |next: Option<(Submitter, usize)>| {
@@ -161,7 +161,7 @@ proptest! {
         in_a_new_space in any::<bool>(),
         cost in 0u64..1_000,
     ) {
-        let mut queue = FairQueue::default();
+        let mut queue = FairQueue::new(PayerIndex::default());
         for step in steps {
             match step {
                 Step::Push(from, cost) => queue.push(from, from, cost),
@@ -195,7 +195,7 @@ proptest! {
     fn backlogged_peers_get_equal_service_within_one_item(
         costs in prop::collection::vec((0u64..4, 1u64..50), 1..200),
     ) {
-        let mut queue = FairQueue::default();
+        let mut queue = FairQueue::new(PayerIndex::default());
         for peer in 0..4 {
             for (_, cost) in costs.iter().filter(|(of, _)| *of == peer) {
                 queue.push(from(Lane::Bulk, 0, peer), (peer, *cost), *cost);
@@ -216,7 +216,7 @@ proptest! {
 
 #[test]
 fn the_change_lane_gets_half_the_capacity_during_a_flood() {
-    let mut queue = FairQueue::default();
+    let mut queue = FairQueue::new(PayerIndex::default());
     for lane in [Lane::Change, Lane::Live] {
         (0..100).for_each(|_| queue.push(from(lane, 0, 0), lane, 5));
     }
@@ -226,7 +226,7 @@ fn the_change_lane_gets_half_the_capacity_during_a_flood() {
 
 #[test]
 fn submitting_costly_items_one_at_a_time_gains_no_advantage() {
-    let mut queue = FairQueue::default();
+    let mut queue = FairQueue::new(PayerIndex::default());
     (0..1_000).for_each(|_| queue.push(from(Lane::Live, 0, 1), 1, 1));
     let mut costly = 0;
     for _ in 0..500 {
@@ -240,7 +240,7 @@ fn submitting_costly_items_one_at_a_time_gains_no_advantage() {
 
 #[test]
 fn sockets_of_one_address_split_one_share() {
-    let mut queue = FairQueue::default();
+    let mut queue = FairQueue::new(PayerIndex::default());
     for peer in 0..100 {
         (0..10).for_each(|_| queue.push(from_address(Lane::Live, 0, 1, peer), peer, 1));
     }
@@ -253,4 +253,20 @@ fn sockets_of_one_address_split_one_share() {
     shared.sort_unstable();
     shared.dedup();
     assert_eq!(shared.len(), 100, "no socket is served twice in a round");
+}
+
+#[test]
+fn spaces_of_one_payer_split_one_share() {
+    let index = PayerIndex::default();
+    let mut queue = FairQueue::new(index.clone());
+    for space in 0..100 {
+        let from = from(Lane::Bulk, space, 1);
+        let _entry = index.insert(from.space, PayerId(1));
+        queue.push(from, false, 10);
+    }
+    for _ in 0..10 {
+        queue.push(from(Lane::Bulk, 200, 2), true, 10);
+    }
+    let served = (0..20).filter(|_| queue.pop().unwrap());
+    assert_eq!(served.count(), 10);
 }

@@ -69,12 +69,42 @@ impl Fixture {
         has_hosting: bool,
         objects: Arc<dyn ObjectBackend>,
     ) -> Fixture {
+        Fixture::launch(
+            folder,
+            config,
+            has_hosting.then(|| Policy::free(None)),
+            objects,
+        )
+        .await
+    }
+
+    /// Starts a host on which every account has a quota of `bytes`.
+    pub(crate) async fn start_with_quota(
+        folder: tempfile::TempDir,
+        config: WorkerConfig,
+        bytes: u64,
+    ) -> Fixture {
+        let policy = Policy {
+            quota: Some(bytes),
+            ..Policy::free(None)
+        };
+        let objects = objects(&folder).await;
+        Fixture::launch(folder, config, Some(policy), objects).await
+    }
+
+    /// Starts with subscriptions under `policy`, if there is one.
+    pub(crate) async fn launch(
+        folder: tempfile::TempDir,
+        config: WorkerConfig,
+        policy: Option<Policy>,
+        objects: Arc<dyn ObjectBackend>,
+    ) -> Fixture {
         let store = Arc::new(open(&folder, "db").await);
         let store_metrics = StoreMetrics::register(&instrumentation::Registry::new()).unwrap();
         let instrumented = store.with_middleware(Arc::new(store_metrics.clone()));
-        let hosting = has_hosting.then(|| Hosting {
+        let hosting = policy.map(|policy| Hosting {
             store: Arc::clone(&instrumented) as Arc<Store>,
-            policy: Policy::free(None),
+            policy,
             secret: Arc::new(BucketSecret::from_host_seed(&[0; 32])),
         });
         let stores = Stores {
@@ -185,6 +215,11 @@ impl Fixture {
         timeout(TIMEOUT, wait)
             .await
             .expect("the injected failure occurs");
+    }
+
+    /// How many operations on subscriptions and passes have succeeded.
+    pub(crate) fn subscription_operations(&self) -> u64 {
+        self.store_metrics.operations.count("subscriptions", "ok")
     }
 
     /// Makes the database fail at a step until [`Fixture::clear_fault`].

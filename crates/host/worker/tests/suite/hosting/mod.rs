@@ -2,6 +2,7 @@
 
 mod control;
 pub(crate) mod fixture;
+mod isolation;
 mod passes;
 mod prune;
 mod state;

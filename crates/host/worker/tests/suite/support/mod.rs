@@ -331,7 +331,9 @@ impl Front {
             let message = message.expect("the link is up");
             let recipient = match &message {
                 ToFront::ReadPolicy { request, .. } => ConnectionId(*request),
-                ToFront::Credit { .. } | ToFront::Throttled { .. } => continue,
+                ToFront::Credit { .. } | ToFront::Throttled { .. } | ToFront::Payer { .. } => {
+                    continue;
+                }
                 ToFront::Admitted { connection }
                 | ToFront::NotOwner { connection }
                 | ToFront::Limited { connection }

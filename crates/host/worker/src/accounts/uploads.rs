@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 const UNIT: usize = 1 << 10;
 
 /// Parts wait in FIFO order for memory before they are requested from a peer. Half of the budget is
-/// reserved for the first part of each space, so slow devices in a few spaces cannot block the
+/// reserved for the first part of each payer, so the slow devices of a few payers cannot block the
 /// rest.
 #[derive(Debug)]
 pub(crate) struct UploadBudget {
@@ -22,7 +22,7 @@ pub(crate) struct UploadBudget {
     waiting: watch::Sender<usize>,
 }
 
-/// Lets one part of a space at a time use the reserved half of the budget.
+/// Lets one part of a payer at a time use the reserved half of the budget.
 #[derive(Clone, Debug)]
 pub(crate) struct FirstPartSlot(Arc<Semaphore>);
 
@@ -105,7 +105,7 @@ impl UploadBudget {
 mod tests {
     use super::*;
 
-    /// Reserves memory for the first part of a new space.
+    /// Reserves memory for the first part of a new payer.
     async fn reserve(budget: &UploadBudget, units: usize) -> Option<Reservation> {
         budget.reserve(units * UNIT, FirstPartSlot::default()).await
     }
@@ -137,10 +137,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_space_cannot_exhaust_the_budget() {
+    async fn one_payer_cannot_exhaust_the_budget() {
         let budget = UploadBudget::new(10 * UNIT);
-        let space = FirstPartSlot::default();
-        let reserve_more = || Box::pin(budget.reserve(2 * UNIT, space.clone()));
+        let payer = FirstPartSlot::default();
+        let reserve_more = || Box::pin(budget.reserve(2 * UNIT, payer.clone()));
         let first = reserve_more().await;
         let _others = (reserve_more().await, reserve_more().await);
         let mut one_more = reserve_more();

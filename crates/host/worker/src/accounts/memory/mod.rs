@@ -13,6 +13,7 @@ use prometheus::{IntCounterVec, IntGauge};
 use tokio::sync::watch;
 
 use crate::metrics::WorkerMetrics;
+use crate::scheduling::PayerId;
 pub(crate) use budget::Usage;
 use budget::{Action, Budget};
 
@@ -38,6 +39,7 @@ enum Directive {
     Wait,
     Run,
     Close,
+    Evict,
     Shrink,
 }
 
@@ -46,6 +48,8 @@ enum Directive {
 pub(crate) enum Pressure {
     /// Close if still idle.
     Close,
+    /// Close, even with peers.
+    Evict,
     /// Free reclaimable memory.
     Shrink,
     /// Backpressure begins or ends.
@@ -68,9 +72,24 @@ impl SpaceMemory {
         }
     }
 
-    /// Requests memory to open a space; await [`MemoryShare::granted`] next. A space must have at
+    /// The bytes of each payer's open spaces.
+    pub(crate) fn by_payer(&self) -> HashMap<PayerId, usize> {
+        self.inner.lock().budget.payers().clone()
+    }
+
+    /// See [`Budget::choose_payer`].
+    pub(crate) fn choose_payer(&self, payers: impl Iterator<Item = PayerId>) -> usize {
+        self.inner.lock().budget.choose_payer(payers)
+    }
+
+    /// Requests `bytes` to open a space; await [`MemoryShare::granted`] next. A space must have at
     /// most one share at a time.
-    pub(crate) fn share(self: &Arc<Self>, space: ContentId) -> MemoryShare {
+    pub(crate) fn share(
+        self: &Arc<Self>,
+        space: ContentId,
+        payer: PayerId,
+        bytes: usize,
+    ) -> MemoryShare {
         let (sender, directive) = watch::channel(Directive::Wait);
         let mut is_exhausted = self.is_exhausted.subscribe();
         // A space that opens under pressure needs the signal too.
@@ -87,7 +106,7 @@ impl SpaceMemory {
         };
         let mut inner = self.inner.lock();
         inner.directives.insert(space, sender);
-        inner.budget.request(space);
+        inner.budget.request(space, payer, bytes);
         self.dispatch(inner);
         share
     }
@@ -98,6 +117,7 @@ impl SpaceMemory {
             let (space, directive) = match action {
                 Action::Open(space) => (space, Directive::Run),
                 Action::Close(space) => (space, Directive::Close),
+                Action::Evict(space) => (space, Directive::Evict),
                 Action::Shrink(space) => (space, Directive::Shrink),
                 Action::Exhausted(is_exhausted) => {
                     self.is_exhausted.send_replace(is_exhausted);
@@ -134,9 +154,17 @@ impl MemoryShare {
             .await;
     }
 
+    /// Waits until the space must close.
+    pub(crate) async fn evicted(&mut self) {
+        let _ = self.directive.wait_for(|it| *it == Directive::Evict).await;
+    }
+
     /// Waits for the next signal.
     pub(crate) async fn pressure(&mut self) -> Pressure {
         loop {
+            if *self.directive.borrow() == Directive::Evict {
+                return Pressure::Evict;
+            }
             tokio::select! {
                 _ = self.directive.changed() => {}
                 _ = self.is_exhausted.changed() => {
@@ -148,7 +176,7 @@ impl MemoryShare {
             match directive {
                 Directive::Close => return Pressure::Close,
                 Directive::Shrink => return Pressure::Shrink,
-                Directive::Wait | Directive::Run => {}
+                Directive::Wait | Directive::Run | Directive::Evict => {}
             }
         }
     }
@@ -170,7 +198,7 @@ impl MemoryShare {
         self.memory.dispatch(inner);
     }
 
-    /// Counts a response to memory pressure: `evict` or `shrink`.
+    /// Counts a response to memory pressure: `evict`, `disconnect` or `shrink`.
     pub(crate) fn count_reclaim(&self, action: &str) {
         self.memory.reclaims.with_label_values(&[action]).inc();
     }
@@ -207,7 +235,7 @@ mod tests {
         let metrics = WorkerMetrics::for_test();
         let memory = Arc::new(SpaceMemory::new(1 << 30, &metrics));
         memory.is_exhausted.send_replace(true);
-        let mut share = memory.share(ContentId::of(b"space"));
+        let mut share = memory.share(ContentId::of(b"space"), PayerId(0), 0);
         let signal = share.pressure().now_or_never();
         assert!(matches!(signal, Some(Pressure::Exhausted(true))));
     }

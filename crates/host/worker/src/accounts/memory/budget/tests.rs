@@ -6,6 +6,11 @@ use super::*;
 
 const LIMIT: usize = 2 << 20;
 
+/// Queues a small space. All such spaces have one payer, so that none is evicted for another.
+fn request<K: Copy + Hash + Ord>(budget: &mut Budget<K>, space: K) {
+    budget.request(space, PayerId(0), 0);
+}
+
 #[derive(Default)]
 struct Model {
     /// Each space, its usage, and the bytes requested back from it.
@@ -97,6 +102,7 @@ fn operation() -> impl Strategy<Value = Operation> {
     let usage = usage.prop_map(|(bytes, percent, is_idle, last_active)| Usage {
         bytes,
         reclaimable: bytes * percent / 100,
+        resident: 0,
         is_idle,
         last_active,
     });
@@ -117,7 +123,7 @@ proptest! {
                 Operation::Request(space) => {
                     let is_known = model.open.iter().any(|open| open.0 == space);
                     if !is_known && !model.waiters.contains(&space) {
-                        budget.request(space);
+                        request(&mut budget, space);
                         model.waiters.push(space);
                     }
                 }
@@ -147,7 +153,7 @@ proptest! {
     fn every_space_opens_within_the_limit(sizes in prop::collection::vec(1..INITIAL_BYTES, 1..100)) {
         let mut budget = Budget::new(LIMIT);
         for space in 0..sizes.len() {
-            budget.request(space);
+            request(&mut budget, space);
         }
         let mut opened = Vec::new();
         while let Some(action) = budget.next() {
@@ -175,13 +181,14 @@ fn usage(bytes: usize, is_idle: bool, last_active: Millis) -> Usage {
     Usage {
         bytes,
         reclaimable: bytes / 2,
+        resident: 0,
         is_idle,
         last_active,
     }
 }
 
 fn open(budget: &mut Budget<u8>, space: u8, usage: Usage) {
-    budget.request(space);
+    request(budget, space);
     assert_eq!(budget.next(), Some(Action::Open(space)));
     budget.report(space, usage);
 }
@@ -195,7 +202,7 @@ fn idle_spaces_close_in_lru_order_and_active_ones_only_shrink() {
     open(&mut budget, 3, usage(each, true, 3));
     open(&mut budget, 4, usage(each + INITIAL_BYTES, false, 2));
     assert_eq!(budget.next(), None, "at the limit, with no waiters");
-    budget.request(5);
+    request(&mut budget, 5);
     assert_eq!(budget.next(), Some(Action::Close(3)));
     assert_eq!(budget.next(), None, "one eviction is enough");
     // A peer joined before the space could close.
@@ -250,4 +257,67 @@ fn backpressure_begins_only_when_nothing_is_reclaimable() {
         },
     );
     assert_eq!(budget.next(), Some(Action::Exhausted(false)));
+}
+
+/// Opens a space with peers, all of whose memory is resident.
+fn open_for(budget: &mut Budget<u8>, payer: u64, space: u8, bytes: usize) {
+    budget.request(space, PayerId(payer), 0);
+    assert_eq!(budget.next(), Some(Action::Open(space)));
+    budget.report(
+        space,
+        Usage {
+            bytes,
+            resident: bytes,
+            ..Usage::default()
+        },
+    );
+}
+
+#[test]
+fn the_heaviest_payer_gives_way_to_a_much_lighter_one_only() {
+    let mut budget = Budget::new(LIMIT);
+    open_for(&mut budget, 1, 1, LIMIT / 4);
+    open_for(&mut budget, 1, 2, LIMIT / 4 + 1);
+    open_for(&mut budget, 2, 3, LIMIT / 2 - 1);
+    budget.request(4, PayerId(2), 0);
+    budget.request(5, PayerId(3), LIMIT / 3);
+    assert_eq!(budget.next(), None, "both would be about as heavy");
+    budget.request(6, PayerId(4), 0);
+    assert_eq!(budget.next(), Some(Action::Evict(2)));
+    budget.report(2, usage(1, false, 9));
+    assert_eq!(
+        budget.next(),
+        None,
+        "one eviction is enough, and is not undone"
+    );
+    budget.release(2);
+    assert_eq!(budget.next(), Some(Action::Open(6)));
+}
+
+#[test]
+fn spaces_that_outgrow_the_budget_are_evicted_until_one_is_left() {
+    let mut budget = Budget::new(LIMIT);
+    open_for(&mut budget, 1, 1, 1);
+    open_for(&mut budget, 2, 2, 3 * LIMIT);
+    budget.report(
+        1,
+        Usage {
+            bytes: 2 * LIMIT,
+            resident: 2 * LIMIT,
+            ..Usage::default()
+        },
+    );
+    assert_eq!(budget.next(), Some(Action::Evict(2)));
+    assert_eq!(budget.next(), Some(Action::Exhausted(true)));
+    assert_eq!(budget.next(), None);
+}
+
+#[test]
+fn a_shared_space_counts_against_its_first_payer_unless_that_is_heavy() {
+    let mut budget = Budget::new(LIMIT);
+    let payers = || [1, 2].map(PayerId).into_iter();
+    open_for(&mut budget, 1, 1, LIMIT / 20);
+    assert_eq!(budget.choose_payer(payers()), 0);
+    open_for(&mut budget, 1, 2, LIMIT / 2);
+    assert_eq!(budget.choose_payer(payers()), 1);
 }

@@ -1,4 +1,4 @@
-//! Mutual exclusion between the jobs that change one space's objects in the bucket.
+//! Mutual exclusion per space.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,15 +6,14 @@ use std::sync::Arc;
 use minca_record::content_id::ContentId;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// One fair lock per space. Flush and compaction share a segment counter, and a deletion must not
-/// overlap a write. The lease excludes other processes. Clones share the locks.
+/// One fair lock per space. The lease excludes other processes. Clones share the locks.
 #[derive(Clone, Default)]
-pub(super) struct SpaceLocks(Arc<parking_lot::Mutex<HashMap<ContentId, Lock>>>);
+pub(crate) struct SpaceLocks(Arc<parking_lot::Mutex<HashMap<ContentId, Lock>>>);
 
 type Lock = Arc<Mutex<()>>;
 
 impl SpaceLocks {
-    pub(super) async fn lock(&self, space: ContentId) -> OwnedMutexGuard<()> {
+    pub(crate) async fn lock(&self, space: ContentId) -> OwnedMutexGuard<()> {
         let lock = {
             let mut locks = self.0.lock();
             locks.retain(|_, lock| Arc::strong_count(lock) > 1);

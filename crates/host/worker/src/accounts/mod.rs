@@ -1,0 +1,183 @@
+//! One resource account per payer, against which a worker counts everything that spaces use.
+//!
+//! - `space` resolves an open space to its payers, and finds one that has room.
+//! - `usage` counts traffic against the payer's cluster-wide allowances.
+//! - `memory`, `uploads` and `cpu` share this process's memory and CPU time. Idle capacity may be borrowed, and
+//!   under pressure the heaviest account gives way.
+
+mod cpu;
+mod memory;
+mod space;
+mod uploads;
+mod usage;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jobs::{Job, Runner};
+use minca_hosting::allowances::Allowances;
+use minca_hosting::policy::Policy;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+use parking_lot::Mutex;
+use store::{Holder, PayerLoad, Store, StoreError};
+
+use crate::config::WorkerConfig;
+use crate::metrics::WorkerMetrics;
+use crate::scheduling::{PayerId, PayerIndex};
+use cpu::CpuMeter;
+use memory::SpaceMemory;
+pub(crate) use memory::{MemoryShare, Pressure, Usage};
+pub(crate) use space::{Demand, SpaceAccount};
+pub(crate) use uploads::{FirstPartSlot, Reservation, UploadBudget};
+use usage::Account;
+
+/// How often usage is written to the database, which is also how other workers learn of it.
+const RECORD_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The payers that a worker reports, by memory and by sockets.
+const REPORTED_PAYERS: usize = 20;
+
+/// The accounts of all payers that have an open space on this worker.
+pub(crate) struct Accounts {
+    store: Arc<Store>,
+    /// `None` if the host does not offer subscriptions.
+    policy: Option<Policy>,
+    accounts: Mutex<HashMap<SubscriptionId, Arc<Account>>>,
+    index: PayerIndex,
+    memory: Arc<SpaceMemory>,
+    cpu: Mutex<CpuMeter>,
+    flush_after: Duration,
+    segment_bytes: u64,
+    reported: Mutex<Vec<PayerLoad>>,
+}
+
+/// One of a space's payers.
+#[derive(Clone)]
+struct Payer {
+    account: Arc<Account>,
+    /// `None` if nothing limits the payer.
+    plan: Option<(Arc<Subscription>, Allowances)>,
+}
+
+impl Accounts {
+    /// The accounts keep `index` up to date.
+    pub(crate) fn new(
+        store: Arc<Store>,
+        policy: Option<Policy>,
+        index: PayerIndex,
+        config: &WorkerConfig,
+        metrics: &WorkerMetrics,
+    ) -> Accounts {
+        Accounts {
+            store,
+            policy,
+            accounts: Mutex::default(),
+            index,
+            memory: Arc::new(SpaceMemory::new(config.space_memory, metrics)),
+            cpu: Mutex::new(CpuMeter::new(config.verify_threads)),
+            flush_after: config.flush_after,
+            segment_bytes: config.segment_bytes.max(1) as u64,
+            reported: Mutex::default(),
+        }
+    }
+
+    /// The payer of each open space.
+    pub(crate) fn index(&self) -> PayerIndex {
+        self.index.clone()
+    }
+
+    /// The payers of a space, starting with the first to have asked for it. A space that no
+    /// subscription hosts is its own payer, without limits.
+    async fn payers(&self, space: ContentId) -> Result<Vec<Payer>, StoreError> {
+        let mut payers = Vec::new();
+        if let Some(policy) = &self.policy {
+            let found = self.store.payers(&space).await?;
+            for found in found.into_iter().filter(|it| it.subscription.is_served()) {
+                let (subscription, now) = (found.subscription, clock::unix_seconds());
+                let allowances = Allowances::of(&subscription, found.bytes, policy, now);
+                let account = self.account(subscription.id);
+                if allowances.is_some() && !account.is_loaded() {
+                    account.load(self.store.recent_usage(&subscription.id).await?);
+                }
+                let plan = allowances.map(|allowances| (Arc::new(subscription), allowances));
+                payers.push(Payer { account, plan });
+            }
+        }
+        if payers.is_empty() {
+            let account = self.account(SubscriptionId::Space(space));
+            payers.push(Payer {
+                account,
+                plan: None,
+            });
+        }
+        Ok(payers)
+    }
+
+    fn account(&self, id: SubscriptionId) -> Arc<Account> {
+        let mut accounts = self.accounts.lock();
+        let account = accounts.entry(id);
+        Arc::clone(account.or_insert_with(|| Arc::new(Account::new(id))))
+    }
+
+    /// Starts the job that records usage, and this worker's heaviest payers.
+    pub(crate) fn spawn(self: &Arc<Self>, runner: &Runner, worker: Holder) {
+        runner.spawn_periodic(
+            Job::new("payer_usage"),
+            RECORD_INTERVAL,
+            Arc::clone(self),
+            move |accounts| async move {
+                accounts.record_usage(false).await?;
+                Ok(accounts.report_loads(worker).await?)
+            },
+        );
+    }
+
+    /// Adds the accounts' usage to the database, and forgets the accounts that are no longer in
+    /// use. Small amounts wait for more, unless `is_final`.
+    pub(crate) async fn record_usage(&self, is_final: bool) -> Result<(), StoreError> {
+        let mut due = Vec::new();
+        self.accounts.lock().retain(|_, account| {
+            let is_unused = Arc::strong_count(account) == 1;
+            let pending = account.pending(is_final || is_unused);
+            due.extend(pending.map(|pending| (Arc::clone(account), pending)));
+            !is_unused || pending.is_some()
+        });
+        due.sort_unstable_by_key(|(account, _)| account.id());
+        // Short transactions, because reservations lock the same rows.
+        for page in due.chunks(100) {
+            let added: Vec<_> = page
+                .iter()
+                .map(|(account, pending)| (account.id(), *pending))
+                .collect();
+            let totals = self.store.add_usage(&added).await?;
+            for ((account, recorded), total) in page.iter().zip(totals) {
+                account.mark_recorded(recorded, total);
+            }
+        }
+        Ok(())
+    }
+
+    async fn report_loads(&self, worker: Holder) -> Result<(), StoreError> {
+        let memory: HashMap<PayerId, usize> = self.memory.by_payer();
+        let load = |account: &Arc<Account>| PayerLoad {
+            payer: account.id(),
+            memory: memory
+                .get(&account.payer())
+                .map_or(0, |bytes| *bytes as u64),
+            sockets: account.sockets() as u64,
+        };
+        let mut loads: Vec<_> = self.accounts.lock().values().map(load).collect();
+        loads.retain(|load| load.memory > 0);
+        loads.sort_unstable_by_key(|load| (load.memory, load.payer));
+        let mut heaviest = loads.split_off(loads.len().saturating_sub(REPORTED_PAYERS));
+        loads.sort_unstable_by_key(|load| (load.sockets, load.payer));
+        heaviest.extend(loads.iter().rev().take(REPORTED_PAYERS));
+        if *self.reported.lock() != heaviest {
+            self.store.report_payer_loads(worker, &heaviest).await?;
+            *self.reported.lock() = heaviest;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,474 @@
+//! The account of one open space. It charges whichever of the space's payers has room.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use engine::{CpuAccount, Millis, Room};
+use minca_hosting::allowances::Traffic;
+use minca_record::constitution::Constitution;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use parking_lot::Mutex;
+use store::{StorageRequest, StoreError};
+use tokio::time::{Duration, Instant};
+
+use super::cpu::Consumer;
+use super::usage::Account;
+use super::{Accounts, FirstPartSlot, MemoryShare, Payer};
+use crate::scheduling::{IndexEntry, PayerId};
+
+/// How long a space that is in use relies on its list of payers.
+const PAYERS_TTL: Duration = Duration::from_secs(60);
+
+/// How often a space that was refused something checks whether there is room again.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+
+/// A space that has sent less than this many bytes is not in use.
+const MIN_EGRESS: u64 = 64 << 10;
+
+/// Members still get messages of up to this many bytes a little beyond their allowance, so that
+/// they can write and delete.
+const SMALL_MESSAGE_BYTES: u64 = 4 << 10;
+
+/// Bucket writes for a segment or for a part of a file, including the checkpoint and metadata.
+const WRITES_PER_OBJECT: u64 = 3;
+
+/// The bytes that a space is about to store.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Demand {
+    /// In total.
+    pub(crate) bytes: u64,
+    /// In deletes and small access changes.
+    pub(crate) change_bytes: u64,
+    /// Whether a member sent them. Others may reserve only half of the room, because what they send
+    /// may never be stored.
+    pub(crate) is_from_member: bool,
+}
+
+/// What room is needed for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Purpose {
+    Changes,
+    Records,
+    Files,
+}
+
+/// Counts one space's use of resources.
+pub(crate) struct SpaceAccount {
+    accounts: Arc<Accounts>,
+    space: ContentId,
+    /// The payer of its memory, CPU time and sockets.
+    primary: Arc<Account>,
+    _indexed: IndexEntry,
+    founders: OnceLock<Vec<Did>>,
+    state: Mutex<State>,
+    /// Locked during a reservation, which replaces the space's previous one.
+    storage: tokio::sync::Mutex<Storage>,
+    /// The bytes of the messages that are being ingested, and of the file parts being uploaded.
+    ingesting: AtomicU64,
+    uploading: AtomicU64,
+}
+
+struct State {
+    payers: Arc<[Payer]>,
+    read_at: Instant,
+    /// Bytes sent since `read_at`.
+    egress: u64,
+    sockets: usize,
+    /// The smallest request that was refused.
+    wanted: Option<(Purpose, u64)>,
+    is_egress_refused: bool,
+    is_reviewing: bool,
+    /// When the flush that was last charged for is due.
+    flush_at: Option<Instant>,
+    unflushed: u64,
+}
+
+#[derive(Default)]
+struct Storage {
+    /// The bytes that may be added without another reservation.
+    slack: u64,
+    /// Bytes of versions that were granted, and may not be committed yet.
+    granted: u64,
+    /// The payer without a ceiling that the space was last assigned to.
+    taken_over_by: Option<PayerId>,
+}
+
+/// Counts a file part as reserved but not stored, until dropped.
+pub(crate) struct Uploading(Arc<SpaceAccount>, u64);
+
+impl Drop for Uploading {
+    fn drop(&mut self) {
+        self.0.uploading.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+impl Payer {
+    fn ceiling(&self) -> Option<u64> {
+        self.plan.as_ref()?.1.ceiling
+    }
+
+    /// Whether it has used less than `eighths` eighths of an allowance.
+    fn is_below(&self, traffic: Traffic, eighths: u64) -> bool {
+        let limit = self
+            .plan
+            .as_ref()
+            .map(|(_, allowances)| allowances.limit(traffic));
+        limit.is_none_or(|limit| self.account.used(traffic) < (limit / 8).saturating_mul(eighths))
+    }
+
+    /// Files stop at the allowance for bucket writes. Records, and then changes, stop later.
+    fn may_write(&self, purpose: Purpose) -> bool {
+        let eighths = match purpose {
+            Purpose::Files => 8,
+            Purpose::Records => 12,
+            Purpose::Changes => 16,
+        };
+        self.is_below(Traffic::BucketWrites, eighths)
+    }
+}
+
+impl SpaceAccount {
+    /// Finds a space's payers.
+    pub(crate) async fn open(
+        accounts: &Arc<Accounts>,
+        space: ContentId,
+    ) -> Result<Arc<SpaceAccount>, StoreError> {
+        let payers = accounts.payers(space).await?;
+        let primary = accounts
+            .memory
+            .choose_payer(payers.iter().map(|it| it.account.payer()));
+        let primary = Arc::clone(&payers[primary].account);
+        Ok(Arc::new(SpaceAccount {
+            accounts: Arc::clone(accounts),
+            space,
+            _indexed: accounts.index.insert(space, primary.payer()),
+            primary,
+            founders: OnceLock::new(),
+            state: Mutex::new(State {
+                payers: payers.into(),
+                read_at: Instant::now(),
+                egress: 0,
+                sockets: 0,
+                wanted: None,
+                is_egress_refused: false,
+                is_reviewing: false,
+                flush_at: None,
+                unflushed: 0,
+            }),
+            storage: tokio::sync::Mutex::default(),
+            ingesting: AtomicU64::new(0),
+            uploading: AtomicU64::new(0),
+        }))
+    }
+
+    /// Tells the account who founded the space.
+    pub(crate) fn set_founders(&self, constitution: &Constitution) {
+        let founders = constitution
+            .founders()
+            .iter()
+            .filter_map(|it| Did::parse(it.as_str()?).ok());
+        self.founders.get_or_init(|| founders.collect());
+    }
+
+    pub(crate) fn space(&self) -> ContentId {
+        self.space
+    }
+
+    /// The payer of its memory, CPU time and sockets.
+    pub(crate) fn payer(&self) -> PayerId {
+        self.primary.payer()
+    }
+
+    /// The highest ceiling among its payers, in bytes. `None` if one of them has none.
+    pub(crate) fn ceiling(&self) -> Option<u64> {
+        let state = self.state.lock();
+        (state.payers.iter()).try_fold(0, |max: u64, payer| Some(max.max(payer.ceiling()?)))
+    }
+
+    /// Requests `bytes` of memory in which to open the space.
+    pub(crate) fn request_memory(&self, bytes: usize) -> MemoryShare {
+        self.accounts.memory.share(self.space, self.payer(), bytes)
+    }
+
+    /// The payer's right to the reserved half of the upload budget.
+    pub(crate) fn first_part(&self) -> FirstPartSlot {
+        self.primary.first_part()
+    }
+
+    /// Records the space's sockets, and the bytes of the messages that it is ingesting.
+    pub(crate) fn set_load(&self, sockets: usize, ingesting: usize) {
+        self.ingesting.store(ingesting as u64, Ordering::Relaxed);
+        let before = std::mem::replace(&mut self.state.lock().sockets, sockets);
+        self.primary.change_sockets(before, sockets);
+    }
+
+    /// Records work on the CPU pool that no peer's budget covers.
+    pub(crate) fn record_cpu(&self, micros: u64) {
+        self.primary.charge_cpu(micros);
+    }
+
+    /// Records a peer's work. If its account must give way, returns when it may continue.
+    pub(crate) fn charge_cpu(
+        &self,
+        account: CpuAccount,
+        micros: u64,
+        now: Millis,
+    ) -> Option<Millis> {
+        self.record_cpu(micros);
+        let consumer = match account {
+            CpuAccount::Payer => Consumer::Payer(self.payer()),
+            CpuAccount::Address(address) => Consumer::Address(address),
+        };
+        let payers = self.accounts.accounts.lock().len();
+        self.accounts
+            .cpu
+            .lock()
+            .charge(consumer, micros, payers, now)
+    }
+
+    /// Counts `bytes` for a peer, unless no payer has any of the allowance left.
+    pub(crate) fn try_send(&self, bytes: u64, is_member: bool) -> bool {
+        let (traffic, eighths) = match is_member {
+            true if bytes < SMALL_MESSAGE_BYTES => (Traffic::Egress, 9),
+            true => (Traffic::Egress, 8),
+            false => (Traffic::PublicEgress, 8),
+        };
+        let mut state = self.state.lock();
+        let Some(payer) = state.payers.iter().find(|it| it.is_below(traffic, eighths)) else {
+            state.is_egress_refused = true;
+            return false;
+        };
+        payer.account.charge(traffic, bytes);
+        state.egress += bytes;
+        true
+    }
+
+    /// Counts the bucket writes that storing or changing `objects` objects takes.
+    pub(crate) fn charge_objects(&self, objects: u64) {
+        let state = self.state.lock();
+        let purposes = [Purpose::Files, Purpose::Records, Purpose::Changes];
+        let payer = (purposes.into_iter())
+            .find_map(|purpose| state.payers.iter().find(|it| it.may_write(purpose)));
+        let account = payer.map_or(&self.primary, |payer| &payer.account);
+        account.charge(Traffic::BucketWrites, objects * WRITES_PER_OBJECT);
+    }
+
+    /// Counts the segments that backing up a commit of `bytes` takes.
+    pub(crate) fn charge_commit(&self, bytes: u64) {
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        let starts_segment = state.flush_at.is_none_or(|at| at <= now);
+        if starts_segment {
+            (state.flush_at, state.unflushed) = (Some(now + self.accounts.flush_after), 0);
+        }
+        state.unflushed += bytes;
+        let segments = state.unflushed / self.accounts.segment_bytes + u64::from(starts_segment);
+        state.unflushed %= self.accounts.segment_bytes;
+        drop(state);
+        if segments > 0 {
+            self.charge_objects(segments);
+        }
+    }
+
+    /// Reserves storage for as much of a message as fits. While the database fails nothing does.
+    pub(crate) async fn reserve(&self, demand: Demand) -> Room {
+        let mut storage = self.storage.lock().await;
+        for (purpose, bytes, room) in [
+            (Purpose::Records, demand.bytes, Room::All),
+            (Purpose::Changes, demand.change_bytes, Room::Changes),
+        ] {
+            if bytes > 0
+                && self
+                    .try_reserve(&mut storage, purpose, bytes, demand.is_from_member)
+                    .await
+            {
+                storage.granted += bytes;
+                return room;
+            }
+        }
+        Room::Nothing
+    }
+
+    /// Reserves storage for a part of a file. `None` if it does not fit.
+    pub(crate) async fn reserve_part(self: &Arc<Self>, bytes: u64) -> Option<Uploading> {
+        let mut storage = self.storage.lock().await;
+        self.try_reserve(&mut storage, Purpose::Files, bytes, true)
+            .await
+            .then(|| {
+                self.charge_objects(1);
+                self.uploading.fetch_add(bytes, Ordering::Relaxed);
+                Uploading(Arc::clone(self), bytes)
+            })
+    }
+
+    /// The bytes of files that fit; `None` if unlimited. If one of `sizes` does not, a later
+    /// [review](Self::review) reports when it does.
+    pub(crate) async fn room_for_files(&self, sizes: &[u64]) -> Result<Option<u64>, StoreError> {
+        let room = self.room(Purpose::Files).await?;
+        if let Some(size) = sizes.iter().filter(|size| **size > room).min() {
+            self.record_refusal(Purpose::Files, *size);
+        }
+        Ok(Some(room).filter(|room| *room < u64::MAX))
+    }
+
+    /// Starts a review of the payers, if the space is in use or waits for room. Its result is
+    /// whether something that was refused now fits.
+    pub(crate) fn review(self: &Arc<Self>) -> Option<impl Future<Output = bool> + use<>> {
+        let mut state = self.state.lock();
+        let is_waiting = state.is_egress_refused || (state.wanted.is_some() && state.sockets > 0);
+        let is_stale = state.egress >= MIN_EGRESS && state.read_at.elapsed() >= PAYERS_TTL;
+        if state.is_reviewing || !(is_waiting || is_stale) {
+            return None;
+        }
+        (state.is_reviewing, state.is_egress_refused) = (true, false);
+        let this = Arc::clone(self);
+        Some(async move {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            // The store's middleware logs errors, and the next review tries again.
+            let _ = this.current_payers(Duration::ZERO).await;
+            let wanted = this.state.lock().wanted;
+            let fits = match wanted {
+                Some((purpose, bytes)) => this.room(purpose).await.is_ok_and(|room| room >= bytes),
+                None => false,
+            };
+            let mut state = this.state.lock();
+            state.is_reviewing = false;
+            state.wanted.take_if(|_| fits).is_some()
+        })
+    }
+
+    async fn current_payers(&self, max_age: Duration) -> Result<Arc<[Payer]>, StoreError> {
+        if self.state.lock().read_at.elapsed() >= max_age {
+            let payers = self.accounts.payers(self.space).await?;
+            let mut state = self.state.lock();
+            (state.payers, state.read_at, state.egress) = (payers.into(), Instant::now(), 0);
+        }
+        Ok(Arc::clone(&self.state.lock().payers))
+    }
+
+    /// The most that any payer has room for, or `u64::MAX`.
+    async fn room(&self, purpose: Purpose) -> Result<u64, StoreError> {
+        let (payers, mut max) = (self.current_payers(PAYERS_TTL).await?, 0);
+        for payer in payers.iter().filter(|it| it.may_write(purpose)) {
+            let Some(request) = self.request(payer, purpose, 0) else {
+                return Ok(u64::MAX);
+            };
+            max = max.max(self.accounts.store.reserve_storage(request).await?);
+        }
+        Ok(max)
+    }
+
+    async fn try_reserve(
+        &self,
+        storage: &mut Storage,
+        purpose: Purpose,
+        bytes: u64,
+        is_from_member: bool,
+    ) -> bool {
+        // A refusal is checked against the latest payers, in case one has just paid.
+        for max_age in [PAYERS_TTL, Duration::from_secs(1)] {
+            let read_at = self.state.lock().read_at;
+            let Ok(payers) = self.current_payers(max_age).await else {
+                break;
+            };
+            if max_age < PAYERS_TTL && self.state.lock().read_at == read_at {
+                break;
+            }
+            if let Ok(true) = self
+                .reserve_from(&payers, storage, purpose, bytes, is_from_member)
+                .await
+            {
+                return true;
+            }
+        }
+        self.record_refusal(purpose, if is_from_member { bytes } else { 2 * bytes });
+        false
+    }
+
+    async fn reserve_from(
+        &self,
+        payers: &[Payer],
+        storage: &mut Storage,
+        purpose: Purpose,
+        bytes: u64,
+        is_from_member: bool,
+    ) -> Result<bool, StoreError> {
+        let store = &self.accounts.store;
+        let able = || payers.iter().filter(|it| it.may_write(purpose));
+        if let Some(payer) = able().find(|it| it.ceiling().is_none()) {
+            let id = Some(payer.account.payer());
+            if payers.len() > 1 && storage.taken_over_by != id {
+                store
+                    .take_over_storage(&payer.account.id(), &self.space)
+                    .await?;
+                storage.taken_over_by = id;
+            }
+            return Ok(true);
+        }
+        storage.granted = storage
+            .granted
+            .min(self.ingesting.load(Ordering::Relaxed).saturating_sub(bytes));
+        if bytes <= storage.slack && able().next().is_some() {
+            storage.slack -= bytes;
+            return Ok(true);
+        }
+        let unstored = storage.granted + self.uploading.load(Ordering::Relaxed) + bytes;
+        for request in able().filter_map(|payer| self.request(payer, purpose, unstored)) {
+            let spare = if is_from_member { 0 } else { unstored };
+            let request = StorageRequest {
+                limit: request.limit.saturating_sub(spare),
+                may_overdraw: is_from_member && purpose == Purpose::Changes,
+                ..request
+            };
+            if store.reserve_storage(request).await? >= unstored {
+                // The room that is kept for changes must not be used for anything else.
+                storage.slack = if purpose == Purpose::Changes {
+                    0
+                } else {
+                    request.slack
+                };
+                storage.taken_over_by = None;
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// `None` if the payer has no ceiling. Data stops at 15/16 of it, and changes use the rest.
+    ///
+    /// A space that others founded gets room only while the payer is under half of its ceiling, so
+    /// that no invite can be used to block an account's own spaces.
+    fn request<'a>(
+        &self,
+        payer: &'a Payer,
+        purpose: Purpose,
+        bytes: u64,
+    ) -> Option<StorageRequest<'a>> {
+        let (ceiling, subscription) = (payer.ceiling()?, &payer.plan.as_ref()?.0);
+        let is_founder = |account| self.founders.get().is_some_and(|all| all.contains(account));
+        let is_own = subscription
+            .carry
+            .as_ref()
+            .is_none_or(|carry| is_founder(&carry.account));
+        let parts = if is_own { 30 } else { 16 } + u64::from(purpose == Purpose::Changes);
+        Some(StorageRequest {
+            payer: subscription,
+            space: self.space,
+            limit: ceiling / 32 * parts,
+            slack: ceiling / 4_096,
+            bytes,
+            may_overdraw: false,
+        })
+    }
+
+    fn record_refusal(&self, purpose: Purpose, bytes: u64) {
+        let wanted = &mut self.state.lock().wanted;
+        *wanted = Some(wanted.map_or((purpose, bytes), |other| other.min((purpose, bytes))));
+    }
+}
+
+impl Drop for SpaceAccount {
+    fn drop(&mut self) {
+        self.set_load(0, 0);
+    }
+}

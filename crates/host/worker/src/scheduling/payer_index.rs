@@ -1,0 +1,52 @@
+//! The payer of each open space, by which the fair queues group spaces.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+use parking_lot::Mutex;
+
+/// A hash of a payer's id. Every worker computes the same one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct PayerId(pub(crate) u64);
+
+impl PayerId {
+    pub(crate) fn of(id: &SubscriptionId) -> PayerId {
+        let digest = match id {
+            SubscriptionId::Space(space) => *space.digest(),
+            SubscriptionId::Account(did) => minca_record::hash::sha256(did.to_string().as_bytes()),
+        };
+        PayerId(u64::from_le_bytes(*digest.first_chunk().unwrap_or(&[0; 8])))
+    }
+}
+
+/// Each space's payer, and the number of its entries. Clones share the index.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PayerIndex(Arc<Mutex<HashMap<ContentId, (PayerId, usize)>>>);
+
+/// Keeps a space in the index until dropped.
+pub(crate) struct IndexEntry(PayerIndex, ContentId);
+
+impl PayerIndex {
+    /// A space that is in the index already keeps its payer.
+    pub(crate) fn insert(&self, space: ContentId, payer: PayerId) -> IndexEntry {
+        self.0.lock().entry(space).or_insert((payer, 0)).1 += 1;
+        IndexEntry(self.clone(), space)
+    }
+
+    /// A space that is not in the index is its own payer.
+    pub(super) fn payer_of(&self, space: ContentId) -> PayerId {
+        let found = self.0.lock().get(&space).map(|(payer, _)| *payer);
+        found.unwrap_or_else(|| PayerId::of(&SubscriptionId::Space(space)))
+    }
+}
+
+impl Drop for IndexEntry {
+    fn drop(&mut self) {
+        let mut spaces = self.0.0.lock();
+        if let Some((payer, entries @ 2..)) = spaces.remove(&self.1) {
+            spaces.insert(self.1, (payer, entries - 1));
+        }
+    }
+}

@@ -1,0 +1,559 @@
+//! One payer's limits: its ceiling, its allowances, and its share of memory and CPU time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::EngineConfig;
+use link::{ConnectionId, ToFront};
+use minca_hosting::allowances::{RecentUsage, Traffic};
+use minca_hosting::pass::{pass_body, pass_key};
+use minca_hosting::policy::{FreeTier, Policy};
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::constitution::Constitution;
+use minca_record::content_id::ContentId;
+use minca_record::json::Object;
+use minca_sync::close::Close;
+use minca_sync::message::{Message, RequestId, write_want};
+use store::Resource;
+use testkit::signer::{self, Draft, VersionSigner, key, space, version_id};
+use testkit::{eventually, eventually_eq};
+use worker::WorkerConfig;
+
+use super::fixture::{Account, Fixture, config, new_record, seal};
+use crate::support::decode_sync;
+use crate::support::file_source::{FileSource, file_contents, named_file, version_with_files};
+
+const QUOTA: u64 = 1_000_000;
+const CEILING: u64 = 4 * QUOTA;
+
+/// The allowances of that plan.
+const PUBLIC_EGRESS: u64 = 40_000_000;
+const BUCKET_WRITES: u64 = 5_000;
+
+async fn start(config: WorkerConfig) -> Fixture {
+    Fixture::start_with_quota(tempfile::tempdir().unwrap(), config, QUOTA).await
+}
+
+fn id(account: &Account) -> SubscriptionId {
+    SubscriptionId::Account(account.did())
+}
+
+/// A public space with its founder's connection.
+struct Club {
+    space: Constitution,
+    signer: VersionSigner,
+    connection: u64,
+    pass: Object,
+    written: usize,
+}
+
+impl Club {
+    /// `number` distinguishes the space, and is its connection.
+    async fn host(fixture: &mut Fixture, account: &mut Account, number: u64) -> Club {
+        let space = space(&[&account.key], &[&key(1_000 + number)]);
+        fixture.attach(account).await;
+        let pass = account.pass(&space, None);
+        fixture.write(1_000 + number, account, &pass).await;
+        fixture
+            .host
+            .front
+            .join(number, space.id(), account.did())
+            .await;
+        let signer = VersionSigner::new(account.key.clone(), &space);
+        Club {
+            space,
+            signer,
+            connection: number,
+            pass,
+            written: 0,
+        }
+    }
+
+    /// A new record of 200 kB.
+    fn record(&mut self, seen: &[ContentId]) -> Object {
+        self.written += 1;
+        let (name, text) = (format!("r{}", self.written), "x".repeat(200_000));
+        self.signer
+            .write_with_seen(&Draft::first(&name, &text), seen)
+    }
+
+    /// Whether the host acknowledges a version, instead of discarding it.
+    async fn offer(&self, fixture: &mut Fixture, version: &Object) -> bool {
+        let discarded = fixture.host.limit_hits("ceiling");
+        fixture.host.front.push(self.connection, version).await;
+        while fixture.host.limit_hits("ceiling") == discarded {
+            let next = fixture
+                .host
+                .front
+                .next_sync_within(self.connection, Duration::from_millis(5));
+            if matches!(next.await, Some(Message::Stored(it)) if it.ids.contains(&version_id(version)))
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Writes records until one is discarded. Returns those that were stored, and that one.
+    async fn fill(&mut self, fixture: &mut Fixture) -> (Vec<Object>, Object) {
+        let mut stored = Vec::new();
+        loop {
+            let record = self.record(&[]);
+            if !self.offer(fixture, &record).await {
+                return (stored, record);
+            }
+            stored.push(record);
+            assert!(stored.len() <= 40, "nothing is discarded");
+        }
+    }
+}
+
+/// Records that an account has used `amount` of one allowance.
+async fn use_up(fixture: &Fixture, account: &Account, traffic: Traffic, amount: u64) {
+    let mut usage = RecentUsage::default();
+    usage.traffic[traffic as usize] = amount;
+    fixture
+        .store
+        .add_usage(&[(id(account), usage)])
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn records_stop_at_the_ceiling_and_resume_after_a_delete() {
+    let (mut fixture, mut account) = (start(config()).await, Account::new(1));
+    let mut club = Club::host(&mut fixture, &mut account, 2).await;
+    let (stored, discarded) = club.fill(&mut fixture).await;
+    let bytes = fixture.store.bytes_used(&club.space.id()).await.unwrap();
+    assert!((CEILING / 8 * 7..CEILING).contains(&bytes), "{bytes}");
+    for record in &stored[..3] {
+        let delete = club.signer.write(&Draft::after(record, None));
+        assert!(club.offer(&mut fixture, &delete).await);
+    }
+    // The deleted bodies count until they are gone from the bucket.
+    eventually!(club.offer(&mut fixture, &discarded).await);
+}
+
+#[tokio::test]
+async fn concurrent_uploads_to_many_spaces_share_one_ceiling() {
+    let (mut fixture, mut account) = (start(config()).await, Account::new(1));
+    let mut clubs = Vec::new();
+    for number in 2..8 {
+        clubs.push(Club::host(&mut fixture, &mut account, number).await);
+    }
+    for _ in 0..10 {
+        for club in &mut clubs {
+            let record = club.record(&[]);
+            fixture.host.front.push(club.connection, &record).await;
+        }
+    }
+    let stored = async || {
+        let usage = fixture.store.usage(&account.carry.id()).await.unwrap();
+        usage.passed.iter().map(|passed| passed.bytes).sum::<u64>()
+    };
+    eventually_eq!(
+        stored().await / 200_000 + fixture.host.limit_hits("ceiling"),
+        60
+    );
+    assert!(
+        (CEILING / 2..CEILING).contains(&stored().await),
+        "{}",
+        stored().await
+    );
+}
+
+#[tokio::test]
+async fn waiting_versions_count_toward_the_ceiling_and_expire_after_the_retention() {
+    let (mut fixture, mut account) = (start(config()).await, Account::new(1));
+    let mut club = Club::host(&mut fixture, &mut account, 2).await;
+    for _ in 0..30 {
+        let record = club.record(&[ContentId::of(b"missing")]);
+        fixture.host.front.push(2, &record).await;
+    }
+    let space = club.space.id();
+    let waiting = async |fixture: &Fixture| {
+        fixture
+            .store
+            .load_size(&space)
+            .await
+            .unwrap()
+            .unwrap()
+            .waiting
+            .count
+    };
+    eventually_eq!(
+        waiting(&fixture).await + fixture.host.limit_hits("ceiling"),
+        30
+    );
+    let count = waiting(&fixture).await;
+    assert!((10..20).contains(&count), "{count}");
+    for (days, expected) in [(29, count), (3, 0)] {
+        fixture
+            .change_schema(format!("UPDATE waiting SET since = since - {days} * 86400"))
+            .await;
+        fixture = Fixture::start_with_quota(fixture.stop().await, config(), QUOTA).await;
+        fixture.host.front.join(2, space, account.did()).await;
+        assert_eq!(waiting(&fixture).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_retained_space_counts_toward_the_ceiling() {
+    let (mut fixture, mut account) = (start(config()).await, Account::new(1));
+    let mut first = Club::host(&mut fixture, &mut account, 2).await;
+    first.fill(&mut fixture).await;
+    let deletion = account.signer.write(&Draft::after(&first.pass, None));
+    fixture.write(3, &account, &deletion).await;
+    let mut second = Club::host(&mut fixture, &mut account, 4).await;
+    assert_eq!(second.fill(&mut fixture).await.0.len(), 0);
+}
+
+#[tokio::test]
+async fn a_new_free_account_cannot_take_over_a_space_above_its_ceiling() {
+    let tier = FreeTier {
+        account_bytes: QUOTA,
+        space_writers: 10,
+        space_bytes: QUOTA,
+        window_days: 30,
+        grace_days: 30,
+        keep_days: 30,
+        idle_days: None,
+    };
+    let policy = Policy {
+        free_tier: Some(tier),
+        ..Policy::paid()
+    };
+    for (bytes, is_taken_over) in [(CEILING / 2, true), (CEILING + 1, false)] {
+        let folder = tempfile::tempdir().unwrap();
+        let objects = crate::support::objects(&folder).await;
+        let mut fixture = Fixture::launch(folder, config(), Some(policy.clone()), objects).await;
+        let (mut first, mut next) = (Account::new(1), Account::new(2));
+        let club = Club::host(&mut fixture, &mut first, 2).await;
+        fixture
+            .change_schema(format!(
+                "UPDATE spaces SET file_bytes = {bytes} WHERE NOT is_carry_space"
+            ))
+            .await;
+        let deletion = first.signer.write(&Draft::after(&club.pass, None));
+        fixture.write(3, &first, &deletion).await;
+        fixture.attach(&next).await;
+        let pass = next.pass(&club.space, None);
+        fixture.write(4, &next, &pass).await;
+        assert_eq!(fixture.is_hosted(&club.space).await, is_taken_over);
+    }
+}
+
+#[tokio::test]
+async fn an_account_far_over_its_ceiling_can_delete_but_not_add_even_after_a_restore() {
+    let (folder, mut account) = (tempfile::tempdir().unwrap(), Account::new(1));
+    let mut fixture = Fixture::start_with_quota(folder, config(), 2 * QUOTA).await;
+    let mut club = Club::host(&mut fixture, &mut account, 2).await;
+    let mut other = Club::host(&mut fixture, &mut account, 3).await;
+    let (stored, _) = club.fill(&mut fixture).await;
+    // A restore does not know who made room for a space.
+    fixture
+        .change_schema("UPDATE spaces SET last_payer = NULL".to_owned())
+        .await;
+    fixture = Fixture::start_with_quota(fixture.stop().await, config(), QUOTA).await;
+    fixture
+        .host
+        .front
+        .join(3, other.space.id(), account.did())
+        .await;
+    assert!(other.fill(&mut fixture).await.0.is_empty());
+    fixture
+        .host
+        .front
+        .join(2, club.space.id(), account.did())
+        .await;
+    let delete = club.signer.write(&Draft::after(&stored[0], None));
+    assert!(club.offer(&mut fixture, &delete).await);
+}
+
+#[tokio::test]
+async fn a_guest_lends_at_most_half_its_ceiling_and_gains_nothing_by_leaving() {
+    let (mut fixture, mut founder, mut guest) =
+        (start(config()).await, Account::new(1), Account::new(2));
+    let mut shared = Club::host(&mut fixture, &mut founder, 2).await;
+    let mut second = Club::host(&mut fixture, &mut founder, 3).await;
+    let pass = fixture.host_space(&mut guest, &shared.space).await;
+    let second_pass = guest.pass(&second.space, None);
+    fixture.write(5, &guest, &second_pass).await;
+    Club::host(&mut fixture, &mut founder, 4)
+        .await
+        .fill(&mut fixture)
+        .await;
+    // Reopened, so that the spaces know both payers.
+    fixture = Fixture::start_with_quota(fixture.stop().await, config(), QUOTA).await;
+    for club in [&shared, &second] {
+        fixture
+            .host
+            .front
+            .join(club.connection, club.space.id(), founder.did())
+            .await;
+    }
+    assert_eq!(shared.fill(&mut fixture).await.0.len(), 9);
+    let deletion = guest.signer.write(&Draft::after(&pass, None));
+    fixture.write(6, &guest, &deletion).await;
+    assert_eq!(second.fill(&mut fixture).await.0.len(), 0);
+    let mut own = Club::host(&mut fixture, &mut guest, 7).await;
+    assert_eq!(own.fill(&mut fixture).await.0.len(), 9);
+}
+
+#[tokio::test]
+async fn a_shared_space_is_usable_while_one_payer_has_room() {
+    let (mut fixture, mut full, mut other) =
+        (start(config()).await, Account::new(1), Account::new(2));
+    let mut shared = Club::host(&mut fixture, &mut full, 2).await;
+    let mut own = Club::host(&mut fixture, &mut full, 3).await;
+    own.fill(&mut fixture).await;
+    let (stored, discarded) = shared.fill(&mut fixture).await;
+    assert!(stored.is_empty());
+    fixture.host_space(&mut other, &shared.space).await;
+    eventually!(shared.offer(&mut fixture, &discarded).await);
+    assert!(own.fill(&mut fixture).await.0.is_empty());
+}
+
+#[tokio::test]
+async fn anonymous_readers_use_up_only_their_own_allowance_even_across_a_restart() {
+    let (mut fixture, mut account) = (start(config()).await, Account::new(1));
+    use_up(
+        &fixture,
+        &account,
+        Traffic::PublicEgress,
+        PUBLIC_EGRESS - 1_000_000,
+    )
+    .await;
+    let mut club = Club::host(&mut fixture, &mut account, 2).await;
+    let record = club.record(&[]);
+    assert!(club.offer(&mut fixture, &record).await);
+    let downloads = async |fixture: &mut Fixture, connection, did, note: Option<_>| {
+        let front = &mut fixture.host.front;
+        front.join(connection, club.space.id(), did).await;
+        let bytes = minca_sync::envelope::write_who(&did, note.as_ref()).into();
+        front
+            .send(link::ToWorker::Message {
+                connection: ConnectionId(connection),
+                bytes,
+            })
+            .await;
+        for _ in 0..20 {
+            let want =
+                |out: &mut Vec<u8>| write_want(out, RequestId::from(1), &[version_id(&record)]);
+            front.send_sync(connection, want).await;
+        }
+        let mut count = 0;
+        while count < 20 {
+            match front.next(connection).await {
+                ToFront::Close { .. } => break,
+                message => {
+                    count += usize::from(matches!(decode_sync(message), Some(Message::Versions(_))))
+                }
+            }
+        }
+        count
+    };
+    // The recorded amount decays if the hour changes during the test.
+    assert!((5..=6).contains(&downloads(&mut fixture, 3, key(50).did(), None).await));
+    fixture = Fixture::start_with_quota(fixture.stop().await, config(), QUOTA).await;
+    assert!(downloads(&mut fixture, 3, key(51).did(), None).await <= 1);
+    let device = key(52).did();
+    let note = signer::note(&account.key, &device, "/");
+    assert_eq!(downloads(&mut fixture, 4, device, Some(note)).await, 20);
+}
+
+#[tokio::test]
+async fn tiny_files_stop_at_the_allowance_for_bucket_writes() {
+    let config = WorkerConfig {
+        flush_after: Duration::from_secs(300),
+        ..config()
+    };
+    let (mut fixture, mut account) = (start(config).await, Account::new(1));
+    use_up(
+        &fixture,
+        &account,
+        Traffic::BucketWrites,
+        BUCKET_WRITES - 30,
+    )
+    .await;
+    let mut club = Club::host(&mut fixture, &mut account, 2).await;
+    let contents: Vec<_> = (0..20).map(|seed| file_contents(4, seed)).collect();
+    let files: Vec<_> = contents.iter().map(|it| named_file(it)).collect();
+    let version = version_with_files(&mut club.signer, &Draft::first("a", "files"), &files);
+    fixture.host.front.push(2, &version).await;
+    let (store, space) = (Arc::clone(&fixture.store), club.space.id());
+    let stored = async || {
+        20 - store
+            .files_to_fetch(&space, None, 99)
+            .await
+            .unwrap()
+            .files
+            .len()
+    };
+    let mut source = FileSource::new(&contents);
+    source
+        .serve_until(&mut fixture.host.front, 2, async |_| stored().await >= 7)
+        .await;
+    let record = new_record(&mut club.signer, "b");
+    fixture.host.front.push(2, &record).await;
+    source
+        .serve_until(&mut fixture.host.front, 2, async |it| {
+            it.stored.contains(&version_id(&record))
+        })
+        .await;
+    let writes = async || {
+        store.recent_usage(&id(&account)).await.unwrap().traffic[Traffic::BucketWrites as usize]
+    };
+    source
+        .serve_until(&mut fixture.host.front, 2, async |_| {
+            writes().await >= BUCKET_WRITES - 8
+        })
+        .await;
+    assert!(stored().await <= 11, "{} files", stored().await);
+}
+
+#[tokio::test]
+async fn the_payer_that_fills_the_memory_gives_way_and_is_reported() {
+    let config = WorkerConfig {
+        space_memory: 2 << 20,
+        ..config()
+    };
+    let (mut fixture, mut heavy, mut light) =
+        (start(config).await, Account::new(1), Account::new(2));
+    let mut club = Club::host(&mut fixture, &mut heavy, 2).await;
+    for number in 0..10 {
+        let body = Object::from([("padding", "x".repeat(200_000))]);
+        let definition = club.signer.define(&format!("app.c{number}"), body, &[]);
+        assert!(club.offer(&mut fixture, &definition).await);
+    }
+    let store = Arc::clone(&fixture.store);
+    let top = async |resource| store.heaviest_payers(resource, 1).await.unwrap().pop();
+    eventually!(
+        top(Resource::Memory)
+            .await
+            .is_some_and(|(payer, bytes)| payer == id(&heavy) && bytes > 2_000_000)
+    );
+    assert_eq!(top(Resource::Sockets).await, Some((id(&heavy), 1)));
+    assert!(
+        top(Resource::Storage)
+            .await
+            .is_some_and(|(payer, bytes)| payer == id(&heavy) && bytes > 1_900_000)
+    );
+
+    let mut other = Club::host(&mut fixture, &mut light, 3).await;
+    assert_eq!(
+        fixture.host.front.next_code(2).await,
+        Close::TryAgainLater.code()
+    );
+    let record = new_record(&mut other.signer, "a");
+    assert!(other.offer(&mut fixture, &record).await);
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_long_history_is_loaded_in_pages_and_charged_or_else_refused() {
+    let engine = Arc::new(EngineConfig {
+        cpu_micros_per_minute: u64::MAX >> 20,
+        ..EngineConfig::default()
+    });
+    let large = WorkerConfig {
+        engine,
+        flush_after: Duration::from_secs(300),
+        ..config()
+    };
+    let (folder, mut account) = (tempfile::tempdir().unwrap(), Account::new(1));
+    let mut fixture = Fixture::start_with_quota(folder, large.clone(), 1 << 30).await;
+    let mut club = Club::host(&mut fixture, &mut account, 2).await;
+    for number in 0..26 {
+        let body = Object::from([("padding", "x".repeat(2_000_000))]);
+        let definition = club.signer.define(&format!("app.c{number}"), body, &[]);
+        assert!(club.offer(&mut fixture, &definition).await);
+    }
+    fixture = Fixture::start_with_quota(fixture.stop().await, large.clone(), 1 << 30).await;
+    let store = Arc::clone(&fixture.store);
+    let cpu = async || store.recent_usage(&id(&account)).await.unwrap().cpu;
+    let before = cpu().await;
+    fixture
+        .host
+        .front
+        .join(2, club.space.id(), key(50).did())
+        .await;
+    assert!(fixture.host.metrics.memory.get() > 52_000_000);
+    eventually!(cpu().await > before);
+
+    let small = WorkerConfig {
+        space_memory: 8 << 20,
+        ..large
+    };
+    fixture = Fixture::start_with_quota(fixture.stop().await, small, 1 << 30).await;
+    fixture
+        .host
+        .front
+        .admit(2, club.space.id(), key(50).did())
+        .await;
+    assert_eq!(
+        fixture.host.front.next_code(2).await,
+        Close::CouldNotOpen.code()
+    );
+    assert_eq!(
+        fixture
+            .host
+            .metrics
+            .space_opens
+            .with_label_values(&["too_large"])
+            .get(),
+        1
+    );
+}
+
+#[tokio::test]
+async fn an_access_change_rewrites_no_unchanged_pass() {
+    let config = WorkerConfig {
+        flush_after: Duration::from_secs(300),
+        compact_after: Duration::from_secs(300),
+        ..config()
+    };
+    let (mut fixture, mut account) = (start(config).await, Account::new(1));
+    fixture.attach(&account).await;
+    for number in 0..40 {
+        let pass = account.pass(&space(&[&key(100 + number)], &[]), None);
+        fixture.write(number + 1, &account, &pass).await;
+    }
+    fixture.fail_at("INSERT ON passes").await;
+    let before = (
+        fixture.subscription_operations(),
+        fixture.passes_read("valid"),
+    );
+    let change = account.signer.revoke(&key(9).did(), &[]);
+    fixture.write(99, &account, &change).await;
+    assert_eq!(fixture.passes_read("valid") - before.1, 40);
+    let operations = fixture.subscription_operations() - before.0;
+    assert!(operations < 40, "{operations} operations");
+}
+
+#[tokio::test]
+async fn attaching_a_shared_space_neither_restricts_its_apps_nor_lets_them_write_passes() {
+    let (mut fixture, mut owner, mut viewer) =
+        (Fixture::start().await, Account::new(1), Account::new(2));
+    // The owner's pass hosts a private space, which someone has also attached as a carry space.
+    fixture.attach(&viewer).await;
+    let shared = viewer.carry.clone();
+    fixture.host_space(&mut owner, &shared).await;
+    let (app, club) = (key(9), space(&[&key(8)], &[]));
+    let note = signer::note(&viewer.key, &app.did(), "/record");
+    viewer.signer = VersionSigner::new(app, &shared);
+    let draft = Draft {
+        collection: minca_hosting::constants::PASSES,
+        ..Draft::first("", "")
+    };
+    let location = (&viewer.space_key, shared.id(), &*pass_key(&club.id()));
+    let pass = seal(
+        &mut viewer.signer,
+        &draft,
+        location,
+        pass_body(&club, None),
+        |version| drop(version.insert("proof", note)),
+    );
+    fixture.write(2, &viewer, &pass).await;
+    assert!(!fixture.is_hosted(&club).await);
+}
