@@ -92,7 +92,7 @@ try {
   await page.getByLabel('Note').fill('x'.repeat(200));
   await click('button', 'Add credit');
   await page.getByRole('cell', { name: '−$2.50' }).waitFor();
-  await click('button', 'Suspend account');
+  await click('button', 'Suspend subscription');
   await check('suspended', 'The suspension is in effect');
   await click('button', 'Lift suspension');
   await page.getByText('The suspension is lifted').waitFor();

@@ -49,7 +49,7 @@ pub struct ExplainArgs {
 pub struct ExplainOutput {
     /// The explanation, for standard output.
     pub text: String,
-    /// A warning about the input, for standard error.
+    /// A warning about the input or about a limit, for standard error.
     pub warning: Option<String>,
 }
 
@@ -122,7 +122,8 @@ async fn open_source(args: &ExplainArgs, config: &Config) -> Result<(Source, Opt
         (Some(space), None) => {
             let space = ContentId::parse(space).context("--space")?;
             let host = HostSource::open(config, space).await?;
-            Ok((Source::Host(Box::new(host)), None))
+            let warning = host.exceeded_limit(config).await?;
+            Ok((Source::Host(Box::new(host)), warning))
         }
         (None, None) => bail!("specify --space ID or --constitution FILE"),
     }

@@ -79,7 +79,7 @@ impl AddressList {
 fn as_address(suspended: &SuspensionTarget) -> Option<IpAddr> {
     match suspended {
         SuspensionTarget::Address(address) => Some(*address),
-        SuspensionTarget::Account(_) | SuspensionTarget::Space(_) => None,
+        _ => None,
     }
 }
 

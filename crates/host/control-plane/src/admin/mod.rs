@@ -13,6 +13,7 @@ mod console;
 mod error;
 mod ledger;
 mod openapi;
+mod payers;
 mod spaces;
 mod subscription_views;
 mod subscriptions;
@@ -37,6 +38,7 @@ pub use addresses::AddressList;
 pub use audit::AuditView;
 pub use cluster::{ClusterView, LeaseView, WorkerView};
 pub use ledger::{CreditRequest, LedgerEntryView, StatementView};
+pub use payers::{PayerView, SignUpsView, TopView};
 pub use spaces::{CarriedView, CarryRequest, ReferenceView, SharedSpaceView, SpaceView};
 pub use subscription_views::{
     NoticeView, QuotaNoticeView, QuotaState, SpaceUsageView, SubscriptionDetails, SubscriptionView,
@@ -117,6 +119,8 @@ fn router_and_document() -> (Router<Arc<Admin>>, OpenApi) {
         .routes(routes!(ledger::get_ledger))
         .routes(routes!(ledger::add_credit))
         .routes(routes!(usage_export::export_usage))
+        .routes(routes!(payers::get_top))
+        .routes(routes!(payers::get_sign_ups, payers::set_sign_ups))
         .routes(routes!(suspensions::list_suspensions))
         .routes(routes!(suspensions::suspend, suspensions::lift_suspension))
         .routes(routes!(subscriptions::sweep))

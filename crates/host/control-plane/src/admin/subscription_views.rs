@@ -211,7 +211,7 @@ impl UsageView {
             keep_until: date(ending),
         });
         UsageView {
-            is_suspended: lifecycle.is_suspended,
+            is_suspended: lifecycle.is_on_hold(),
             bytes: report.bytes,
             quota: report.quota,
             is_full: report.is_full,

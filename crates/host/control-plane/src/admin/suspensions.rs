@@ -1,4 +1,4 @@
-//! Suspending accounts, spaces and client addresses.
+//! Suspending accounts, subscriptions, spaces and client addresses.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,6 +17,9 @@ use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use super::{Admin, PAGE_SIZE};
 
+/// Marks a DID as the key of a subscription. A bare DID is always an account.
+const SUBSCRIPTION_PREFIX: &str = "subscription:";
+
 /// A suspension.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SuspendedView {
@@ -24,7 +27,7 @@ pub struct SuspendedView {
     /// effect. A suspended space is not served, but its data is kept. Connections from a suspended
     /// address are closed and refused.
     pub kind: SuspendedKind,
-    /// The account's DID, the space's id or the IP address. An IPv6 address covers its /64.
+    /// The account's DID, `subscription:` and its DID, the space's id or the IP address. An IPv6 address covers its /64.
     pub id: String,
 }
 
@@ -38,12 +41,18 @@ pub enum SuspendedKind {
     Space,
     /// Connections from the address are closed and refused.
     Address,
+    /// It hosts nothing. Other subscriptions of its account are unaffected.
+    Subscription,
 }
 
 impl From<SuspensionTarget> for SuspendedView {
     fn from(target: SuspensionTarget) -> SuspendedView {
         let (kind, id) = match target {
             SuspensionTarget::Account(did) => (SuspendedKind::Account, did.to_string()),
+            SuspensionTarget::Subscription(key) => (
+                SuspendedKind::Subscription,
+                format!("{SUBSCRIPTION_PREFIX}{key}"),
+            ),
             SuspensionTarget::Space(space) => (SuspendedKind::Space, space.to_string()),
             SuspensionTarget::Address(address) => (SuspendedKind::Address, address.to_string()),
         };
@@ -59,7 +68,7 @@ pub(super) struct ListSuspensionsQuery {
     after: Option<String>,
 }
 
-/// Lists up to 500 suspensions: accounts, then spaces, then addresses.
+/// Lists up to 500 suspensions: accounts, then spaces, addresses and subscriptions.
 #[utoipa::path(
     get,
     path = "/admin/suspensions",
@@ -75,7 +84,7 @@ pub(super) async fn list_suspensions(
     Ok(Json(targets.into_iter().map(SuspendedView::from).collect()))
 }
 
-/// Suspends an account (by its DID or its subscription's), a space or an IP address.
+/// Suspends an account (by its DID), one subscription (as `subscription:DID`), a space or an IP address.
 #[utoipa::path(
     put,
     path = "/admin/suspensions/{target}",
@@ -85,10 +94,12 @@ pub(super) async fn suspend(
     State(admin): State<Arc<Admin>>,
     Path(target): Path<String>,
 ) -> Result<Json<SuspendedView>, AdminError> {
-    admin.set_suspended(&target, true).await
+    let target = parse_target(&target)?;
+    admin.check_kind(target).await?;
+    admin.set_suspended(target, true).await
 }
 
-/// Lifts the suspension of an account, a space or an address.
+/// Lifts the suspension of an account, a subscription, a space or an address.
 #[utoipa::path(
     delete,
     path = "/admin/suspensions/{target}",
@@ -98,21 +109,19 @@ pub(super) async fn lift_suspension(
     State(admin): State<Arc<Admin>>,
     Path(target): Path<String>,
 ) -> Result<Json<SuspendedView>, AdminError> {
-    admin.set_suspended(&target, false).await
+    let target = parse_target(&target)?;
+    if !admin.store.is_suspended(&target).await? {
+        admin.check_kind(target).await?;
+    }
+    admin.set_suspended(target, false).await
 }
 
 impl Admin {
     pub(super) async fn set_suspended(
         self: Arc<Self>,
-        target: &str,
+        target: SuspensionTarget,
         is_suspended: bool,
     ) -> Result<Json<SuspendedView>, AdminError> {
-        let target = match parse_target(target)? {
-            SuspensionTarget::Account(did) => {
-                SuspensionTarget::Account(self.resolve_account(did).await?)
-            }
-            other => other,
-        };
         let view = SuspendedView::from(target);
         let operation = if is_suspended { "suspend" } else { "resume" };
         let event = AuditEvent::new(operation).target(&view.id);
@@ -137,6 +146,13 @@ impl Admin {
                         .record_suspension(admin.store.subscriptions_of(&did).await?)
                         .await?;
                     admin.control.wait_applied(Scope::Account(did)).await?
+                }
+                SuspensionTarget::Subscription(key) => {
+                    let id = SubscriptionId::Account(key);
+                    admin
+                        .record_suspension(Vec::from_iter(admin.store.subscription(&id).await?))
+                        .await?;
+                    admin.control.wait_applied(Scope::Subscription(id)).await?
                 }
                 SuspensionTarget::Space(space) => {
                     let own = admin
@@ -165,18 +181,31 @@ impl Admin {
         Ok(())
     }
 
-    /// Resolves a subscription's DID to its account. Any other DID is an account.
-    async fn resolve_account(&self, did: Did) -> Result<Did, AdminError> {
-        let id = SubscriptionId::Account(did);
-        let Some(subscription) = self.store.subscription(&id).await? else {
-            return Ok(did);
+    /// Refuses a DID that is known only as the other kind, because suspending it would do nothing.
+    async fn check_kind(&self, target: SuspensionTarget) -> Result<(), AdminError> {
+        let (SuspensionTarget::Account(did) | SuspensionTarget::Subscription(did)) = target else {
+            return Ok(());
         };
-        let carry = subscription.carry.ok_or_else(|| {
-            let message = "the subscription has no carry space attached, so its account is unknown; use \
-                 the account's DID";
-            AdminError::invalid(message)
-        });
-        Ok(carry?.account)
+        let subscription = self
+            .store
+            .subscription(&SubscriptionId::Account(did))
+            .await?;
+        match target {
+            SuspensionTarget::Subscription(_) if subscription.is_none() => {
+                Err(AdminError::not_found(
+                    "no subscription has this DID; to suspend an account, give its DID without a prefix",
+                ))
+            }
+            SuspensionTarget::Account(_)
+                if subscription.is_some()
+                    && self.store.subscriptions_of(&did).await?.is_empty() =>
+            {
+                Err(AdminError::invalid(format!(
+                    "this DID is a subscription's, not an account's: use `{SUBSCRIPTION_PREFIX}{did}`, or the account's DID"
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -187,8 +216,15 @@ fn parse_target(text: &str) -> Result<SuspensionTarget, AdminError> {
     if let Ok(space) = ContentId::parse(text) {
         return Ok(SuspensionTarget::Space(space));
     }
-    let account = Did::parse(text).map(SuspensionTarget::Account);
-    account.map_err(|_| AdminError::invalid("expected an account DID, a space id or an IP address"))
+    let target = match text.strip_prefix(SUBSCRIPTION_PREFIX) {
+        Some(key) => Did::parse(key).map(SuspensionTarget::Subscription),
+        None => Did::parse(text).map(SuspensionTarget::Account),
+    };
+    target.map_err(|_| {
+        AdminError::invalid(
+            "expected an account DID, `subscription:DID`, a space id or an IP address",
+        )
+    })
 }
 
 #[cfg(test)]

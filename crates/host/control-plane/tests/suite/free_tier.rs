@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use minca_hosting::billing::{Event, Money, Posting};
-use minca_hosting::policy::{DEFAULT_QUOTA_BYTES, FreeTier, Policy, Pricing};
+use minca_hosting::policy::{FreeTier, Policy, Pricing};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde_json::{Value, json};
@@ -157,7 +157,11 @@ impl Fixture {
             constitution: b"{}".to_vec(),
             read_key: None,
         };
-        let target = PassTarget { space, is_waiting };
+        let target = PassTarget {
+            space,
+            is_waiting,
+            exceeds_ceiling: false,
+        };
         store
             .apply_pass(&leases[0], &changed, Some(&target), 0)
             .await
@@ -244,7 +248,11 @@ async fn an_account_gets_notice_loses_its_largest_space_pays_and_runs_out() {
     assert!(!fixture.references(numbered(1)).await.are_files_paused);
     let (store, space) = (Arc::clone(&fixture.host.store), numbered(1));
     let remaining = store::remaining_quota(&store, &policy(Some(TIER)), &space, until).await;
-    assert_eq!(remaining.unwrap(), Some(DEFAULT_QUOTA_BYTES - 2 * GB));
+    assert_eq!(
+        remaining.unwrap(),
+        None,
+        "only the ceiling limits its files"
+    );
 
     fixture.run_until(until).await;
     assert_eq!(fixture.hosted().await, [0]);
@@ -441,19 +449,6 @@ async fn the_leader_applies_a_payment_between_rounds() {
     testkit::eventually!(fixture.host.metrics.runs("quota", "ok") > 0);
     fixture.pay(id("other"), 1).await;
     testkit::eventually!(fixture.hosted().await == [0]);
-}
-
-#[tokio::test]
-async fn a_free_account_far_over_its_quota_stores_no_new_files_until_it_pays() {
-    let mut fixture = Fixture::start::<8>(policy(Some(TIER)), 100).await;
-    fixture
-        .subscribe("subscription", &[DEFAULT_QUOTA_BYTES])
-        .await;
-    let references = fixture.references(numbered(0)).await;
-    assert!(references.is_hosted && references.are_files_paused);
-    fixture.pay(id("subscription"), 1).await;
-    fixture.round().await;
-    assert!(!fixture.references(numbered(0)).await.are_files_paused);
 }
 
 #[tokio::test]

@@ -62,6 +62,7 @@ async fn host_shared_space(host: &Host, club: &Constitution) {
     let target = PassTarget {
         space: NewSpace::from(club),
         is_waiting: false,
+        exceeds_ceiling: false,
     };
     let applied = store.apply_pass(&lease, &changed, Some(&target), 0);
     applied.await.unwrap();

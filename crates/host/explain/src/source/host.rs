@@ -1,6 +1,7 @@
 //! Reads a space from a host's database. The host may be running.
 
 use anyhow::{Context, Result, anyhow};
+use minca_hosting::allowances::Allowances;
 use minca_hosting::policy::Policy;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -34,6 +35,36 @@ impl HostSource {
         })
     }
 
+    /// Why the host refuses to open the space or to store more of it, if it does.
+    pub(crate) async fn exceeded_limit(&self, config: &Config) -> Result<Option<String>> {
+        let (space, store) = (&self.space, self.database.store());
+        let size = store.load_size(space).await?.context(NOT_HOSTED)?;
+        let (needed, max) = (
+            engine::memory_to_open(&size),
+            config.worker().max_space_bytes(),
+        );
+        if needed > max {
+            return Ok(Some(format!(
+                "the host refuses to open this space: it needs {} MiB of memory, and a space may have {} MiB; raise `space-memory`",
+                needed >> 20,
+                max >> 20
+            )));
+        }
+        let (payers, now) = (store.payers(space).await?, clock::unix_seconds());
+        let Some(policy) = self.policy.as_ref().filter(|_| !payers.is_empty()) else {
+            return Ok(None);
+        };
+        for found in &payers {
+            let payer = &found.subscription;
+            let kept = store.kept_bytes(payer).await?;
+            let allowances = Allowances::of(payer, found.bytes, policy, now);
+            if allowances.is_none_or(|it| it.reached_ceiling(kept).is_none()) {
+                return Ok(None);
+            }
+        }
+        Ok(Some("every payer of this space is at or near its storage ceiling, so writes may go unconfirmed; delete data, pay, or raise the quota".to_owned()))
+    }
+
     pub(super) async fn access_versions(&self) -> Result<(Constitution, Vec<Value>)> {
         let opened = self.database.store().open_space(&self.space).await?;
         let opened = opened.context(NOT_HOSTED)?;
@@ -65,7 +96,10 @@ impl HostSource {
 
     pub(super) async fn stall(&self) -> Result<StallReport> {
         let store = self.database.store();
-        let opened = store.open_space(&self.space).await?.context(NOT_HOSTED)?;
+        let opened = store
+            .space_summary(&self.space)
+            .await?
+            .context(NOT_HOSTED)?;
         let mut wanted = RowQuery {
             versions: WaitingRow::outside_dependencies(&opened.waiting),
             ..RowQuery::default()

@@ -79,11 +79,7 @@ pub(crate) async fn cluster(run: Run, report: &mut Report) {
 async fn start(workers: usize) -> (Cluster, [NodeId; 2], Vec<NodeId>) {
     let lease = format!("--lease-ttl={LEASE_SECONDS}s");
     // All devices share one address.
-    let flags = [
-        &lease,
-        "--limits-sockets-per-address=100000",
-        "--sync-cpu-per-address=10m",
-    ];
+    let flags = [&lease, "--limits-sockets-per-address=100000"];
     let mut cluster = Cluster::direct(host::binary(), &flags);
     let fronts = [Role::Front; 2].map(|role| cluster.define(role));
     let workers: Vec<_> = (0..workers).map(|_| cluster.define(Role::Worker)).collect();

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form};
 use minca_hosting::subscription::SubscriptionId;
 use serde::Deserialize;
+use store::SuspensionTarget;
 
 use super::plot::Plot;
 use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate, random_id};
@@ -83,11 +84,15 @@ pub(super) async fn submit(
         key: form.key,
         note: form.note,
     };
-    let target = match id {
-        SubscriptionId::Account(did) => did.to_string(),
-        SubscriptionId::Space(space) => space.to_string(),
+    let found = admin.store.subscription(&id).await?;
+    // The button lifts the account's suspension, if that is the one in effect.
+    let found = found.filter(|it| it.lifecycle.is_suspended && !it.lifecycle.has_own_suspension);
+    let target = match (id, found.and_then(|it| it.carry)) {
+        (SubscriptionId::Account(_), Some(carry)) => SuspensionTarget::Account(carry.account),
+        (SubscriptionId::Account(key), None) => SuspensionTarget::Subscription(key),
+        (SubscriptionId::Space(space), _) => SuspensionTarget::Space(space),
     };
-    let set_suspended = |is_suspended| Arc::clone(&admin).set_suspended(&target, is_suspended);
+    let set_suspended = |is_suspended| Arc::clone(&admin).set_suspended(target, is_suspended);
     let (done, error) = match form.action {
         Action::Credit => ("credit", admin.credit(id, &credit).await.err()),
         Action::Suspend => ("suspend", set_suspended(true).await.err()),

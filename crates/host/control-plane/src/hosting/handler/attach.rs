@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
+use axum::http::StatusCode;
 use limits::AddressKey;
 use minca_hosting::attach::{AttachContext, AttachError, Attachment, CarryInviteError, attach};
 use minca_hosting::call::Call;
@@ -39,6 +40,7 @@ impl Handler {
                 self.limits.charge_change(&id).await?;
             }
             let expected_revision = current.as_ref().map(|current| current.revision);
+            let was_attached = current.as_ref().is_some_and(|it| it.carry.is_some());
             let body = body.clone();
             let attached = self.run_blocking(move |handler| {
                 let context = AttachContext {
@@ -56,6 +58,12 @@ impl Handler {
                 ..
             } = attached.await??;
             let account = SuspensionTarget::Account(carry_space.reader.account());
+            if subscription.lifecycle.has_own_suspension {
+                return Err(ApiError::new(
+                    StatusCode::FORBIDDEN,
+                    "the operator has suspended this subscription",
+                ));
+            }
             if self.service.store.is_suspended(&account).await? {
                 return Err(AttachError::NotAllowed.into());
             }
@@ -64,6 +72,9 @@ impl Handler {
             if expected_revision.is_none() {
                 self.limits.charge_creation(client).await?;
                 self.limits.charge_change(&id).await?;
+            }
+            if !was_attached && subscription.unpaid_from() <= now {
+                self.limits.charge_free_sign_up().await?;
             }
             let change = SubscriptionChange {
                 request: Some(&request),

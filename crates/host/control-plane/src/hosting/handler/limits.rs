@@ -8,6 +8,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use limits::AddressKey;
 use limits::{KeyedRateLimiter, Millis, Quota};
 use minca_hosting::subscription::SubscriptionId;
@@ -28,6 +29,8 @@ const UNKNOWN_DETACHES_PER_MINUTE: u32 = 120;
 const CHECKOUTS_PER_MINUTE: u32 = 20;
 const TOTAL_CHECKOUTS_PER_MINUTE: u32 = 600;
 
+const BACKUP_READS_PER_HOUR: u32 = 120;
+
 /// All limits. A method fails with 429 if its limit is exceeded.
 pub(super) struct RateLimits {
     service: Arc<SubscriptionService>,
@@ -36,8 +39,10 @@ pub(super) struct RateLimits {
     bad_signatures: Mutex<LocalRateLimit<AddressKey>>,
     unknown_detaches: Mutex<LocalRateLimit<()>>,
     checkouts: Mutex<LocalRateLimit<AddressKey>>,
-    total_checkouts: Mutex<LocalRateLimit<()>>,
+    /// By whether the subscription has a carry space.
+    total_checkouts: Mutex<LocalRateLimit<bool>>,
     webhook_warnings: Mutex<LocalRateLimit<()>>,
+    backup_reads: Mutex<LocalRateLimit<()>>,
     changes: RateLimit,
     creations: RateLimit,
 }
@@ -53,6 +58,11 @@ impl RateLimits {
             checkouts: per_minute(CHECKOUTS_PER_MINUTE),
             total_checkouts: per_minute(TOTAL_CHECKOUTS_PER_MINUTE),
             webhook_warnings: per_minute(1),
+            backup_reads: Mutex::new(LocalRateLimit::new(
+                BACKUP_READS_PER_HOUR,
+                Duration::from_secs(3_600),
+                Instant::now(),
+            )),
             changes: RateLimit::per_hour(settings.carry_calls_per_hour),
             creations: RateLimit::per_day(settings.new_subscriptions_per_day),
         }
@@ -68,11 +78,16 @@ impl RateLimits {
         result.map_err(ApiError::too_many_requests)
     }
 
-    pub(super) fn charge_checkout(&self, client: AddressKey) -> Result<(), ApiError> {
+    /// Accounts that are attached have a total of their own, which strangers cannot use up.
+    pub(super) fn charge_checkout(
+        &self,
+        client: AddressKey,
+        is_attached: bool,
+    ) -> Result<(), ApiError> {
         let now = Instant::now();
-        let result = self.checkouts.lock().try_acquire(client, now);
+        let result = self.checkouts.lock().try_acquire(client.site(), now);
         result
-            .and_then(|()| self.total_checkouts.lock().try_acquire((), now))
+            .and_then(|()| self.total_checkouts.lock().try_acquire(is_attached, now))
             .map_err(ApiError::too_many_requests)
     }
 
@@ -105,10 +120,37 @@ impl RateLimits {
             .await
     }
 
-    /// Counts a new subscription against the address's daily limit.
+    /// Counts a new subscription against the daily limit of the address, or of its IPv6 /48.
     pub(super) async fn charge_creation(&self, client: AddressKey) -> Result<(), ApiError> {
-        self.charge_shared(self.creations, &format!("creation {}", client.address()))
-            .await
+        self.charge_shared(
+            self.creations,
+            &format!("creation {}", client.site().address()),
+        )
+        .await
+    }
+
+    /// Counts a new free account against the operator's cap, if there is one.
+    pub(super) async fn charge_free_sign_up(&self) -> Result<(), ApiError> {
+        match self.service.store.free_sign_ups_per_day().await? {
+            None => Ok(()),
+            Some(0) => Err(ApiError::new(
+                StatusCode::FORBIDDEN,
+                "this host is not accepting new free accounts at the moment",
+            )),
+            Some(count) => {
+                self.charge_shared(RateLimit::per_day(count), &format!("free sign-ups {count}"))
+                    .await
+            }
+        }
+    }
+
+    /// Whether a status may be compared with the subscription's own backup. Anyone can ask for the
+    /// status of a new key, and each comparison costs requests to the bucket.
+    pub(super) fn may_read_backup(&self) -> bool {
+        self.backup_reads
+            .lock()
+            .try_acquire((), Instant::now())
+            .is_ok()
     }
 
     async fn charge_shared(&self, limit: RateLimit, name: &str) -> Result<(), ApiError> {

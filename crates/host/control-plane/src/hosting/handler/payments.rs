@@ -51,9 +51,13 @@ impl Handler {
                 (account, "Hosting")
             }
         };
-        if let Some(payee) = payee
-            && store.is_suspended(&payee).await?
-        {
+        let mut is_suspended = current
+            .as_ref()
+            .is_some_and(|it| it.lifecycle.has_own_suspension);
+        if let Some(payee) = payee {
+            is_suspended |= store.is_suspended(&payee).await?;
+        }
+        if is_suspended {
             let message = "this host takes no payments for this subscription";
             return Err(ApiError::new(StatusCode::FORBIDDEN, message));
         }
@@ -71,7 +75,7 @@ impl Handler {
             Some(current) => second_renewal_note(current, request)?,
             None => None,
         };
-        self.limits.charge_checkout(client)?;
+        self.limits.charge_checkout(client, carry.is_some())?;
         if current.is_none() {
             self.limits.charge_creation(client).await?;
             let new = Subscription::new(id, (self.service.clock)());

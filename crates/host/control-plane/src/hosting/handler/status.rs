@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use minca_hosting::allowances::Allowances;
 use minca_hosting::status::{Fund, QuotaNotice, Status};
 use minca_hosting::subscription::{State, Subscription, SubscriptionId};
 use store::{StoreError, quota_usage};
@@ -42,6 +43,12 @@ impl Handler {
             .report_shared_space_limits(&mut status, found.as_ref())
             .await?;
         Box::pin(self.report_notices(&mut status, found.as_ref())).await?;
+        if let Some(found) = found.as_ref().filter(|it| it.is_served())
+            && let Some(allowances) =
+                Allowances::of(found, 0, policy, now).filter(|it| it.ceiling.is_some())
+        {
+            status.ceiling = allowances.reached_ceiling(store.kept_bytes(found).await?);
+        }
         if found.is_none() && policy.pricing.is_some() {
             // A debt outlives its subscription, and the next payment settles it first.
             let balance = store
@@ -61,7 +68,7 @@ impl Handler {
         let revision = found.map(|subscription| subscription.revision);
         match id {
             SubscriptionId::Account(_)
-                if reports_no_service && !service.is_current(&id, revision).await? =>
+                if reports_no_service && !self.is_current(&id, revision).await? =>
             {
                 let message =
                     "the host cannot confirm this subscription against its backup: try again later";
@@ -75,6 +82,18 @@ impl Handler {
         }
         self.run_blocking(move |handler| status.sign(&handler.key).to_json())
             .await
+    }
+
+    async fn is_current(
+        &self,
+        id: &SubscriptionId,
+        revision: Option<u64>,
+    ) -> Result<bool, StoreError> {
+        if self.limits.may_read_backup() {
+            self.service.is_current(id, revision).await
+        } else {
+            self.service.is_database_current().await
+        }
     }
 
     /// Sets `notices` and `offline`. A date that cannot be backed up is left out.

@@ -74,6 +74,7 @@ impl SubscriptionService {
             );
         }
         store.prune_removed_accounts().await?;
+        store.prune_payer_usage().await?;
         result.map(|()| report)
     }
 

@@ -77,11 +77,18 @@ pub(in crate::hosting) async fn request(
     })?;
     let address = EmailAddress::try_from(body.email)
         .map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error))?;
-    let (client, mailbox, secret) = (client.address(), address.mailbox(), &*service.secret);
+    let (client, mailbox, secret) = (client.site().address(), address.mailbox(), &*service.secret);
     if let Some(wait) = charge(service, &format!("remind from {client}"), MAILS_PER_CLIENT).await? {
         return Err(ApiError::too_many_requests(wait));
     }
     let (total, per_day) = match service.store.subscription(&subscription).await? {
+        // Only the subscriber can ask for an account, so strangers cannot use up these budgets.
+        Some(found) if found.carry.is_some() && found.unpaid_from() > (service.clock)() => {
+            ("remind total paying", MAILS_FOR_KNOWN_SUBSCRIPTIONS)
+        }
+        Some(found) if found.carry.is_some() => {
+            ("remind total attached", MAILS_FOR_KNOWN_SUBSCRIPTIONS)
+        }
         Some(_) => ("remind total known", MAILS_FOR_KNOWN_SUBSCRIPTIONS),
         None if service.policy.allowlist.is_some() => {
             let message = "this host sends reminders only to its subscribers: start using it first";

@@ -163,7 +163,7 @@ impl SubscriptionService {
         let mut terms = self
             .policy
             .terms(&subscription.id, usage.evaluate(limits, now).bytes);
-        terms.is_paused = subscription.lifecycle.is_suspended;
+        terms.is_paused = subscription.lifecycle.is_on_hold();
         if !subscription.is_served() {
             (terms.bytes, terms.monthly_rate) = (0, Money::ZERO);
         }

@@ -22,7 +22,8 @@ use store::{
     Control, ControlError, LeaderLease, RetentionClock, Scope, Store, StoreError, Topic,
     check_clock,
 };
-use tokio::time::timeout;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
 
 use super::{BillingMetrics, Mailer};
 use crate::payments::PaymentProvider;
@@ -42,6 +43,9 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a request waits for the bucket or for another process.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long the result of comparing the database with the bucket is reused.
+const COMPARISON_TTL: Duration = Duration::from_secs(60);
+
 /// Access to the host's subscriptions. It needs no local worker and runs no tasks.
 #[derive(Clone)]
 pub struct SubscriptionService {
@@ -57,6 +61,8 @@ pub struct SubscriptionService {
     pub(super) review_interval: Duration,
     pub(super) retention: Arc<RetentionClock>,
     pub(super) metrics: Option<BillingMetrics>,
+    /// Whether the database was found to be as recent as the bucket, and until when that counts.
+    compared: Arc<Mutex<Option<(bool, Instant)>>>,
 }
 
 impl SubscriptionService {
@@ -80,6 +86,7 @@ impl SubscriptionService {
             payments: None,
             clock,
             metrics: None,
+            compared: Arc::default(),
         }
     }
 
@@ -190,6 +197,33 @@ impl SubscriptionService {
             Ok(Ok(SubscriptionBackup::Missing | SubscriptionBackup::Deleted(_))) => true,
             _ => false,
         })
+    }
+
+    /// Like [`Self::is_current`], for all subscriptions at once. It reads the bucket at most once
+    /// per [`COMPARISON_TTL`], and relies on the store to notice a rollback in between.
+    pub(super) async fn is_database_current(&self) -> Result<bool, StoreError> {
+        let mut compared = self.compared.lock().await;
+        let is_current = match *compared {
+            Some((is_current, expires_at)) if Instant::now() < expires_at => is_current,
+            _ => {
+                let status =
+                    timeout(WAIT_TIMEOUT, self.bucket.checkpoint_status(&self.store)).await;
+                let is_current = matches!(status, Ok(Ok(status)) if !status.needs_recovery());
+                let ttl = if is_current {
+                    COMPARISON_TTL
+                } else {
+                    WAIT_TIMEOUT
+                };
+                *compared = Some((is_current, Instant::now() + ttl));
+                is_current
+            }
+        };
+        drop(compared);
+        // Spaces stay unclaimed for as long as the backup of a subscription cannot be restored.
+        Ok(is_current
+            && !self.store.detector().has_tripped()
+            && !self.store.is_restoring().await?
+            && !self.store.has_unclaimed_spaces().await?)
     }
 
     /// The deletion time of a space whose last reference ends now, in seconds since 1970.

@@ -151,7 +151,10 @@ impl SubscriptionService {
             return Ok(None);
         };
         let review = QuotaReview::decide(&measured.usage, &measured.limits, tier, clocks);
-        if let (Some((notice, clears_at)), Some(carry)) = (review.notice, &subscription.carry) {
+        // Only a pass shows that the account itself uses this carry space.
+        if let (Some((notice, clears_at)), Some(carry)) = (review.notice, &subscription.carry)
+            && !measured.usage.passed.is_empty()
+        {
             store
                 .renew_quota_notice(&carry.account, notice, clears_at)
                 .await?;

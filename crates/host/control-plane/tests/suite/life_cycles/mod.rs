@@ -5,6 +5,7 @@
 
 mod deletion;
 mod inbox;
+mod isolation;
 mod model;
 mod money;
 mod user;

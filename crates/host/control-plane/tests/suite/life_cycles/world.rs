@@ -104,6 +104,8 @@ pub(super) struct World {
     pub(super) service: Arc<SubscriptionService>,
     /// When each space was deleted.
     pub(super) deleted: BTreeMap<ContentId, u64>,
+    /// The address of all requests, if they should share one.
+    pub(super) client: Option<std::net::IpAddr>,
     /// The size of each space in the bucket.
     stored: BTreeMap<ContentId, u64>,
     /// The records in each carry space: whether each space's pass is present or deleted.
@@ -178,6 +180,7 @@ impl World {
             smtp: SmtpClient::new(&inbox.url, "host@host.example", None).unwrap(),
             service: Arc::new(service),
             deleted: BTreeMap::new(),
+            client: None,
             stored: BTreeMap::new(),
             passes: BTreeMap::new(),
             routes: Router::new(),
@@ -238,7 +241,7 @@ impl World {
         statement.execute(&mut self.database.sql).await.unwrap();
     }
 
-    /// Each request comes from a new address, so that no rate limit applies.
+    /// By default each request comes from a new address, so that no rate limit applies.
     pub(super) async fn request(
         &self,
         (method, path): (&str, &str),
@@ -246,7 +249,10 @@ impl World {
         body: String,
     ) -> (u16, String) {
         self.requests.set(self.requests.get() + 1);
-        let client = AddressKey::of(std::net::Ipv4Addr::from(self.requests.get()).into());
+        let address = self
+            .client
+            .unwrap_or(std::net::Ipv4Addr::from(self.requests.get()).into());
+        let client = AddressKey::of(address);
         let request = Request::builder()
             .method(method)
             .uri(path)
@@ -311,6 +317,7 @@ impl World {
         let target = is_present.then(|| PassTarget {
             space: new_space(space),
             is_waiting: false,
+            exceeds_ceiling: false,
         });
         let Database { store, lease, .. } = &self.database;
         let delete_at = self.policy.deletion_date(host_time());

@@ -63,6 +63,7 @@ async fn add_spaces(port: &AdminPort, sizes: &[i64]) {
         let target = PassTarget {
             space: new_space(&size.to_string()),
             is_waiting: false,
+            exceeds_ceiling: false,
         };
         let pass = ChangedPass {
             carry_space,

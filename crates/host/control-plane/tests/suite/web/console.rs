@@ -153,7 +153,7 @@ async fn a_form_needs_its_sessions_token_and_the_same_origin() {
     assert_eq!(suspend(&session.csrf, own_origin).await.status, 303);
     assert_eq!(
         port.api("suspensions").await.json()[0]["id"],
-        did(254).to_string()
+        format!("subscription:{}", did(1))
     );
 }
 
@@ -182,7 +182,7 @@ async fn forms_are_idempotent_audited_and_escaped() {
     }
     for (action, button) in [
         ("suspend", "Lift suspension"),
-        ("resume", "Suspend account"),
+        ("resume", "Suspend subscription"),
     ] {
         session.submit(&path, &[("action", action)]).await;
         session.get(&path).await.assert_page(200, &[button]);

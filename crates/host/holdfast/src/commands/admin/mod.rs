@@ -3,13 +3,14 @@
 mod amounts;
 mod billing;
 mod cluster;
+mod payers;
 mod render;
 
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use control_plane::admin::{
-    AuditView, ClusterView, PaidUntilRequest, QuotaRequest, SpaceView, SubscriptionDetails,
-    SubscriptionView, SuspendedView, WorkerView,
+    AuditView, ClusterView, PaidUntilRequest, QuotaRequest, SignUpsView, SpaceView,
+    SubscriptionDetails, SubscriptionView, SuspendedView, TopView, WorkerView,
 };
 use control_plane::hosting::{ReconcileReport, SweepReport};
 use hyper::Method;
@@ -93,23 +94,33 @@ enum AdminCommand {
     },
     /// Print every subscription's usage and balance as CSV
     Usage(ConfigArgs),
-    /// Suspend an account, a space or an IP address; its data is kept
+    /// Show the payers that use the most storage, memory, sockets, CPU, bucket writes and egress
+    Top(ConfigArgs),
+    /// Show or set the cap on new free accounts
+    SignUps {
+        /// A number per day, `paused` or `unlimited`
+        #[arg(value_name = "CAP", value_parser = payers::parse_cap)]
+        cap: Option<SignUpsView>,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
+    /// Suspend an account, a subscription, a space or an IP address; its data is kept
     Suspend {
-        /// An account or subscription DID, a space id or an IP address
+        /// An account's DID, `subscription:DID`, a space id or an IP address
         #[arg(value_name = "TARGET")]
         target: String,
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Lift the suspension of an account, a space or an IP address
+    /// Lift the suspension of an account, a subscription, a space or an IP address
     Resume {
-        /// An account or subscription DID, a space id or an IP address
+        /// An account's DID, `subscription:DID`, a space id or an IP address
         #[arg(value_name = "TARGET")]
         target: String,
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// List the suspended accounts, spaces and IP addresses
+    /// List the suspended accounts, subscriptions, spaces and IP addresses
     Suspended(ConfigArgs),
     /// Release the data whose deletion date has passed now, instead of at the next hourly sweep
     Sweep(ConfigArgs),
@@ -182,6 +193,14 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
                 .client
                 .download("/admin/usage.csv", std::io::stdout())
                 .await?)
+        }
+        AdminCommand::Top(_) => runner.call::<TopView>(Method::GET, "top").await,
+        AdminCommand::SignUps { cap: None, .. } => {
+            runner.call::<SignUpsView>(Method::GET, "sign-ups").await
+        }
+        AdminCommand::SignUps { cap: Some(cap), .. } => {
+            let (path, body) = ("/admin/sign-ups", serde_json::to_vec(cap)?);
+            runner.print::<SignUpsView>(&runner.client.call(Method::PUT, path, body).await?)
         }
         AdminCommand::Suspend { target, .. } => {
             let path = suspension(target);

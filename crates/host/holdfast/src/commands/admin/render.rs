@@ -103,10 +103,14 @@ fn usage_lines(usage: &UsageView, is_for_space: bool) -> String {
         );
     }
     if usage.is_suspended {
-        let subject = if is_for_space { "space" } else { "account" };
+        let subject = if is_for_space {
+            "space"
+        } else {
+            "subscription or its account"
+        };
         let _ = write!(
             out,
-            "\nThe {subject} is suspended, so this subscription hosts nothing."
+            "\nThe {subject} is suspended, so nothing is hosted for it."
         );
     }
     if usage.is_full && !is_for_space {
@@ -210,6 +214,7 @@ impl Render for SuspendedView {
     fn render(&self) -> String {
         let kind = match self.kind {
             SuspendedKind::Account => "account",
+            SuspendedKind::Subscription => return self.id.replacen(':', "  ", 1),
             SuspendedKind::Space => "space",
             SuspendedKind::Address => "address",
         };
