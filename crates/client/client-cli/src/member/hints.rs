@@ -64,6 +64,10 @@ fn remedy(notice: &HostNotice) -> String {
         Warning::Ending(stated) => (stated.notice.cause, stated.spaces.clone()),
         Warning::OverLimit(over) => (Cause::SharedSpaceLimit, vec![over.space]),
         Warning::OverQuota(_) => (Cause::Quota, Vec::new()),
+        Warning::Ceiling(_) => {
+            return "Delete data and wait up to a day, or get more storage from the host"
+                .to_owned();
+        }
         Warning::Suspended => return "Contact the host's operator".to_owned(),
     };
     let url = &notice.origin;
@@ -192,6 +196,7 @@ fn call_hint(error: &CallError, subscriber: Option<&Subscriber>) -> Option<Strin
              operator, and run this command again",
             subscriber?.subscription
         ),
+        403 if text.contains("suspended") || text.contains("not accepting") => return None,
         403 => format!(
             "Ask the operator to add the account {} to the allowlist, then run this command again",
             subscriber?.account

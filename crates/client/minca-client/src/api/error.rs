@@ -77,7 +77,9 @@ pub enum MemberError {
         notice: retention::Notice,
     },
     /// The records are in sync, but the host stopped fetching files.
-    #[error("the host did not fetch all files; the subscription may be over quota")]
+    #[error(
+        "the host did not fetch all files; the subscription may be over quota, or a file larger than the room left under its ceiling"
+    )]
     FilesNotStored,
     /// The host lacks a file, and this device has no intact copy of it.
     #[error("a file cannot be uploaded, because its copies on this device are damaged")]

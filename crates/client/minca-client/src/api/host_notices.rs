@@ -45,6 +45,8 @@ pub enum Warning {
     OverQuota(QuotaNotice),
     /// The operator has suspended the account.
     Suspended,
+    /// The host keeps almost this many bytes for the subscription, which is the most that it will.
+    Ceiling(u64),
 }
 
 impl HostNotice {
@@ -75,6 +77,7 @@ impl HostNotice {
             .filter(|_| status.plan.is_some() && !has_notice(Cause::Quota));
         warnings.extend(full.map(Warning::OverQuota));
         warnings.extend(status.is_suspended.then_some(Warning::Suspended));
+        warnings.extend(status.ceiling.map(Warning::Ceiling));
         let notice = |warning| HostNotice {
             origin: origin.to_owned(),
             space: match status.subscription {
@@ -112,6 +115,11 @@ impl fmt::Display for HostNotice {
             ),
             Warning::OverQuota(_) => f.write_str(
                 "The account's spaces do not fit into the free quota, so some of them are not hosted.",
+            ),
+            Warning::Ceiling(bytes) => write!(
+                f,
+                "The host keeps at most {} MB for this subscription, including recently deleted data, and that is nearly used up. Writes that do not fit stay on this device.",
+                bytes / 1_000_000
             ),
             Warning::Suspended => f.write_str(
                 "The operator has suspended this account. Nothing is charged or deleted meanwhile.",

@@ -234,6 +234,9 @@ fn to_json(
         Value::array(status.over.iter().map(|over| over.to_json())),
     );
     json.insert("suspended", status.is_suspended);
+    if let Some(ceiling) = status.ceiling {
+        json.insert("ceiling", ceiling);
+    }
     json.insert("at", status.at);
     json.insert("age", now.saturating_sub(status.at));
     json
@@ -284,6 +287,7 @@ mod tests {
             notices: Vec::new(),
             offline: None,
             is_suspended: false,
+            ceiling: None,
         }
     }
 
