@@ -90,8 +90,10 @@ async fn a_space_exported_from_a_running_host_is_identical_after_import() {
         assert_serves_all(&mut target, &source).await;
         target.host().control().flush().await.unwrap();
         source.kit.stop().await;
-        let imported = stored_state(&target.config(), id).await;
+        let mut imported = stored_state(&target.config(), id).await;
         let exported = stored_state(&source.kit.config(), id).await;
+        // Whether a version came from a non-member depends on the order of arrival.
+        imported.0.outsider_bytes = exported.0.outsider_bytes;
         assert_eq!(imported.0, exported.0);
         assert_eq!(imported.1, exported.1);
         let read_key = |spaces: &[store::HostedSpace]| spaces[0].read_key;

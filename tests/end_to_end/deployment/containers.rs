@@ -3,13 +3,14 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use futures::future::join_all;
 use minca_record::constitution::Visibility;
 use minca_record::signing::SigningKey;
 use minca_sync::handshake::Nonce;
+use testkit::cgroup::Cgroup;
 use testkit::eventually;
 use testkit::raw_client::{RawFrame, RawHello, RawSocket, UpgradeRequest};
 use tokio::net::{TcpSocket, TcpStream};
@@ -172,48 +173,15 @@ fn add_public_space(data: &Path) -> String {
     space.id().to_string()
 }
 
-/// A child of this process's memory cgroup, removed on drop.
-struct Cgroup(PathBuf);
-
-impl Cgroup {
-    fn with_limit(bytes: u64) -> Option<Self> {
-        let own = fs::read_to_string("/proc/self/cgroup").ok()?;
-        let find = |marker| {
-            own.lines()
-                .find_map(|line| Some(line.split_once(marker)?.1))
-        };
-        let (parent, limit) = match find(":memory:") {
-            Some(path) => (format!("memory{path}"), "memory.limit_in_bytes"),
-            None => (find("0::")?.to_owned(), "memory.max"),
-        };
-        let group = Self(
-            format!(
-                "/sys/fs/cgroup/{parent}/holdfast-test-{}",
-                std::process::id()
-            )
-            .into(),
-        );
-        fs::create_dir(&group.0).ok()?;
-        fs::write(group.0.join(limit), bytes.to_string()).ok()?;
-        Some(group)
-    }
-}
-
-impl Drop for Cgroup {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir(&self.0);
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
 async fn a_host_in_a_256_mib_cgroup_survives_more_input_than_fits_as_root() {
-    let cgroup = Cgroup::with_limit(256 << 20).expect("permission to create a memory cgroup");
+    let cgroup = Cgroup::with_limit(256 << 20);
     let data = tempfile::tempdir().unwrap();
     let data = data.path();
     let script = format!(
         r#"echo $$ > '{}/cgroup.procs'; exec "$0" serve --data . "$@""#,
-        cgroup.0.display()
+        cgroup.path().display()
     );
     let mut host = Process::spawn(shell(data, &script), data, &[]).until_serving();
     let space = add_public_space(data);

@@ -7,7 +7,9 @@ use hyper::Method;
 use serde_json::{Value, json};
 use testkit::eventually;
 
-use crate::support::{FREE_HOSTING, Kit, member, register_secrets, run_member, try_member};
+use crate::support::{
+    FREE_HOSTING, Kit, member, output_text, register_secrets, run_holdfast, run_member, try_member,
+};
 
 /// The subscription's status, as signed by the host.
 async fn status(device: &Path) -> Value {
@@ -97,5 +99,46 @@ async fn an_account_over_quota_is_reported_full_and_recovers_by_deleting() {
     let recovered = status(&device).await;
     assert_eq!(recovered["full"], false);
     put(&device, "a picture", "20").await.unwrap();
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_account_at_its_ceiling_is_told_and_syncs_once_there_is_room() {
+    let mut kit = Kit::start_with(&[FREE_HOSTING, &["--space-idle-timeout=1s"]].concat()).await;
+    let temporary = tempfile::tempdir().unwrap();
+    let device = temporary.path().join("device");
+    member(&device, &["init"]).await;
+    let founded: Value =
+        serde_json::from_str(&member(&device, &["found", "Notes", "--json"]).await).unwrap();
+    member(&device, &["host", "use", &kit.http_url()]).await;
+    register_secrets(&mut kit, &device);
+    let subscription = status(&device).await["subscription"].take();
+    let subscription = subscription.as_str().unwrap();
+    kit.register_secret(subscription);
+    set_quota(&kit, subscription, 1_000_000).await;
+    // An open space would rely on its previous plan for up to a minute.
+    eventually!(kit.metrics().await.contains("minca_host_open_spaces 0\n"));
+    let note = format!("\"{}\"", "x".repeat(600_000));
+    for _ in 0..4 {
+        member(&device, &["write", "app.note", &note]).await;
+        member(&device, &["sync"]).await;
+    }
+    member(&device, &["write", "app.note", &note]).await;
+    try_member(&device, &["sync", "--timeout", "3"])
+        .await
+        .unwrap_err();
+    assert_eq!(status(&device).await["ceiling"], 4_000_000);
+    assert!(
+        member(&device, &["host", "status"])
+            .await
+            .contains("at most 4 MB")
+    );
+    let explain = ["explain", "--space", founded["id"].as_str().unwrap()];
+    let explained = output_text(&run_holdfast(&kit.config().data, &explain).await);
+    assert!(explained.contains("storage ceiling"), "{explained}");
+
+    set_quota(&kit, subscription, 2_000_000).await;
+    member(&device, &["sync", "--timeout", "60"]).await;
+    assert_eq!(status(&device).await["ceiling"], Value::Null);
     kit.finish().await;
 }

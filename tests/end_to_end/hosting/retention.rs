@@ -74,7 +74,8 @@ async fn a_lapsed_user_is_told_the_date_and_uploads_the_files_again_after_the_de
     assert_eq!(machine.sweep().await, 1);
 
     let host = machine.run_until(host, 154).await;
-    assert_eq!(machine.sweep().await, 0);
+    // Billing time stands still until the host has recorded its downtime.
+    eventually!(machine.sweep().await == 0);
     let host = machine.run_until(host, 155).await;
     eventually!(has_deleted(&host, "space", 3).await);
 

@@ -18,6 +18,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 pub mod accounts;
+pub mod cgroup;
 pub mod cluster;
 pub mod file_client;
 pub mod flaky_bucket;

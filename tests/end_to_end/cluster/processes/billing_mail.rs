@@ -45,7 +45,7 @@ impl Service {
             "--billing-price-per-gb=99999",
             "--billing-min-payment=0.50",
             &format!("--free-tier-enabled={has_free_tier}"),
-            "--free-tier-account-size=1MB",
+            "--free-tier-account-size=6MB",
             &format!("--stripe-api-url={}", stripe.url()),
             &format!("--stripe-secret-key={SECRET_KEY}"),
             &format!("--stripe-webhook-secret={WEBHOOK_SECRET}"),
@@ -222,13 +222,13 @@ async fn subscribers_sign_up_pay_run_out_lapse_and_return() {
     );
     assert_eq!(
         (&free["quota"], &free["full"]),
-        (&1_000_000.into(), &false.into())
+        (&6_000_000.into(), &false.into())
     );
     service.subscribe_to_reminders(&alice, ALICE, &[]).await;
 
     log("she exceeds the quota, and keeps syncing during the notice");
     let film = folder.path().join("film");
-    std::fs::write(&film, vec![7; 16_000_000]).unwrap();
+    std::fs::write(&film, vec![7; 21_000_000]).unwrap();
     member(&alice, &["file", "put", film.to_str().unwrap()]).await;
     until("the notice", async || status(&alice).await["full"] == true).await;
     service.expect_mail(ALICE, "some of your data").await;

@@ -102,6 +102,7 @@ async fn write_passes(store: &Store, carry_space: &NewSpace, spaces: [(&NewSpace
         let reference = PassTarget {
             space: space.clone(),
             is_waiting,
+            exceeds_ceiling: false,
         };
         let written = store
             .apply_pass(&lease, &changed, Some(&reference), 0)

@@ -144,13 +144,17 @@ async fn an_operator_inspects_a_subscription_and_suspends_its_account() {
         );
     }
 
-    // The account is suspended through its subscription, which has a different DID.
+    let refusal = operator.run(&["suspend", SUBSCRIPTION]).await.unwrap_err();
+    assert!(
+        refusal.contains(&format!("subscription:{SUBSCRIPTION}")),
+        "{refusal}"
+    );
     let account = json!({ "kind": "account", "id": ACCOUNT });
-    let suspended = operator.run_json(&["suspend", SUBSCRIPTION]).await;
+    let suspended = operator.run_json(&["suspend", ACCOUNT]).await;
     assert_eq!(suspended, slice::from_ref(&account));
     assert_eq!(space(&hosted).await["is_hosted"], false);
     let shown = operator.run(&["subscription", SUBSCRIPTION]).await;
-    assert!(shown.unwrap().contains("The account is suspended"));
+    assert!(shown.unwrap().contains("its account is suspended"));
     assert_eq!(operator.run_json(&["resume", ACCOUNT]).await, [account]);
     assert_eq!(space(&hosted).await["is_hosted"], true);
     kit.finish().await;

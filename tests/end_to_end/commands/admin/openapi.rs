@@ -31,6 +31,7 @@ fn example_arguments(
             SUBSCRIPTION.to_owned(),
             json!({ "amount": "5", "key": "one" }),
         ),
+        "set_sign_ups" => (String::new(), json!({ "per_day": 5 })),
         "set_quota" => (SUBSCRIPTION.to_owned(), json!({ "bytes": 5 })),
         "set_paid_until" => (
             SUBSCRIPTION.to_owned(),
@@ -38,7 +39,7 @@ fn example_arguments(
         ),
         "list_spaces" | "flush" | "pause_bucket" | "resume_bucket" | "list_subscriptions"
         | "list_suspensions" | "sweep" | "reconcile" | "list_audit_entries" | "get_openapi"
-        | "export_usage" => (String::new(), Value::Null),
+        | "export_usage" | "get_top" | "get_sign_ups" => (String::new(), Value::Null),
         _ => panic!("add example arguments for {operation}"),
     }
 }

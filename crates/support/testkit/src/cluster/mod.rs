@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use minca_record::base64url;
 use tempfile::TempDir;
 
+use crate::cgroup::Cgroup;
 use crate::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
 use crate::poll::TIMEOUT;
 use crate::postgres_server::Server;
@@ -54,6 +55,7 @@ pub struct Cluster {
     flags: Vec<String>,
     has_proxies: bool,
     nodes: Vec<Node>,
+    cgroups: Vec<(NodeId, Cgroup)>,
     postgres: Server,
     folder: TempDir,
 }
@@ -100,6 +102,7 @@ impl Cluster {
             flags: all_flags,
             has_proxies,
             nodes: Vec::new(),
+            cgroups: Vec::new(),
             postgres,
             folder,
         };
@@ -155,6 +158,11 @@ impl Cluster {
         id
     }
 
+    /// Gives a node that has not started a memory limit. Needs root.
+    pub fn limit_memory(&mut self, id: NodeId, bytes: u64) {
+        self.cgroups.push((id, Cgroup::with_limit(bytes)));
+    }
+
     /// Starts a stopped node and waits until it is ready.
     pub async fn start(&mut self, id: NodeId) {
         self.start_all(&[id]).await;
@@ -198,6 +206,22 @@ impl Cluster {
         if node.role != Role::Front {
             command.arg(format!("--link-listen={}", node.link_address()));
             command.arg(format!("--link-advertise={advertised}"));
+        }
+        if let Some((_, cgroup)) = self.cgroups.iter().find(|(limited, _)| *limited == id) {
+            let mut shell = Command::new("sh");
+            shell
+                .args(["-c", r#"echo $$ > "$0/cgroup.procs" && exec "$@""#])
+                .arg(cgroup.path());
+            shell
+                .arg(command.get_program())
+                .args(command.get_args())
+                .stdin(Stdio::null());
+            shell.envs(
+                command
+                    .get_envs()
+                    .filter_map(|(name, value)| Some((name, value?))),
+            );
+            command = shell;
         }
         let log = File::options()
             .create(true)
