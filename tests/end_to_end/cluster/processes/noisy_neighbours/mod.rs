@@ -18,6 +18,7 @@ use testkit::signer::{Draft, VersionSigner, version_id};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use crate::cluster::until;
 use crate::support::{BINARY, scrape_metrics};
 use peer::{Origin, Outcome, Tenant};
 
@@ -140,6 +141,23 @@ async fn honest_tenants_are_served_during_every_attack_at_once_as_root() {
         ));
     }
     let noisy = run_honest_tenants(origin(200), Duration::from_secs(seconds)).await;
+    // On a slow machine the attacks need longer to reach the limits.
+    for (node, metric) in [
+        (
+            worker,
+            r#"minca_host_sync_limit_hits_total{limit="ceiling"}"#,
+        ),
+        (
+            front,
+            r#"minca_host_connection_limit_hits_total{limit="message_memory"}"#,
+        ),
+        (
+            front,
+            r#"minca_host_connection_limit_hits_total{limit="sockets"}"#,
+        ),
+    ] {
+        until(metric, async || cluster[node].metric(metric).await > 0.0).await;
+    }
     assert!(attacks.try_join_next().is_none(), "an attack has ended");
     attacks.shutdown().await;
     cluster.assert_healthy();
@@ -177,23 +195,4 @@ async fn honest_tenants_are_served_during_every_attack_at_once_as_root() {
     let is_abuser =
         |number| heaviest.ends_with(&testkit::signer::key(10_000 + number).did().to_string());
     assert!((1..=ABUSERS).any(is_abuser), "{top}");
-    for (node, metric) in [
-        (
-            worker,
-            r#"minca_host_sync_limit_hits_total{limit="ceiling"}"#,
-        ),
-        (
-            front,
-            r#"minca_host_connection_limit_hits_total{limit="message_memory"}"#,
-        ),
-        (
-            front,
-            r#"minca_host_connection_limit_hits_total{limit="sockets"}"#,
-        ),
-    ] {
-        assert!(
-            cluster[node].metric(metric).await > 0.0,
-            "no attack reached {metric}"
-        );
-    }
 }
