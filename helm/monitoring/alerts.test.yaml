@@ -729,8 +729,11 @@ tests:
       - {series: 'minca_host_reconciliations_total{job="holdfast", instance="a", outcome="failed"}', values: 0+1x180 180x20}
       - {series: 'minca_host_reconciliations_total{job="holdfast", instance="a", outcome="ok"}', values: 7x180 8x20}
     promql_expr_test:
-      - {expr: &reconciliation 'count(ALERTS{alertname="HoldfastReconciliationFailing", alertstate="firing"})', eval_time: 110m, exp_samples: []}
-      - {expr: *reconciliation, eval_time: 130m, exp_samples: [{labels: '{}', value: 1}]}
+      - {expr: &reconciliation 'sum by (alertname, severity, job) (ALERTS{alertname="HoldfastReconciliationFailing", alertstate="firing"})', eval_time: 110m, exp_samples: []}
+      - expr: *reconciliation
+        eval_time: 130m
+        exp_samples:
+          - {labels: '{alertname="HoldfastReconciliationFailing", severity="warning", job="holdfast"}', value: 1}
       - {expr: *reconciliation, eval_time: 185m, exp_samples: []}
 
   - name: the leader cannot keep up
