@@ -316,7 +316,22 @@ impl History<'_> {
 
     /// The later of the head and the highest listed entry. The head compensates for a stale
     /// listing.
-    async fn resolve(&self, latest: Option<Entry>) -> Result<SubscriptionBackup, BucketError> {
+    async fn resolve(&self, mut latest: Option<Entry>) -> Result<SubscriptionBackup, BucketError> {
+        loop {
+            let backup = self.read_latest(latest).await?;
+            if !matches!(backup, SubscriptionBackup::Unreadable(Some(_))) {
+                return Ok(backup);
+            }
+            // The writer of a later entry may have removed this one since it was listed.
+            let listed = self.entries().await?.pop();
+            if listed <= latest {
+                return Ok(backup);
+            }
+            latest = listed;
+        }
+    }
+
+    async fn read_latest(&self, latest: Option<Entry>) -> Result<SubscriptionBackup, BucketError> {
         let head = self.read(&document_name(&self.id)).await?;
         let Some(latest) = latest else {
             return Ok(head);
@@ -357,7 +372,12 @@ impl History<'_> {
                 _ => break entries,
             }
             let latest = bucket.get(&self.key(entry), MAX_SUBSCRIPTION_BYTES).await?;
-            bytes = latest.ok_or(UNREADABLE)?;
+            bytes = match latest {
+                Some(latest) => latest,
+                // The writer of a still later entry removed it, after writing the head.
+                None if self.entries().await?.pop() > Some(entry) => return Ok(()),
+                None => return Err(UNREADABLE),
+            };
         };
         for old in superseded {
             let key = self.key(old);
