@@ -170,13 +170,11 @@ async fn a_removed_member_stops_paying_and_a_viewer_does_not() {
     }
     eventually!(spaces("bob") == 2);
     assert_eq!(spaces("viewer"), 3);
-    let error = machine
-        .member("bob", &["sync", "--space", &space])
-        .unwrap_err();
-    assert!(
-        error.contains("was removed") && !error.contains("leave"),
-        "{error}"
-    );
+    // The notice follows the end of the service.
+    let sync = || machine.member("bob", &["sync", "--space", &space]);
+    eventually!(sync().unwrap_err().contains("was removed"));
+    let error = sync().unwrap_err();
+    assert!(!error.contains("leave"), "{error}");
 }
 
 #[tokio::test]
