@@ -1,9 +1,7 @@
 //! Attaching and detaching a carry space, and restoring the result.
 
-use std::sync::Arc;
-
 use bucket::restore_subscriptions;
-use bucket::{Bucket, FolderStore, back_up_subscription};
+use bucket::{Bucket, back_up_subscription};
 use minca_access::{InvitationDraft, encode_invite};
 use minca_hosting::document::{BucketSecret, decode, document_name};
 use minca_hosting::policy::Policy;
@@ -126,8 +124,7 @@ impl Host {
 
     /// Opens another handle to the host's bucket.
     pub(super) async fn bucket(&self) -> Bucket {
-        let objects = FolderStore::open(self.folder.path().join("bucket"), "host").await;
-        Bucket::new(Arc::new(objects.unwrap()), "").unwrap()
+        super::open_bucket(&self.folder).await
     }
 }
 

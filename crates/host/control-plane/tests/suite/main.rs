@@ -40,6 +40,13 @@ use tokio::sync::watch;
 /// The time used by the test vectors, in seconds since 1970.
 const NOW: u64 = 1_790_422_901;
 
+/// Opens the bucket in `folder` under a new writer name, because handles must not share one.
+async fn open_bucket(folder: &TempDir) -> Bucket {
+    let writer = format!("host-{}", getrandom::u64().unwrap());
+    let objects = FolderStore::open(folder.path().join("bucket"), &writer).await;
+    Bucket::new(Arc::new(objects.unwrap()), "").unwrap()
+}
+
 fn vectors() -> Value {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
@@ -136,8 +143,7 @@ impl Host {
         (policy, provider): (Policy, Option<Arc<dyn PaymentProvider>>),
         clock: fn() -> u64,
     ) -> Host {
-        let objects = FolderStore::open(folder.path().join("bucket"), "host").await;
-        let bucket = Bucket::new(Arc::new(objects.unwrap()), "").unwrap();
+        let bucket = open_bucket(&folder).await;
         let service = Arc::new(
             SubscriptionService::new(Arc::clone(&store), bucket, attach::secret(), policy, clock)
                 .with_payments(provider, key("host").did()),
