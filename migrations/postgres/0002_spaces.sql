@@ -57,8 +57,7 @@ CREATE TABLE spaces (
     -- `retain_until` while the space may be deleted or pruned; otherwise NULL.
     delete_at              bigint,
     -- 0: all versions. 1: only `sys.*`, because it is hosted just as a carry space.
-    -- 2: all versions, but no new files.
-    ingest_mode            smallint NOT NULL DEFAULT 0 CHECK (ingest_mode BETWEEN 0 AND 2),
+    ingest_mode            smallint NOT NULL DEFAULT 0 CHECK (ingest_mode IN (0, 1)),
     -- Derived from the references by every transaction that changes one, like `ingest_mode`,
     -- `delete_at` and `is_carry_space`.
     is_hosted              boolean NOT NULL,
@@ -215,3 +214,4 @@ CREATE TABLE waiting (
     version  bytea,
     PRIMARY KEY (space, id)
 );
+CREATE INDEX waiting_by_age ON waiting (since);

@@ -125,8 +125,6 @@ CREATE INDEX accepted_requests_by_expiry ON accepted_requests (expires_at);
 CREATE TABLE carry_spaces (
     -- When a status response first reported the carry space at its quota. NULL while it is below.
     quota_reached_at bigint,
-    -- Whether its quota blocks new files.
-    are_files_paused boolean NOT NULL DEFAULT false,
     -- Whether the account is suspended, or the service of all its subscriptions has ended. Its
     -- references then host nothing, but retain their spaces.
     is_paused        boolean NOT NULL,

@@ -41,7 +41,7 @@ CREATE TABLE spaces (
     by_operator            INTEGER NOT NULL DEFAULT 0 CHECK (by_operator IN (0, 1)),
     is_unclaimed           INTEGER NOT NULL DEFAULT 0 CHECK (is_unclaimed IN (0, 1)),
     is_carry_space         INTEGER NOT NULL DEFAULT 0 CHECK (is_carry_space IN (0, 1)),
-    ingest_mode            INTEGER NOT NULL DEFAULT 0 CHECK (ingest_mode BETWEEN 0 AND 2),
+    ingest_mode            INTEGER NOT NULL DEFAULT 0 CHECK (ingest_mode IN (0, 1)),
     retain_until           INTEGER,
     delete_at              INTEGER,
     pass_key               TEXT
@@ -155,3 +155,4 @@ CREATE TABLE waiting (
     version  BLOB,
     PRIMARY KEY (space, id)
 ) STRICT;
+CREATE INDEX waiting_by_age ON waiting (since);

@@ -92,7 +92,6 @@ CREATE TABLE carry_spaces (
     carry_space      BLOB    NOT NULL PRIMARY KEY CHECK (length(carry_space) = 32),
     account          TEXT    NOT NULL,
     is_paused        INTEGER NOT NULL CHECK (is_paused IN (0, 1)),
-    are_files_paused INTEGER NOT NULL DEFAULT 0 CHECK (are_files_paused IN (0, 1)),
     quota_reached_at INTEGER,
     read_key         TEXT,
     constitution     BLOB    NOT NULL

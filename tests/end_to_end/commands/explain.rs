@@ -198,12 +198,8 @@ async fn a_pending_file_is_explained_by_the_ingest_mode_of_its_space() {
 
     let folder = kit.config().data;
     let (id, data) = (space.id().to_string(), folder.to_str().unwrap());
-    // The stored ingest modes: everything, only `sys.*`, and no files.
-    let all = [
-        (0, "not-received"),
-        (1, "carry-space-only"),
-        (2, "quota-reached"),
-    ];
+    // The stored ingest modes: everything, and only `sys.*`.
+    let all = [(0, "not-received"), (1, "carry-space-only")];
     for (takes, expected) in all {
         tamper(&folder, &format!("UPDATE spaces SET ingest_mode = {takes}")).await;
         let explanation = explain_json(&["--space", &id, "--data", data]).await;

@@ -26,11 +26,6 @@ pub(crate) fn are_all_changes(versions: &[Value]) -> bool {
     versions.all(|version| version.as_object().is_some_and(is_change))
 }
 
-/// Whether the version is neither a stub nor a delete.
-pub(crate) fn has_body(version: &Object) -> bool {
-    !is_delete(version) && version.get("body").is_some()
-}
-
 fn is_delete(version: &Object) -> bool {
     version.get("deleted").and_then(Value::as_bool) == Some(true)
 }

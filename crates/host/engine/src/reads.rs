@@ -32,8 +32,6 @@ pub(crate) enum Lookup {
     Retry(Vec<ContentId>),
     /// Dependencies of waiting versions, which may have been stored before the space was opened.
     Dependencies(Vec<ContentId>),
-    /// The total size of the stored versions.
-    Usage,
     /// Versions that a peer requested.
     Want(PeerId, Want),
     /// The records of versions that a peer lacks.
@@ -46,7 +44,7 @@ impl Lookup {
     /// The peer that it serves, if any.
     pub(crate) fn peer(&self) -> Option<PeerId> {
         match self {
-            Lookup::Retry(_) | Lookup::Dependencies(_) | Lookup::Usage => None,
+            Lookup::Retry(_) | Lookup::Dependencies(_) => None,
             Lookup::Want(peer, _) | Lookup::Grouping(peer, _) | Lookup::Offer(peer, _) => {
                 Some(*peer)
             }
@@ -114,7 +112,6 @@ impl StoreReads {
                 query.versions.clone_from(ids);
                 Effect::ReadRows { job, query }
             }
-            Lookup::Usage => Effect::ReadUsage { job },
             Lookup::Want(peer, want) => versions(peer, &want.ids, self.response_bytes),
             Lookup::Offer(peer, ids) => versions(peer, ids, self.offer_bytes),
         });
@@ -168,13 +165,13 @@ mod tests {
         let config = EngineConfig::default();
         let (mut reads, out) = (StoreReads::new(&config), &mut Outbox::default());
         reads.check::<()>(Err(StoreFailure::Unavailable), 0, out);
-        reads.start(Lookup::Usage, Principal::HOST, out);
+        reads.start(Lookup::Retry(Vec::new()), Principal::HOST, out);
         reads.start(Lookup::Offer(PEER, Vec::new()), Principal::HOST, out);
         assert!(effects(out).is_empty());
 
         reads.remove_peer(PEER);
         assert!(reads.tick(config.retry_initial - 1).is_none());
         let due = reads.tick(config.retry_initial);
-        assert!(matches!(due.as_deref(), Some([Lookup::Usage])));
+        assert!(matches!(due.as_deref(), Some([Lookup::Retry(_)])));
     }
 }

@@ -454,30 +454,13 @@ pub struct IngestPolicy {
     pub mode: IngestMode,
 }
 
-impl IngestPolicy {
-    /// Whether two policies are equal apart from their byte counts.
-    pub fn is_same_kind(&self, other: &IngestPolicy) -> bool {
-        let is_same_mode =
-            std::mem::discriminant(&self.mode) == std::mem::discriminant(&other.mode);
-        self.is_carry_space == other.is_carry_space && is_same_mode
-    }
-}
-
 /// Which versions and files a host accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IngestMode {
     /// Everything.
     #[default]
     All,
-    /// All versions, but only files that are already partly stored. The subscribers are at their
-    /// quota (08 §17.1).
-    NoNewFiles,
     /// Only `sys.*` collections, which is also all that hellos advertise. Used for a carry space
     /// with no other reference (08 §10.1).
-    SystemOnly {
-        /// From this usage on, only access changes, deletes and stubs are accepted.
-        max_bytes: u64,
-        /// The size of the stored versions.
-        used_bytes: u64,
-    },
+    SystemOnly,
 }

@@ -22,9 +22,8 @@ pub async fn quota_usage(
     Ok((usage, report))
 }
 
-/// The bytes by which a space may still grow at `now`: the largest remaining quota among a few of
-/// the carry spaces that reference it and accept new files. `None` is unlimited, for example if the
-/// operator references the space, or an account on the paid plan does.
+/// The bytes of new files that the most generous quota among a space's payers allows at `now`. `None`
+/// is unlimited, for example if the operator references the space, or a payer is billed by size.
 pub async fn remaining_quota(
     store: &Store,
     policy: &Policy,
@@ -32,7 +31,8 @@ pub async fn remaining_quota(
     now: u64,
 ) -> StoreResult<Option<u64>> {
     let mut max = None;
-    for carry_space in store.carry_spaces_under_quota(space).await? {
+    let payers = store.payers(space).await?;
+    for carry_space in payers.iter().filter_map(|it| it.subscription.referrer_id()) {
         let limits = Limits::new(&store.subscriptions_for(&carry_space).await?, policy, now);
         let Some(quota) = limits.file_quota() else {
             return Ok(None);

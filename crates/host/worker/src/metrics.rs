@@ -10,7 +10,6 @@ use prometheus::{
 
 /// Label values for the limits that the engine, the parser and a space's admission enforce.
 const LIMITS: &[&str] = &[
-    "carry_space_bytes",
     "ceiling",
     "cpu",
     "egress",
@@ -25,7 +24,6 @@ const LIMITS: &[&str] = &[
     "not_hosted",
     "parse_memory",
     "peers",
-    "quota_full",
     "reconcile_malformed",
     "reconciled_malformed",
     "refusals",

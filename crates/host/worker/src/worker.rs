@@ -187,7 +187,6 @@ impl Worker {
                     accounts.clone(),
                     histories,
                     passes.clone(),
-                    hosting.clone(),
                 )),
                 versions: Arc::new(VersionVerifier::new(pool.clone(), &metrics)),
                 notes: Arc::default(),

@@ -76,8 +76,6 @@ pub struct SpaceView {
     pub references: Vec<ReferenceView>,
     /// Whether the operator suspended it.
     pub is_suspended: bool,
-    /// Whether file transfers are paused because every referencing subscription is at its quota.
-    pub files_paused: bool,
     /// When its data may be deleted unless it is hosted again, in seconds since 1970. Null if no
     /// deletion is scheduled.
     pub delete_at: Option<u64>,
@@ -151,7 +149,6 @@ impl SpaceView {
             added_by_operator: state.by_operator,
             references: references.collect(),
             is_suspended: state.is_suspended,
-            files_paused: state.are_files_paused,
             delete_at: state.delete_at,
             shared_space_limit: limit.map(SharedSpaceView::from),
         }

@@ -245,7 +245,6 @@ async fn an_account_gets_notice_loses_its_largest_space_pays_and_runs_out() {
     fixture.run_until(until - 1).await;
     assert_eq!(fixture.status("subscription").await["full"], notice);
     assert_eq!(fixture.hosted().await, [0, 1]);
-    assert!(!fixture.references(numbered(1)).await.are_files_paused);
     let (store, space) = (Arc::clone(&fixture.host.store), numbered(1));
     let remaining = store::remaining_quota(&store, &policy(Some(TIER)), &space, until).await;
     assert_eq!(

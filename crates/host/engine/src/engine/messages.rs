@@ -229,12 +229,10 @@ impl Engine {
             return;
         };
         peer.connection.check_member(&mut self.judge);
-        let (reads, out) = (&mut self.reads, &mut self.out);
-        let versions =
-            self.ingest
-                .apply_policy(versions, reads, out, |id, collection, is_discarded| {
-                    peer.sync.record_outcome(id, collection, is_discarded);
-                });
+        let out = &mut self.out;
+        let versions = self.ingest.apply_policy(versions, out, |id, collection| {
+            peer.sync.record_outcome(id, collection, false);
+        });
         let sender = Sender {
             peer: id,
             did: peer.connection.presence().session(),

@@ -156,7 +156,6 @@ impl Engine {
             Event::RunsRead { job, runs } => self.on_runs_read(job, runs, now),
             Event::ItemsRead { job, items } => self.on_items_read(job, items, now),
             Event::VersionsRead { job, versions } => self.on_versions_read(job, versions, now),
-            Event::UsageRead { job, bytes } => self.on_usage_read(job, bytes, now),
             Event::Committed { job, outcome } => self.on_committed(job, outcome, now),
             Event::File(event) => self.on_file_event(event, now),
             Event::Restore { versions, bytes } => {

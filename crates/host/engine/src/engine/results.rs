@@ -117,14 +117,6 @@ impl Engine {
         }
     }
 
-    pub(super) fn on_usage_read(&mut self, job: JobId, bytes: StoreResult<u64>, now: Millis) {
-        if let Some((_, Some(bytes))) = self.finish_read(job, bytes, now)
-            && self.ingest.on_usage_read(bytes)
-        {
-            self.resume_uploads(now);
-        }
-    }
-
     /// Has the peers send the versions that were discarded again.
     pub(super) fn resume_uploads(&mut self, now: Millis) {
         for (_, peer) in self.peers.iter_mut() {

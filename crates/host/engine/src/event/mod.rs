@@ -148,11 +148,6 @@ pub enum Event {
         job: JobId,
         versions: Result<Vec<StoredVersion>, StoreFailure>,
     },
-    /// The result of [`Effect::ReadUsage`].
-    UsageRead {
-        job: JobId,
-        bytes: Result<u64, StoreFailure>,
-    },
     /// The result of [`Effect::Commit`].
     Committed {
         job: JobId,
@@ -251,10 +246,6 @@ pub enum Effect {
         ids: Vec<ContentId>,
         max_bytes: usize,
     },
-    /// Read the total size of the stored versions, as [`VersionRow::stored_bytes`] counts it.
-    ///
-    /// [`VersionRow::stored_bytes`]: rows::VersionRow::stored_bytes
-    ReadUsage { job: JobId },
     /// Write the batch atomically.
     Commit { job: JobId, batch: Arc<Batch> },
     /// Perform a file operation.

@@ -204,7 +204,7 @@ impl Fetcher {
             self.advance(index, false, peers, now, out);
         }
         let mut index = 0;
-        while index < self.fetches.len() || self.start_file(filter, now, out) {
+        while index < self.fetches.len() || self.start_file(now, out) {
             // Starting a file may have removed an idle fetch.
             index = index.min(self.fetches.len() - 1);
             self.advance(index, true, peers, now, out);
@@ -269,7 +269,7 @@ impl Fetcher {
     }
 
     /// Appends a fetch for the next listed file that can start, and returns whether there was one.
-    fn start_file(&mut self, filter: &IngestFilter, now: Millis, out: &mut Outbox) -> bool {
+    fn start_file(&mut self, now: Millis, out: &mut Outbox) -> bool {
         if !self.can_start_file(now) {
             return false;
         }
@@ -282,11 +282,6 @@ impl Fetcher {
                 continue;
             }
             let is_started = !file.stored_parts.is_empty();
-            if let Some(limit) = filter.new_file_block().filter(|_| !is_started) {
-                self.rescan.defer(Deferred::Unavailable);
-                out.record_limit(limit);
-                continue;
-            }
             if self.exceeds_quota(file.remaining_bytes(), is_started) {
                 self.defer_over_quota(out);
                 continue;

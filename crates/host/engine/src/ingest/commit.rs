@@ -150,7 +150,6 @@ impl Ingest {
         for candidate in commit.stored() {
             judge.mark_committed(&candidate.validated);
         }
-        self.filter.record_commit(commit.batch(), commit.rows());
         Some(commit)
     }
 

@@ -34,10 +34,9 @@ impl Ingest {
         ) {
             return discarded;
         }
-        let takes_only_changes = room == Room::Changes || self.filter.is_full();
         let deleted_keys: BTreeSet<_> = (outcomes.iter().flatten())
             .map(|validated| &validated.checked.version)
-            .filter(|version| takes_only_changes && version.deleted())
+            .filter(|version| room == Room::Changes && version.deleted())
             .map(|version| version.key())
             .collect();
         let mut new_collections = BTreeSet::new();
@@ -51,7 +50,7 @@ impl Ingest {
                     || self.waiting.needs(&version.id())
             };
             let has_room = match room {
-                Room::All => !takes_only_changes || is_needed(),
+                Room::All => true,
                 Room::Changes => validated.is_small_change() && is_needed(),
                 Room::Nothing => false,
             };

@@ -122,7 +122,7 @@ impl Ingest {
             inbound: InboundBatches::default(),
             pipeline: Pipeline::default(),
             commits: CommitControl::new(&config),
-            waiting: WaitingSet::new(config.waiting_bytes, policy.mode, is_private),
+            waiting: WaitingSet::new(config.waiting_bytes, is_private),
             withheld: WithheldScan::default(),
             outsiders: Outsiders::default(),
             history_memory: 0,
@@ -248,26 +248,17 @@ impl Ingest {
         self.waiting_senders.remove(&peer);
     }
 
-    /// Orders a peer's versions and drops those that the ingest policy excludes. `on_outcome` gets
-    /// the id and collection of each version that a quota could discard, and whether it did.
+    /// Orders a peer's versions and drops those that the ingest policy excludes. `on_received` gets
+    /// the id and collection of each version that a storage limit may yet discard.
     pub(crate) fn apply_policy(
-        &mut self,
+        &self,
         versions: Vec<Value>,
-        reads: &mut StoreReads,
         out: &mut Outbox,
-        on_outcome: impl FnMut(ContentId, &str, bool),
+        on_received: impl FnMut(ContentId, &str),
     ) -> Vec<Value> {
         let mut versions = prepare_batch(versions, &Holds::All);
-        self.filter.retain(&mut versions, out, on_outcome);
-        if self.filter.start_usage_read() {
-            reads.start(Lookup::Usage, Principal::HOST, out);
-        }
+        self.filter.retain(&mut versions, out, on_received);
         versions.into_iter().map(Value::Object).collect()
-    }
-
-    /// Applies the usage that the store reported. Returns whether the space is within its quota.
-    pub(crate) fn on_usage_read(&mut self, bytes: u64) -> bool {
-        self.filter.finish_usage_read(bytes)
     }
 
     /// Ingests versions from the bucket. They bypass the policy, because they were accepted before.

@@ -15,7 +15,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
 use super::candidates::Sender;
-use rows::{IngestMode, WaitingRow, WaitingWrites};
+use rows::{WaitingRow, WaitingWrites};
 
 /// The reason that versions of a space's members cannot be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,14 +122,7 @@ pub(crate) struct WaitingSet {
 
 impl WaitingSet {
     /// An empty set of at most `limit` bytes.
-    pub(super) fn new(limit: usize, mode: IngestMode, is_private: bool) -> WaitingSet {
-        let limit = match mode {
-            // Waiting must not be a way around a carry space's size limit.
-            IngestMode::SystemOnly { max_bytes, .. } => {
-                limit.min(max_bytes.try_into().unwrap_or(limit))
-            }
-            _ => limit,
-        };
+    pub(super) fn new(limit: usize, is_private: bool) -> WaitingSet {
         WaitingSet {
             limit,
             // Strangers can send versions to a public space only.

@@ -1,4 +1,4 @@
-//! Restricted ingest policies: carry spaces and their size limit (08 §10.1).
+//! Restricted ingest policies: carry spaces (08 §10.1).
 
 use crate::support::files::{file_content, named_file, run_ready, write_with_files};
 use crate::support::host::Host;
@@ -10,15 +10,10 @@ use minca_sync::shallow::Depth;
 use rows::{IngestMode, IngestPolicy};
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 
-fn system_only(max_bytes: u64, used_bytes: u64) -> IngestPolicy {
-    IngestPolicy {
-        is_carry_space: true,
-        mode: IngestMode::SystemOnly {
-            max_bytes,
-            used_bytes,
-        },
-    }
-}
+const SYSTEM_ONLY: IngestPolicy = IngestPolicy {
+    is_carry_space: true,
+    mode: IngestMode::SystemOnly,
+};
 
 /// A host with the given ingest policy and the founder connected as peer 1.
 fn host_with_policy(policy: IngestPolicy) -> (Host, VersionSigner) {
@@ -48,7 +43,7 @@ fn hellos(messages: Vec<PeerMessage>) -> Vec<Hello> {
 
 #[test]
 fn a_carry_space_holds_and_advertises_only_system_collections() {
-    let (mut host, mut signer) = host_with_policy(system_only(1 << 20, 0));
+    let (mut host, mut signer) = host_with_policy(SYSTEM_ONLY);
     let (pass_version, note) = (
         signer.write(&pass("a")),
         signer.write(&Draft::first("b", "one")),
@@ -99,83 +94,24 @@ fn a_carry_space_holds_and_advertises_only_system_collections() {
 
 #[test]
 fn repeatedly_offering_excluded_versions_causes_no_backpressure() {
-    for policy in [system_only(1 << 20, 0), system_only(0, 0)] {
-        let (mut host, mut signer) = host_with_policy(policy);
-        host.take_sent(1);
-        let notes: Vec<Object> = (0..100)
-            .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
-            .collect();
-        // The first delivery caches their ids.
-        host.receive_versions(1, &notes);
-        let before = host.engine.memory();
-        for _ in 0..500 {
-            host.receive_versions(1, &notes);
-        }
-        assert_eq!(
-            host.handled_bytes, 501,
-            "each message is handled immediately"
-        );
-        assert!(host.lanes.is_empty(), "nothing is validated");
-        assert_eq!(host.engine.memory(), before);
-        assert!(host.take_sent(1).is_empty() && host.rows.versions.is_empty());
-    }
-}
-
-#[test]
-fn a_full_carry_space_accepts_only_access_changes_and_deletes() {
-    let (mut host, mut signer) = host_with_policy(system_only(5_000, 0));
-    let mut stored_versions = Vec::new();
-    while host.rows.bytes() < 5_000 {
-        let version = signer.write(&pass(&format!("r{}", stored_versions.len())));
-        host.receive_versions(1, std::slice::from_ref(&version));
-        host.settle();
-        assert_eq!(
-            host.acknowledged(1),
-            [version_id(&version)],
-            "still within the quota"
-        );
-        stored_versions.push(version);
-    }
-    let over = signer.write(&pass("over"));
-    host.receive_versions(1, std::slice::from_ref(&over));
-    host.settle();
-    assert_eq!(host.acknowledged(1), []);
-    assert_eq!(host.limit_hits("carry_space_bytes"), 1);
-
-    let delete = signer.write(&Draft::after(&stored_versions[0], None));
-    let assign = signer.assign(&key(2).did(), "guest", true, &[]);
-    host.receive_versions(1, &[over.clone(), delete, assign]);
-    host.settle();
-    assert_eq!(host.acknowledged(1).len(), 2);
-    assert_eq!(host.limit_hits("carry_space_bytes"), 2);
-}
-
-#[test]
-fn dropped_bodies_free_quota_in_a_carry_space() {
-    let large = "x".repeat(4_000);
-    let (mut host, mut signer) = host_with_policy(system_only(6_000, 0));
-    let first = signer.write(&Draft {
-        collection: "sys.pass",
-        ..Draft::first("a", &large)
-    });
-    let edit = signer.write(&Draft::after(&first, Some(&large)));
-    let other = signer.write(&pass("b"));
-    for version in [&first, &edit] {
-        host.receive_versions(1, std::slice::from_ref(version));
-        host.settle();
-    }
-    assert!(host.rows.bytes() < 6_000, "one of the bodies is gone");
+    let (mut host, mut signer) = host_with_policy(SYSTEM_ONLY);
     host.take_sent(1);
-    // Usage is read from the store when the limit is reached, and the read is retried on failure.
-    host.failing_reads = 1;
-    host.receive_versions(1, std::slice::from_ref(&other));
-    host.settle();
-    assert_eq!(host.acknowledged(1), []);
-    let reads = host.reads;
-    host.receive_versions(1, std::slice::from_ref(&other));
-    host.settle();
-    assert_eq!(host.acknowledged(1), [version_id(&other)]);
-    assert_eq!(host.reads, reads + 1, "usage is not read again needlessly");
+    let notes: Vec<Object> = (0..100)
+        .map(|n| signer.write(&Draft::first(&format!("r{n}"), "one")))
+        .collect();
+    // The first delivery caches their ids.
+    host.receive_versions(1, &notes);
+    let before = host.engine.memory();
+    for _ in 0..500 {
+        host.receive_versions(1, &notes);
+    }
+    assert_eq!(
+        host.handled_bytes, 501,
+        "each message is handled immediately"
+    );
+    assert!(host.lanes.is_empty(), "nothing is validated");
+    assert_eq!(host.engine.memory(), before);
+    assert!(host.take_sent(1).is_empty() && host.rows.versions.is_empty());
 }
 
 #[test]
@@ -188,8 +124,8 @@ fn in_a_carry_space_a_note_must_speak_for_the_account() {
         mode: IngestMode::All,
     };
     for (command, policy, is_stored) in [
-        ("/", system_only(1 << 20, 0), true),
-        ("/record", system_only(1 << 20, 0), false),
+        ("/", SYSTEM_ONLY, true),
+        ("/record", SYSTEM_ONLY, false),
         ("/record", also_ordinary, true),
         ("/record", IngestPolicy::default(), true),
     ] {
@@ -234,7 +170,7 @@ fn in_a_carry_space_a_note_must_speak_for_the_account() {
 #[test]
 fn a_carry_space_fetches_no_files() {
     let file = file_content(1_000, 1);
-    let (mut host, mut signer) = host_with_policy(system_only(1 << 20, 0));
+    let (mut host, mut signer) = host_with_policy(SYSTEM_ONLY);
     host.take_sent(1);
     host.engine.fetch_pending_files();
     let version = write_with_files(&mut signer, &pass("a"), &[named_file(&file)]);
@@ -251,7 +187,7 @@ fn a_carry_space_fetches_no_files() {
 
 #[test]
 fn a_restore_ignores_the_ingest_policy() {
-    let (mut host, mut signer) = host_with_policy(system_only(0, 0));
+    let (mut host, mut signer) = host_with_policy(SYSTEM_ONLY);
     let versions = [
         signer.write(&Draft::first("a", "one")),
         signer.write(&pass("b")),

@@ -104,9 +104,9 @@ impl FileFacts {
                 .remaining_quota
                 .filter(|remaining| file.remaining_bytes() > *remaining);
             let reason = match (mode, max_bytes.filter(is_over), parts) {
-                (IngestMode::NoNewFiles, _, 0) => PendingReason::QuotaReached,
-                (IngestMode::SystemOnly { .. }, ..) => PendingReason::CarrySpaceOnly,
+                (IngestMode::SystemOnly, ..) => PendingReason::CarrySpaceOnly,
                 (_, Some(max_bytes), _) => PendingReason::FileLimit { max_bytes },
+                (_, None, 0) if remaining == Some(0) => PendingReason::QuotaReached,
                 (_, None, 0) if let Some(remaining) = remaining => {
                     PendingReason::ExceedsQuota { remaining }
                 }
@@ -272,18 +272,14 @@ mod tests {
 
     #[test]
     fn files_are_blocked_if_the_ingest_mode_excludes_them() {
-        let system = IngestMode::SystemOnly {
-            max_bytes: 1,
-            used_bytes: 0,
-        };
-        let expected = [
-            (IngestMode::NoNewFiles, PendingReason::QuotaReached),
-            (system, PendingReason::CarrySpaceOnly),
-        ];
-        for (mode, reason) in expected {
-            let files = vec![pending_file(10, vec![]), pending_file(100, vec![])];
-            let facts = FileFacts::new(space_files(files, mode), 9, Some(50), 4_000);
-            assert!(facts.pending.iter().all(|file| file.reason == reason));
-        }
+        let files = vec![pending_file(10, vec![]), pending_file(100, vec![])];
+        let facts = FileFacts::new(
+            space_files(files, IngestMode::SystemOnly),
+            9,
+            Some(50),
+            4_000,
+        );
+        let reason = PendingReason::CarrySpaceOnly;
+        assert!(facts.pending.iter().all(|file| file.reason == reason));
     }
 }

@@ -45,8 +45,6 @@ pub struct SpaceReferences {
     pub by_subscriptions: Vec<(Reference, bool)>,
     /// Whether the operator suspended the space.
     pub is_suspended: bool,
-    /// Whether new files are refused because every referencing subscription is at its quota.
-    pub are_files_paused: bool,
     /// When the space may be deleted unless it is referenced again, in seconds since 1970.
     pub delete_at: Option<u64>,
 }
@@ -58,13 +56,6 @@ pub struct HostingState {
     pub read_key: Option<Did>,
     /// The writes that the space accepts.
     pub policy: IngestPolicy,
-}
-
-impl HostingState {
-    /// Whether two states are equal apart from the space's size.
-    pub fn is_equivalent(&self, other: &HostingState) -> bool {
-        self.read_key == other.read_key && self.policy.is_same_kind(&other.policy)
-    }
 }
 
 /// The target of a suspension. Its data is kept, and is served again when the suspension ends.

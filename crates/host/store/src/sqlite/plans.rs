@@ -120,8 +120,6 @@ async fn statements_read_only_the_requested_rows() {
         quota::AFFECTED_SPACES,
         quota::CARRY_SPACE,
         quota::PASSED,
-        quota::PAUSE_FILES,
-        quota::UNDER_QUOTA,
         quota::WITHHOLD,
         read::ITEMS,
         read::RUNS,
@@ -168,6 +166,7 @@ async fn statements_read_only_the_requested_rows() {
         versions::ACCESS_IDS,
         versions::BODIES,
         versions::BYTES_USED,
+        versions::WAITING_SINCE,
         versions::WAITING_VERSIONS,
     ];
     let per_database = [

@@ -5,11 +5,12 @@ use std::sync::{Arc, OnceLock};
 
 use engine::{CpuAccount, Millis, Room};
 use minca_hosting::allowances::Traffic;
+use minca_hosting::references::MAX_CARRY_SPACE_BYTES;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use parking_lot::Mutex;
-use store::{StorageRequest, StoreError};
+use store::{StorageRequest, StoreError, remaining_quota};
 use tokio::time::{Duration, Instant};
 
 use super::cpu::Consumer;
@@ -82,6 +83,8 @@ struct State {
     /// When the flush that was last charged for is due.
     flush_at: Option<Instant>,
     unflushed: u64,
+    /// An upper bound of the size of a space that is hosted only as a carry space.
+    carry_bytes: Option<u64>,
 }
 
 #[derive(Default)]
@@ -155,6 +158,7 @@ impl SpaceAccount {
                 is_reviewing: false,
                 flush_at: None,
                 unflushed: 0,
+                carry_bytes: None,
             }),
             storage: tokio::sync::Mutex::default(),
             ingesting: AtomicU64::new(0),
@@ -180,10 +184,29 @@ impl SpaceAccount {
         self.primary.payer()
     }
 
-    /// The highest ceiling among its payers, in bytes. `None` if one of them has none.
+    /// The highest ceiling among its payers, in bytes. If one of them has none, that of a carry space
+    /// applies once the space is half full.
     pub(crate) fn ceiling(&self) -> Option<u64> {
         let state = self.state.lock();
-        (state.payers.iter()).try_fold(0, |max: u64, payer| Some(max.max(payer.ceiling()?)))
+        let is_half_full = state.carry_bytes > Some(MAX_CARRY_SPACE_BYTES / 2);
+        (state.payers.iter())
+            .try_fold(0, |max: u64, payer| Some(max.max(payer.ceiling()?)))
+            .or(is_half_full.then_some(MAX_CARRY_SPACE_BYTES))
+    }
+
+    /// Measures a space that is hosted only as a carry space, and limits its records from now on
+    /// (08 §10.1). Returns the room for them.
+    pub(crate) async fn measure_carry_space(&self) -> Result<u64, StoreError> {
+        let bytes = self.accounts.store.bytes_used(&self.space).await?;
+        self.state.lock().carry_bytes = Some(bytes);
+        Ok(MAX_CARRY_SPACE_BYTES.saturating_sub(bytes))
+    }
+
+    /// Whether `bytes` of records fit the limit of a carry space, if that applies.
+    async fn fits_carry_space(&self, bytes: u64) -> bool {
+        let used = self.state.lock().carry_bytes;
+        used.is_none_or(|used| used + bytes <= MAX_CARRY_SPACE_BYTES)
+            || (self.measure_carry_space().await).is_ok_and(|room| bytes <= room)
     }
 
     /// Requests `bytes` of memory in which to open the space.
@@ -283,6 +306,9 @@ impl SpaceAccount {
                     .await
             {
                 storage.granted += bytes;
+                if let Some(used) = &mut self.state.lock().carry_bytes {
+                    *used += bytes;
+                }
                 return room;
             }
         }
@@ -346,8 +372,23 @@ impl SpaceAccount {
         Ok(Arc::clone(&self.state.lock().payers))
     }
 
-    /// The most that any payer has room for, or `u64::MAX`.
+    /// The bytes that fit, or `u64::MAX`. New files must also fit a fixed quota (08 §17.1).
     async fn room(&self, purpose: Purpose) -> Result<u64, StoreError> {
+        let is_carry_space = self.state.lock().carry_bytes.is_some();
+        let limit = match (purpose, &self.accounts.policy) {
+            (Purpose::Files, Some(policy)) => {
+                let now = clock::unix_seconds();
+                remaining_quota(&self.accounts.store, policy, &self.space, now).await?
+            }
+            (Purpose::Records, _) if is_carry_space => Some(self.measure_carry_space().await?),
+            _ => None,
+        };
+        let room = self.room_under_ceiling(purpose).await?;
+        Ok(limit.map_or(room, |limit| limit.min(room)))
+    }
+
+    /// The most that any payer has room for, or `u64::MAX`.
+    async fn room_under_ceiling(&self, purpose: Purpose) -> Result<u64, StoreError> {
         let (payers, mut max) = (self.current_payers(PAYERS_TTL).await?, 0);
         for payer in payers.iter().filter(|it| it.may_write(purpose)) {
             let Some(request) = self.request(payer, purpose, 0) else {
@@ -365,6 +406,10 @@ impl SpaceAccount {
         bytes: u64,
         is_from_member: bool,
     ) -> bool {
+        if purpose == Purpose::Records && !self.fits_carry_space(bytes).await {
+            self.record_refusal(purpose, bytes);
+            return false;
+        }
         // A refusal is checked against the latest payers, in case one has just paid.
         for max_age in [PAYERS_TTL, Duration::from_secs(1)] {
             let read_at = self.state.lock().read_at;

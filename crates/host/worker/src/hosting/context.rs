@@ -4,10 +4,7 @@ use std::sync::Arc;
 
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;
-use minca_record::content_id::ContentId;
-use store::{
-    Lease, OperationKind, RetentionClock, Store, StoreError, are_references_known, remaining_quota,
-};
+use store::{OperationKind, RetentionClock, Store, StoreError, are_references_known};
 
 use crate::database::StoreMonitor;
 
@@ -41,26 +38,6 @@ impl HostingContext {
             monitor,
             retention,
         }
-    }
-
-    /// The bytes that a space may still add; `None` if unlimited.
-    pub(crate) async fn remaining_quota(
-        &self,
-        space: &ContentId,
-    ) -> Result<Option<u64>, StoreError> {
-        remaining_quota(&self.store, &self.policy, space, self.now()).await
-    }
-
-    /// Deletes a space's versions that have waited for longer than the retention period.
-    pub(crate) async fn expire_waiting(
-        &self,
-        lease: &Lease,
-        space: &ContentId,
-    ) -> Result<(), StoreError> {
-        let now = self.retention.read().await?.trusted();
-        let before = now.saturating_sub(self.policy.deletion_date(now) - now);
-        self.write(self.store.expire_waiting(lease, space, before))
-            .await
     }
 
     /// Wrap each call in [`HostingContext::read`] or [`HostingContext::write`].

@@ -1,4 +1,4 @@
-//! Expires and prunes orphaned spaces after their retention period (08 §16).
+//! Expires orphaned spaces and waiting versions after their retention period, and prunes spaces (08 §16).
 
 use minca_record::content_id::ContentId;
 use store::{Lease, StoreError};
@@ -26,6 +26,27 @@ pub(crate) async fn expire_orphans(
         count += usize::from(is_marked.unwrap_or(false));
     }
     Ok(Some(count))
+}
+
+/// Deletes the versions that have waited for longer than the retention period, in at most `limit`
+/// spaces of a shard. Returns the number of those spaces.
+pub(crate) async fn expire_waiting(
+    hosting: &HostingContext,
+    lease: &Lease,
+    limit: usize,
+) -> Result<usize, StoreError> {
+    let Some(now) = hosting.expiry_cutoff().await? else {
+        return Ok(0);
+    };
+    let before = now.saturating_sub(hosting.policy().deletion_date(now) - now);
+    let store = hosting.store();
+    let spaces = store.spaces_waiting_since(lease.shard, before, limit);
+    let mut count = 0;
+    for space in &hosting.read(spaces).await? {
+        let deleted = hosting.write(store.expire_waiting(lease, space, before));
+        count += usize::from(deleted.await.is_ok());
+    }
+    Ok(count)
 }
 
 /// At most `limit` spaces of a shard that are hosted only for `sys.*` and still have expired

@@ -19,10 +19,9 @@ use rows::{IngestMode, PendingFile, part_bytes};
 use store::{FetchingSpace, Lease, Shard, Store, StoreError};
 
 use super::scan::{ScanResult, SpaceJob};
-use crate::accounts::{FirstPartSlot, UploadBudget};
+use crate::accounts::{Accounts, FirstPartSlot, SpaceAccount, UploadBudget};
 use crate::connection::RouterHandle;
 use crate::files::Uploader;
-use crate::hosting::HostingContext;
 
 /// Pending files per store query.
 const PAGE_SIZE: usize = 1_000;
@@ -88,7 +87,7 @@ pub(super) struct FileCopier {
     pub(super) bucket: Bucket,
     pub(super) uploader: Arc<Uploader>,
     pub(super) budget: Arc<UploadBudget>,
-    pub(super) hosting: Option<Arc<HostingContext>>,
+    pub(super) accounts: Arc<Accounts>,
     pub(super) router: RouterHandle,
     /// The limit on one space's file bytes.
     pub(super) file_quota: Option<u64>,
@@ -199,18 +198,18 @@ impl FileCopier {
     }
 
     /// Applies the same limits as a fetch from a peer. A partly stored file has already passed the
-    /// subscribers' quota.
+    /// payers' limits.
     async fn fits_quota(&self, space: &ContentId, file: &PendingFile) -> Result<bool, StoreError> {
         let (bytes, is_started) = (file.remaining_bytes(), !file.stored_parts.is_empty());
         let state = self.store.hosting_states(&[*space]).await?.pop().flatten();
-        let is_allowed = match (state.map(|state| state.policy.mode), &self.hosting) {
-            (None | Some(IngestMode::SystemOnly { .. }), _) => false,
-            (Some(IngestMode::All), Some(hosting)) if !is_started => {
-                let remaining = hosting.remaining_quota(space).await?;
-                remaining.is_none_or(|remaining| bytes <= remaining)
+        let is_allowed = match state.map(|state| state.policy.mode) {
+            None | Some(IngestMode::SystemOnly) => false,
+            Some(IngestMode::All) if is_started => true,
+            Some(IngestMode::All) => {
+                let account = SpaceAccount::open(&self.accounts, *space).await?;
+                let room = account.room_for_files(&[]).await?;
+                room.is_none_or(|room| bytes <= room)
             }
-            (Some(IngestMode::All), _) => true,
-            (Some(IngestMode::NoNewFiles), _) => is_started,
         };
         let Some(quota) = self.file_quota.filter(|_| is_allowed) else {
             return Ok(is_allowed);

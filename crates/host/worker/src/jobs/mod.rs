@@ -210,7 +210,7 @@ impl Jobs {
             bucket: bucket.clone(),
             uploader,
             budget: upload_budget,
-            hosting: hosting.clone(),
+            accounts: accounts.clone(),
             router: router.clone(),
             file_quota: config.engine.file_quota,
             interval: config.pull_interval,

@@ -11,7 +11,7 @@ use store::{Lease, Shard};
 use super::gc::{BLOCKED_INTERVAL, deletion_job};
 use super::pause::Pause;
 use super::scan::{ScanQueue, ScanResult, SpaceJob};
-use crate::hosting::{HostingContext, expire_orphans, prune, spaces_to_prune};
+use crate::hosting::{HostingContext, expire_orphans, expire_waiting, prune, spaces_to_prune};
 use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 
@@ -37,15 +37,16 @@ impl OrphanCollector {
         runner.spawn(job, expire, collector, Self::expire);
     }
 
-    /// Marks orphaned spaces for deletion once their retention period is over.
+    /// Marks orphaned spaces for deletion, and deletes waiting versions, after the retention period.
     async fn expire(self: Arc<Self>, shard: Shard) -> Result<Next, Error> {
         let _permit = self.pause.permit().await?;
         let (Some(hosting), Some(lease)) = (&self.hosting, self.leases.for_shard(shard)) else {
             return Ok(Next::Done);
         };
+        let waiting = expire_waiting(hosting, &lease, EXPIRE_BATCH).await?;
         Ok(match expire_orphans(hosting, &lease, EXPIRE_BATCH).await? {
             None => Next::After(self.interval.min(BLOCKED_INTERVAL)),
-            Some(0) => Next::After(self.interval),
+            Some(0) if waiting == 0 => Next::After(self.interval),
             Some(_) => {
                 self.space_deletions.scan(shard);
                 Next::Continue

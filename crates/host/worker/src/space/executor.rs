@@ -243,11 +243,6 @@ impl Executor {
                 let versions = read.await.unwrap_or(Err(StoreFailure::Unavailable));
                 Event::VersionsRead { job, versions }
             }),
-            Effect::ReadUsage { job } => self.start(async move {
-                let bytes = storage.store().bytes_used(&space).await;
-                let bytes = bytes.map_err(to_store_failure);
-                Event::UsageRead { job, bytes }
-            }),
             Effect::Commit { job, batch } => {
                 let has_passes = self.passes != Passes::NotACarrySpace && may_change_passes(&batch);
                 if has_passes {

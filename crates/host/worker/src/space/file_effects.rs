@@ -58,11 +58,7 @@ impl FileEffects {
                     // Even an empty later page needs the quota, for the files already queued.
                     Ok(page) if after.is_some() || !page.files.is_empty() => {
                         let sizes: Vec<_> = page.files.iter().map(|it| it.file_ref.size).collect();
-                        let limits = tokio::try_join!(
-                            storage.remaining_quota(&space),
-                            account.room_for_files(&sizes)
-                        );
-                        limits.map(|(quota, room)| quota.into_iter().chain(room).min())
+                        account.room_for_files(&sizes).await
                     }
                     _ => Ok(None),
                 };

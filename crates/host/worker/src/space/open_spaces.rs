@@ -51,7 +51,7 @@ impl OpenSpaces {
         self.0.lock().get(&change.space).is_some_and(|cached| {
             let is_current = cached
                 .zip(change.state)
-                .is_some_and(|(cached, state)| cached.is_equivalent(&state));
+                .is_some_and(|(cached, state)| cached == state);
             change.kind == ChangeKind::Reset || !is_current
         })
     }

@@ -177,7 +177,7 @@ impl Peers {
                 (read_key != self.state.read_key).then_some(Close::NotAReader)
             }
             DisconnectCause::HostingState(Some(state)) => {
-                (!self.state.is_equivalent(&state)).then_some(Close::TryAgainLater)
+                (self.state != state).then_some(Close::TryAgainLater)
             }
         }
     }

@@ -7,7 +7,7 @@ use engine::{Judge, StoreFailure};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::close::Close;
-use rows::{Batch, LoadSize, OpenedSpace, RowQuery, RowSet, StoredVersion};
+use rows::{Batch, IngestMode, LoadSize, OpenedSpace, RowQuery, RowSet, StoredVersion};
 use store::{Lease, Store, StoreError};
 use tracing::Span;
 
@@ -15,7 +15,7 @@ use crate::accounts::{Accounts, SpaceAccount};
 use crate::batcher::{Batcher, Cost};
 use crate::database::to_store_failure;
 use crate::history::HistoryLoader;
-use crate::hosting::{HostingContext, PassApplier};
+use crate::hosting::PassApplier;
 use crate::scheduling::{FairSemaphore, Submitter};
 
 /// Why a space was not opened.
@@ -71,7 +71,6 @@ pub(crate) struct SpaceStorage {
     histories: Arc<HistoryLoader>,
     /// `None` if the host does not offer subscriptions.
     passes: Option<Arc<PassApplier>>,
-    hosting: Option<Arc<HostingContext>>,
 }
 
 impl SpaceStorage {
@@ -82,7 +81,6 @@ impl SpaceStorage {
         accounts: Arc<Accounts>,
         histories: Arc<HistoryLoader>,
         passes: Option<Arc<PassApplier>>,
-        hosting: Option<Arc<HostingContext>>,
     ) -> SpaceStorage {
         SpaceStorage {
             store,
@@ -92,7 +90,6 @@ impl SpaceStorage {
             accounts,
             histories,
             passes,
-            hosting,
         }
     }
 
@@ -135,14 +132,14 @@ impl SpaceStorage {
                 1 + engine::memory_to_open(size) / 65_536,
             )
             .await;
-        if let Some(hosting) = self.hosting.as_ref().filter(|_| size.waiting.count > 0) {
-            hosting.expire_waiting(&lease, &space).await?;
-        }
         let read_policy = self.store.read_policy(&space).await?;
         let read_key = read_policy.ok_or(Close::NotAReader)?.read_key;
         let stored = self.histories.read(account, size).await?;
         drop(permit);
         let mut stored = stored.ok_or(Close::NotAReader)?;
+        if stored.policy.mode == IngestMode::SystemOnly {
+            account.measure_carry_space().await?;
+        }
         if stored.policy.is_carry_space
             && let Some(passes) = &self.passes
         {
@@ -223,16 +220,5 @@ impl SpaceStorage {
             return Ok(Vec::new());
         }
         self.versions(Submitter::host(space), &ids, max_bytes).await
-    }
-
-    /// The bytes that a space may still add; `None` if unlimited.
-    pub(super) async fn remaining_quota(
-        &self,
-        space: &ContentId,
-    ) -> Result<Option<u64>, StoreError> {
-        match &self.hosting {
-            Some(hosting) => hosting.remaining_quota(space).await,
-            None => Ok(None),
-        }
     }
 }

@@ -162,9 +162,7 @@ impl SubscriptionService {
         }
         let report = &review.report;
         let waiting: Vec<_> = report.waiting.iter().map(|(space, _)| *space).collect();
-        store
-            .set_quota_state(&referrer, &waiting, report.are_files_paused)
-            .await?;
+        store.admit_passes(&referrer, &waiting).await?;
         if !review.changes.is_empty() && !is_restoring {
             store.change_passes(&referrer, &review.changes, 0).await?;
             measured.usage = store.usage(&referrer).await?;

@@ -3,7 +3,7 @@
 use engine::EngineConfig;
 use minca_record::files::FileRef;
 use minca_sync::message::Part;
-use rows::{IngestMode, IngestPolicy};
+use rows::IngestPolicy;
 
 use super::{Fixture, intact, part_content};
 use crate::support::files::{file_content, named_file, write_with_files};
@@ -64,19 +64,15 @@ fn a_full_space_finishes_started_files_and_starts_no_new_ones() {
         fixture.send_done(7, &want, Vec::new());
         wants.extend(fixture.take_requests(7));
     }
-    let full = IngestPolicy {
-        mode: IngestMode::NoNewFiles,
-        ..IngestPolicy::default()
-    };
+    let policy = IngestPolicy::default();
     let (node, config) = (key(901).did(), EngineConfig::default());
-    fixture.host.restart_with_policy(full, node, config);
+    fixture.host.restart_with_policy(policy, node, config);
     fixture.host.files.remaining_quota = Some(0);
     fixture.host.engine.fetch_pending_files();
     fixture.host.join(7, key(1).did());
     fixture.push("b", &[named_file(&picture)]);
     fixture.serve(7, &[&video, &picture], intact);
     assert!(fixture.has_file(&video) && !fixture.has_file(&picture));
-    assert!(fixture.host.limit_hits("quota_full") > 0);
 }
 
 #[test]

@@ -371,10 +371,6 @@ impl Host {
                 job,
                 versions: Ok(self.rows.versions(&ids, max_bytes)),
             },
-            Effect::ReadUsage { job } => Event::UsageRead {
-                job,
-                bytes: Ok(self.rows.bytes()),
-            },
             Effect::Commit { job, batch } => self.commit(job, &batch),
             Effect::File(FileEffect::ReadWithheld {
                 job,

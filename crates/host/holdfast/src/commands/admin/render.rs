@@ -181,9 +181,6 @@ impl Render for SpaceView {
         if !self.added_by_operator && self.references.is_empty() {
             out += "\n  No subscription references it.";
         }
-        if self.files_paused {
-            out += "\n  File uploads are paused: every referencing subscription is at its quota.";
-        }
         if let Some(limit) = &self.shared_space_limit {
             let (writers, readers, size) = (limit.writers, limit.readers, HumanBytes(limit.bytes));
             let _ = write!(

@@ -117,7 +117,7 @@ impl Store {
     /// their transaction and fail with [`StoreError::Fenced`](crate::StoreError::Fenced) once it is
     /// over: `write_subscription`, `delete_subscription`, `mark_subscription_backed_up`,
     /// `mark_subscription_backup_deleted`, `append_to_ledger`, `merge_into_ledger`,
-    /// `set_quota_state`, `change_passes`, `renew_quota_notice`, `request_all_reviews`,
+    /// `admit_passes`, `change_passes`, `renew_quota_notice`, `request_all_reviews`,
     /// `record_usage`, `finish_review`, `prune_reviews`, `orphan_unclaimed_spaces`,
     /// `write_shared_space_limit`, `set_milestone`, `track_pass_backlog` and `prune_rate_limits`.
     pub fn fenced(&self, leader: LeaderLease) -> Arc<Store> {

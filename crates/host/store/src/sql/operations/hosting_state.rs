@@ -8,7 +8,6 @@
 
 use std::collections::HashSet;
 
-use minca_hosting::references::MAX_CARRY_SPACE_BYTES;
 use minca_record::content_id::ContentId;
 use rows::{IngestMode, IngestPolicy};
 
@@ -24,8 +23,6 @@ use crate::sql::transaction::Transaction;
 const ALL: i16 = 0;
 /// Only `sys.*`, because the space is hosted just as a carry space.
 const SYSTEM_ONLY: i16 = 1;
-/// No new files, because every subscription that references the space is at its quota.
-pub(super) const NO_NEW_FILES: i16 = 2;
 
 /// Creates the missing rows of referenced spaces, and schedules them for restore if `$3`. The
 /// revision starts at the current time, as it does when the operator adds a space. The referrer of
@@ -75,8 +72,8 @@ const CREATE_ROWS: Sql = Sql::PerDatabase {
         ON CONFLICT (id) DO NOTHING",
 };
 
-/// Selects [`References`]. The least restricted pass decides the ingest mode. Postgres avoids
-/// `EXISTS`, for which it may scan all passes once instead of searching for each space.
+/// Selects [`References`]. Postgres avoids `EXISTS`, for which it may scan all passes once instead of
+/// searching for each space.
 pub(crate) const REFERENCES: Sql = Sql::PerDatabase {
     postgres: "SELECT s.space, s.id, s.is_hosted, s.is_carry_space, s.ingest_mode, s.is_unclaimed,
             s.delete_at, s.by_operator, s.retain_until, s.deleting_since IS NOT NULL,
@@ -87,11 +84,9 @@ pub(crate) const REFERENCES: Sql = Sql::PerDatabase {
                 WHERE p.space = s.id AND (NOT p.is_waiting OR p.ended_at IS NOT NULL) LIMIT 1
             ) IS NOT NULL,
             (
-                SELECT CASE WHEN c.are_files_paused THEN 2 ELSE 0 END
-                FROM passes p JOIN carry_spaces c ON c.carry_space = p.carry_space
-                WHERE p.space = s.id AND NOT p.is_waiting AND NOT c.is_paused
-                ORDER BY c.are_files_paused LIMIT 1
-            )
+                SELECT true FROM passes p JOIN carry_spaces c ON c.carry_space = p.carry_space
+                WHERE p.space = s.id AND NOT p.is_waiting AND NOT c.is_paused LIMIT 1
+            ) IS NOT NULL
         FROM unnest($1::bytea[]) AS requested (id) JOIN spaces s USING (id)",
     sqlite: "SELECT s.space, s.id, s.is_hosted, s.is_carry_space, s.ingest_mode, s.is_unclaimed,
             s.delete_at, s.by_operator, s.retain_until, s.deleting_since IS NOT NULL,
@@ -101,9 +96,8 @@ pub(crate) const REFERENCES: Sql = Sql::PerDatabase {
                 SELECT 1 FROM passes
                 WHERE space = s.id AND (NOT is_waiting OR ended_at IS NOT NULL)
             ),
-            (
-                SELECT min(CASE WHEN c.are_files_paused THEN 2 ELSE 0 END)
-                FROM passes p CROSS JOIN carry_spaces c ON c.carry_space = p.carry_space
+            EXISTS (
+                SELECT 1 FROM passes p CROSS JOIN carry_spaces c ON c.carry_space = p.carry_space
                 WHERE p.space = s.id AND p.is_waiting = false AND NOT c.is_paused
             )
         FROM json_each($1) AS requested CROSS JOIN spaces s ON s.id = unhex(requested.value)",
@@ -158,8 +152,8 @@ struct References {
     attachment_is_active: Option<bool>,
     /// Whether it has an active pass, or a withheld one that still retains it.
     has_pass: bool,
-    /// The most permissive mode among the active passes of carry spaces that are not paused.
-    ingest_mode_by_pass: Option<i16>,
+    /// Whether it has an active pass in a carry space that is not paused.
+    is_hosted_by_pass: bool,
 }
 
 impl References {
@@ -168,10 +162,10 @@ impl References {
         let by_subscription = is_carry_space || self.has_pass;
         let is_unclaimed = self.previous.is_unclaimed && !by_subscription;
         let as_carry_space = (self.attachment_is_active == Some(true)).then_some(SYSTEM_ONLY);
-        let ingest_mode = if self.by_operator || is_unclaimed {
+        let ingest_mode = if self.by_operator || is_unclaimed || self.is_hosted_by_pass {
             Some(ALL)
         } else {
-            self.ingest_mode_by_pass.or(as_carry_space)
+            as_carry_space
         };
         let is_hosted = ingest_mode.is_some() && !self.is_suspended && !self.is_being_deleted;
         // Only the sweep ends a subscription's references, so those of paused carry spaces count.
@@ -206,7 +200,7 @@ impl FromRow for References {
             is_suspended: row.get(10)?,
             attachment_is_active: row.get(11)?,
             has_pass: row.get(12)?,
-            ingest_mode_by_pass: row.get(13)?,
+            is_hosted_by_pass: row.get(13)?,
         })
     }
 }
@@ -273,7 +267,7 @@ pub(super) async fn recompute_locked(
     Ok(())
 }
 
-/// Decodes `read_key, is_carry_space, ingest_mode, bytes` from columns 1 to 4.
+/// Decodes `read_key, is_carry_space, ingest_mode` from columns 1 to 3.
 pub(super) fn decode(row: &Row) -> StoreResult<HostingState> {
     Ok(HostingState {
         read_key: row.get(1)?,
@@ -281,14 +275,10 @@ pub(super) fn decode(row: &Row) -> StoreResult<HostingState> {
     })
 }
 
-/// Decodes `is_carry_space, ingest_mode, bytes`, starting at column `first`.
+/// Decodes `is_carry_space, ingest_mode`, starting at column `first`.
 pub(super) fn decode_policy(row: &Row, first: usize) -> StoreResult<IngestPolicy> {
     let mode = match row.get(first + 1)? {
-        SYSTEM_ONLY => IngestMode::SystemOnly {
-            max_bytes: MAX_CARRY_SPACE_BYTES,
-            used_bytes: row.get(first + 2)?,
-        },
-        NO_NEW_FILES => IngestMode::NoNewFiles,
+        SYSTEM_ONLY => IngestMode::SystemOnly,
         _ => IngestMode::All,
     };
     Ok(IngestPolicy {

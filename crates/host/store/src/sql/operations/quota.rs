@@ -17,9 +17,6 @@ use crate::sql::Store;
 use crate::sql::param::{Params, column};
 use crate::sql::row::Row;
 
-/// `carry_spaces_under_quota` returns at most this many, to bound the cost of a popular space.
-const MAX_UNDER_QUOTA: i64 = 8;
-
 /// One row per pass. Column 7 mirrors `Subscription::unpaid_from` for a self-funded space.
 pub(crate) const PASSED: &str = "SELECT p.pass, p.space,
         greatest(
@@ -50,30 +47,16 @@ pub(crate) const CARRY_SPACE: &str = "SELECT coalesce(s.bytes + s.file_bytes, 0)
     LEFT JOIN quota_notices n ON n.account = c.account
     WHERE c.carry_space = $1";
 
-pub(crate) const UNDER_QUOTA: &str = "SELECT p.carry_space FROM spaces s
-    INNER JOIN passes p ON p.space = s.id
-    INNER JOIN carry_spaces c USING (carry_space)
-    WHERE s.id = $1 AND NOT s.by_operator AND p.is_waiting = false AND NOT c.is_paused
-        AND NOT c.are_files_paused
-    LIMIT $2";
-
 const SET_QUOTA_REACHED_AT: &str = "UPDATE carry_spaces
     SET quota_reached_at = CASE WHEN $2 THEN coalesce(quota_reached_at, $3) END
     WHERE carry_space = $1 RETURNING quota_reached_at";
 
-/// The spaces whose passes are admitted because they are not in `$2`, plus all hosted ones if
-/// `are_files_paused` changes to `$3`.
+/// The spaces of the passes that [`ADMIT_PASSES`] changes.
 pub(crate) const AFFECTED_SPACES: &str = "SELECT space FROM passes
-    WHERE carry_space = $1 AND CASE
-        WHEN is_waiting THEN withheld_bytes IS NULL AND NOT (space = ANY ($2))
-        ELSE (SELECT are_files_paused <> $3 FROM carry_spaces WHERE carry_space = $1)
-    END";
+    WHERE carry_space = $1 AND is_waiting AND withheld_bytes IS NULL AND NOT (space = ANY ($2))";
 
 pub(crate) const ADMIT_PASSES: &str = "UPDATE passes SET is_waiting = false
     WHERE carry_space = $1 AND is_waiting AND withheld_bytes IS NULL AND NOT (space = ANY ($2))";
-
-pub(crate) const PAUSE_FILES: &str = "UPDATE carry_spaces SET are_files_paused = $2
-    WHERE carry_space = $1 AND are_files_paused <> $2";
 
 // The next statements implement `PassChange`. Each has no effect in any other state.
 
@@ -148,26 +131,21 @@ impl Store {
         })
     }
 
-    /// Admits the waiting passes of a carry space, except those for `waiting`, and records whether
-    /// its quota blocks new files. A space's files are paused while that holds for every carry
-    /// space with a pass for it, unless the operator references it.
-    pub fn set_quota_state<'a>(
+    /// Admits the waiting passes of a carry space, except those for `waiting`.
+    pub fn admit_passes<'a>(
         &'a self,
         carry_space: &'a ContentId,
         waiting: &'a [ContentId],
-        are_files_paused: bool,
     ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("set_quota_state", "subscriptions");
+        let op = Operation::new("admit_passes", "subscriptions");
         self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             tx.lock_carry_spaces(&[*carry_space]).await?;
-            let params: Params = &[carry_space, &waiting, &are_files_paused];
+            let params: Params = &[carry_space, &waiting];
             let affected: Vec<ContentId> = tx.fetch_all(AFFECTED_SPACES, params).await?;
-            tx.execute(PAUSE_FILES, &[carry_space, &are_files_paused])
-                .await?;
             if !affected.is_empty() {
                 let locked = tx.lock_spaces(&affected).await?;
-                tx.execute(ADMIT_PASSES, &[carry_space, &waiting]).await?;
+                tx.execute(ADMIT_PASSES, params).await?;
                 hosting_state::recompute(&mut tx, &affected, &locked).await?;
             }
             tx.commit().await
@@ -251,18 +229,6 @@ impl Store {
                     .pop();
             }
             Ok(row.flatten())
-        })
-    }
-
-    /// A few of the carry spaces that reference `space` and accept new files. Empty if the
-    /// operator references the space.
-    pub fn carry_spaces_under_quota<'a>(
-        &'a self,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, Vec<ContentId>> {
-        let op = Operation::new("carry_spaces_under_quota", "subscriptions");
-        self.run(op, async move {
-            self.read_all(UNDER_QUOTA, &[space, &MAX_UNDER_QUOTA]).await
         })
     }
 }

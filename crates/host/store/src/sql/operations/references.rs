@@ -26,7 +26,7 @@ use crate::sql::Store;
 use crate::sql::param::column;
 use crate::sql::row::Row;
 
-pub(crate) const HOSTING_STATES: &str = "SELECT id, read_key, is_carry_space, ingest_mode, bytes
+pub(crate) const HOSTING_STATES: &str = "SELECT id, read_key, is_carry_space, ingest_mode
     FROM spaces WHERE id = ANY ($1) AND is_hosted";
 
 /// One row about the space itself, whose first column is NULL, and one per subscription that
@@ -34,14 +34,14 @@ pub(crate) const HOSTING_STATES: &str = "SELECT id, read_key, is_carry_space, in
 pub(crate) const REFERENCES: &str = "SELECT CAST(NULL AS text), false, false,
         s.space IS NOT NULL, coalesce(s.is_hosted, false), coalesce(s.by_operator, false),
         EXISTS (SELECT 1 FROM suspensions WHERE space = $1),
-        CASE WHEN s.is_hosted THEN s.ingest_mode END, CASE WHEN NOT s.is_hosted THEN s.delete_at END
+        CASE WHEN NOT s.is_hosted THEN s.delete_at END
     FROM (SELECT 1) AS one LEFT JOIN spaces s ON s.id = $1
     UNION ALL
-    SELECT s.id, true, false, NULL, NULL, NULL, NULL, NULL, NULL
+    SELECT s.id, true, false, NULL, NULL, NULL, NULL, NULL
     FROM carry_spaces c INNER JOIN subscriptions s ON s.carry_space = c.carry_space
     WHERE c.carry_space = $1
     UNION ALL
-    SELECT s.id, false, p.is_waiting, NULL, NULL, NULL, NULL, NULL, NULL
+    SELECT s.id, false, p.is_waiting, NULL, NULL, NULL, NULL, NULL
     FROM passes p INNER JOIN subscriptions s ON s.carry_space = p.carry_space
     WHERE p.space = $1 AND p.end_cause IS DISTINCT FROM 'passDeleted'";
 
@@ -221,13 +221,11 @@ fn decode_references(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<Sp
     let (mut references, mut has_row) = (SpaceReferences::default(), false);
     for row in rows {
         let Some(id) = row.get(0)? else {
-            let ingest_mode: Option<i16> = row.get(7)?;
             has_row = row.get(3)?;
             references.is_hosted = row.get(4)?;
             references.by_operator = row.get(5)?;
             references.is_suspended = row.get(6)?;
-            references.are_files_paused = ingest_mode == Some(hosting_state::NO_NEW_FILES);
-            references.delete_at = row.get(8)?;
+            references.delete_at = row.get(7)?;
             continue;
         };
         let reference = match row.get(1)? {

@@ -7,12 +7,10 @@ use minca_record::content_id::ContentId;
 use minca_record::did::DidCache;
 use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_sync::item::Item;
-use minca_sync::message::is_system;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
 use rows::{
-    Extent, IngestMode, LoadSize, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion,
-    VersionMeta,
+    Extent, LoadSize, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion, VersionMeta,
 };
 
 use super::hosting_state;
@@ -20,7 +18,7 @@ use crate::codec;
 use crate::error::{BatchError, StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Commit, Read};
-use crate::model::{Lease, SpaceBatch};
+use crate::model::{Lease, Shard, SpaceBatch};
 use crate::sql::Store;
 use crate::sql::backend::LockPolicy;
 use crate::sql::commit::{self, waiting};
@@ -148,7 +146,7 @@ pub(crate) const BYTES_USED: &str = "SELECT CASE WHEN s.ingest_mode = 1 AND EXIS
             ON v.space = c.space AND v.collection = c.collection
         LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
         WHERE c.space = s.space AND starts_with(c.name, 'sys.')
-    ) ELSE s.bytes END
+    ) ELSE s.bytes END + s.waiting_bytes
     FROM spaces s WHERE s.id = $1 AND s.is_hosted";
 
 // The statements below materialize the requested keys together with their space, so that Postgres
@@ -208,10 +206,6 @@ pub(crate) const WAITING_VERSIONS: &str = "WITH ids AS MATERIALIZED (
     WHERE w.version IS NOT NULL";
 
 impl Store {
-    async fn read_bytes_used(&self, space: &ContentId) -> StoreResult<u64> {
-        Ok(self.read_optional(BYTES_USED, &[space]).await?.unwrap_or(0))
-    }
-
     /// Runs a statement that selects an id and a byte string for some ids of a space.
     async fn read_by_id(
         &self,
@@ -226,6 +220,11 @@ impl Store {
         Ok(rows.into_iter().collect())
     }
 }
+
+/// With a join, Postgres may start from the shard's spaces and read all their waiting versions.
+pub(crate) const WAITING_SINCE: &str = "SELECT (SELECT id FROM spaces WHERE space = w.space)
+    FROM waiting w WHERE since < $2 AND (SELECT shard FROM spaces WHERE space = w.space) = $1
+    ORDER BY since LIMIT $3";
 
 /// Reads and commits of a space's versions.
 impl Store {
@@ -255,6 +254,25 @@ impl Store {
         self.run(op, async move {
             self.read_all(ACCESS_IDS, &[space, &ACCESS_COLLECTIONS.as_slice()])
                 .await
+        })
+    }
+
+    /// The spaces of the first `limit` versions of a shard that have waited since before `before`
+    /// (seconds since 1970).
+    pub fn spaces_waiting_since(
+        &self,
+        shard: Shard,
+        before: u64,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<ContentId>> {
+        let op = Operation::new("spaces_waiting_since", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            let mut spaces: Vec<ContentId> = self
+                .read_all(WAITING_SINCE, &[&shard, &before, &limit])
+                .await?;
+            spaces.sort_unstable();
+            spaces.dedup();
+            Ok(spaces)
         })
     }
 
@@ -302,15 +320,7 @@ impl Store {
         let op = Operation::new("open_space", "open_space").with_kind(Read);
         self.run(op, async move {
             let rows = self.read_all(OPEN, &[space, &access]).await?;
-            let Some(mut opened) = decode_opened_space(rows)? else {
-                return Ok(None);
-            };
-            if let IngestMode::SystemOnly { used_bytes, .. } = &mut opened.policy.mode
-                && opened.sums.iter().any(|(name, _)| !is_system(name))
-            {
-                *used_bytes = self.read_bytes_used(space).await?;
-            }
-            Ok(Some(opened))
+            decode_opened_space(rows)
         })
     }
 
@@ -385,11 +395,14 @@ impl Store {
         self.run(op, self.backend.versions(space, ids, max_bytes))
     }
 
-    /// The bytes that count toward a space's size limit: those of all versions, or only those of
-    /// `sys.*` if it is hosted just as a carry space. 0 if it is not hosted.
+    /// The bytes that count toward a space's size limit: those of all stored and waiting versions. If it
+    /// is hosted just as a carry space, stored versions outside `sys.*` do not count. 0 if it is not
+    /// hosted.
     pub fn bytes_used<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
         let op = Operation::new("bytes_used", "read").with_kind(Read);
-        self.run(op, async move { self.read_bytes_used(space).await })
+        self.run(op, async move {
+            Ok(self.read_optional(BYTES_USED, &[space]).await?.unwrap_or(0))
+        })
     }
 
     /// Commits batches for spaces of the leases' shards in one transaction, and returns a result

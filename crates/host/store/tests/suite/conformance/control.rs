@@ -34,9 +34,6 @@ pub(crate) async fn changes_stay_in_their_scope_until_completed(store: &Store) {
     remove_pass(store, &lease, 1, 8, DEFAULT_DELETE_AT).await;
     assert!(is_pending(Scope::Space(space(8))).await && !is_pending(subscription).await);
     expect_changes(store, &[8]).await;
-    store.set_quota_state(&space(1), &[], true).await.unwrap();
-    assert!(is_pending(subscription).await);
-    expect_changes(store, &[6, 7]).await;
 
     store
         .set_suspended(&SuspensionTarget::Account(account), true)

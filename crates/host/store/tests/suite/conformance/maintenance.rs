@@ -35,7 +35,7 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &Store) {
             leader.mark_subscription_backed_up(&id(1), 1).await,
             leader.delete_subscription(&id(2), 1, NOW).await.map(drop),
             leader.mark_subscription_backup_deleted(&id(2), 1).await,
-            leader.set_quota_state(&space(1), &[], true).await,
+            leader.admit_passes(&space(1), &[]).await,
             leader.change_passes(&space(1), &[], NOW).await,
             leader
                 .request_all_reviews("", None, None, 1)

@@ -168,7 +168,6 @@ macro_rules! conformance_tests {
             references_model::random_reference_changes_match_the_model,
             quota::usage_lists_stored_bytes_in_pass_order,
             quota::the_time_of_reaching_the_quota_is_kept_until_usage_drops,
-            quota::files_are_paused_while_no_referencing_subscription_is_under_quota,
             quota::remaining_quota_is_the_maximum_over_referencing_subscriptions,
             quota::waiting_spaces_are_hosted_when_quota_allows_and_stay_hosted,
             reviews::changes_request_reviews_of_the_affected_subscriptions,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use minca_record::content_id::ContentId;
 use minca_sync::shallow::Depth;
-use rows::{Batch, IngestMode, VersionRow};
+use rows::{Batch, VersionRow};
 use store::{Lease, SegmentReplacement, Store, SuspensionTarget};
 
 use super::files::batch_with_files;
@@ -71,17 +71,7 @@ pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(st
     let system_bytes: u64 = (10_000..10_003)
         .map(|number| system_version(number).stored_bytes())
         .sum();
-    let bytes_used = async || {
-        let policy = store.open_space(&space_id).await.unwrap().unwrap().policy;
-        let IngestMode::SystemOnly {
-            used_bytes: bytes, ..
-        } = policy.mode
-        else {
-            panic!("{policy:?}");
-        };
-        assert_eq!(store.bytes_used(&space_id).await.unwrap(), bytes);
-        bytes
-    };
+    let bytes_used = async || store.bytes_used(&space_id).await.unwrap();
     assert_eq!(
         bytes_used().await,
         system_bytes,

@@ -4,7 +4,6 @@ use minca_hosting::policy::Policy;
 use minca_hosting::quota::{PassState, RequestedSpace};
 use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
-use rows::IngestMode;
 use store::{PassTarget, Store, SubscriptionChange, Usage, remaining_quota};
 
 use super::hosting_helpers::{add_pass, attach_and_lease, hosted_numbers, pass_target};
@@ -73,58 +72,6 @@ pub(crate) async fn the_time_of_reaching_the_quota_is_kept_until_usage_drops(sto
     assert_eq!(track(true, 40).await, Some(40));
 }
 
-pub(crate) async fn files_are_paused_while_no_referencing_subscription_is_under_quota(
-    store: &Store,
-) {
-    let lease = attach_and_lease(store, 1, 1).await;
-    attach_and_lease(store, 2, 2).await;
-    for number in [7, 8] {
-        add_pass(store, &lease, 1, &pass_target(number)).await;
-    }
-    let write = async |carry_space, quota_state| {
-        let id = space(carry_space);
-        let written = store.set_quota_state(&id, &[], quota_state);
-        written.await.unwrap();
-    };
-    let mode_of = async |number| {
-        let opened = store.open_space(&space(number)).await.unwrap();
-        let references = store.references(&space(number)).await.unwrap().unwrap();
-        let mode = opened.unwrap().policy.mode;
-        assert_eq!(references.are_files_paused, mode == IngestMode::NoNewFiles);
-        mode
-    };
-    let all = async || [mode_of(7).await, mode_of(8).await];
-    let under_quota = async |number| {
-        store
-            .carry_spaces_under_quota(&space(number))
-            .await
-            .unwrap()
-    };
-    assert_eq!(under_quota(7).await, [space(1)]);
-    write(1, true).await;
-    assert_eq!(all().await, [IngestMode::NoNewFiles; 2]);
-    // A space newly passed by a subscription at its quota is paused too.
-    add_pass(store, &lease, 1, &pass_target(9)).await;
-    assert_eq!(mode_of(9).await, IngestMode::NoNewFiles);
-    // Another subscription is under quota.
-    add_pass(store, &lease, 2, &pass_target(7)).await;
-    assert_eq!(all().await, [IngestMode::All, IngestMode::NoNewFiles]);
-    assert_eq!(
-        (under_quota(7).await, under_quota(8).await),
-        (vec![space(2)], vec![])
-    );
-    write(2, true).await;
-    assert_eq!(all().await, [IngestMode::NoNewFiles; 2]);
-    store.host_space(&lease, &new_space(8)).await.unwrap();
-    assert_eq!(all().await, [IngestMode::NoNewFiles, IngestMode::All]);
-    write(1, false).await;
-    assert_eq!(all().await, [IngestMode::All; 2]);
-    assert_eq!(
-        (under_quota(7).await, under_quota(8).await),
-        (vec![space(1)], vec![])
-    );
-}
-
 pub(crate) async fn remaining_quota_is_the_maximum_over_referencing_subscriptions(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
@@ -188,10 +135,7 @@ pub(crate) async fn waiting_spaces_are_hosted_when_quota_allows_and_stay_hosted(
     }
     assert_eq!(hosted_numbers(store).await, [1, 8]);
     let write = async |waiting: &[ContentId]| {
-        store
-            .set_quota_state(&space(1), waiting, false)
-            .await
-            .unwrap();
+        store.admit_passes(&space(1), waiting).await.unwrap();
         hosted_numbers(store).await
     };
     let all = [space(6), space(7), space(8)];
@@ -210,6 +154,6 @@ pub(crate) async fn waiting_spaces_are_hosted_when_quota_allows_and_stay_hosted(
     assert_eq!(hosted_numbers(store).await, [1, 6, 8]);
     assert_eq!(write(&[]).await, [1, 6, 7, 8]);
     // Carry space 2 is not attached, so this has no effect.
-    store.set_quota_state(&space(2), &all, true).await.unwrap();
+    store.admit_passes(&space(2), &all).await.unwrap();
     assert_eq!(hosted_numbers(store).await, [1, 6, 7, 8]);
 }

@@ -2,9 +2,8 @@
 //! policy.
 
 use minca_hosting::pass::pass_key;
-use minca_hosting::references::MAX_CARRY_SPACE_BYTES;
 use minca_hosting::subscription::{Carry, Subscription};
-use rows::{Batch, IngestMode, IngestPolicy, VersionRow};
+use rows::{Batch, IngestMode, IngestPolicy};
 use store::{HostingState, Store, StoreError, SubscriptionChange};
 
 use super::hosting_helpers::{
@@ -159,13 +158,6 @@ pub(crate) async fn a_space_referenced_during_its_deletion_is_hosted_again_empty
 pub(crate) async fn the_ingest_policy_follows_the_references(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
     attach_and_lease(store, 2, 2).await;
-    let system_version = VersionRow {
-        collection: "sys.profile".to_owned(),
-        ..version(1)
-    };
-    commit(store, &lease, space(1), insert_batch(vec![system_version])).await;
-    let rows = store.hosted_spaces(None, 9).await.unwrap();
-    let bytes = rows.iter().find(|row| row.space == space(1)).unwrap().bytes;
     let policy_of = async |number| {
         let policy = store
             .open_space(&space(number))
@@ -188,10 +180,7 @@ pub(crate) async fn the_ingest_policy_follows_the_references(store: &Store) {
     };
     let system = IngestPolicy {
         is_carry_space: true,
-        mode: IngestMode::SystemOnly {
-            max_bytes: MAX_CARRY_SPACE_BYTES,
-            used_bytes: bytes,
-        },
+        mode: IngestMode::SystemOnly,
     };
     assert_eq!(policy_of(1).await, system);
     // A policy change raises the revision, so that the owning worker notices it.
@@ -214,16 +203,7 @@ pub(crate) async fn the_ingest_policy_follows_the_references(store: &Store) {
     };
     assert_eq!(policy_of(1).await, all);
     assert!(revision_rose().await);
-    store.set_quota_state(&space(2), &[], true).await.unwrap();
-    assert_eq!(
-        policy_of(1).await,
-        IngestPolicy {
-            mode: IngestMode::NoNewFiles,
-            ..system
-        }
-    );
-    assert!(revision_rose().await);
-    store.set_quota_state(&space(2), &[], true).await.unwrap();
+    store.admit_passes(&space(2), &[]).await.unwrap();
     assert!(!revision_rose().await);
     store.host_space(&lease, &new_space(1)).await.unwrap();
     assert_eq!(policy_of(1).await, all);
@@ -232,11 +212,7 @@ pub(crate) async fn the_ingest_policy_follows_the_references(store: &Store) {
     assert_eq!(policy_of(1).await, system);
     // The same policy applies while the space is being restored.
     store.quarantine(&lease, &space(1)).await.unwrap();
-    let mode = IngestMode::SystemOnly {
-        max_bytes: MAX_CARRY_SPACE_BYTES,
-        used_bytes: 0,
-    };
-    assert_eq!(policy_of(1).await, IngestPolicy { mode, ..system });
+    assert_eq!(policy_of(1).await, system);
 }
 
 pub(crate) async fn a_pass_never_changes_the_read_key(store: &Store) {

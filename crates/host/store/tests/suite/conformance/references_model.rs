@@ -41,10 +41,8 @@ struct Model {
     /// The carry space of each subscription that has one.
     attached: BTreeMap<u32, u32>,
     passes: Vec<Pass>,
-    /// Spaces with their own subscription, and whether each is at its quota.
-    space_subscriptions: BTreeMap<u32, bool>,
-    /// Whether each attached carry space is at its quota. A missing entry means that it is not.
-    quota_states: BTreeMap<u32, bool>,
+    /// Spaces with their own subscription.
+    space_subscriptions: BTreeSet<u32>,
     by_operator: BTreeSet<u32>,
     accounts_suspended: BTreeSet<Did>,
     spaces_suspended: BTreeSet<u32>,
@@ -74,7 +72,7 @@ impl Model {
     /// Whether any subscription, suspended or not, references the space.
     fn is_referenced(&self, space: u32) -> bool {
         self.is_attached(space)
-            || self.space_subscriptions.contains_key(&space)
+            || self.space_subscriptions.contains(&space)
             || self
                 .passes
                 .iter()
@@ -85,7 +83,7 @@ impl Model {
     fn has_active_reference(&self, space: u32) -> bool {
         let mut passes = self.passes_for(space);
         (self.is_attached(space) && self.is_account_active(space))
-            || self.space_subscriptions.contains_key(&space)
+            || self.space_subscriptions.contains(&space)
             || passes.any(|pass| self.is_account_active(pass.carry_space))
     }
 
@@ -93,22 +91,6 @@ impl Model {
         (self.by_operator.contains(&space) || self.has_active_reference(space))
             && !self.spaces_suspended.contains(&space)
             && !self.being_deleted.contains(&space)
-    }
-
-    fn are_files_paused(&self, space: u32) -> bool {
-        let passes = self.passes_for(space);
-        let passes = passes.filter(|pass| self.is_account_active(pass.carry_space));
-        let passes = passes.map(|pass| {
-            let quota_state = self.quota_states.get(&pass.carry_space);
-            quota_state.copied().unwrap_or_default()
-        });
-        let all: Vec<_> = passes
-            .chain(self.space_subscriptions.get(&space).copied())
-            .collect();
-        if all.is_empty() || !self.is_hosted(space) || self.by_operator.contains(&space) {
-            return false;
-        }
-        !all.contains(&false)
     }
 
     fn delete_at(&self, space: u32) -> Option<u64> {
@@ -146,7 +128,6 @@ impl Model {
             by_operator: self.by_operator.contains(&number),
             by_subscriptions: references,
             is_suspended,
-            are_files_paused: self.are_files_paused(number),
             delete_at: self.delete_at(number),
         })
     }
@@ -175,7 +156,6 @@ impl Model {
         let Some(detached) = before.filter(|before| !self.is_attached(*before)) else {
             return;
         };
-        self.quota_states.remove(&detached);
         self.retain_until(detached, delete_at);
         for pass in self
             .passes
@@ -305,13 +285,9 @@ async fn random_change(
                 ids.collect::<Vec<_>>()
             };
             let wait = ids(&waiting);
-            let quota_state = rng.random_bool(0.5);
             let id = space(carry_space);
-            let written = store.set_quota_state(&id, &wait, quota_state);
+            let written = store.admit_passes(&id, &wait);
             written.await.unwrap();
-            if model.is_attached(carry_space) {
-                model.quota_states.insert(carry_space, quota_state);
-            }
             for pass in model
                 .passes
                 .iter_mut()
@@ -360,22 +336,18 @@ async fn random_change(
         }
         14 => {
             space_subscriptions::subscribe(store, number).await;
-            model.space_subscriptions.entry(number).or_default();
+            model.space_subscriptions.insert(number);
         }
         15..=17 => {
             space_subscriptions::unsubscribe(store, number, delete_at).await;
-            if model.space_subscriptions.remove(&number).is_some() {
+            if model.space_subscriptions.remove(&number) {
                 model.retain_until(number, delete_at);
             }
         }
         18 => {
             let reference_id = space_subscriptions::reference_id(number);
-            let quota_state = rng.random_bool(0.5);
-            let written = store.set_quota_state(&reference_id, &[], quota_state);
+            let written = store.admit_passes(&reference_id, &[]);
             written.await.unwrap();
-            if let Some(own) = model.space_subscriptions.get_mut(&number) {
-                *own = quota_state;
-            }
         }
         19..=21 => {
             let withhold = withhold(0);

@@ -143,12 +143,6 @@ pub(crate) async fn a_space_subscriptions_usage_is_measured_like_a_carry_spaces(
             .collect::<Vec<_>>(),
         [space_subscription_id(7)]
     );
-
-    for is_paused in [true, false] {
-        store.set_quota_state(&id, &[], is_paused).await.unwrap();
-        let references = store.references(&space(7)).await.unwrap();
-        assert_eq!(references.unwrap().are_files_paused, is_paused);
-    }
 }
 
 pub(crate) async fn a_space_known_only_from_its_subscription_backup_is_restored(store: &Store) {

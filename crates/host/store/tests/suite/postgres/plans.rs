@@ -444,15 +444,7 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
             .space
     };
     let waiting = [find_passed(false)];
-    assert_eq!(
-        store
-            .carry_spaces_under_quota(&find_passed(true))
-            .await
-            .unwrap()
-            .len(),
-        1
-    );
-    let written = store.set_quota_state(&carry_space, &waiting, true);
+    let written = store.admit_passes(&carry_space, &waiting);
     written.await.unwrap();
     exercise_reviews(store, from, find_passed(true)).await;
     exercise_payers(store, &lease, from, find_passed(true)).await;
@@ -516,6 +508,7 @@ async fn exercise_payers(store: &Store, lease: &Lease, from: u32, passed: Conten
     let payer = &store.payers(&passed).await.unwrap()[0].subscription;
     store.load_size(&carry_space).await.unwrap().unwrap();
     store.access_ids(&carry_space).await.unwrap();
+    store.spaces_waiting_since(lease.shard, 0, 3).await.unwrap();
     store.expire_waiting(lease, &carry_space, 0).await.unwrap();
     let unchanged = [changed_pass(from, from + 1, 0)];
     store
@@ -622,7 +615,7 @@ fn migration_scans(table: &str) -> i64 {
         "versions" | "passes" | "recipients" | "hosted_links" => 3,
         "carry_spaces" | "reviews" | "usage_history" | "quota_notices" | "space_users" => 2,
         "accepted_requests" | "audit_log" | "changed_passes" | "suspensions" => 2,
-        "ledger_entries" => 2,
+        "ledger_entries" | "waiting" => 2,
         "collections" | "accounts" | "notes" | "store_writers" => 2,
         _ => 1,
     }

@@ -203,20 +203,18 @@ async fn recording_usage_is_atomic_when_cut() {
 
 #[tokio::test]
 #[ignore = "needs Postgres"]
-async fn setting_the_quota_state_is_atomic_when_cut() {
+async fn admitting_passes_is_atomic_when_cut() {
     let mut harness = CutHarness::start().await;
     harness
         .assert_atomic(
             with_passes,
             async |store, _| {
                 let carry = space(1);
-                let written = store.set_quota_state(&carry, &[], true);
+                let written = store.admit_passes(&carry, &[]);
                 written.await
             },
             async |store, _| {
                 assert_eq!(hosted_numbers(store).await, [1, 6, 7, 8]);
-                let references = store.references(&space(6)).await.unwrap();
-                assert!(references.unwrap().are_files_paused);
             },
         )
         .await;

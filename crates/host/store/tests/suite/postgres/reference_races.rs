@@ -81,7 +81,7 @@ async fn random_operation(store: &Store, lease: &Lease, seed: u64) -> Result<(),
                 PassChange::Resume
             };
             let carry_space = space(carry_space);
-            store.set_quota_state(&carry_space, &spaces, flag).await?;
+            store.admit_passes(&carry_space, &spaces).await?;
             store
                 .change_passes(&carry_space, &[(spaces[0], change)], 0)
                 .await?;

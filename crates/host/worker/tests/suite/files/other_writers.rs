@@ -170,7 +170,7 @@ async fn nothing_is_copied_while_the_subscriber_is_over_quota() {
     fixture.host.front.disconnect(2).await;
     fixture.host.wait_for_open_spaces(0).await;
 
-    fixture.pause_files(&account, true).await;
+    fixture.set_quota(&account, Some(1)).await;
     put_intact(fixture.host.folder.path(), 1, &file);
     metered.take();
     // A run that considers the file lists the bucket once.
@@ -180,7 +180,7 @@ async fn nothing_is_copied_while_the_subscriber_is_over_quota() {
         runs >= 5
     });
     assert!(!is_stored(&fixture.host, &file).await);
-    fixture.pause_files(&account, false).await;
+    fixture.set_quota(&account, None).await;
     eventually!(is_stored(&fixture.host, &file).await);
 }
 

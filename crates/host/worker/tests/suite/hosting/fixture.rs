@@ -156,11 +156,15 @@ impl Fixture {
         self.subscribe(account, Some(account.carry()), 0).await;
     }
 
-    /// Pauses or resumes the account's files, without notifying the worker.
-    pub(crate) async fn pause_files(&self, account: &Account, is_paused: bool) {
-        let carry = account.carry.id();
-        let update = self.store.set_quota_state(&carry, &[], is_paused);
-        update.await.unwrap();
+    /// Sets the account's own quota, without notifying the worker.
+    pub(crate) async fn set_quota(&self, account: &Account, quota: Option<u64>) {
+        let id = SubscriptionId::Account(account.did());
+        let mut subscription = self.store.subscription(&id).await.unwrap().unwrap();
+        let revision = subscription.revision;
+        (subscription.quota, subscription.revision) = (quota, revision + 1);
+        let change = SubscriptionChange::new(&subscription, Some(revision));
+        let written = self.store.write_subscription(&change).await;
+        assert_eq!(written.unwrap(), WriteOutcome::Written);
     }
 
     /// Hosts a space for an account and returns the pass.

@@ -11,7 +11,7 @@ use minca_hosting::policy::{FreeTier, Policy};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
-use minca_record::json::Object;
+use minca_record::json::{self, Object};
 use minca_sync::close::Close;
 use minca_sync::message::{Message, RequestId, write_want};
 use store::Resource;
@@ -192,9 +192,130 @@ async fn waiting_versions_count_toward_the_ceiling_and_expire_after_the_retentio
             .change_schema(format!("UPDATE waiting SET since = since - {days} * 86400"))
             .await;
         fixture = Fixture::start_with_quota(fixture.stop().await, config(), QUOTA).await;
-        fixture.host.front.join(2, space, account.did()).await;
-        assert_eq!(waiting(&fixture).await, expected);
+        // Nobody opens the space.
+        eventually_eq!(waiting(&fixture).await, expected);
     }
+}
+
+#[tokio::test]
+async fn a_full_carry_space_takes_only_deletes_until_there_is_room() {
+    let (mut fixture, mut account) = (Fixture::start().await, Account::new(1));
+    let first = Club::host(&mut fixture, &mut account, 2).await;
+    let grow = async |fixture: &Fixture, bytes: i64| {
+        let sql = format!("UPDATE spaces SET bytes = bytes + {bytes} WHERE is_carry_space");
+        fixture.change_schema(sql).await;
+    };
+    grow(&fixture, 64 << 20).await;
+    fixture = Fixture::start_with(fixture.stop().await, config(), true).await;
+    let pass = account.pass(&space(&[&key(7)], &[]), None);
+    fixture.push(3, &account, &pass).await;
+    eventually_eq!(fixture.host.limit_hits("ceiling"), 1);
+    let delete = account.signer.write(&Draft::after(&first.pass, None));
+    fixture.write(4, &account, &delete).await;
+    grow(&fixture, -(1 << 20)).await;
+    fixture.write(5, &account, &pass).await;
+}
+
+#[tokio::test]
+async fn a_file_over_a_fixed_quota_is_fetched_once_the_quota_is_raised() {
+    let (mut fixture, mut account) = (Fixture::start().await, Account::new(1));
+    let mut club = Club::host(&mut fixture, &mut account, 2).await;
+    fixture.set_quota(&account, Some(1)).await;
+    let contents = [file_contents(10, 1)];
+    let (draft, file) = (Draft::first("a", "file"), named_file(&contents[0]));
+    let version = version_with_files(&mut club.signer, &draft, &[file]);
+    assert!(club.offer(&mut fixture, &version).await);
+    eventually!(
+        fixture
+            .host
+            .metrics
+            .file_fetches
+            .with_label_values(&["over_quota"])
+            .get()
+            > 0
+    );
+    fixture.set_quota(&account, None).await;
+    let (store, space) = (Arc::clone(&fixture.store), club.space.id());
+    let is_stored = async |_: &FileSource| {
+        store
+            .files_to_fetch(&space, None, 1)
+            .await
+            .unwrap()
+            .files
+            .is_empty()
+    };
+    FileSource::new(&contents)
+        .serve_until(&mut fixture.host.front, 2, is_stored)
+        .await;
+}
+
+/// Each of the unassignments evaluates every policy against every role.
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_quadratic_replay_runs_in_many_steps_and_is_charged_at_each_opening() {
+    let engine = Arc::new(EngineConfig {
+        cpu_micros_per_minute: u64::MAX >> 20,
+        ..EngineConfig::default()
+    });
+    let config = WorkerConfig { engine, ..config() };
+    let (mut fixture, mut account) = (start(config.clone()).await, Account::new(1));
+    let mut club = Club::host(&mut fixture, &mut account, 2).await;
+    let (space, actor, target) = (club.space.id(), key(7), key(8).did());
+    let conditions: Vec<_> = (0..40).map(|n| format!(r#"["!=",".","x{n}"]"#)).collect();
+    let grant = |nonce| {
+        format!(
+            r#"{{"iss":"{}","aud":"role:r0","sub":"space:{space}","cmd":"/role/unassign","nonce":"{nonce:04}",
+            "pol":[["all",".roles",["and",[{}]]],["==",".role","none{nonce}"]]}}"#,
+            account.did(),
+            conditions.join(",")
+        )
+    };
+    let (mut history, mut seen) = (Vec::new(), Vec::new());
+    for number in 0..=100 {
+        let name = format!("r{number}");
+        let grants: Vec<_> = (0..64).filter(|_| number == 0).map(grant).collect();
+        let role = format!(r#"{{"name":"{name}","grants":[{}]}}"#, grants.join(","));
+        let role = json::from_slice(role.as_bytes(), 32)
+            .unwrap()
+            .into_object()
+            .unwrap();
+        let role = club
+            .signer
+            .change("sys.role", &format!("role:{name}"), role, &seen);
+        let holder = if number == 0 { actor.did() } else { target };
+        let assign = club
+            .signer
+            .assign(&holder, &name, true, &[version_id(&role)]);
+        seen = vec![version_id(&assign)];
+        history.extend([role, assign]);
+    }
+    let mut actor = VersionSigner::new(actor, &club.space);
+    history.extend((1..=100).map(|n| actor.assign(&target, &format!("r{n}"), false, &seen)));
+    for version in &history {
+        assert!(club.offer(&mut fixture, version).await);
+    }
+
+    let (store, steps) = (&fixture.store, std::sync::atomic::AtomicU64::new(0));
+    let run = |step: bucket::Step| {
+        steps.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        std::future::ready(Some(step()))
+    };
+    let loaded = bucket::load_history(store, club.space.clone(), None, |_, _| true, run);
+    loaded.await.unwrap();
+    let steps = steps.into_inner();
+    assert!(steps >= 50, "{steps} steps");
+
+    let mut charged = Vec::new();
+    for _ in 0..3 {
+        fixture = Fixture::start_with_quota(fixture.stop().await, config.clone(), QUOTA).await;
+        charged.push(fixture.store.recent_usage(&id(&account)).await.unwrap().cpu);
+        fixture.host.front.join(2, space, key(50).did()).await;
+    }
+    // No step takes less than 100 µs.
+    assert!(
+        charged.windows(2).all(|it| it[1] > it[0] + steps * 100),
+        "{charged:?}"
+    );
 }
 
 #[tokio::test]

@@ -43,42 +43,6 @@ async fn an_orphaned_space_is_deleted_only_after_its_retention_period() {
 }
 
 #[tokio::test]
-async fn pausing_or_resuming_files_disconnects_peers_and_never_blocks_records() {
-    let mut fixture = Fixture::start().await;
-    let mut account = Account::new(1);
-    let club = space(&[&key(1)], &[]);
-    let mut signer = VersionSigner::new(key(1), &club);
-    fixture.host_space(&mut account, &club).await;
-    for (connection, is_paused) in [(2, true), (3, false)] {
-        let front = &mut fixture.host.front;
-        front.join(connection, club.id(), key(1).did()).await;
-        fixture.pause_files(&account, is_paused).await;
-        fixture.host.control.notify().await;
-        let front = &mut fixture.host.front;
-        assert_eq!(
-            front.next_code(connection).await,
-            Close::TryAgainLater.code()
-        );
-        let redial = connection + 10;
-        front.join(redial, club.id(), key(1).did()).await;
-        let note = new_record(&mut signer, &format!("r{connection}"));
-        let name = format!("p{connection}");
-        let profile = Draft {
-            collection: "sys.profile",
-            ..Draft::first(&name, "me")
-        };
-        let profile = signer.write(&profile);
-        front
-            .send_versions(redial, &[note.clone(), profile.clone()])
-            .await;
-        let stored = front.next_stored(redial).await;
-        assert!(stored.contains(&version_id(&note)));
-        assert!(stored.contains(&version_id(&profile)));
-        front.disconnect(redial).await;
-    }
-}
-
-#[tokio::test]
 #[ignore = "slow"]
 async fn polling_finds_a_change_that_was_not_notified() {
     // With continuous flushing, and with none.
@@ -94,10 +58,11 @@ async fn polling_finds_a_change_that_was_not_notified() {
         fixture.host_space(&mut account, &club).await;
         fixture.host.front.join(2, club.id(), key(1).did()).await;
         // The worker is not notified.
-        fixture.pause_files(&account, true).await;
+        let target = store::SuspensionTarget::Space(club.id());
+        fixture.store.set_suspended(&target, true).await.unwrap();
         assert_eq!(
             fixture.host.front.next_code(2).await,
-            Close::TryAgainLater.code()
+            Close::NotAReader.code()
         );
     }
 }

@@ -34,10 +34,6 @@ impl Host {
                 job: *job,
                 versions: Err(failed),
             },
-            Effect::ReadUsage { job } => Event::UsageRead {
-                job: *job,
-                bytes: Err(failed),
-            },
             _ => return None,
         };
         self.reads += 1;
