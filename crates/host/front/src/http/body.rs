@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use futures::StreamExt;
 use http::StatusCode;
 use limits::AddressKey;
@@ -16,6 +16,9 @@ use crate::shared::Shared;
 
 /// No route accepts more bytes. A longer body is cut off just beyond this, for its route to refuse.
 const MAX_BODY: usize = 1 << 20;
+
+/// The most that one read of a connection returns.
+const MAX_CHUNK: usize = 2 * super::server::MAX_HEAD;
 
 /// How often a request rechecks an exhausted memory budget.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -29,20 +32,28 @@ pub(super) async fn receive(
     let (inbox, started) = (Arc::new(Inbox::default()), Instant::now());
     let mut memory = shared.sockets.body_share(address, Arc::clone(&inbox));
     let read = async {
+        let length = body.size_hint().upper().and_then(|it| it.try_into().ok());
+        let length = length.unwrap_or(usize::MAX).min(MAX_BODY + 1);
         let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
-        while bytes.len() <= MAX_BODY
-            && let Some(chunk) = chunks.next().await
-        {
-            bytes.extend_from_slice(&chunk.map_err(|_| StatusCode::BAD_REQUEST)?);
-            let (incomplete, incomplete_since) = (bytes.capacity(), Some(started));
-            memory.set(MemoryUsage {
-                incomplete,
-                incomplete_since,
-                ..MemoryUsage::default()
-            });
-            while !memory.may_read() {
-                sleep(MEMORY_POLL_INTERVAL).await;
+        while bytes.len() < length {
+            // Memory is reserved before each read. Otherwise hundreds of bodies could exceed the
+            // budget at once, and use up what is kept for light addresses.
+            let next = MAX_CHUNK.min(length - bytes.len());
+            if bytes.capacity() - bytes.len() < next {
+                while !memory.may_read() {
+                    sleep(MEMORY_POLL_INTERVAL).await;
+                }
+                bytes.reserve_exact((2 * MAX_CHUNK).min(length - bytes.len()));
+                memory.set(MemoryUsage {
+                    incomplete: bytes.capacity(),
+                    incomplete_since: Some(started),
+                    ..MemoryUsage::default()
+                });
             }
+            let Some(chunk) = chunks.next().await else {
+                break;
+            };
+            bytes.extend_from_slice(&chunk.map_err(|_| StatusCode::BAD_REQUEST)?);
         }
         Ok::<_, StatusCode>(bytes)
     };

@@ -41,7 +41,7 @@ const MAX_TARGET: usize = 2048;
 const MAX_HEADERS: usize = 16 << 10;
 
 /// hyper's limit on the request line and headers together.
-const MAX_HEAD: usize = MAX_HEADERS + MAX_TARGET + 64;
+pub(super) const MAX_HEAD: usize = MAX_HEADERS + MAX_TARGET + 64;
 
 /// How long input is discarded after refusing a partly read request, so that a reset does not
 /// overtake the response.

@@ -100,15 +100,21 @@ impl MemoryBudget {
         }
     }
 
-    /// Whether the global budget is exhausted for `address`.
+    /// Whether `address` is refused new sockets. A light address never is: at worst, its handshake
+    /// waits for an eviction.
     pub(crate) fn is_full_for(&self, address: AddressKey) -> bool {
-        self.is_exhausted(&self.inner.lock(), address)
+        let inner = self.inner.lock();
+        inner.total >= self.limit && !self.is_light(&inner, address)
+    }
+
+    fn is_light(&self, inner: &Inner, address: AddressKey) -> bool {
+        inner.address_bytes(address) < self.limit / 256
     }
 
     /// Addresses that buffer little may exceed the budget by an eighth. Heavy ones can keep it full
     /// indefinitely, by replacing each socket that is evicted.
     fn is_exhausted(&self, inner: &Inner, address: AddressKey) -> bool {
-        let is_light = inner.address_bytes(address) < self.limit / 256;
+        let is_light = self.is_light(inner, address);
         inner.total >= self.limit + if is_light { self.limit / 8 } else { 0 }
     }
 
@@ -301,6 +307,19 @@ mod tests {
     fn socket(memory: &Arc<MemoryBudget>, connection: u64, last: u8) -> MemoryShare {
         let address = AddressKey::of([192, 0, 2, last].into());
         memory.share(ConnectionId(connection), address, Arc::default())
+    }
+
+    #[test]
+    fn only_addresses_that_buffer_much_are_refused_however_full_the_budget_is() {
+        let limits = Limits {
+            message_memory: 1 << 20,
+            ..Limits::default()
+        };
+        let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
+        let memory = Arc::new(MemoryBudget::new(&limits, metrics));
+        let (mut heavy, light) = (socket(&memory, 1, 1), socket(&memory, 2, 2));
+        heavy.set(unsent(2 << 20));
+        assert!(memory.is_full_for(heavy.address) && !memory.is_full_for(light.address));
     }
 
     fn unsent(bytes: usize) -> MemoryUsage {
