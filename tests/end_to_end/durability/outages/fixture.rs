@@ -85,12 +85,16 @@ impl OutageFixture {
     /// Pushes another batch of versions.
     pub(super) async fn write(&mut self) {
         for _ in 0..VERSIONS_PER_STEP {
-            let text = format!("written as number {}", self.written.len());
-            let version = self.device.create("app.note", body(&text), now()).unwrap();
-            self.written.push(version.id());
-            let pushed = self.connection.push(&mut self.device, &version).await;
-            pushed.unwrap();
+            self.write_one().await;
         }
+    }
+
+    async fn write_one(&mut self) {
+        let text = format!("written as number {}", self.written.len());
+        let version = self.device.create("app.note", body(&text), now()).unwrap();
+        self.written.push(version.id());
+        let pushed = self.connection.push(&mut self.device, &version).await;
+        pushed.unwrap();
     }
 
     pub(super) fn acknowledged_count(&self) -> usize {
@@ -212,6 +216,42 @@ impl OutageFixture {
             assert!(started.elapsed() < WAIT, "no commit is blocked");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+    }
+
+    /// Requires a synchronous standby that does not exist, or lets all commits complete.
+    pub(super) fn require_standby(&self, is_required: bool) {
+        let names = if is_required { "*" } else { "" };
+        let set = format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'");
+        self.server.run_sql(&set);
+        self.server.run_sql("SELECT pg_reload_conf()");
+    }
+
+    /// Writes one version whose commit waits for a missing standby, and no other that is not
+    /// acknowledged.
+    pub(super) async fn write_without_standby(&mut self) {
+        self.require_standby(true);
+        let is_waiting = "SELECT EXISTS (SELECT FROM pg_stat_activity
+            WHERE wait_event = 'SyncRep' AND query LIKE 'UPDATE shard_writes%')";
+        let (started, step) = (Instant::now(), Duration::from_millis(20));
+        while !sqlx::query_scalar::<_, bool>(is_waiting)
+            .fetch_one(&mut self.admin)
+            .await
+            .unwrap()
+        {
+            assert!(started.elapsed() < WAIT, "no commit waits for the standby");
+            // The server applies the setting asynchronously, so the first versions may succeed.
+            if self.is_all_acknowledged() {
+                self.write_one().await;
+            }
+            let _ = self
+                .connection
+                .drive(&mut self.device, step, |_| false)
+                .await;
+        }
+    }
+
+    pub(super) fn is_all_acknowledged(&self) -> bool {
+        self.acknowledged_count() == self.written.len()
     }
 
     /// Makes Postgres fail every commit of versions with the given SQLSTATE.

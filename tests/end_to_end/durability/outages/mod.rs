@@ -53,6 +53,18 @@ async fn writes_resume_after_an_outage_longer_than_the_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_acknowledges_nothing_that_the_synchronous_standby_lacks() {
+    let mut fixture = OutageFixture::start(&[]).await;
+    fixture.write_without_standby().await;
+    fixture.server.stop();
+    fixture.server.start_again();
+    fixture.until_logged(PAUSED, 1).await;
+    assert!(!fixture.is_all_acknowledged());
+    fixture.require_standby(false);
+    fixture.until_all_acknowledged().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_database_is_tolerated_and_a_frozen_one_pauses_writes() {
     let mut fixture = OutageFixture::start(&[]).await;
     fixture.proxy.set_delay(Duration::from_millis(30));

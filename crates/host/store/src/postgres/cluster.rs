@@ -246,7 +246,7 @@ impl Coordinator for PostgresBackend {
 
     async fn notify(&self, topic: Topic) -> StoreResult<()> {
         let sql = Sql::generated(format!("SELECT {}", notify_sql(topic)));
-        query::execute_pooled(&self.pool, Traffic::General, sql, &[]).await?;
+        query::execute_pooled(&self.pool, Traffic::Read, sql, &[]).await?;
         Ok(())
     }
 

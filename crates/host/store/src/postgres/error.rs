@@ -17,6 +17,8 @@ pub(super) const READ_ONLY: &str = "Postgres is a standby or read-only; connect 
 pub(super) const TRANSACTION_POOLING: &str = "a connection pooler such as PgBouncer is in \
     transaction or statement mode; use session mode (`pool_mode = session`) or connect directly";
 pub(super) const NO_ANSWER: &str = "Postgres did not answer in time; check the server's load, its synchronous standbys and the network";
+pub(super) const CANCELLED_WAIT: &str = "a commit's wait for the synchronous standby was cancelled; \
+    check that the standby is running and connected";
 const BAD_LOGIN: &str = "Postgres refused the login; check the user name and password";
 const NO_DATABASE: &str = "the Postgres database does not exist; create it or correct its name";
 
@@ -43,6 +45,7 @@ const STATES: &[(&str, &str, Kind, &str)] = &[
     ("08P01", "does not exist", Configuration, "the pooler's database or role does not exist in Postgres; create it or correct its name"),
     ("08P01", "startup parameter", Configuration, "the pooler rejects `options` (or PGOPTIONS); remove it and use ALTER ROLE ... SET"),
     ("08P01", "SSL required", Configuration, "the pooler requires TLS; set `sslmode` to require or stricter"),
+    ("08P01", "statement pooling", Configuration, TRANSACTION_POOLING),
     ("08P01", "no more connections", Transient, "the pooler has too many connections; raise its `max_client_conn`"),
     ("08P01", "query_wait_timeout", Transient, "the pooler has no free server connection; raise its pool size or lower `store.connections`"),
     ("08", "", Transient, "a pooler or proxy cannot reach Postgres or dropped the connection; check its log and that Postgres is running"),

@@ -81,10 +81,14 @@ pub(super) async fn begin<'a>(
         LockPolicy::Wait => FENCE.into(),
         LockPolicy::Skip => Sql::generated(FENCE.replace("OF spaces", "OF spaces SKIP LOCKED")),
     };
-    let rows = query::fetch(&mut transaction, sql, params).await?;
+    let rows = transaction
+        .run(async move |connection| query::fetch(connection, sql, params).await)
+        .await?;
     if rows.is_empty() {
         // Distinguishes a rollback from a takeover.
-        check_counters(&mut transaction, pool.detector()).await?;
+        transaction
+            .run(async move |connection| check_counters(connection, pool.detector()).await)
+            .await?;
         transaction.roll_back().await?;
         return Err(StoreError::Fenced);
     }

@@ -76,6 +76,7 @@ pub fn migrate(
             .execute(&mut connection)
             .await
             .map_err(store_error)?;
+        super::sequences::advance(&mut connection).await?;
         let found = read_shards(&mut connection).await?;
         connection.close().await.map_err(store_error)?;
         match shards {

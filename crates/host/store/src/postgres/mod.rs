@@ -6,6 +6,7 @@
 mod cluster;
 mod connect;
 mod copy;
+mod durability;
 mod error;
 mod fence;
 mod list;
@@ -17,8 +18,12 @@ mod pool;
 mod query;
 mod read;
 mod reader;
+mod sequences;
+mod sessions;
 mod transaction;
+mod warnings;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -31,7 +36,7 @@ use sqlx::PgConnection;
 use tokio::time::timeout;
 
 use crate::error::{StoreResult, unavailable};
-use crate::middleware::Next;
+use crate::middleware::{Next, Operation};
 use crate::model::RollbackDetector;
 use crate::sql::backend::{Access, Backend, BackendTransaction, Fence, TransactionKind};
 use crate::sql::dialect::Sql;
@@ -58,7 +63,7 @@ const PROBE: &str = "LOCK spaces, collections, runs, versions, records IN ROW EX
     DELETE FROM host_properties WHERE name = 'probe ' || pg_backend_pid()";
 
 struct PostgresBackend {
-    pool: Pool,
+    pool: Arc<Pool>,
     notifications: Notifications,
     operation_timeout: Duration,
     /// Fixed by the first migration.
@@ -75,25 +80,40 @@ impl Backend for PostgresBackend {
         self.pool.detector()
     }
 
-    /// The server times out each statement sooner, so this expires only if it is unreachable.
-    fn with_timeout<'a>(&'a self, operation: Next<'a>) -> Next<'a> {
+    /// The server times out each statement sooner, so the time limit expires only if the server is
+    /// unreachable or waits for its standby.
+    fn supervise<'a>(&'a self, operation: Operation, body: Next<'a>) -> Next<'a> {
+        let confirmed = async move {
+            body.await?;
+            // Nothing is acknowledged on the strength of a lease or a shard map, and neither may wait
+            // for a general connection.
+            if operation.group != "cluster" && self.pool.is_in_doubt() {
+                Box::pin(self.pool.confirm_durable()).await?;
+            }
+            Ok(())
+        };
         Box::pin(async {
-            let result = timeout(self.operation_timeout, operation).await;
+            let result = timeout(self.operation_timeout, confirmed).await;
             let result = result.unwrap_or_else(|_| Err(unavailable(error::NO_ANSWER)));
-            result.inspect_err(|error| self.pool.evict_if_demoted(error))
+            result.inspect_err(|error| self.pool.evict_after(error))
         })
+    }
+
+    async fn confirm_durable(&self) -> StoreResult<()> {
+        self.pool.confirm_durable().await
     }
 
     async fn fetch(&self, access: Access, sql: Sql, params: Params<'_>) -> StoreResult<Vec<Row>> {
         let traffic = match access {
-            Access::Read | Access::Write => Traffic::General,
+            Access::Read => Traffic::Read,
+            Access::Write => Traffic::Write,
             Access::Coordination => Traffic::Coordination,
         };
         query::fetch_pooled(&self.pool, traffic, sql, params).await
     }
 
     async fn execute(&self, sql: Sql, params: Params<'_>) -> StoreResult<u64> {
-        query::execute_pooled(&self.pool, Traffic::General, sql, params).await
+        query::execute_pooled(&self.pool, Traffic::Write, sql, params).await
     }
 
     async fn begin<'a>(
@@ -108,7 +128,7 @@ impl Backend for PostgresBackend {
 
     async fn fetch_list(&self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>> {
         let fetch = async |connection: &mut PgConnection| list::fetch(connection, statement).await;
-        self.pool.with_connection(Traffic::General, fetch).await
+        self.pool.with_connection(Traffic::Read, fetch).await
     }
 
     async fn runs(

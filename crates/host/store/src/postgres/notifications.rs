@@ -1,18 +1,22 @@
-//! LISTEN/NOTIFY, on one connection per store.
+//! LISTEN/NOTIFY on one connection per store, which also watches over the pool's [sessions](super::sessions).
 //!
 //! Postgres serializes the commits of all transactions that notify, so ordinary commits must not.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use backon::{ExponentialBuilder, Retryable};
 use parking_lot::Mutex;
 use sqlx::postgres::PgListener;
+use sqlx::{Acquire, Connection};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::connect::Session;
-use super::error::{NO_ANSWER, READ_ONLY, store_error};
+use super::error::{NO_ANSWER, store_error};
+use super::pool::Pool;
+use super::sessions::{ServerSession, Sessions};
 use super::{OpenError, PostgresOptions};
 use crate::error::{StoreResult, unavailable};
 use crate::model::{Listener, Notifier, Topic};
@@ -33,15 +37,17 @@ pub(super) fn notify_sql(topic: Topic) -> String {
 /// Forwards the database's notifications to this process. Connects on first use.
 pub(super) struct Notifications {
     options: PostgresOptions,
+    pool: Arc<Pool>,
     notifier: Notifier,
     /// `None` once closed. Dropping the set aborts the task.
     task: Mutex<Option<JoinSet<()>>>,
 }
 
 impl Notifications {
-    pub(super) fn new(options: &PostgresOptions) -> Notifications {
+    pub(super) fn new(options: &PostgresOptions, pool: Arc<Pool>) -> Notifications {
         Notifications {
             options: options.clone(),
+            pool,
             notifier: Notifier::default(),
             task: Mutex::new(Some(JoinSet::new())),
         }
@@ -50,7 +56,13 @@ impl Notifications {
     pub(super) fn listen(&self, topic: Topic, poll_interval: Duration) -> Listener {
         let listener = self.notifier.listen(topic, poll_interval);
         if let Some(task) = self.task.lock().as_mut().filter(|task| task.is_empty()) {
-            task.spawn(run(self.options.clone(), self.notifier.clone()));
+            let (options, pool) = (self.options.clone(), Arc::clone(&self.pool));
+            task.spawn(run(
+                options.clone(),
+                Arc::clone(&pool),
+                self.notifier.clone(),
+            ));
+            task.spawn(follow_primary(options, pool));
         }
         listener
     }
@@ -60,22 +72,51 @@ impl Notifications {
     }
 }
 
-async fn run(options: PostgresOptions, notifier: Notifier) {
-    let keepalive = (options.lease / 3).clamp(MIN_KEEPALIVE, MAX_KEEPALIVE);
+fn keepalive(options: &PostgresOptions) -> Duration {
+    (options.lease / 3).clamp(MIN_KEEPALIVE, MAX_KEEPALIVE)
+}
+
+fn unchecked_session(options: &PostgresOptions) -> Session {
+    Session {
+        check_pooler: false,
+        ..options.session()
+    }
+}
+
+/// Opens a connection in every lease period, to see where it leads. A former primary may keep
+/// answering the existing ones as if nothing had happened.
+async fn follow_primary(options: PostgresOptions, pool: Arc<Pool>) {
+    let keepalive = keepalive(&options);
+    loop {
+        sleep(3 * keepalive).await;
+        let connect = options
+            .connector
+            .connect_to_latest(unchecked_session(&options));
+        // The operations that need a connection report why there is none.
+        if let Ok(mut connection) = connect.await {
+            let _ = timeout(keepalive, pool.sessions().register(&mut connection)).await;
+            let _ = timeout(keepalive, connection.close()).await;
+        }
+    }
+}
+
+async fn run(options: PostgresOptions, pool: Arc<Pool>, notifier: Notifier) {
+    let (keepalive, sessions) = (keepalive(&options), pool.sessions());
     let backoff = ExponentialBuilder::new()
         .with_min_delay(MIN_RECONNECT_DELAY)
         .with_max_delay(MAX_RECONNECT_DELAY)
         .with_max_times(30)
         .with_jitter();
     loop {
-        match (|| Box::pin(connect(&options, keepalive)))
+        match (|| Box::pin(connect(&options, sessions)))
             .retry(backoff)
             .await
         {
-            Ok(connection) => {
+            Ok((connection, session)) => {
                 // Notifications sent while disconnected are lost.
                 notifier.wake_if(|_| true);
-                let Err(error) = forward(connection, &notifier, keepalive).await;
+                let Err(error) =
+                    forward(connection, &session, sessions, &notifier, keepalive).await;
                 tracing::info!(%error, "lost the notification connection; reconnecting");
             }
             Err(error) => {
@@ -86,42 +127,57 @@ async fn run(options: PostgresOptions, notifier: Notifier) {
     }
 }
 
-async fn connect(options: &PostgresOptions, keepalive: Duration) -> Result<PgListener, OpenError> {
-    let session = Session {
-        check_pooler: false,
-        ..options.session()
+async fn connect(
+    options: &PostgresOptions,
+    sessions: &Sessions,
+) -> Result<(PgListener, Arc<ServerSession>), OpenError> {
+    let mut listener: PgListener = options
+        .connector
+        .connect_as(unchecked_session(options))
+        .await?;
+    let listen = async {
+        listener.listen(CHANNEL).await.map_err(store_error)?;
+        sessions
+            .register(listener.acquire().await.map_err(store_error)?)
+            .await
     };
-    let mut connection: PgListener = options.connector.connect_as(session).await?;
-    with_timeout(keepalive, connection.listen(CHANNEL)).await?;
-    Ok(connection)
+    let session = with_timeout(keepalive(options), listen).await?;
+    Ok((listener, session))
 }
 
-/// Forwards notifications until the connection fails.
+/// Forwards notifications and checks the sessions, until the connection fails or is abandoned.
 async fn forward(
-    mut connection: PgListener,
+    mut listener: PgListener,
+    own: &ServerSession,
+    sessions: &Sessions,
     notifier: &Notifier,
     keepalive: Duration,
 ) -> StoreResult<Infallible> {
+    // A silent request is then abandoned before a lease period is over, even if this connection is
+    // silent too.
+    let interval = keepalive / 2;
     loop {
-        while let Ok(received) = timeout(keepalive, connection.try_recv()).await {
+        let check_at = Instant::now() + interval;
+        while let Ok(received) = timeout_at(check_at, listener.try_recv()).await {
             let received = received.map_err(store_error)?;
             let notification = received.ok_or_else(|| unavailable("the connection was closed"))?;
             notifier.wake_if(|topic| topic.name() == notification.payload());
         }
-        // A half-open connection and a demoted primary are both silent.
-        let read_only = sqlx::query_scalar("SELECT current_setting('transaction_read_only')::bool");
-        if with_timeout(keepalive, read_only.fetch_one(&mut connection)).await? {
-            return Err(unavailable(READ_ONLY));
+        if own.is_abandoned() {
+            return Err(unavailable("new connections lead to another server"));
         }
+        let check = async {
+            let connection = listener.acquire().await.map_err(store_error)?;
+            sessions.check(connection, own.server(), keepalive).await
+        };
+        with_timeout(keepalive, check).await?;
     }
 }
 
 async fn with_timeout<T>(
     limit: Duration,
-    query: impl Future<Output = sqlx::Result<T>>,
+    request: impl Future<Output = StoreResult<T>>,
 ) -> StoreResult<T> {
-    let result = timeout(limit, query).await;
-    result
-        .map_err(|_| unavailable(NO_ANSWER))?
-        .map_err(store_error)
+    let result = timeout(limit, request).await;
+    result.map_err(|_| unavailable(NO_ANSWER))?
 }

@@ -1,5 +1,7 @@
 //! Opens the store: connects, and checks the durability settings and the schema.
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
 use sqlx::postgres::PgRow;
 use sqlx::{Connection, Executor, PgConnection, Row};
@@ -98,9 +100,10 @@ impl Store {
             };
             let result = timeout(options.operation_timeout(), checks).await;
             let shards = result.map_err(|_| OpenError::NotReady(NO_ANSWER.to_owned()))??;
+            let pool = Arc::new(Pool::new(options));
             Ok(Store::new(PostgresBackend {
-                pool: Pool::new(options),
-                notifications: Notifications::new(options),
+                notifications: Notifications::new(options, Arc::clone(&pool)),
+                pool,
                 operation_timeout: options.operation_timeout(),
                 shards,
             }))

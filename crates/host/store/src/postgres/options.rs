@@ -36,7 +36,8 @@ pub struct PostgresOptions {
 impl PostgresOptions {
     /// `url` is a libpq connection string; omitted parameters come from libpq's environment
     /// variables and default files. At most `connections` are open at a time, including the
-    /// [`RESERVED_CONNECTIONS`]; a value below 4 counts as 4. Transaction and lock timeouts are
+    /// [`RESERVED_CONNECTIONS`]; a value below 4 counts as 4. A store with a listener briefly opens one
+    /// more in each lease period. Transaction and lock timeouts are
     /// fractions of `lease`, the duration of a lease.
     ///
     /// # Errors
@@ -73,6 +74,11 @@ impl PostgresOptions {
         MAX_OPERATION_TIMEOUT.min(self.lease * LEASES_PER_OPERATION)
     }
 
+    /// How long the server may keep executing a write after it was sent.
+    pub(super) fn max_write_time(&self) -> Duration {
+        STATEMENT_TIMEOUT + self.lease / IDLE_TIMEOUTS_PER_LEASE
+    }
+
     /// The session settings of a store connection.
     pub(super) fn session(&self) -> Session {
         let (numerator, denominator) = LOCK_TIMEOUT_FRACTION;
@@ -85,7 +91,7 @@ impl PostgresOptions {
             ),
         ];
         let fixed = [
-            // sqlx would log notices verbatim.
+            // sqlx would log notices verbatim. The pool catches warnings, and enables them.
             ("client_min_messages", "error"),
             // Frees the slots and locks of a vanished machine after a minute instead of hours.
             ("tcp_keepalives_idle", "30"),

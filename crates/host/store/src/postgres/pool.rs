@@ -3,21 +3,23 @@
 //! sqlx's pool waits without a timeout when a connection is returned to it, and reports a refused
 //! login as a timeout.
 
-use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 use std::time::Duration;
 
 use backon::{ExponentialBuilder, Retryable};
-use futures::TryFutureExt;
 use instrumentation::GaugeGuard;
 use parking_lot::Mutex;
-use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, SqlSafeStr};
+use sqlx::{AssertSqlSafe, Connection, Executor, FromRow, PgConnection};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use super::connect::{Connector, Session};
-use super::error::{READ_ONLY, store_error};
+use super::durability::{BARRIER, Durability};
+use super::error::{READ_ONLY, TRANSACTION_POOLING, store_error};
 use super::open::check_settings;
+use super::sessions::{ServerId, ServerSession, Sessions};
 use super::{OpenError, PostgresOptions, RESERVED_CONNECTIONS};
+use super::{query, sequences, warnings};
 use crate::error::{StoreError, StoreResult, unavailable};
 use crate::metrics::PoolMetrics;
 use crate::model::RollbackDetector;
@@ -34,13 +36,19 @@ const MAX_IDLE: Duration = Duration::from_secs(600);
 const MAX_LIFETIME: Duration = Duration::from_secs(1_800);
 /// The initial backoff after a failure to connect.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+/// For this long after a pooler has mixed up sessions, new connections check its mode.
+const POOLER_CHECK_PERIOD: Duration = Duration::from_secs(60);
+/// The setting by which a connection recognises its own session.
+const TOKEN: &str = "holdfast.session";
 const EXHAUSTED: &str =
     "all connections to Postgres are busy; check the server's load, then raise `store.connections`";
 
 /// The class of a request. The last two have a reserved connection, and may also use general ones.
 #[derive(Clone, Copy)]
 pub(super) enum Traffic {
-    General,
+    /// A statement that changes nothing.
+    Read,
+    Write,
     Coordination,
     Heartbeat,
 }
@@ -58,6 +66,11 @@ pub(super) struct Pool {
     coordination: Partition,
     /// Reserved separately, because clients can trigger snapshots.
     heartbeat: Partition,
+    sessions: Sessions,
+    durability: Durability,
+    /// The server whose sequences were checked last.
+    checked_server: Mutex<Option<ServerId>>,
+    pooler_failed_at: Mutex<Option<Instant>>,
     detector: RollbackDetector,
     metrics: Option<PoolMetrics>,
 }
@@ -87,9 +100,55 @@ impl Partition {
     }
 }
 
-struct IdleConnection {
+/// An open connection.
+struct Established {
     connection: PgConnection,
+    session: Arc<ServerSession>,
+    /// The session's value of [`TOKEN`].
+    token: u64,
     created_at: Instant,
+}
+
+impl Established {
+    async fn run<T, E: From<StoreError>>(
+        &mut self,
+        request: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.session.run(request(&mut self.connection)).await
+    }
+
+    /// Runs unprepared statements.
+    async fn run_text(&mut self, sql: String) -> StoreResult<Vec<Row>> {
+        let request = self.connection.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql)));
+        let request = async { request.await.map_err(store_error) };
+        let rows = self.session.run(request).await?;
+        Ok(rows.into_iter().map(Row::Postgres).collect())
+    }
+
+    /// Begins a transaction and runs the trusted statements `setup`, in one round trip.
+    ///
+    /// Prepared statements have the same names in every session. A pooler keeps a transaction in
+    /// one session, so checking the token first ensures that a name means this connection's statement.
+    async fn begin(&mut self, setup: &str) -> StoreResult<()> {
+        let is_behind_pooler = self.session.is_behind_pooler();
+        let check = match is_behind_pooler {
+            true => format!("SELECT current_setting('{TOKEN}', true);"),
+            false => String::new(),
+        };
+        // A stricter default isolation would use one snapshot, older than the locks it waits for.
+        // No READ WRITE: it would override the setting that fences a demoted primary.
+        let sql = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {check} {setup}");
+        let rows = self.run_text(sql).await?;
+        let token = rows.first().and_then(|row| row.get::<String>(0).ok());
+        if is_behind_pooler && token != Some(self.token.to_string()) {
+            return Err(unavailable(TRANSACTION_POOLING));
+        }
+        Ok(())
+    }
+}
+
+struct IdleConnection {
+    established: Established,
     idle_since: Instant,
 }
 
@@ -99,17 +158,17 @@ impl Pool {
         let partition = |name, size| Partition::new(name, size, options.metrics.as_ref());
         Pool {
             connector: options.connector.clone(),
-            // The pooler was checked when the store was opened.
-            session: Session {
-                check_pooler: false,
-                ..options.session()
-            },
+            session: options.session(),
             // Shorter than the renewal timeout, so that a failed renewal reports the cause.
             retry_for: (options.lease / 5).clamp(PING_TIMEOUT, CHECKOUT_TIMEOUT),
             last_failure: Mutex::default(),
             general: partition("general", options.connections - RESERVED_CONNECTIONS),
             coordination: partition("coordination", 1),
             heartbeat: partition("heartbeat", 1),
+            sessions: Sessions::default(),
+            durability: Durability::new(options.max_write_time()),
+            checked_server: Mutex::default(),
+            pooler_failed_at: Mutex::default(),
             detector: RollbackDetector::default(),
             metrics: options.metrics.clone(),
         }
@@ -117,6 +176,22 @@ impl Pool {
 
     pub(super) fn detector(&self) -> &RollbackDetector {
         &self.detector
+    }
+
+    pub(super) fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    /// Whether a read may have seen one of this process's writes that is not durable.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.durability.is_in_doubt()
+    }
+
+    /// Waits until everything that is visible now is as durable as the server is configured for.
+    pub(super) async fn confirm_durable(&self) -> StoreResult<()> {
+        // Its own outcome does not matter to any reader.
+        let barrier = query::execute_pooled(self, Traffic::Read, BARRIER.into(), &[]);
+        self.durability.confirm(barrier).await
     }
 
     /// Runs `body` on a connection that was recently seen to work. The connection is reused only if
@@ -127,26 +202,37 @@ impl Pool {
         body: impl AsyncFnOnce(&mut PgConnection) -> StoreResult<T>,
     ) -> StoreResult<T> {
         let mut pooled = self.checkout(traffic).await?;
-        let output = body(&mut pooled.connection).await?;
+        let established = &mut pooled.established;
+        let is_behind_pooler = established.session.is_behind_pooler();
+        if is_behind_pooler {
+            established.begin("").await?;
+        }
+        let write = matches!(traffic, Traffic::Write).then(|| self.durability.begin_write());
+        let mut result = established.run(body).await;
+        if is_behind_pooler && result.is_ok() {
+            result = established.run_text("COMMIT".to_owned()).await.and(result);
+        }
+        let output = match write {
+            Some(write) => write.finish(result)?,
+            None => result?,
+        };
         pooled.release();
         Ok(output)
     }
 
     /// Begins a transaction and runs the trusted statements `setup`, in one round trip.
     pub(super) async fn begin(&self, setup: &str) -> StoreResult<PooledTransaction<'_>> {
-        let mut transaction = PooledTransaction {
-            pooled: self.checkout(Traffic::General).await?,
-        };
-        // A stricter default isolation would use one snapshot, older than the locks it waits for.
-        // No READ WRITE: it would override the setting that fences a demoted primary.
-        let sql = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {setup}");
-        transaction.run(AssertSqlSafe(sql)).await?;
-        Ok(transaction)
+        let mut pooled = self.checkout(Traffic::Write).await?;
+        pooled.established.begin(setup).await?;
+        Ok(PooledTransaction {
+            pooled,
+            durability: &self.durability,
+        })
     }
 
     async fn checkout(&self, traffic: Traffic) -> StoreResult<PoolConnection<'_>> {
         let preferred = match traffic {
-            Traffic::General => &self.general,
+            Traffic::Read | Traffic::Write => &self.general,
             Traffic::Coordination => &self.coordination,
             Traffic::Heartbeat => &self.heartbeat,
         };
@@ -177,18 +263,18 @@ impl Pool {
         let in_use = metrics
             .map(|metrics| GaugeGuard::new(metrics.in_use.with_label_values(&[partition.name])));
         self.detector.ensure(true)?;
-        let (connection, created_at) = match self.take_idle(partition).await {
+        let established = match self.take_idle(partition).await {
             Some(idle) => idle,
             None => {
                 // A new connection may lead to a different server.
-                let mut connection = self.connect().await?;
-                check_counters(&mut connection, &self.detector).await?;
-                (connection, Instant::now())
+                let mut new = self.connect().await?;
+                let check = check_counters(&mut new.connection, &self.detector);
+                new.session.run(check).await?;
+                new
             }
         };
         Ok(PoolConnection {
-            connection,
-            created_at,
+            established,
             partition,
             is_reserved: self.is_reserved(partition),
             _in_use: in_use,
@@ -205,24 +291,28 @@ impl Pool {
     }
 
     /// A reserved partition without a connection takes over an unreserved one, never the reverse.
-    async fn take_idle(&self, partition: &Partition) -> Option<(PgConnection, Instant)> {
-        let own = partition.idle.lock().pop();
-        let mut last = own.or_else(|| self.general.idle.lock().pop())?;
+    async fn take_idle(&self, partition: &Partition) -> Option<Established> {
+        let pop = |partition: &Partition| {
+            let mut idle = partition.idle.lock();
+            idle.retain(|entry| !entry.established.session.is_abandoned());
+            idle.pop()
+        };
+        let mut last = pop(partition).or_else(|| pop(&self.general))?;
         if last.idle_since.elapsed() >= PING_AFTER {
-            let ping = timeout(PING_TIMEOUT, last.connection.ping()).await;
-            if !matches!(ping, Ok(Ok(()))) {
+            let ping = warnings::catch(last.established.connection.ping());
+            if !matches!(timeout(PING_TIMEOUT, ping).await, Ok((Ok(()), _))) {
                 // The other idle connections are probably dead too. Reserved ones are pinged
                 // separately.
                 self.general.idle.lock().clear();
                 return None;
             }
         }
-        Some((last.connection, last.created_at))
+        Some(last.established)
     }
 
     /// Opens a connection. Retries briefly to hide a quick restart, but not once the server is
     /// known to be down.
-    async fn connect(&self) -> StoreResult<PgConnection> {
+    async fn connect(&self) -> StoreResult<Established> {
         let started = Instant::now();
         let retry_for = match &*self.last_failure.lock() {
             Some((cause, retry_at)) if started < *retry_at => return Err(unavailable(cause)),
@@ -251,18 +341,42 @@ impl Pool {
         result.map_err(StoreError::Unavailable)
     }
 
-    async fn connect_once(&self) -> Result<PgConnection, OpenError> {
-        let mut connection = self.connector.connect(self.session.clone()).await?;
+    async fn connect_once(&self) -> Result<Established, OpenError> {
+        let token = getrandom::u64().map_err(|error| unavailable(&error.to_string()))?;
+        let mut settings = self.session.clone();
+        settings.settings.push((TOKEN, token.to_string()));
+        // The pooler was checked when the store was opened.
+        let failed_at = *self.pooler_failed_at.lock();
+        settings.check_pooler = failed_at.is_some_and(|at| at.elapsed() < POOLER_CHECK_PERIOD);
+        let mut connection = self.connector.connect(settings).await?;
+        let session = self.sessions.register(&mut connection).await?;
         check_settings(&mut connection).await?;
-        Ok(connection)
+        if *self.checked_server.lock() != Some(session.server()) {
+            sequences::advance(&mut connection).await?;
+            *self.checked_server.lock() = Some(session.server());
+        }
+        let enable = sqlx::raw_sql("SET client_min_messages = warning");
+        connection.execute(enable).await.map_err(store_error)?;
+        Ok(Established {
+            connection,
+            session,
+            token,
+            created_at: Instant::now(),
+        })
     }
 
-    /// Closes the idle connections if `error` shows that their server has become read-only.
-    pub(super) fn evict_if_demoted(&self, error: &StoreError) {
-        if matches!(error, StoreError::Unavailable(cause) if cause.starts_with(READ_ONLY)) {
-            for partition in self.partitions() {
-                partition.idle.lock().clear();
-            }
+    /// Closes the idle connections if `error` shows that their server has become read-only, or that
+    /// a pooler mixes up their sessions.
+    pub(super) fn evict_after(&self, error: &StoreError) {
+        let has_cause =
+            |text| matches!(error, StoreError::Unavailable(cause) if cause.starts_with(text));
+        if has_cause(TRANSACTION_POOLING) {
+            *self.pooler_failed_at.lock() = Some(Instant::now());
+        } else if !has_cause(READ_ONLY) {
+            return;
+        }
+        for partition in self.partitions() {
+            partition.idle.lock().clear();
         }
     }
 
@@ -273,7 +387,7 @@ impl Pool {
             partition.permits.close();
             let idle = std::mem::take(&mut *partition.idle.lock());
             for entry in idle {
-                let _ = timeout(PING_TIMEOUT, entry.connection.close()).await;
+                let _ = timeout(PING_TIMEOUT, entry.established.connection.close()).await;
             }
         }
     }
@@ -282,8 +396,7 @@ impl Pool {
 /// A connection in use. Dropping it without [`PoolConnection::release`], after an error or a
 /// cancellation, closes it, which rolls back any open transaction.
 struct PoolConnection<'pool> {
-    connection: PgConnection,
-    created_at: Instant,
+    established: Established,
     partition: &'pool Partition,
     is_reserved: bool,
     _in_use: Option<GaugeGuard>,
@@ -297,10 +410,9 @@ impl PoolConnection<'_> {
         let mut idle = self.partition.idle.lock();
         idle.retain(|entry| now - entry.idle_since < MAX_IDLE);
         // A full server would give a reserved connection's slot to another client.
-        if self.is_reserved || now - self.created_at < MAX_LIFETIME {
+        if self.is_reserved || now - self.established.created_at < MAX_LIFETIME {
             idle.push(IdleConnection {
-                connection: self.connection,
-                created_at: self.created_at,
+                established: self.established,
                 idle_since: now,
             });
         }
@@ -313,52 +425,40 @@ impl PoolConnection<'_> {
 /// reused inside the open transaction, and later writes would never be committed.
 pub(super) struct PooledTransaction<'pool> {
     pooled: PoolConnection<'pool>,
+    durability: &'pool Durability,
 }
 
 impl PooledTransaction<'_> {
     /// An error does not imply that the transaction was rolled back.
     pub(super) async fn commit(self) -> StoreResult<()> {
-        self.end("COMMIT").await
+        self.commit_after("").await.map(drop)
     }
 
     /// Runs the trusted statement `last`, commits, and returns the statement's rows. It all takes
     /// one round trip, so a stalled client cannot keep the rows that it updates locked.
     pub(super) async fn commit_after(mut self, last: &str) -> StoreResult<Vec<Row>> {
-        let sql = sqlx::raw_sql(AssertSqlSafe(format!("{last}; COMMIT")));
-        let rows = self.pooled.connection.fetch_all(sql).await;
-        let rows = rows.map_err(store_error)?;
+        let write = self.durability.begin_write();
+        let sql = format!("{last}; COMMIT");
+        let rows = write.finish(self.pooled.established.run_text(sql).await)?;
         self.pooled.release();
-        Ok(rows.into_iter().map(Row::Postgres).collect())
+        Ok(rows)
     }
 
-    pub(super) async fn roll_back(self) -> StoreResult<()> {
-        self.end("ROLLBACK").await
-    }
-
-    async fn end(mut self, command: &'static str) -> StoreResult<()> {
-        self.run(command).await?;
+    pub(super) async fn roll_back(mut self) -> StoreResult<()> {
+        self.pooled
+            .established
+            .run_text("ROLLBACK".to_owned())
+            .await?;
         self.pooled.release();
         Ok(())
     }
 
-    /// Runs unprepared statements that return no rows.
-    pub(super) async fn run(&mut self, sql: impl SqlSafeStr + Send) -> StoreResult<()> {
-        let result = self.pooled.connection.execute(sqlx::raw_sql(sql)).await;
-        result.map(drop).map_err(store_error)
-    }
-}
-
-impl Deref for PooledTransaction<'_> {
-    type Target = PgConnection;
-
-    fn deref(&self) -> &PgConnection {
-        &self.pooled.connection
-    }
-}
-
-impl DerefMut for PooledTransaction<'_> {
-    fn deref_mut(&mut self) -> &mut PgConnection {
-        &mut self.pooled.connection
+    /// Runs statements in the transaction.
+    pub(super) async fn run<T, E: From<StoreError>>(
+        &mut self,
+        request: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.pooled.established.run(request).await
     }
 }
 
@@ -367,8 +467,14 @@ pub(super) async fn check_counters(
     connection: &mut PgConnection,
     detector: &RollbackDetector,
 ) -> StoreResult<()> {
-    let query = sqlx::query_as(COUNTERS).fetch_all(connection);
-    detector.check(query.map_err(store_error)).await
+    let query = async {
+        // Not prepared, because a new connection runs it outside a transaction.
+        let rows = sqlx::raw_sql(COUNTERS).fetch_all(connection).await?;
+        rows.iter().map(FromRow::from_row).collect::<Result<_, _>>()
+    };
+    detector
+        .check(async { query.await.map_err(store_error) })
+        .await
 }
 
 #[cfg(test)]
@@ -387,12 +493,12 @@ mod tests {
             i64::from(size)
         );
         let in_use = metrics.in_use.with_label_values(&["general"]);
-        let mut connecting = Box::pin(pool.checkout(Traffic::General));
+        let mut connecting = Box::pin(pool.checkout(Traffic::Read));
         assert!(futures::poll!(&mut connecting).is_pending());
         assert_eq!(in_use.get(), 1);
 
         let _rest = pool.general.permits.acquire_many(size - 1).await;
-        let error = pool.checkout(Traffic::General).await.err().unwrap();
+        let error = pool.checkout(Traffic::Read).await.err().unwrap();
         assert!(error.to_string().contains(EXHAUSTED));
         assert_eq!(metrics.timeouts.with_label_values(&["general"]).get(), 1);
         drop(connecting);

@@ -91,7 +91,7 @@ const UNFLUSHED: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body
     ORDER BY measured.no";
 
 async fn fetch(pool: &Pool, sql: Sql, params: Params<'_>) -> StoreResult<Vec<Row>> {
-    query::fetch_pooled(pool, Traffic::General, sql, params).await
+    query::fetch_pooled(pool, Traffic::Read, sql, params).await
 }
 
 pub(super) async fn runs(

@@ -46,11 +46,15 @@ impl<'a> PgTransaction<'a> {
 #[async_trait]
 impl BackendTransaction for PgTransaction<'_> {
     async fn fetch(&mut self, sql: Sql, params: Params<'_>) -> StoreResult<Vec<Row>> {
-        query::fetch(&mut self.inner, sql, params).await
+        self.inner
+            .run(async move |connection| query::fetch(connection, sql, params).await)
+            .await
     }
 
     async fn execute(&mut self, sql: Sql, params: Params<'_>) -> StoreResult<u64> {
-        query::execute(&mut self.inner, sql, params).await
+        self.inner
+            .run(async move |connection| query::execute(connection, sql, params).await)
+            .await
     }
 
     async fn execute_batch(&mut self, sql: Sql, params: Params<'_>) -> StoreResult<u64> {
@@ -58,11 +62,15 @@ impl BackendTransaction for PgTransaction<'_> {
     }
 
     async fn fetch_list(&mut self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>> {
-        list::fetch(&mut self.inner, statement).await
+        self.inner
+            .run(async move |connection| list::fetch(connection, statement).await)
+            .await
     }
 
     async fn write_lists(&mut self, statements: &[ListStatement<'_>]) -> Result<(), WriteError> {
-        list::write(&mut self.inner, statements).await
+        self.inner
+            .run(async move |connection| list::write(connection, statements).await)
+            .await
     }
 
     async fn fenced_spaces(&mut self, _: &[ContentId]) -> StoreResult<LockedSpaces> {

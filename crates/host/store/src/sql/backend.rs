@@ -16,7 +16,7 @@ use super::list::ListStatement;
 use super::param::Params;
 use super::row::{FromRow, Row};
 use crate::error::{StoreError, StoreResult};
-use crate::middleware::Next;
+use crate::middleware::{Next, Operation};
 use crate::model::{
     Holder, Lease, Listener, RollbackDetector, Shard, Topic, WorkerInfo, WorkerLoad,
 };
@@ -131,8 +131,11 @@ impl From<StoreError> for WriteError {
 pub(crate) trait Backend: Coordinator + Send + Sync {
     fn shards(&self) -> u32;
     fn detector(&self) -> &RollbackDetector;
-    /// Applies the time limit for one operation, if the database needs one.
-    fn with_timeout<'a>(&'a self, operation: Next<'a>) -> Next<'a>;
+    /// Applies the time limit for one operation, and withholds a result that may rest on one of this
+    /// process's writes until that is durable.
+    fn supervise<'a>(&'a self, operation: Operation, body: Next<'a>) -> Next<'a>;
+    /// See [`Store::confirm_durable`](crate::Store::confirm_durable).
+    async fn confirm_durable(&self) -> StoreResult<()>;
 
     async fn fetch(&self, access: Access, sql: Sql, params: Params<'_>) -> StoreResult<Vec<Row>>;
     async fn execute(&self, sql: Sql, params: Params<'_>) -> StoreResult<u64>;

@@ -91,7 +91,7 @@ impl Store {
     }
 
     fn wrap<'a>(&'a self, operation: Operation, body: Next<'a>) -> Next<'a> {
-        let innermost = self.backend.with_timeout(body);
+        let innermost = self.backend.supervise(operation, body);
         let layers = self.middleware.iter();
         layers.fold(innermost, |next, layer| layer.call(operation, next))
     }

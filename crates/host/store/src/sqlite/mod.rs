@@ -28,7 +28,7 @@ use rows::StoredVersion;
 use sqlx::SqlitePool;
 
 use crate::error::StoreResult;
-use crate::middleware::Next;
+use crate::middleware::{Next, Operation};
 use crate::model::{Notifier, RollbackDetector};
 use crate::sql::backend::{Access, Backend, BackendTransaction, Fence, TransactionKind};
 use crate::sql::dialect::Sql;
@@ -73,8 +73,13 @@ impl Backend for SqliteBackend {
     }
 
     /// There is no server that could be unreachable, so no time limit applies.
-    fn with_timeout<'a>(&'a self, operation: Next<'a>) -> Next<'a> {
-        operation
+    fn supervise<'a>(&'a self, _: Operation, body: Next<'a>) -> Next<'a> {
+        body
+    }
+
+    /// A commit becomes visible only after it is synced.
+    async fn confirm_durable(&self) -> StoreResult<()> {
+        Ok(())
     }
 
     async fn fetch(&self, access: Access, sql: Sql, params: Params<'_>) -> StoreResult<Vec<Row>> {

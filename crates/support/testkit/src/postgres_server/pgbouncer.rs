@@ -42,6 +42,12 @@ impl PgBouncer {
         pooler
     }
 
+    /// Changes the pool mode without a restart. The settings must name an administrator.
+    pub fn set_mode(&self, server: &Server, mode: &str) {
+        let console = format!("{}?dbname=pgbouncer", self.url());
+        super::run(&mut server.psql(&console, &format!("SET pool_mode = '{mode}'")));
+    }
+
     /// The URL of the server's database through the pooler, with the password `s3cret`.
     pub fn url(&self) -> String {
         format!("postgres://{LOGIN}:s3cret@127.0.0.1:{}/postgres", self.port)

@@ -172,6 +172,8 @@ impl Handler {
                 // A payment resumes the service at once, and its charge with it.
                 service.review_now(id).await?;
             }
+            // Another process may have committed it without reaching the standby.
+            service.store.confirm_durable().await?;
             Ok::<_, StoreError>(is_new)
         };
         let is_new = (record.await)

@@ -80,6 +80,9 @@ impl Handler {
             }
             _ => {}
         }
+        if revision.is_some() || status.fund.is_some() {
+            store.confirm_durable().await?;
+        }
         self.run_blocking(move |handler| status.sign(&handler.key).to_json())
             .await
     }

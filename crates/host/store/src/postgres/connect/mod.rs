@@ -92,38 +92,66 @@ impl Connector {
 
     /// Like [`Connector::connect`], for any kind of connection.
     pub(super) async fn connect_as<C: Client>(&self, session: Session) -> Result<C, OpenError> {
+        self.connect_with(&self.plan(session).await?).await
+    }
+
+    /// Like [`Connector::connect`], but tries all hosts. If a former primary still accepts writes,
+    /// this and later connections go to the host with the latest timeline.
+    pub(super) async fn connect_to_latest(
+        &self,
+        session: Session,
+    ) -> Result<PgConnection, OpenError> {
+        let plan = self.plan(session).await?;
+        let mut latest: PgConnection = self.connect_with(&plan).await?;
+        let current = self.first_host.load(Ordering::Relaxed);
+        for index in (0..plan.endpoints.len()).filter(|index| *index != current) {
+            if let Ok(Some(mut other)) = plan.open_host(index, &mut Vec::new()).await {
+                let timelines =
+                    async { tokio::try_join!(timeline(&mut other), timeline(&mut latest)) };
+                if matches!(timeout(plan.timeout, timelines).await, Ok(Ok((other, latest))) if other > latest)
+                {
+                    self.first_host.store(index, Ordering::Relaxed);
+                    latest = other;
+                }
+            }
+        }
+        Ok(latest)
+    }
+
+    async fn plan(&self, session: Session) -> Result<Plan, OpenError> {
         let source = self.source.clone();
         let plan = tokio::task::spawn_blocking(move || Plan::load(&source, session)).await;
-        let plan = plan.map_err(|error| connect_failed(sqlx::Error::Io(error.into())))??;
+        plan.map_err(|error| connect_failed(sqlx::Error::Io(error.into())))?
+    }
+
+    async fn connect_with<C: Client>(&self, plan: &Plan) -> Result<C, OpenError> {
         let first = self.first_host.load(Ordering::Relaxed);
-        let unresolved = || OpenError::NotReady(UNRESOLVED.to_owned());
         let mut failures = Vec::new();
         for offset in 0..plan.endpoints.len() {
             let index = (first + offset) % plan.endpoints.len();
-            let (endpoint, label) = (&plan.endpoints[index], format!("host {}", index + 1));
-            let Ok(Ok(addresses)) = timeout(plan.timeout, endpoint.resolve()).await else {
-                failures.push((label, unresolved()));
-                continue;
-            };
-            for address in addresses {
-                let error =
-                    match timeout(plan.timeout, Box::pin(plan.open(endpoint, address))).await {
-                        Ok(Ok(connection)) => {
-                            self.first_host.store(index, Ordering::Relaxed);
-                            return Ok(connection);
-                        }
-                        Ok(Err(error)) if error.is_transient() => error,
-                        Ok(Err(error)) => {
-                            self.first_host.store(0, Ordering::Relaxed);
-                            return Err(error);
-                        }
-                        Err(_) => OpenError::NotReady(TIMED_OUT.to_owned()),
-                    };
-                failures.push((label.clone(), error));
+            let opened = plan.open_host(index, &mut failures).await;
+            if let Some(connection) =
+                opened.inspect_err(|_| self.first_host.store(0, Ordering::Relaxed))?
+            {
+                self.first_host.store(index, Ordering::Relaxed);
+                return Ok(connection);
             }
         }
         Err(combine(failures).unwrap_or_else(unresolved))
     }
+}
+
+fn unresolved() -> OpenError {
+    OpenError::NotReady(UNRESOLVED.to_owned())
+}
+
+/// The server's timeline, in eight hexadecimal digits. Each promotion starts a higher one.
+async fn timeline(connection: &mut PgConnection) -> Result<String, OpenError> {
+    query_text(
+        connection,
+        "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)",
+    )
+    .await
 }
 
 /// The configuration of one connection attempt.
@@ -179,6 +207,28 @@ impl Plan {
             timeout,
             session,
         })
+    }
+
+    /// Tries each address of one host. Returns `None` after adding transient errors to `failures`.
+    async fn open_host<C: Client>(
+        &self,
+        index: usize,
+        failures: &mut Vec<(String, OpenError)>,
+    ) -> Result<Option<C>, OpenError> {
+        let (endpoint, label) = (&self.endpoints[index], format!("host {}", index + 1));
+        let Ok(Ok(addresses)) = timeout(self.timeout, endpoint.resolve()).await else {
+            failures.push((label, unresolved()));
+            return Ok(None);
+        };
+        for address in addresses {
+            let error = match timeout(self.timeout, Box::pin(self.open(endpoint, address))).await {
+                Ok(Err(error)) if error.is_transient() => error,
+                Ok(result) => return result.map(Some),
+                Err(_) => OpenError::NotReady(TIMED_OUT.to_owned()),
+            };
+            failures.push((label.clone(), error));
+        }
+        Ok(None)
     }
 
     async fn open<C: Client>(

@@ -103,6 +103,14 @@ impl Store {
         self.run(op, self.backend.probe())
     }
 
+    /// Waits until everything that was read so far is as durable as the database is configured for.
+    /// Call it before confirming to anyone what another process may have written: a commit that was
+    /// interrupted is visible before it has reached the synchronous standby.
+    pub fn confirm_durable(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("confirm_durable", "probe");
+        self.run(op, self.backend.confirm_durable())
+    }
+
     /// Waits for operations in flight, then closes the database.
     pub fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {

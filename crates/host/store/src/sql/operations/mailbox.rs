@@ -87,7 +87,8 @@ impl Store {
                 .fetch_all(TOPIC_BLOBS, &[&post.topic, &id, source, &now])
                 .await?;
             if blobs.iter().any(|(is_same, _)| *is_same) {
-                return tx.roll_back().await.map(Ok);
+                tx.roll_back().await?;
+                return self.backend.confirm_durable().await.map(Ok);
             }
             let source_bytes: u64 = tx.fetch_one(SOURCE_BYTES, &[source]).await?;
             let usage = MailUsage {
@@ -115,7 +116,11 @@ impl Store {
         self.run(op, async move {
             let params: Params = &[&topic, id, &0_i64, &now];
             let blobs: Vec<(bool, bool)> = self.read_all(TOPIC_BLOBS, params).await?;
-            Ok(blobs.iter().any(|(is_same, _)| *is_same))
+            let is_stored = blobs.iter().any(|(is_same, _)| *is_same);
+            if is_stored {
+                self.backend.confirm_durable().await?;
+            }
+            Ok(is_stored)
         })
     }
 

@@ -116,12 +116,13 @@ impl CutHarness {
     ) -> (Vec<u32>, u32) {
         let store = Arc::clone(&self.store);
         let options = PostgresOptions::new(&self.proxy.url(), 1, AN_HOUR).unwrap();
-        let proxied = open_store(&options).await;
         let mut changed_at = Vec::new();
         let mut statement = 1;
         loop {
             self.session.run(CLEAR_TABLES).await;
             let prepared = prepare(&*store).await;
+            // A new store, because one whose commit was cut adds a statement to each operation.
+            let proxied = open_store(&options).await;
             // Connect first, so that connection setup does not count as part of the operation.
             proxied.host_property("any").await.unwrap();
             let before = self.dump().await;

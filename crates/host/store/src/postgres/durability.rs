@@ -1,0 +1,106 @@
+//! Keeps this process from relying on rows that are visible but not yet on the synchronous standby.
+//!
+//! A commit whose wait for the standby is interrupted stays committed on the primary. A later write
+//! transaction, the *barrier*, waits for all earlier WAL, and so confirms everything that was read
+//! before it began (decision 0028).
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::error::{StoreError, StoreResult};
+
+/// Writes nothing unless the server has a synchronous standby. It locks a row, so that sessions
+/// time out behind one that waits for a lost standby, instead of piling up.
+pub(super) const BARRIER: &str = "INSERT INTO host_properties (name, value)
+    SELECT 'barrier', '' WHERE current_setting('synchronous_standby_names') <> ''
+    ON CONFLICT (name) DO UPDATE SET value = ''";
+
+/// Tracks this process's writes of unknown outcome.
+pub(super) struct Durability {
+    /// How long the server may keep executing a write that its client has abandoned.
+    max_write_time: Duration,
+    /// Set until a barrier that begins after this time succeeds.
+    in_doubt_until: Mutex<Option<Instant>>,
+    /// When the last successful barrier began. Locked during a barrier, which callers share.
+    confirmed_at: tokio::sync::Mutex<Option<Instant>>,
+}
+
+/// A write in flight. Its outcome is unknown if it is dropped.
+pub(super) struct PendingWrite<'a>(Option<&'a Durability>);
+
+impl Durability {
+    pub(super) fn new(max_write_time: Duration) -> Durability {
+        Durability {
+            max_write_time,
+            in_doubt_until: Mutex::default(),
+            confirmed_at: tokio::sync::Mutex::default(),
+        }
+    }
+
+    pub(super) fn begin_write(&self) -> PendingWrite<'_> {
+        PendingWrite(Some(self))
+    }
+
+    /// Whether a read may have seen a write that is not durable.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.in_doubt_until.lock().is_some()
+    }
+
+    /// Runs `barrier`, unless another one succeeds that began after this call.
+    pub(super) async fn confirm(
+        &self,
+        barrier: impl Future<Output = StoreResult<u64>>,
+    ) -> StoreResult<()> {
+        let requested_at = Instant::now();
+        let mut confirmed_at = self.confirmed_at.lock().await;
+        if *confirmed_at <= Some(requested_at) {
+            let began_at = Instant::now();
+            barrier.await?;
+            *confirmed_at = Some(began_at);
+            self.in_doubt_until
+                .lock()
+                .take_if(|until| *until < began_at);
+        }
+        Ok(())
+    }
+}
+
+impl PendingWrite<'_> {
+    /// Any error but [`StoreError::Unavailable`] is the server's report of a rollback.
+    pub(super) fn finish<T>(mut self, result: StoreResult<T>) -> StoreResult<T> {
+        if !matches!(result, Err(StoreError::Unavailable(_))) {
+            self.0 = None;
+        }
+        result
+    }
+}
+
+impl Drop for PendingWrite<'_> {
+    fn drop(&mut self) {
+        if let Some(durability) = self.0 {
+            *durability.in_doubt_until.lock() = Some(Instant::now() + durability.max_write_time);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn doubt_lasts_until_a_barrier_that_no_abandoned_write_can_follow() {
+        let durability = Durability::new(Duration::from_secs(35));
+        let rolled_back = Err::<(), _>(StoreError::Aborted(String::new()));
+        assert!(durability.begin_write().finish(rolled_back).is_err());
+        assert!(!durability.is_in_doubt());
+        drop(durability.begin_write());
+        for (seconds, is_in_doubt) in [(34, true), (2, false)] {
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            assert!(durability.is_in_doubt());
+            durability.confirm(async { Ok(1) }).await.unwrap();
+            assert_eq!(durability.is_in_doubt(), is_in_doubt);
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Advances sequences that are behind their tables, as logical replication leaves them.
+
+use sqlx::{AssertSqlSafe, PgConnection, Row};
+
+use super::error::store_error;
+use crate::error::StoreResult;
+
+/// Every identity column. Those with an index come last: they show whether any sequence lags, so
+/// they must be the last to be advanced.
+const COLUMNS: [(&str, &str); 5] = [
+    ("passes", "pass"),
+    ("changed_passes", "change"),
+    ("outbox", "id"),
+    ("audit_log", "number"),
+    ("spaces", "space"),
+];
+const FIRST_INDEXED: usize = 2;
+
+/// Selects `value` for each of `columns` whose sequence lags, and may be changed by this role.
+fn for_lagging(columns: &[(&str, &str)], value: &str) -> AssertSqlSafe<String> {
+    let rows = columns.iter().map(|(table, column)| {
+        format!(
+            "(pg_get_serial_sequence('{table}', '{column}'), (SELECT max({column}) FROM {table}))"
+        )
+    });
+    AssertSqlSafe(format!(
+        "SELECT count({value}) FROM (VALUES {}) AS sequences (name, highest)
+        WHERE CASE WHEN has_sequence_privilege(name, 'UPDATE')
+            AND has_sequence_privilege(name, 'SELECT, USAGE')
+            THEN highest > coalesce(pg_sequence_last_value(name::regclass), 0) END",
+        rows.collect::<Vec<_>>().join(", ")
+    ))
+}
+
+pub(super) async fn advance(connection: &mut PgConnection) -> StoreResult<()> {
+    let mut sequences = count(connection, for_lagging(&COLUMNS[FIRST_INDEXED..], "*")).await?;
+    if sequences > 0 {
+        sequences = count(connection, for_lagging(&COLUMNS, "setval(name, highest)")).await?;
+        tracing::warn!(
+            sequences,
+            "advanced Postgres sequences that were behind their tables"
+        );
+    }
+    Ok(())
+}
+
+async fn count(connection: &mut PgConnection, sql: AssertSqlSafe<String>) -> StoreResult<i64> {
+    let row = sqlx::raw_sql(sql).fetch_one(connection).await;
+    row.and_then(|row| row.try_get(0)).map_err(store_error)
+}

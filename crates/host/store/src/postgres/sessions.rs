@@ -1,0 +1,157 @@
+//! The server sessions behind a pool's connections, and the rules for abandoning one.
+//!
+//! A session is abandoned when new connections lead to another server, when its server has become
+//! read-only, or when the server is not working on the request that this process waits for.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sqlx::{AssertSqlSafe, PgConnection, Row};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::error::{CANCELLED_WAIT, READ_ONLY, store_error};
+use super::warnings;
+use crate::error::{StoreError, StoreResult, unavailable};
+
+const ABANDONED: &str = "a connection to Postgres went silent, or its server is no longer the \
+    primary; if this persists, check the network and any proxy";
+
+/// A pooler logs in by itself, so the startup parameters of its sessions do not come from the client.
+const DESCRIBE: &str = "SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1e6)::bigint,
+    pg_backend_pid(),
+    EXISTS (SELECT FROM pg_settings WHERE name IN ('TimeZone', 'DateStyle') AND source <> 'client')";
+
+/// Identifies one run of a server, by its start time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ServerId(i64);
+
+/// The session of one connection.
+pub(super) struct ServerSession {
+    server: ServerId,
+    pid: i32,
+    is_behind_pooler: bool,
+    /// When the request in flight was sent.
+    busy_since: Mutex<Option<Instant>>,
+    is_abandoned: AtomicBool,
+    abandoned: Notify,
+}
+
+impl ServerSession {
+    pub(super) fn server(&self) -> ServerId {
+        self.server
+    }
+
+    pub(super) fn is_behind_pooler(&self) -> bool {
+        self.is_behind_pooler
+    }
+
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::Relaxed)
+    }
+
+    fn abandon(&self) {
+        self.is_abandoned.store(true, Ordering::Relaxed);
+        self.abandoned.notify_one();
+    }
+
+    /// Awaits a request on this session's connection. Fails if the session is abandoned, or if the
+    /// request committed without waiting for the standby. The connection must then be closed.
+    pub(super) async fn run<T, E: From<StoreError>>(
+        &self,
+        request: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        *self.busy_since.lock() = Some(Instant::now());
+        let (result, is_wait_cancelled) = tokio::select! {
+            biased;
+            () = self.abandoned.notified() => return Err(unavailable(ABANDONED).into()),
+            outcome = warnings::catch(request) => outcome,
+        };
+        *self.busy_since.lock() = None;
+        match result {
+            Ok(_) if is_wait_cancelled => Err(unavailable(CANCELLED_WAIT).into()),
+            result => result,
+        }
+    }
+}
+
+/// All sessions of one store.
+#[derive(Default)]
+pub(super) struct Sessions(Mutex<Vec<Weak<ServerSession>>>);
+
+impl Sessions {
+    /// Adds the session of a new connection, and abandons those on any other server.
+    pub(super) async fn register(
+        &self,
+        connection: &mut PgConnection,
+    ) -> StoreResult<Arc<ServerSession>> {
+        let row = sqlx::raw_sql(DESCRIBE).fetch_one(connection).await;
+        let row = row.map_err(store_error)?;
+        let session = Arc::new(ServerSession {
+            server: ServerId(row.try_get(0).map_err(store_error)?),
+            pid: row.try_get(1).map_err(store_error)?,
+            is_behind_pooler: row.try_get(2).map_err(store_error)?,
+            busy_since: Mutex::default(),
+            is_abandoned: AtomicBool::new(false),
+            abandoned: Notify::new(),
+        });
+        self.0.lock().push(Arc::downgrade(&session));
+        self.abandon_if(|other| other.server != session.server);
+        Ok(session)
+    }
+
+    /// Asks the server of `connection` about the requests that have been in flight for `silence`,
+    /// and abandons those that it is not working on.
+    ///
+    /// # Errors
+    /// The server has become read-only, in which case all its sessions are abandoned.
+    pub(super) async fn check(
+        &self,
+        connection: &mut PgConnection,
+        server: ServerId,
+        silence: Duration,
+    ) -> StoreResult<()> {
+        let now = Instant::now();
+        let is_waiting = |session: &ServerSession| {
+            let since = *session.busy_since.lock();
+            session.server == server && since.is_some_and(|since| since + silence <= now)
+        };
+        let waiting = self.live().into_iter().filter(|it| is_waiting(it));
+        let pids: Vec<_> = waiting.map(|it| it.pid.to_string()).collect();
+        // Not prepared, because a pooler may have moved this connection to another session.
+        let sql = format!(
+            "SELECT current_setting('transaction_read_only')::bool, ARRAY(
+                SELECT waiting FROM unnest('{{{}}}'::int[]) AS waiting WHERE NOT EXISTS (
+                    SELECT FROM pg_stat_get_activity(waiting) WHERE (state LIKE 'idle%'
+                        AND state_change < now() - interval '{} ms') IS NOT TRUE))",
+            pids.join(","),
+            silence.as_millis(),
+        );
+        let row = sqlx::raw_sql(AssertSqlSafe(sql))
+            .fetch_one(connection)
+            .await;
+        let row = row.map_err(store_error)?;
+        if row.try_get(0).map_err(store_error)? {
+            self.abandon_if(|session| session.server == server);
+            return Err(unavailable(READ_ONLY));
+        }
+        let silent: Vec<i32> = row.try_get(1).map_err(store_error)?;
+        self.abandon_if(|session| silent.contains(&session.pid) && is_waiting(session));
+        Ok(())
+    }
+
+    fn live(&self) -> Vec<Arc<ServerSession>> {
+        let mut sessions = self.0.lock();
+        sessions.retain(|session| session.strong_count() > 0);
+        sessions.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    fn abandon_if(&self, condition: impl Fn(&ServerSession) -> bool) {
+        let sessions = self.live().into_iter();
+        sessions
+            .filter(|it| condition(it))
+            .for_each(|it| it.abandon());
+    }
+}

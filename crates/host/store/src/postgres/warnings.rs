@@ -1,0 +1,65 @@
+//! Catches the warnings that Postgres sends during a request.
+//!
+//! If a commit's wait for a synchronous standby is cancelled, Postgres reports success, and only a
+//! warning says that the commit is local. sqlx exposes warnings as `tracing` events and in no other
+//! way, so each request runs under a subscriber of its own.
+
+use std::cell::Cell;
+use std::sync::LazyLock;
+
+use tracing::field::Field;
+use tracing::instrument::WithSubscriber;
+use tracing::level_filters::LevelFilter;
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
+
+tokio::task_local! {
+    static IS_WAIT_CANCELLED: Cell<bool>;
+}
+
+/// The second is never used. With only one subscriber in a process, `tracing` would disable the
+/// event for good if it first occurred outside a request.
+static SUBSCRIBERS: LazyLock<[Dispatch; 2]> =
+    LazyLock::new(|| [(); 2].map(|()| Dispatch::new(Warnings)));
+
+/// Runs a request, and also returns whether its wait for a standby was cancelled. Nothing that the
+/// request logs is shown, because the server's text may quote data.
+pub(super) async fn catch<T>(request: impl Future<Output = T>) -> (T, bool) {
+    let observed = async { (request.await, IS_WAIT_CANCELLED.with(Cell::get)) };
+    let scoped = IS_WAIT_CANCELLED.scope(Cell::new(false), observed);
+    scoped.with_subscriber(SUBSCRIBERS[0].clone()).await
+}
+
+struct Warnings;
+
+impl Subscriber for Warnings {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.target() == "sqlx::postgres::notice" && *metadata.level() == Level::WARN
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(LevelFilter::WARN)
+    }
+
+    /// The text may be translated, so it is not matched. The other warnings that these statements
+    /// can cause, such as that of an impending transaction id wraparound, all contain a number.
+    fn event(&self, event: &Event<'_>) {
+        event.record(&mut |_: &Field, text: &dyn std::fmt::Debug| {
+            if !format!("{text:?}").contains(|it: char| it.is_ascii_digit()) {
+                let _ = IS_WAIT_CANCELLED.try_with(|flag| flag.set(true));
+            }
+        });
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+
+    fn enter(&self, _: &Id) {}
+
+    fn exit(&self, _: &Id) {}
+}
