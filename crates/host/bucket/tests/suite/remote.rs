@@ -127,6 +127,43 @@ async fn serve_fixed_response(response: &'static str) -> String {
     endpoint
 }
 
+/// No S3 server that runs here enforces Amazon's rule for Object Lock.
+#[tokio::test]
+async fn uploads_get_a_digest_once_the_bucket_demands_one() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let bucket = s3_config(&endpoint, "backup", None, OWNER).open().unwrap();
+    let upload = async {
+        for number in 1..=2 {
+            let space = ContentId::of(b"a space");
+            bucket
+                .put_segment(&space, &WRITER, number, "x")
+                .await
+                .unwrap();
+        }
+    };
+    let mut digests = Vec::new();
+    let serve = async {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut request = String::new();
+            while !request.ends_with("\r\n\r\nx") {
+                request.push(stream.read_u8().await.unwrap().into());
+            }
+            let has_digest = request.contains("content-md5: ndTkYSaMgDT1yFZOFVxnpg==\r\n");
+            digests.push(has_digest);
+            let status = if has_digest { 200 } else { 400 };
+            let head = "ETag: \"1\"\r\nConnection: close\r\nContent-Length: 0";
+            let response = format!("HTTP/1.1 {status} \r\n{head}\r\n\r\n");
+            stream.write_all(response.as_bytes()).await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = upload => {}
+        () = serve => panic!("the server failed"),
+    }
+    assert_eq!(digests, [false, true, true]);
+}
+
 #[tokio::test]
 #[ignore = "needs Garage"]
 async fn each_failure_has_its_own_diagnosis_on_garage() {

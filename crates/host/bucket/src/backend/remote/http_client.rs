@@ -10,6 +10,7 @@ use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, RetryConfig};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
+use super::content_md5::ContentMd5;
 use super::secret::Reloader;
 use super::{OpenError, Secret, listing};
 
@@ -86,7 +87,7 @@ impl HttpConnector for Connector {
                 .map_err(|error| OpenError::InvalidConfig(outbound::describe(&error)))
         });
         client
-            .map(HttpClient::new)
+            .map(|client| HttpClient::new(ContentMd5::new(client)))
             .map_err(|error| object_store::Error::Generic {
                 store: "HTTP client",
                 source: error.into(),

@@ -1,6 +1,7 @@
 //! Cloud buckets: S3 and compatible services, Google Cloud Storage and Azure Blob Storage.
 
 mod address;
+mod content_md5;
 mod http_client;
 mod listing;
 mod open;
