@@ -2,6 +2,7 @@
 
 mod containers;
 mod libpq;
+mod logs;
 mod metrics;
 mod outbound;
 mod postgres;

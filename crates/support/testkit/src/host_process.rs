@@ -86,7 +86,11 @@ impl Process {
     /// Waits until the host prints its listening addresses.
     pub fn until_serving(mut self) -> RunningHost {
         let stdout = BufReader::new(self.child.stdout.take().unwrap());
-        let mut lines = stdout.lines().map(Result::unwrap);
+        let message = |line: String| match serde_json::from_str::<serde_json::Value>(&line) {
+            Ok(event) => event["message"].as_str().unwrap().to_owned(),
+            Err(_) => line,
+        };
+        let mut lines = stdout.lines().map(Result::unwrap).map(message);
         let mut read_after = |prefix| {
             let line = lines.find_map(|line| line.strip_prefix(prefix).map(str::to_owned));
             line.expect("the host exited during start-up")

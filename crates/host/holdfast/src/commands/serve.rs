@@ -8,7 +8,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::output::print;
 use server::admin_access::local_address;
-use server::config::{Config, ConfigArgs, Environment, LimitReport, LoadedConfig, Resources};
+use server::config::{
+    Config, ConfigArgs, Environment, LimitReport, LoadedConfig, LogFormat, Resources,
+};
 use server::roles::{Failure, Host, LinkKind};
 use server::telemetry;
 
@@ -28,8 +30,22 @@ pub struct ServeArgs {
 /// # Errors
 /// The settings are invalid, or the host cannot start.
 pub async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<bool> {
-    let mut loaded = LoadedConfig::load(matches, &Environment::from_process())?;
+    let loaded = LoadedConfig::load(matches, &Environment::from_process())?;
     let _telemetry = telemetry::init(&loaded.config.log, &loaded.config.tracing)?;
+    let is_json = matches!(loaded.config.log.format, LogFormat::Json);
+    if is_json {
+        std::panic::set_hook(Box::new(|panic| tracing::error!("{panic}")));
+    }
+    match serve(args, loaded).await {
+        Err(error) if is_json => {
+            tracing::error!(error = format!("{error:#}"), "the host cannot run");
+            Ok(false)
+        }
+        result => result,
+    }
+}
+
+async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
     for (_, report) in loaded.fit(Resources::detect()) {
         match report? {
             LimitReport::Sufficient(text) => tracing::info!("{text}"),
@@ -107,7 +123,16 @@ fn banner(host: &Host, config: &Config) -> String {
     if host.has_front() {
         text += &format!("{}\n", hosting_notice(config, host.address()));
     }
-    text
+    let to_json = |line| {
+        format!(
+            "{}\n",
+            serde_json::json!({ "level": "INFO", "message": line })
+        )
+    };
+    match config.log.format {
+        LogFormat::Text => text,
+        LogFormat::Json => text.lines().map(to_json).collect(),
+    }
 }
 
 /// Tells the operator whether apps can subscribe, and at which address.
