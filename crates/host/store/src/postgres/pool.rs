@@ -131,9 +131,10 @@ impl Established {
     /// one session, so checking the token first ensures that a name means this connection's statement.
     async fn begin(&mut self, setup: &str) -> StoreResult<()> {
         let is_behind_pooler = self.session.is_behind_pooler();
-        let check = match is_behind_pooler {
-            true => format!("SELECT current_setting('{TOKEN}', true);"),
-            false => String::new(),
+        let check = if is_behind_pooler {
+            format!("SELECT current_setting('{TOKEN}', true);")
+        } else {
+            String::new()
         };
         // A stricter default isolation would use one snapshot, older than the locks it waits for.
         // No READ WRITE: it would override the setting that fences a demoted primary.
