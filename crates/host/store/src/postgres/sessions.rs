@@ -103,7 +103,8 @@ impl Sessions {
     }
 
     /// Asks the server of `connection` about the requests that have been in flight for `silence`,
-    /// and abandons those that it is not working on.
+    /// and abandons those whose session is gone or waits for its client. A statement that is still
+    /// transferring data gets twice as long.
     ///
     /// # Errors
     /// The server has become read-only, in which case all its sessions are abandoned.
@@ -124,8 +125,9 @@ impl Sessions {
         let sql = format!(
             "SELECT current_setting('transaction_read_only')::bool, ARRAY(
                 SELECT waiting FROM unnest('{{{}}}'::int[]) AS waiting WHERE NOT EXISTS (
-                    SELECT FROM pg_stat_get_activity(waiting) WHERE (state LIKE 'idle%'
-                        AND state_change < now() - interval '{} ms') IS NOT TRUE))",
+                    SELECT FROM pg_stat_get_activity(waiting) WHERE (wait_event_type = 'Client'
+                        AND state_change < now() - interval '{} ms'
+                            * CASE WHEN state = 'active' THEN 2 ELSE 1 END) IS NOT TRUE))",
             pids.join(","),
             silence.as_millis(),
         );
