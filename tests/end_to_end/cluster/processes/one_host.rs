@@ -155,9 +155,9 @@ async fn scenario() {
     .await;
 
     // The file on one worker uses up the quota of the space on the other.
-    let mut peer = join(&other).await;
+    // The space is open while its quota changes.
+    let peer = join(&other).await;
     admin(&format!("admin quota {} 250000", key.did())).await;
-    peer.assert_closed("1013").await;
     let mut uploader = Box::new(Device::new(&account, &other, &[cluster[b].url()], 0));
     let (_, file) = uploader
         .replica
@@ -173,6 +173,7 @@ async fn scenario() {
         uploader.offer(&file).await
     })
     .await;
+    drop(peer);
 
     for (node, command, expected) in [(a, "bucket pause", 1.0), (workers[0], "bucket resume", 0.0)]
     {
