@@ -31,7 +31,8 @@ pub async fn remaining_quota(
     now: u64,
 ) -> StoreResult<Option<u64>> {
     let mut max = None;
-    let payers = store.payers(space).await?;
+    let mut payers = store.payers(space).await?;
+    payers.retain(|payer| payer.subscription.is_served());
     for carry_space in payers.iter().filter_map(|it| it.subscription.referrer_id()) {
         let limits = Limits::new(&store.subscriptions_for(&carry_space).await?, policy, now);
         let Some(quota) = limits.file_quota() else {
