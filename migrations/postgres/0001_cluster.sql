@@ -50,6 +50,8 @@ CREATE TABLE workers (
     address            text,
     version            text        NOT NULL,
     draining           boolean     NOT NULL DEFAULT false,
+    -- The worker takes no shards, because it cannot serve them or has yet to find that it can.
+    withdrawn          boolean     NOT NULL DEFAULT true,
     open_spaces        bigint      NOT NULL,
     connections        bigint      NOT NULL,
     versions_committed bigint      NOT NULL,
@@ -58,6 +60,18 @@ CREATE TABLE workers (
     expires_at         timestamptz NOT NULL,
     -- The version of `bucket_pause` that the worker has applied.
     pause_version      bigint      NOT NULL DEFAULT 0
+);
+
+-- What each process reports about itself. A process with a worker has that worker's id.
+CREATE TABLE processes (
+    id         bytea       PRIMARY KEY CHECK (octet_length(id) = 16),
+    -- A `ProcessReport`, as JSON.
+    report     text        NOT NULL,
+    -- The settings on which all processes should agree, as JSON.
+    settings   text        NOT NULL,
+    -- The report expires by the same rules as a lease.
+    renewed_at timestamptz NOT NULL DEFAULT clock_timestamp(),
+    expires_at timestamptz NOT NULL
 );
 
 -- Counters that reveal a rollback of this database (`RollbackDetector`). A single row.

@@ -67,10 +67,14 @@ CREATE TABLE spaces (
     is_unclaimed           boolean NOT NULL DEFAULT false,
     -- Whether it has a row in `carry_spaces`.
     is_carry_space         boolean NOT NULL DEFAULT false,
+    -- Whether its rows are being checked and rebuilt from the bucket. It is not opened meanwhile.
+    is_damaged             boolean NOT NULL DEFAULT false,
 
     id                     bytea NOT NULL UNIQUE CHECK (octet_length(id) = 32),
     -- The DID of the current read key. NULL for a public space.
     read_key               text COLLATE "C",
+    -- Where an unfinished scrub resumes, as JSON.
+    scrub_cursor           text,
     -- In a quarantined copy: the id of the space that is being restored to replace it.
     quarantine_of          bytea,
     -- The subscription that last made room for it, toward whose ceiling it counts.
@@ -102,6 +106,14 @@ CREATE INDEX spaces_unclaimed ON spaces (space) WHERE is_unclaimed;
 CREATE INDEX spaces_by_delete_at ON spaces (shard, delete_at, space) WHERE delete_at IS NOT NULL;
 CREATE INDEX spaces_with_files_to_fetch ON spaces (shard, files_to_fetch_since, space)
     WHERE is_hosted AND files_to_fetch_since IS NOT NULL;
+
+-- The SHA-256 of the id of each deleted space and subscription. If the bucket has one without a row,
+-- this tells whether the bucket is outdated or the row was lost.
+CREATE TABLE tombstones (
+    -- The last revision of a subscription.
+    revision bigint NOT NULL DEFAULT 0,
+    digest   bytea  PRIMARY KEY CHECK (octet_length(digest) = 32)
+);
 
 -- Separate from `spaces`, so that commits do not rewrite them.
 CREATE TABLE constitutions (

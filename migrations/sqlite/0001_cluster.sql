@@ -16,7 +16,7 @@ CREATE TABLE host_properties (
     value TEXT NOT NULL
 ) STRICT, WITHOUT ROWID;
 
--- Opening the data folder releases all leases and clears `workers`.
+-- Opening the data folder releases all leases and clears `workers` and `processes`.
 CREATE TABLE leases (
     shard      INTEGER PRIMARY KEY,
     holder     BLOB CHECK (length(holder) = 16),
@@ -30,11 +30,19 @@ CREATE TABLE workers (
     address            TEXT,
     version            TEXT    NOT NULL,
     draining           INTEGER NOT NULL DEFAULT 0,
+    withdrawn          INTEGER NOT NULL DEFAULT 1,
     open_spaces        INTEGER NOT NULL,
     connections        INTEGER NOT NULL,
     versions_committed INTEGER NOT NULL,
     expires_at         INTEGER NOT NULL,
     pause_version      INTEGER NOT NULL DEFAULT 0
+) STRICT;
+
+CREATE TABLE processes (
+    id         BLOB    PRIMARY KEY CHECK (length(id) = 16),
+    report     TEXT    NOT NULL,
+    settings   TEXT    NOT NULL,
+    expires_at INTEGER NOT NULL
 ) STRICT;
 
 CREATE TABLE watermark (

@@ -35,6 +35,8 @@ CREATE TABLE spaces (
     files_to_fetch_since   INTEGER,
     -- In seconds since 1970. Every INSERT sets it.
     scrubbed_at            INTEGER NOT NULL DEFAULT 0,
+    scrub_cursor           TEXT,
+    is_damaged             INTEGER NOT NULL DEFAULT 0 CHECK (is_damaged IN (0, 1)),
     quarantine_of          BLOB    CHECK (length(quarantine_of) = 32),
 
     -- The references, and the state derived from them.
@@ -46,6 +48,11 @@ CREATE TABLE spaces (
     delete_at              INTEGER,
     pass_key               TEXT
 ) STRICT;
+
+CREATE TABLE tombstones (
+    revision INTEGER NOT NULL DEFAULT 0,
+    digest   BLOB PRIMARY KEY CHECK (length(digest) = 32)
+) STRICT, WITHOUT ROWID;
 
 CREATE INDEX spaces_to_flush ON spaces (shard, unflushed_since, space)
     WHERE deleting_since IS NULL AND unflushed_since IS NOT NULL;

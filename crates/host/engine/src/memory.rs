@@ -39,6 +39,7 @@ pub fn memory_to_open(size: &LoadSize) -> usize {
         access,
         collections,
         waiting,
+        ..
     } = size;
     let bytes = access.count * ACCESS_CHANGE as u64 + access.bytes
         + collections.count * COLLECTION as u64 + collections.bytes

@@ -312,6 +312,8 @@ pub struct LoadSize {
     pub collections: Extent,
     /// The waiting versions, by the length of their metadata.
     pub waiting: Extent,
+    /// Whether rows are known to be missing or corrupt, so that the space must not be opened.
+    pub is_damaged: bool,
 }
 
 /// A number of rows and their total size.

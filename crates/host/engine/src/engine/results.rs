@@ -3,9 +3,10 @@
 use minca_record::version::VersionError;
 use minca_sync::item::Item;
 use minca_sync::run::Run;
+use minca_sync::shallow::Depth;
 
 use super::Engine;
-use crate::event::{FileEvent, JobId, Millis, Room, StoreFailure};
+use crate::event::{Effect, FileEvent, JobId, Metric, Millis, Room, StoreFailure};
 use crate::reads::{Lookup, Read};
 use crate::validator::ValidatedVersion;
 use rows::{RowSet, StoredVersion};
@@ -45,6 +46,11 @@ impl Engine {
                 self.ingest.on_retry_read(&ids, &rows, now, &mut self.out);
             }
             Some((Read::Lookup(Lookup::Grouping(id, ids)), Some(rows))) => {
+                // The ids come from the items, which may have been cached before the rows were lost.
+                if !ids.iter().all(|id| rows.versions.contains_key(id)) {
+                    self.out.push(Effect::Metric(Metric::MissingRows));
+                    return self.out.push(Effect::Abandon);
+                }
                 if let Some(peer) = self.peers.get_mut(id) {
                     let io =
                         &mut peer
@@ -78,7 +84,14 @@ impl Engine {
         if let Some((Read::Items(collection, depth), items)) = self.finish_read(job, items, now) {
             let charge = |id, micros| self.peers.charge(id, micros, &self.judge, &mut self.cpu);
             let (key, pipeline) = ((collection, depth), self.ingest.pipeline());
-            self.sets.on_items_read(job, key, items, pipeline, charge);
+            if self.sets.on_items_read(job, key, items, pipeline, charge) {
+                self.out.push(Effect::Metric(Metric::MissingRows));
+                // A concurrent commit can shrink only the shallow set. Otherwise the peer would be
+                // told that it is in sync.
+                if depth == Depth::Full {
+                    self.out.push(Effect::Abandon);
+                }
+            }
         }
     }
 

@@ -140,27 +140,29 @@ impl ItemCache {
     }
 
     /// Stores the items of each span and returns the peers that waited for them. `is_uncommitted`
-    /// identifies items that are not in the sums yet.
+    /// identifies items that are not in the sums yet. Also returns whether the store lacks items
+    /// that the sums count.
     pub(super) fn loaded(
         &mut self,
         key: &SetKey,
         job: JobId,
         items: Vec<Vec<Item>>,
         is_uncommitted: impl Fn(&Item) -> bool,
-    ) -> Vec<PeerId> {
+    ) -> (Vec<PeerId>, bool) {
         let Some(set) = self.sets.get_mut(key) else {
-            return Vec::new();
+            return Default::default();
         };
         let is_current = set.reading.take_if(|reading| *reading == job).is_some();
         let Some(runs) = set.runs.as_mut().filter(|_| is_current) else {
-            return Vec::new();
+            return Default::default();
         };
         set.needed_since = None;
         runs.set_now(self.clock);
+        let mut lacks_items = false;
         for (span, items) in set.requested.drain(..).zip(items) {
-            runs.load(&span, items, &is_uncommitted);
+            lacks_items |= runs.load(&span, items, &is_uncommitted);
         }
-        set.waiting.drain(..).collect()
+        (set.waiting.drain(..).collect(), lacks_items)
     }
 
     /// Adds the items of committed versions.

@@ -140,6 +140,7 @@ impl ItemSets {
     }
 
     /// Applies the result of a [`Read::Items`], `None` if it failed. `charge` bills a peer.
+    /// Returns whether the store lacks items that the sums count.
     pub(crate) fn on_items_read(
         &mut self,
         job: JobId,
@@ -147,19 +148,21 @@ impl ItemSets {
         items: Option<Vec<Vec<Item>>>,
         pipeline: &Pipeline,
         mut charge: impl FnMut(PeerId, u64),
-    ) {
+    ) -> bool {
         let Some(items) = items else {
-            return self.cache.load_failed(key, job);
+            self.cache.load_failed(key, job);
+            return false;
         };
         let unsummed = pipeline
             .unsummed_rows()
             .filter(|row| row.collection == key.0);
         let unsummed: HashSet<Item> = unsummed.map(|row| row.item()).collect();
         let count = items.iter().map(Vec::len).sum();
-        let peers = self
+        let (peers, lacks_items) = self
             .cache
             .loaded(&key, job, items, |item| unsummed.contains(item));
         self.unblock(peers, &key, count, &mut charge);
+        lacks_items
     }
 
     /// Queues the peers that waited for a read of `count` items, and splits its cost among them.

@@ -1,6 +1,9 @@
-//! The worker registry, and snapshots of the live workers and leases.
+//! The worker registry, the processes' reports, and snapshots of both with the leases.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 use super::{Holder, Lease, Shard};
 
@@ -37,8 +40,40 @@ pub struct WorkerStatus {
     pub load: WorkerLoad,
     /// Whether it should hand over its shards and acquire none.
     pub is_draining: bool,
+    /// Whether it takes no shards, because it cannot serve them or has yet to find that it can.
+    pub is_withdrawn: bool,
     /// Time until its heartbeat expires.
     pub expires_in: Duration,
+}
+
+impl WorkerStatus {
+    /// Whether shards are assigned to it.
+    pub fn is_active(&self) -> bool {
+        !self.is_draining && !self.is_withdrawn
+    }
+}
+
+/// What a process has found out about itself. It is written through the connections that commits
+/// use, so a current report also shows that the process can commit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProcessReport {
+    /// A name for operators, such as the host name. Not necessarily unique.
+    pub name: String,
+    /// The ids, in hex, of the workers that its front-end is connected to. `None` without a
+    /// front-end.
+    pub links: Option<BTreeSet<String>>,
+    /// Why it cannot use the database or the bucket.
+    pub fault: Option<String>,
+    /// The names of the shared settings in which another process differs from it.
+    pub differing_settings: BTreeSet<String>,
+}
+
+impl ProcessReport {
+    /// Whether its front-end is connected to `worker`.
+    pub fn reaches(&self, worker: Holder) -> bool {
+        (self.links.as_ref()).is_some_and(|links| links.contains(&worker.to_string()))
+    }
 }
 
 /// An unexpired lease.
@@ -59,6 +94,8 @@ pub struct ClusterSnapshot {
     pub shards: Vec<Option<LeaseStatus>>,
     /// The lease of [`Shard::LEADER`].
     pub leader: Option<LeaseStatus>,
+    /// The unexpired reports, sorted by the id of their process.
+    pub processes: Vec<(Holder, ProcessReport)>,
 }
 
 impl ClusterSnapshot {
@@ -78,6 +115,49 @@ impl ClusterSnapshot {
     /// The live worker that owns `shard`. `None` also while a command holds the lease.
     pub fn owner(&self, shard: Shard) -> Option<&WorkerStatus> {
         self.worker(self.lease(shard)?.lease.holder)
+    }
+
+    /// The reports of the processes that have a front-end.
+    pub fn fronts(&self) -> impl Iterator<Item = &ProcessReport> {
+        let reports = self.processes.iter().map(|(_, report)| report);
+        reports.filter(|report| report.links.is_some())
+    }
+
+    /// The number of shards whose owner the process of `report` is connected to.
+    pub fn shards_reached_by(&self, report: &ProcessReport) -> usize {
+        let ids = self.workers.iter().map(|worker| worker.info.id);
+        let reached = ids.filter(|id| report.reaches(*id));
+        reached.map(|id| self.shards_of(id).count()).sum()
+    }
+
+    /// Why a worker cannot serve shards, according to the reports. `None` if it can, or if no
+    /// process reports at all.
+    ///
+    /// Front-ends count only in comparison with the worker that most of them reach, so that one
+    /// which is cut off from all workers does not make any look unreachable.
+    pub fn worker_fault(&self, worker: Holder) -> Option<String> {
+        let own = self.processes.iter().find(|(id, _)| *id == worker);
+        let Some((_, report)) = own else {
+            let cause = "it cannot write to the database; check the limit on connections";
+            return (!self.processes.is_empty()).then(|| cause.to_owned());
+        };
+        let reach = |id| self.fronts().filter(|front| front.reaches(id)).count();
+        let best = self.workers.iter().map(|it| reach(it.info.id)).max();
+        let (fronts, reached) = (self.fronts().count(), reach(worker));
+        report.fault.clone().or_else(|| {
+            (fronts > 0 && 2 * reached <= best.unwrap_or(0)).then(|| {
+                format!(
+                    "{} of {fronts} front-ends cannot reach it",
+                    fronts - reached
+                )
+            })
+        })
+    }
+
+    /// The names of the shared settings on which the processes disagree.
+    pub fn differing_settings(&self) -> BTreeSet<String> {
+        let reports = self.processes.iter().map(|(_, report)| report);
+        (reports.flat_map(|report| report.differing_settings.iter().cloned())).collect()
     }
 
     /// The shards that `holder` owns, in order, without [`Shard::LEADER`].

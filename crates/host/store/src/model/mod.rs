@@ -25,7 +25,9 @@ pub use backup::{
     SegmentRow, StoreWriter,
 };
 pub use clock::ClockState;
-pub use cluster::{ClusterSnapshot, LeaseStatus, WorkerInfo, WorkerLoad, WorkerStatus};
+pub use cluster::{
+    ClusterSnapshot, LeaseStatus, ProcessReport, WorkerInfo, WorkerLoad, WorkerStatus,
+};
 pub use control::{ChangeKind, FlushStatus, PauseState, Scope, SpaceChange};
 pub use file::{DroppedFile, FetchingSpace, FileUpload, StoredFile};
 pub use lease::{AcquireOutcome, Holder, LeaderLease, Lease, Shard};

@@ -80,6 +80,12 @@ pub enum Milestone {
     Heartbeat,
     /// The comparison of the ledgers with the payment provider's records.
     Reconciliation,
+    /// The bucket was found to be outdated, so all that was checked earlier must be checked again.
+    ScrubRequest,
+    /// The start of the last complete check of the subscriptions' backups.
+    SubscriptionScrub,
+    /// Not a time: the number of the last renewal of the lease in the bucket.
+    BucketRenewal,
 }
 
 impl Milestone {
@@ -88,6 +94,9 @@ impl Milestone {
         match self {
             Milestone::Heartbeat => "billing_heartbeat",
             Milestone::Reconciliation => "reconciled_at",
+            Milestone::ScrubRequest => "scrub_requested_at",
+            Milestone::SubscriptionScrub => "subscriptions_scrubbed_at",
+            Milestone::BucketRenewal => "bucket_renewal",
         }
     }
 }

@@ -36,6 +36,7 @@ const SQLITE_REWRITES: &[(&str, &str)] = &[
     ("unnest($1::bigint[], $2::bytea[]) AS requested (space, id)", "(SELECT $1 AS space, unhex(value) AS id FROM json_each($2)) AS requested"),
     ("unnest($1::bytea[]) AS requested (id)", "(SELECT unhex(value) AS id FROM json_each($1)) AS requested"),
     ("unnest($2::bytea[]) AS requested (id)", "(SELECT unhex(value) AS id FROM json_each($2)) AS requested"),
+    ("unnest($1::text[]) AS requested (name)", "(SELECT value AS name FROM json_each($1)) AS requested"),
     ("unnest($2::text[]) AS requested (name)", "(SELECT value AS name FROM json_each($2)) AS requested"),
     ("= ANY ($1)", "IN (SELECT unhex(value) FROM json_each($1))"),
     ("= ANY ($2)", "IN (SELECT unhex(value) FROM json_each($2))"),

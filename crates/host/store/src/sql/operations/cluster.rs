@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use backon::{ExponentialBuilder, Retryable};
 
-use crate::error::{StoreError, StoreFuture, StoreResult};
+use crate::codec::to_milliseconds;
+use crate::error::{StoreError, StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{self, Read};
 use crate::model::{
-    AcquireOutcome, ClusterSnapshot, Holder, LeaderLease, Lease, LeaseStatus, Listener, Shard,
-    Topic, WorkerInfo, WorkerLoad, WorkerStatus,
+    AcquireOutcome, ClusterSnapshot, Holder, LeaderLease, Lease, LeaseStatus, Listener,
+    ProcessReport, Shard, Topic, WorkerInfo, WorkerLoad, WorkerStatus,
 };
 use crate::sql::Store;
 use crate::sql::backend::{Access, TransactionKind};
@@ -21,15 +22,30 @@ use crate::sql::row::Row;
 const STILL_LOCKED: &str = "a transaction of the shard's previous owner is still open; \
     find it in pg_stat_activity and terminate it";
 
-/// A row with a shard is a lease; the others are workers.
+const MALFORMED_REPORT: &str = "a process's report is malformed";
+
+const REPORT: Sql = Sql::PerDatabase {
+    postgres: "INSERT INTO processes (id, report, settings, expires_at)
+        VALUES ($1, $2, $3, clock_timestamp() + $4 * interval '1 millisecond')
+        ON CONFLICT (id) DO UPDATE SET report = $2, settings = $3, renewed_at = DEFAULT,
+            expires_at = excluded.expires_at",
+    sqlite: "INSERT OR REPLACE INTO processes (id, report, settings, expires_at)
+        VALUES ($1, $2, $3, CAST(unixepoch('subsec') * 1000 AS INTEGER) + $4)",
+};
+
+/// A row with a shard is a lease, one with a term of -1 is a report, and the others are workers.
 fn snapshot_sql(remaining_ttl: &str) -> Sql {
     let text = format!(
         "SELECT id, {remaining_ttl}, NULL AS shard, 0 AS term,
-            name, address, version, draining, open_spaces, connections, versions_committed
+            name, address, version, draining, open_spaces, connections, versions_committed,
+            withdrawn
         FROM workers
         UNION ALL
-        SELECT holder, {remaining_ttl}, shard, term, '', NULL, '', false, 0, 0, 0
-        FROM leases WHERE shard >= 0 AND holder IS NOT NULL"
+        SELECT holder, {remaining_ttl}, shard, term, '', NULL, '', false, 0, 0, 0, false
+        FROM leases WHERE shard >= 0 AND holder IS NOT NULL
+        UNION ALL
+        SELECT id, {remaining_ttl}, NULL, -1, report, NULL, '', false, 0, 0, 0, false
+        FROM processes"
     );
     Sql::generated(text)
 }
@@ -149,7 +165,68 @@ impl Store {
         })
     }
 
-    /// The live workers and unexpired leases, read at one instant.
+    /// Sets whether a worker takes no shards because it cannot serve them.
+    pub fn set_withdrawn(&self, worker: Holder, is_withdrawn: bool) -> StoreFuture<'_, ()> {
+        let op = Operation::new("set_withdrawn", "cluster").with_kind(OperationKind::Lease);
+        self.run(op, async move {
+            let sql = "UPDATE workers SET withdrawn = $2 WHERE id = $1";
+            let params: Params = &[&worker, &is_withdrawn];
+            self.backend.update_registry(sql, params).await.map(drop)
+        })
+    }
+
+    /// Checks that this process has the privileges, and can take the locks, that storing versions and
+    /// subscriptions needs. Writes nothing.
+    pub fn check_writable(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("check_writable", "cluster");
+        self.run(op, async move {
+            for sql in [
+                "INSERT INTO versions SELECT * FROM versions WHERE false",
+                "INSERT INTO subscriptions (paid_until) SELECT paid_until FROM subscriptions WHERE false",
+            ] {
+                self.write(sql, &[]).await?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Publishes a process's report and its shared settings for `ttl`. Notifies nobody.
+    pub fn report_process<'a>(
+        &'a self,
+        id: Holder,
+        report: &'a ProcessReport,
+        settings: &'a str,
+        ttl: Duration,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("report_process", "cluster");
+        self.run(op, async move {
+            let report = serde_json::to_string(report).map_err(|_| corrupt(MALFORMED_REPORT))?;
+            let params: Params = &[&id, &report, &settings, &to_milliseconds(ttl)];
+            self.write(REPORT, params).await.map(drop)
+        })
+    }
+
+    /// The distinct shared settings of the processes whose reports are unexpired.
+    pub fn process_settings(&self) -> StoreFuture<'_, Vec<String>> {
+        let op = Operation::new("process_settings", "cluster");
+        self.run(op, async move {
+            let remaining = self.backend.remaining_ttl_sql();
+            let sql = format!("SELECT DISTINCT settings FROM processes WHERE {remaining} > 0");
+            self.read_all(Sql::generated(sql), &[]).await
+        })
+    }
+
+    /// Deletes a process's report, and all expired ones.
+    pub fn remove_process(&self, id: Holder) -> StoreFuture<'_, ()> {
+        let op = Operation::new("remove_process", "cluster");
+        self.run(op, async move {
+            let remaining = self.backend.remaining_ttl_sql();
+            let sql = format!("DELETE FROM processes WHERE id = $1 OR {remaining} <= 0");
+            self.write(Sql::generated(sql), &[&id]).await.map(drop)
+        })
+    }
+
+    /// The live workers, reports and unexpired leases, read at one instant.
     pub fn cluster_snapshot(&self) -> StoreFuture<'_, ClusterSnapshot> {
         let op = Operation::new("cluster_snapshot", "cluster").with_kind(Read);
         self.run(op, async move {
@@ -208,6 +285,12 @@ fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
             }
             continue;
         }
+        if row.get::<i64>(3)? < 0 {
+            // A report that cannot be read must not stop routing and balancing.
+            let report = serde_json::from_str(row.get(4)?).unwrap_or_default();
+            snapshot.processes.push((holder, report));
+            continue;
+        }
         snapshot.workers.push(WorkerStatus {
             info: WorkerInfo {
                 id: holder,
@@ -216,6 +299,7 @@ fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
                 version: row.get(6)?,
             },
             is_draining: row.get(7)?,
+            is_withdrawn: row.get(11)?,
             load: WorkerLoad {
                 open_spaces: row.get(8)?,
                 connections: row.get(9)?,
@@ -225,5 +309,6 @@ fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
         });
     }
     snapshot.workers.sort_by_key(|worker| worker.info.id);
+    snapshot.processes.sort_by_key(|(id, _)| *id);
     Ok(snapshot)
 }

@@ -10,6 +10,7 @@ use crate::middleware::OperationKind::{Commit, Read, Space};
 use crate::middleware::{Middleware, Operation};
 use crate::model::{LeaderLease, Totals};
 use crate::sql::Store;
+use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row::{self, FromRow, Row};
 
@@ -64,7 +65,78 @@ const TOTALS: &str = "SELECT s.*, u.*,
         FROM shared_space_limits
     ) l";
 
+/// Copies and standbys of a database share its contents, but not this.
+const SERVER_IDENTITY: Sql = Sql::PerDatabase {
+    postgres: "SELECT concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), oid, current_schema())
+        FROM pg_database WHERE datname = current_database()",
+    sqlite: "SELECT ''",
+};
+
+/// Host-wide tables, each with rows that exist only while that table has some. Tables of a space's
+/// contents are not listed, because those are rebuilt from the bucket.
+const DEPENDENT_ROWS: [(&str, &str); 7] = [
+    ("spaces", "collections"),
+    (
+        "spaces JOIN constitutions USING (space)",
+        "spaces WHERE deleting_since IS NULL",
+    ),
+    ("subscriptions", "carry_spaces"),
+    (
+        "carry_spaces",
+        "subscriptions WHERE carry_space IS NOT NULL",
+    ),
+    (
+        "passes",
+        "spaces WHERE is_hosted AND NOT (by_operator OR is_unclaimed OR is_carry_space)",
+    ),
+    ("balances", "ledger_entries"),
+    ("ledger_entries", "subscriptions WHERE depleted_at > 0"),
+];
+
 impl Store {
+    /// Identifies the running Postgres server and the database in it. The value changes with a
+    /// restart or failover, and differs in every copy. It is empty on SQLite.
+    pub fn server_identity(&self) -> StoreFuture<'_, String> {
+        let op = Operation::new("server_identity", "cluster");
+        self.run(op, self.read_one(SERVER_IDENTITY, &[]))
+    }
+
+    /// The name of a host-wide table that is empty although other rows depend on it, as after
+    /// loading a dump in which that table failed.
+    pub fn missing_table(&self) -> StoreFuture<'_, Option<&'static str>> {
+        let op = Operation::new("missing_table", "recovery");
+        self.run(op, async move {
+            for (table, dependents) in DEPENDENT_ROWS {
+                let sql = format!(
+                    "SELECT CASE WHEN EXISTS (SELECT 1 FROM {table}) THEN false
+                        ELSE EXISTS (SELECT 1 FROM {dependents}) END"
+                );
+                if self.read_one(Sql::generated(sql), &[]).await? {
+                    return Ok(table.split(' ').nth(2).or(Some(table)));
+                }
+            }
+            Ok(None)
+        })
+    }
+
+    /// Sets a property, or removes it if `value` is `None`.
+    pub fn set_host_property<'a>(
+        &'a self,
+        name: &'a str,
+        value: Option<&'a str>,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("set_host_property", "control");
+        self.run(op, async move {
+            let set = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
+                ON CONFLICT (name) DO UPDATE SET value = excluded.value";
+            let remove = "DELETE FROM host_properties WHERE name = $1";
+            match value {
+                Some(value) => self.write(set, &[&name, &value]).await.map(drop),
+                None => self.write(remove, &[&name]).await.map(drop),
+            }
+        })
+    }
+
     /// A handle on the same connections whose operations also pass through `middleware`, which runs
     /// outside any middleware that this handle already has.
     pub fn with_middleware(&self, middleware: Arc<dyn Middleware>) -> Arc<Store> {

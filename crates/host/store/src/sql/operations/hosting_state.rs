@@ -24,7 +24,8 @@ const ALL: i16 = 0;
 /// Only `sys.*`, because the space is hosted just as a carry space.
 const SYSTEM_ONLY: i16 = 1;
 
-/// Creates the missing rows of referenced spaces, and schedules them for restore if `$3`. The
+/// Creates the missing rows of referenced spaces, and schedules them for restore if `$3`, or
+/// during a restore, when the bucket may have lost only their metadata. The
 /// revision starts at the current time, as it does when the operator adds a space. The referrer of
 /// a self-funded space has no account, and is not a space.
 const CREATE_ROWS: Sql = Sql::PerDatabase {
@@ -47,7 +48,8 @@ const CREATE_ROWS: Sql = Sql::PerDatabase {
         ), created AS (
             INSERT INTO spaces (id, shard, is_hosted, by_operator, read_key, revision, restore_priority)
             SELECT id, shard, false, false, read_key, extract(epoch FROM now())::bigint,
-                CASE WHEN $3 THEN extract(epoch FROM now())::bigint END
+                CASE WHEN $3 OR EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
+                THEN extract(epoch FROM now())::bigint END
             FROM missing ORDER BY id
             ON CONFLICT (id) DO NOTHING
             RETURNING space, id
@@ -57,14 +59,16 @@ const CREATE_ROWS: Sql = Sql::PerDatabase {
     sqlite: "INSERT INTO spaces
             (id, shard, is_hosted, constitution, read_key, revision, restore_priority, scrubbed_at)
         SELECT c.carry_space, 0, false, c.constitution, c.read_key, unixepoch(),
-            CASE WHEN $3 THEN unixepoch() END, unixepoch()
+            CASE WHEN $3 OR EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
+                THEN unixepoch() END, unixepoch()
         FROM json_each($1) AS requested
         CROSS JOIN carry_spaces c ON c.carry_space = unhex(requested.value)
         WHERE NOT c.is_paused AND c.account <> ''
             AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = unhex(requested.value))
         UNION ALL
         SELECT p.space, 0, false, p.constitution, p.read_key, unixepoch(),
-            CASE WHEN $3 THEN unixepoch() END, unixepoch()
+            CASE WHEN $3 OR EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
+                THEN unixepoch() END, unixepoch()
         FROM json_each($1) AS requested
         CROSS JOIN passes p ON p.space = unhex(requested.value) AND p.is_waiting = false
         CROSS JOIN carry_spaces c ON c.carry_space = p.carry_space

@@ -11,11 +11,11 @@ use minca_record::did::Did;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 
 use super::subscriptions::BY_CARRY_SPACE;
-use super::{hosting_state, reviews};
+use super::{hosting_state, outbox, reviews};
 use crate::codec;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
-use crate::model::{ChangedPass, Lease, NewSpace, PassTarget, Shard};
+use crate::model::{ChangeKind, ChangedPass, Lease, NewSpace, PassTarget, Shard};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
@@ -52,6 +52,16 @@ pub(crate) const QUEUE_ALL: Sql = Sql::PerDatabase {
         ON CONFLICT (carry_space, key)
         DO UPDATE SET is_requeued = (version = excluded.version), version = excluded.version",
 };
+
+/// Whether an attached carry space has a record in the collection `$2` without a row in `passes`.
+const HAS_UNRECORDED: &str = "SELECT EXISTS (
+    SELECT 1 FROM spaces s
+    INNER JOIN carry_spaces attached ON attached.carry_space = s.id
+    INNER JOIN collections c ON c.space = s.space AND c.name = $2
+    INNER JOIN versions v ON v.space = c.space AND v.collection = c.collection
+    WHERE s.id = $1 AND NOT v.deleted AND v.body IS NOT NULL
+        AND (SELECT true FROM passes p WHERE p.carry_space = s.id AND p.key = v.key) IS NULL
+)";
 
 /// Skips carry spaces that are not hosted, because they cannot be opened.
 pub(crate) const CHANGED_IN_SHARD: Sql = Sql::PerDatabase {
@@ -194,6 +204,29 @@ impl Store {
         self.run(op, async move {
             self.read_all(CHANGED_IN_CARRY_SPACE, &[carry_space, &limit])
                 .await
+        })
+    }
+
+    /// Queues a carry space's passes again if one of them has no row. Such a pass is either invalid or
+    /// has lost its row, which only the carry space's worker can tell.
+    pub fn queue_unrecorded_passes<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("queue_unrecorded_passes", "subscriptions");
+        self.run(op, async move {
+            if !self
+                .read_one::<bool>(HAS_UNRECORDED, &[carry_space, &PASSES])
+                .await?
+            {
+                return Ok(());
+            }
+            let mut tx = self.begin_hosting().await?;
+            tx.lock_carry_spaces(&[*carry_space]).await?;
+            tx.lock_spaces(&[*carry_space]).await?;
+            queue_all(&mut tx, *carry_space).await?;
+            outbox::enqueue(&mut tx, &[*carry_space], ChangeKind::Hosting).await?;
+            tx.commit().await
         })
     }
 

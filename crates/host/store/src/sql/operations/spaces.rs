@@ -284,7 +284,14 @@ impl Store {
         self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let sql = "DELETE FROM spaces WHERE space = $1 AND deleting_since IS NOT NULL";
-            tx.execute(sql, &[&number]).await?;
+            if tx.execute(sql, &[&number]).await? == 1 {
+                let sql = "INSERT INTO tombstones (digest) VALUES ($1) ON CONFLICT DO NOTHING";
+                tx.execute(sql, &[&minca_record::hash::sha256(space.digest())])
+                    .await?;
+            }
+            let sql = "UPDATE spaces SET deleting_since = clock_timestamp()
+                WHERE quarantine_of = $1 AND deleting_since IS NULL";
+            tx.execute(sql, &[space]).await?;
             let sql = "DELETE FROM changed_passes WHERE carry_space = $1";
             tx.execute(sql, &[space]).await?;
             let sql = "DELETE FROM hosted_links WHERE carry_space = $1";

@@ -74,6 +74,12 @@ const QUEUE_BACKUP_DELETION: &str =
     "INSERT INTO deleted_subscriptions (id, revision) VALUES ($1, $2)
     ON CONFLICT (id) DO UPDATE SET revision = excluded.revision";
 
+const LEAVE_TOMBSTONE: &str = "INSERT INTO tombstones (digest, revision) VALUES ($1, $2)
+    ON CONFLICT (digest) DO UPDATE SET revision = excluded.revision";
+
+const UNKNOWN: &str = "SELECT requested.name FROM unnest($1::text[]) AS requested (name)
+    WHERE (SELECT true FROM subscriptions WHERE id = requested.name) IS NULL";
+
 const MARK_BACKED_UP: &str = "UPDATE subscriptions SET backup_revision = $2
     WHERE id = $1 AND backup_revision IS DISTINCT FROM $2";
 
@@ -234,6 +240,8 @@ impl Store {
                 return Ok(false);
             };
             tx.execute(QUEUE_BACKUP_DELETION, &[id, &revision]).await?;
+            tx.execute(LEAVE_TOMBSTONE, &[&digest(id), &revision])
+                .await?;
             if let Some(carry_space) = carry_space {
                 tx.lock_carry_spaces(&[carry_space]).await?;
                 if let Some(detachment) = Detachment::prepare(&mut tx, *id, carry_space).await? {
@@ -246,6 +254,24 @@ impl Store {
             reviews::request(&mut tx, Some(id), carry_space.as_ref()).await?;
             tx.commit().await?;
             Ok(true)
+        })
+    }
+
+    /// Those of `ids` that have no row, each with the revision at which this host deleted it, if it did.
+    pub fn unknown_subscriptions<'a>(
+        &'a self,
+        ids: &'a [SubscriptionId],
+    ) -> StoreFuture<'a, Vec<(SubscriptionId, Option<u64>)>> {
+        let op = Operation::new("unknown_subscriptions", "subscriptions");
+        self.run(op, async move {
+            let names = column(ids, ToString::to_string);
+            let mut found = Vec::new();
+            for id in self.read_all(UNKNOWN, &[&names]).await? {
+                // Read second, because one transaction deletes the row and leaves the tombstone.
+                let sql = "SELECT revision FROM tombstones WHERE digest = $1";
+                found.push((id, self.read_optional(sql, &[&digest(&id)]).await?));
+            }
+            Ok(found)
         })
     }
 
@@ -411,6 +437,16 @@ impl Store {
         })
     }
 
+    /// Whether [`Store::record_free_tier`] last recorded that the free tier is on.
+    pub fn has_free_tier(&self) -> StoreFuture<'_, bool> {
+        let op = Operation::new("has_free_tier", "subscriptions");
+        self.run(op, async move {
+            let sql = "SELECT value FROM host_properties WHERE name = 'free_tier'";
+            let stored: Vec<String> = self.read_all(sql, &[]).await?;
+            Ok(stored == ["free"])
+        })
+    }
+
     /// The database's time, in seconds since 1970.
     pub fn database_clock(&self) -> StoreFuture<'_, u64> {
         let op = Operation::new("database_clock", "subscriptions");
@@ -522,4 +558,9 @@ async fn record_request(tx: &mut Transaction<'_>, request: &AcceptedRequest) -> 
 /// The cursor of a page that is ordered by a time and the id. No id is empty.
 fn cursor(last: Option<(u64, SubscriptionId)>) -> (u64, String) {
     last.map_or((0, String::new()), |(time, id)| (time, id.to_string()))
+}
+
+/// The key of a subscription's tombstone.
+fn digest(id: &SubscriptionId) -> [u8; 32] {
+    minca_record::hash::sha256(id.to_string().as_bytes())
 }

@@ -120,14 +120,36 @@ macro_rules! select_access {
 
 pub(crate) const ACCESS_IDS: &str = select_access!("v.id");
 
+/// Whether the sums of the space `target` lack rows, or one of the rows is missing that its newest
+/// version and its files need. That finds a table which was not loaded, without reading the versions.
+macro_rules! lacks_sampled_rows {
+    () => {
+        "(target.versions <> (SELECT coalesce(sum(items), 0) FROM collections WHERE space = target.space)
+        OR target.versions <> (SELECT coalesce(sum(items), 0) FROM runs summed WHERE space = target.space)
+        OR target.versions > 0 AND NOT coalesce((
+            SELECT (SELECT true FROM accounts WHERE space = newest.space AND account = newest.account)
+                AND (SELECT true FROM records WHERE space = newest.space AND key = newest.key)
+                AND (newest.note IS NULL
+                    OR (SELECT true FROM notes WHERE space = newest.space AND note = newest.note))
+            FROM versions newest WHERE newest.space = target.space ORDER BY newest.no DESC LIMIT 1
+        ), false) OR target.file_refs > 0 AND NOT coalesce((
+            SELECT (SELECT true FROM files WHERE space = sample.space AND id = sample.id AND size = sample.size)
+            FROM file_refs sample WHERE sample.space = target.space ORDER BY sample.version LIMIT 1
+        ), false))"
+    };
+}
+pub(super) use lacks_sampled_rows;
+
 /// The fields of a [`LoadSize`]. It reads no body.
 pub(crate) const LOAD_SIZE: &str = concat!(
     "SELECT access.count, access.bytes,
         (SELECT count(*) FROM collections WHERE space = target.space),
         (SELECT coalesce(sum(octet_length(name)), 0) FROM collections WHERE space = target.space),
         (SELECT count(*) FROM waiting WHERE space = target.space),
-        (SELECT coalesce(sum(octet_length(metadata)), 0) FROM waiting WHERE space = target.space)
-    FROM spaces target CROSS JOIN (",
+        (SELECT coalesce(sum(octet_length(metadata)), 0) FROM waiting WHERE space = target.space),
+        target.is_damaged OR ",
+    lacks_sampled_rows!(),
+    " FROM spaces target CROSS JOIN (",
     select_access!(
         "count(*) AS count, coalesce(sum(octet_length(v.envelope) + coalesce(octet_length(n.bytes), 0)
             + coalesce(octet_length(v.body), 0)), 0) AS bytes"
@@ -244,6 +266,7 @@ impl Store {
                 access: extent(0)?,
                 collections: extent(2)?,
                 waiting: extent(4)?,
+                is_damaged: row.get(6)?,
             }))
         })
     }

@@ -500,6 +500,10 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
         .unwrap();
     let backups = [(Subscription::new(existing.id, 0), None)];
     store.restore_subscriptions(&backups).await.unwrap();
+    let unknown = [minca_hosting::subscription::SubscriptionId::Space(space(
+        u32::MAX,
+    ))];
+    store.unknown_subscriptions(&unknown).await.unwrap();
 }
 
 /// Runs the statements that open a space and charge its payer.
@@ -508,6 +512,7 @@ async fn exercise_payers(store: &Store, lease: &Lease, from: u32, passed: Conten
     let payer = &store.payers(&passed).await.unwrap()[0].subscription;
     store.load_size(&carry_space).await.unwrap().unwrap();
     store.access_ids(&carry_space).await.unwrap();
+    store.queue_unrecorded_passes(&carry_space).await.unwrap();
     store.spaces_waiting_since(lease.shard, 0, 3).await.unwrap();
     store.expire_waiting(lease, &carry_space, 0).await.unwrap();
     let unchanged = [changed_pass(from, from + 1, 0)];
@@ -588,13 +593,13 @@ async fn every_data_table_is_accessed_by_index() {
     let searched = sqlx::query(
         "SELECT relname::text, seq_scan, idx_scan FROM pg_stat_user_tables
          WHERE relname NOT IN ('deployment', 'watermark', '_sqlx_migrations',
-             'schema_compatibility', 'workers', 'worker_usage',
+             'schema_compatibility', 'workers', 'processes', 'worker_usage',
              'bucket_pause', 'flush_requests')",
     )
     .fetch_all(&mut session.0)
     .await
     .unwrap();
-    assert_eq!(searched.len(), 47);
+    assert_eq!(searched.len(), 48);
     let counts = searched
         .iter()
         .map(|row| (row.get(0), row.get(1), row.get(2)));

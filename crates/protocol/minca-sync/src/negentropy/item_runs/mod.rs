@@ -147,19 +147,26 @@ impl ItemRuns {
     ///
     /// Items inserted since the request may be absent. Items that are stored but not yet inserted
     /// may be present; `is_pending` must identify them, and they are skipped. If the result
-    /// disagrees with the run's sum, the items take precedence.
-    pub fn load(&mut self, span: &Span, mut items: Vec<Item>, is_pending: impl Fn(&Item) -> bool) {
+    /// disagrees with the run's sum, the items take precedence. Returns whether there were fewer
+    /// items than the sum counts.
+    pub fn load(
+        &mut self,
+        span: &Span,
+        mut items: Vec<Item>,
+        is_pending: impl Fn(&Item) -> bool,
+    ) -> bool {
         let index = span.from.map_or(0, |from| self.find_run(&from));
         let Some(run) = self.runs.get_mut(index) else {
-            return;
+            return false;
         };
         let LoadState::Loading(inserted) = &mut run.items else {
-            return;
+            return false;
         };
         items.retain(|item| !is_pending(item));
         items.append(inserted);
         items.sort_unstable();
         items.dedup();
+        let lacks_items = items.len() < run.len();
         match CachedRun::loaded(&items, self.now) {
             Some(loaded) if loaded.sum == run.sum && items.len() <= MAX_RUN_ITEMS => {
                 self.loaded_items += items.len();
@@ -171,6 +178,7 @@ impl ItemRuns {
                 self.generation += u64::from(self.total() != total);
             }
         }
+        lacks_items
     }
 
     /// The last access time and evictable bytes of each loaded run.
