@@ -138,6 +138,9 @@ pub(crate) fn parse_space_document(name: &str) -> Option<ContentId> {
 /// Key of the owner record.
 pub const OWNER_KEY: &str = "host/owner.json";
 
+/// Key of the lease that a running installation holds on the bucket.
+pub const LEASE_KEY: &str = "host/lease.json";
+
 pub(crate) fn checkpoint(slot: u64) -> String {
     format!("{HOST}/checkpoint/{slot}")
 }

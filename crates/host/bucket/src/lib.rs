@@ -36,25 +36,26 @@ pub use archive::{
 pub use backend::remote::{self, RemoteBucket};
 pub use backend::{BucketMetrics, FolderStore, KeyError, ObjectBackend, OpenFolderError};
 pub use checks::{Check, CheckError, ProbeError, ProbeStep};
-pub use client::{Bucket, CheckpointStatus, DeletionKind, DeletionLog};
+pub use client::{Bucket, BucketLease, CheckpointStatus, DeletionKind, DeletionLog, KnownServers};
 pub use delete::delete_space;
 pub use error::{BackupError, BucketError};
 pub use files::{FILE_PART_BYTES, ListedFile, delete_dropped_files};
 pub use history::{HISTORY_PAGE_BYTES, HistoryError, Step, load_history};
-pub use keys::{FileLocation, OWNER_KEY, WriterId};
+pub use keys::{FileLocation, LEASE_KEY, OWNER_KEY, WriterId};
 pub use metadata::{
     LedgerBackup, Recipient, RecipientBackup, SpaceMetadata, SubscriptionBackup, back_up_metadata,
     back_up_subscription, delete_subscription_backup, encrypt_document, own_writers, store_writer,
 };
 pub use restore::{
-    Migration, MigrationReport, ReferenceBilling, Restore, RestoreError, RestoreSummary,
+    Migration, MigrationReport, ReferenceBilling, Rehearsal, Restore, RestoreError, RestoreSummary,
     RestoredSubscriptions, SecretError, adopt_files, forget_missing_segments, merge_backup,
-    merge_ledger, restore_subscriptions, schedule_restore,
+    merge_ledger, restore_subscriptions, schedule_restore, settle_unknown_space,
+    settle_unknown_subscriptions,
 };
 pub use scrub::{
-    FileFault, Inconsistency, InconsistencyKind, RepairReport, RepairSource, ScrubProgress,
-    ScrubReport, ScrubThrottle, SegmentFault, repair_files, repair_space, scrub_files_only,
-    scrub_space,
+    FileFault, Inconsistency, InconsistencyKind, LedgerComparison, RepairReport, RepairSource,
+    ScrubPosition, ScrubProgress, ScrubReport, ScrubThrottle, Scrubber, SegmentFault,
+    lacks_subscription, repair_files, repair_space, scrub_space,
 };
 pub use segments::{
     Compaction, CompactionStats, FlushBacklog, FlushPolicy, FlushStats, ListedSegment,

@@ -55,10 +55,7 @@ impl Checkpointer {
         let mut last = self.last.lock().await;
         if last.0 <= request {
             let covered = self.requests.load(Ordering::SeqCst);
-            let result = self.write(bucket).await.map_err(|error| match error {
-                BackupError::Bucket(error) => error,
-                BackupError::Store(error) => BucketError::Checkpoint(error.to_string()),
-            });
+            let result = self.write(bucket).await.map_err(BucketError::from);
             *last = (covered, result);
         }
         last.1.clone()
@@ -123,6 +120,12 @@ impl CheckpointStatus {
             slot.is_none_or(|checkpoint| checkpoint > self.watermark.checkpoint)
         };
         self.watermark.is_recovering || self.slots.iter().any(is_ahead)
+    }
+
+    /// The number of the database's checkpoints that are newer than any in the bucket.
+    pub fn missing_checkpoints(&self) -> u64 {
+        let latest = self.slots.iter().flatten().copied().max().unwrap_or(0);
+        self.watermark.checkpoint.saturating_sub(latest)
     }
 
     /// Records that a recovery is needed, unless one is in progress. Every running host restarts.

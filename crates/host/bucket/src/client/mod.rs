@@ -1,14 +1,16 @@
-//! The [`Bucket`] handle and its basic object operations. Changes are guarded by a checkpoint, and
-//! deletions are logged.
+//! The [`Bucket`] handle and its basic object operations. Changes are guarded by a lease and a
+//! checkpoint, and deletions are logged.
 //!
 //! The other modules add methods for their own kind of object.
 
 mod checkpoint;
 mod deletion_log;
+mod lease;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::{Path, PathPart};
@@ -23,6 +25,7 @@ use checkpoint::Checkpointer;
 
 pub use checkpoint::CheckpointStatus;
 pub use deletion_log::{DeletionKind, DeletionLog};
+pub use lease::{BucketLease, KnownServers};
 
 /// Larger objects are never read into memory.
 pub(crate) const MAX_OBJECT_BYTES: u64 = 256 * 1024 * 1024;
@@ -44,6 +47,7 @@ pub struct Bucket {
     store: Arc<dyn ObjectBackend>,
     prefix: Path,
     checkpointer: Option<Arc<Checkpointer>>,
+    lease: Option<Arc<BucketLease>>,
     deletions: DeletionLog,
     folder: Option<Arc<FolderStore>>,
 }
@@ -56,6 +60,7 @@ impl Bucket {
             store,
             prefix,
             checkpointer: None,
+            lease: None,
             deletions: DeletionLog::default(),
             folder: None,
         })
@@ -72,8 +77,27 @@ impl Bucket {
         self
     }
 
+    /// Makes every write and deletion fail while another installation holds `lease`.
+    #[must_use]
+    pub fn with_lease(mut self, lease: Arc<BucketLease>) -> Self {
+        self.lease = Some(lease);
+        self
+    }
+
+    /// Boxed, because a renewal writes to the bucket too.
+    fn ensure_lease(&self) -> BoxFuture<'_, Result<(), BucketError>> {
+        match &self.lease {
+            Some(lease) => Box::pin(lease.ensure()),
+            None => Box::pin(async { Ok(()) }),
+        }
+    }
+
     /// Writes a checkpoint, if enabled. Call it after reading the rows that a change is based on.
-    pub(crate) async fn checkpoint(&self) -> Result<(), BucketError> {
+    ///
+    /// # Errors
+    /// The store or the bucket failed, or the database was rolled back.
+    pub async fn checkpoint(&self) -> Result<(), BucketError> {
+        self.ensure_lease().await?;
         match &self.checkpointer {
             Some(checkpointer) => Box::pin(checkpointer.advance(self)).await,
             None => Ok(()),
@@ -130,9 +154,13 @@ impl Bucket {
     }
 
     pub(crate) async fn put(&self, key: &str, bytes: impl Into<Bytes>) -> Result<(), BucketError> {
+        self.ensure_lease().await?;
         let path = self.path(key);
         let payload = PutPayload::from_bytes(bytes.into());
         let put = self.store.put(&path, payload).await;
+        if let (Err(_), Some(lease)) = (&put, &self.lease) {
+            lease.record_failed_write();
+        }
         put.map(drop).map_err(|error| match error {
             // On a write, `NotFound` means that the bucket itself is missing.
             object_store::Error::NotFound { .. } => {

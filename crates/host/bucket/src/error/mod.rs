@@ -36,6 +36,13 @@ pub enum BucketError {
     /// The database could not record the checkpoint that precedes a change. Worth retrying.
     #[error("the bucket was not changed because {0}")]
     Checkpoint(String),
+    /// Another installation holds the bucket's lease.
+    #[error(
+        "another running installation uses this bucket with a different database server, so nothing \
+         was changed: stop it, or check `store.url` and the bucket settings. To test a backup, run \
+         `holdfast restore --dry-run`"
+    )]
+    InUse,
     /// A thread that compares data panicked or was cancelled. It says nothing about the data.
     #[error("the check was interrupted by a bug or a shutdown, and its result is unknown")]
     CheckInterrupted,
@@ -51,6 +58,16 @@ pub enum BackupError {
     /// The bucket failed.
     #[error(transparent)]
     Bucket(#[from] BucketError),
+}
+
+/// For the database operations that precede a change of the bucket.
+impl From<BackupError> for BucketError {
+    fn from(error: BackupError) -> BucketError {
+        match error {
+            BackupError::Bucket(error) => error,
+            BackupError::Store(error) => BucketError::Checkpoint(error.to_string()),
+        }
+    }
 }
 
 impl BucketError {

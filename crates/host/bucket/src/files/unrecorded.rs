@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use futures::{StreamExt, TryStreamExt};
 use minca_record::content_id::ContentId;
-use minca_record::files::{FileId, FileRef};
+use minca_record::files::FileRef;
 use rows::PendingFile;
 use store::{Store, StoreError, StoredFile};
 
@@ -72,19 +72,6 @@ pub(crate) async fn writers_with_files(
         writers.extend(upload.map(|upload| upload.writer));
     }
     Ok(writers)
-}
-
-/// The ids of files that are referenced but not yet stored.
-pub(crate) async fn pending_file_ids(
-    store: &Store,
-    space: &ContentId,
-) -> Result<HashSet<FileId>, StoreError> {
-    let mut ids = HashSet::new();
-    for_each_pending_file(store, space, |file| {
-        ids.insert(file.file_ref.id);
-    })
-    .await?;
-    Ok(ids)
 }
 
 async fn for_each_pending_file(

@@ -64,6 +64,14 @@ impl Bucket {
         }
     }
 
+    /// Whether a recipient has a document.
+    pub async fn has_recipient(&self, id: &ContentId) -> Result<bool, BucketError> {
+        match self.get(&document_key(id), MAX_DOCUMENT_BYTES).await {
+            Err(BucketError::NotFound) => Ok(false),
+            found => found.map(|_| true),
+        }
+    }
+
     /// The state of every recipient, in no order.
     pub fn list_recipients(
         &self,

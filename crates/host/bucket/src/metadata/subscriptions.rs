@@ -197,12 +197,17 @@ impl Bucket {
     fn subscription_objects(
         &self,
     ) -> BoxStream<'static, Result<(SubscriptionId, Option<Entry>), BucketError>> {
-        let heads = self.list_parsed(SUBSCRIPTIONS_PREFIX, |key, _| {
-            Some((parse_document_id(key)?, None))
-        });
+        let heads = self.subscription_heads().map_ok(|id| (id, None));
         let revisions = self.subscription_revisions();
         let revisions = revisions.map_ok(|(id, entry)| (id, Some(entry)));
         heads.chain(revisions).boxed()
+    }
+
+    /// Lists the subscriptions that have a head. A deleted one has none.
+    pub(crate) fn subscription_heads(
+        &self,
+    ) -> BoxStream<'static, Result<SubscriptionId, BucketError>> {
+        self.list_parsed(SUBSCRIPTIONS_PREFIX, |key, _| parse_document_id(key))
     }
 
     pub(super) fn subscription_revisions(

@@ -164,7 +164,17 @@ impl<'a> Merge<'a> {
         page: &[BackedUpSpace],
         scope: Scope,
     ) -> Result<u64> {
-        let store = self.store;
+        let (store, mut page) = (self.store, page.to_vec());
+        // After a rollback, a space may have been hosted again since the deletion that is recorded.
+        if scope != Scope::Recovery {
+            let ids = Vec::from_iter(page.iter().map(|entry| entry.space.space));
+            for (space, was_deleted) in store.unknown_spaces(&ids).await? {
+                if was_deleted && resume_deletion(store, lease, space).await? {
+                    page.retain(|entry| entry.space.space != space);
+                }
+            }
+        }
+        let page = &page[..];
         let deleting = store.update_stale_spaces(lease, page);
         for space in deleting.await? {
             // The space was hosted again after its deletion began, so the deletion must affect only
@@ -254,6 +264,30 @@ impl<'a> Merge<'a> {
             }
         }
         Ok(count)
+    }
+}
+
+/// Handles a space that the bucket lists and the database has no complete row for. Deletes it again if
+/// it `was_deleted`, and otherwise schedules its restore. Returns false if it is no longer listed.
+///
+/// # Errors
+/// The store or the bucket failed, or the lease has expired.
+pub async fn settle_unknown_space(
+    store: &Store,
+    bucket: &Bucket,
+    lease: &Lease,
+    space: ContentId,
+    was_deleted: bool,
+) -> Result<bool> {
+    // Listings can be stale, so fetch the document directly.
+    match bucket.get_metadata(&space).await {
+        Err(BucketError::NotFound | BucketError::InvalidDocument(_)) => Ok(false),
+        Err(error) => Err(error.into()),
+        Ok(_) if was_deleted => resume_deletion(store, lease, space).await,
+        Ok(document) => {
+            let entry = restore_entry(document, &HashMap::new());
+            Ok(store.schedule_restores(lease, &[entry], true).await? > 0)
+        }
     }
 }
 

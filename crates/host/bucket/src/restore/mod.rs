@@ -9,12 +9,15 @@
 //! 4. The host starts to serve. Each space's worker feeds the segments to the space's engine
 //!    (`worker/src/space/bucket_reader`), and then calls `reconciliation` and `adoption` to record
 //!    which segments and files the bucket has.
+//!
+//! `rehearsal` only reads the same objects.
 
 mod adoption;
 mod merge;
 mod migration;
 mod recipients;
 mod reconciliation;
+mod rehearsal;
 mod subscriptions;
 
 use std::time::Duration;
@@ -28,9 +31,14 @@ use crate::error::{BackupError, BucketError};
 use merge::{Merge, Scope};
 
 pub use adoption::adopt_files;
+pub use merge::settle_unknown_space;
 pub use migration::{Migration, MigrationReport, ReferenceBilling};
 pub use reconciliation::{forget_missing_segments, schedule_restore};
-pub use subscriptions::{RestoredSubscriptions, merge_backup, merge_ledger, restore_subscriptions};
+pub use rehearsal::Rehearsal;
+pub use subscriptions::{
+    RestoredSubscriptions, merge_backup, merge_ledger, restore_subscriptions,
+    settle_unknown_subscriptions,
+};
 
 /// Rows written to the database in one step.
 const PAGE_SIZE: usize = 500;

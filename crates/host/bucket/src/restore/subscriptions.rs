@@ -16,7 +16,7 @@ use super::PAGE_SIZE;
 use super::recipients::restore_recipients;
 use crate::client::Bucket;
 use crate::error::{BackupError, BucketError};
-use crate::metadata::{LedgerBackup, SubscriptionBackup};
+use crate::metadata::{LedgerBackup, SubscriptionBackup, delete_subscription_backup};
 
 /// Bounds the retries of a write that conflicts with concurrent changes.
 const MAX_ATTEMPTS: u32 = 8;
@@ -103,6 +103,38 @@ pub async fn restore_subscriptions(
     }
     report.unreadable += restore_recipients(store, bucket, secret).await?;
     Ok(report)
+}
+
+/// Settles the subscriptions that the bucket has and the database lacks. One that this host deleted is
+/// deleted from the bucket again. Any other has lost its row, and is restored with its ledger.
+/// Returns their number.
+pub async fn settle_unknown_subscriptions(
+    store: &Store,
+    bucket: &Bucket,
+    secret: &BucketSecret,
+    delete_at: u64,
+) -> Result<u64, BackupError> {
+    let mut pages = bucket.subscription_heads().try_chunks(PAGE_SIZE);
+    let mut settled = 0;
+    while let Some(ids) = pages.try_next().await.map_err(|error| error.1)? {
+        for (id, deleted_at) in store.unknown_subscriptions(&ids).await? {
+            let SubscriptionBackup::Present(backup) =
+                bucket.subscription_backup(&id, secret).await?
+            else {
+                continue;
+            };
+            settled += 1;
+            if let Some(revision) = deleted_at.filter(|revision| *revision >= backup.revision) {
+                delete_subscription_backup(store, bucket, secret, &id, revision).await?;
+                continue;
+            }
+            let space = referenced_space(store, &backup).await?;
+            merge_page(store, &[(*backup, space)], delete_at).await?;
+            merge_ledger(store, bucket, secret, &id).await?;
+            store.request_review(&id).await?;
+        }
+    }
+    Ok(settled)
 }
 
 /// Adds the entries that only the bucket has to a subscription's ledger.

@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 use rows::{RowSet, StoredVersion, VersionMeta};
 use store::Store;
 
-use super::progress::ScrubThrottle;
 use super::report::InconsistencyKind;
 use super::version_index::VersionDigest;
 use crate::error::{BackupError, BucketError};
@@ -50,7 +49,6 @@ impl VersionChecker {
     pub(super) async fn load(
         store: &Store,
         constitution: Constitution,
-        throttle: ScrubThrottle,
     ) -> Result<VersionChecker, BackupError> {
         let space = constitution.id();
         let is_intact = |space, page: &[StoredVersion]| {
@@ -59,12 +57,7 @@ impl VersionChecker {
                 |stored| validate(&mut validator, space, &encode_version(stored)).is_ok();
             page.iter().all(is_valid)
         };
-        let run = |step| async move {
-            let started_at = std::time::Instant::now();
-            let finished = tokio::task::spawn_blocking(step).await.ok();
-            throttle.pause(started_at).await;
-            finished
-        };
+        let run = |step| async move { tokio::task::spawn_blocking(step).await.ok() };
         let judge = match load_history(store, constitution, None, is_intact, run).await {
             Ok(judge) => Some(judge),
             Err(HistoryError::Corrupt) => None,
@@ -108,7 +101,7 @@ impl VersionChecker {
 }
 
 /// Parses and validates an encoded version. The error is the refusal reason.
-fn validate(
+pub(super) fn validate(
     validator: &mut Validator,
     space: ContentId,
     encoded: &[u8],

@@ -1,7 +1,6 @@
 //! The progress counters and the throttle of a running scrub.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
 
 /// Live counters of a running scrub.
 #[derive(Debug, Default)]
@@ -9,6 +8,7 @@ pub struct ScrubProgress {
     versions: AtomicU64,
     segments: AtomicU64,
     file_bytes: AtomicU64,
+    cost: AtomicU64,
 }
 
 impl ScrubProgress {
@@ -25,6 +25,15 @@ impl ScrubProgress {
     /// Bytes of files read so far.
     pub fn file_bytes(&self) -> u64 {
         self.file_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The work done so far, in the unit of [`ScrubThrottle::bytes_per_second`].
+    pub(super) fn cost(&self) -> u64 {
+        self.cost.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn add_cost(&self, bytes: u64) {
+        self.cost.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(super) fn add_file_bytes(&self, bytes: u64) {
@@ -45,23 +54,19 @@ impl ScrubProgress {
 pub struct ScrubThrottle {
     /// The number of validation threads. At least one is used.
     pub threads: usize,
-    /// After each page, the scrub sleeps for this multiple of the time that the page took.
-    pub sleep_factor: u32,
+    /// The most that is read per second. Each request and each signature check counts as 64 KiB.
+    pub bytes_per_second: u64,
+    /// A slice ends with the first segment or file after this many bytes, counted in the same way.
+    pub slice_bytes: u64,
 }
 
 impl ScrubThrottle {
-    /// Uses all cores and never sleeps.
+    /// Uses all cores, never sleeps, and covers a space in one slice.
     pub fn unlimited() -> ScrubThrottle {
         ScrubThrottle {
             threads: std::thread::available_parallelism().map_or(1, usize::from),
-            sleep_factor: 0,
-        }
-    }
-
-    /// Sleeps in proportion to the time since `started_at`.
-    pub(super) async fn pause(self, started_at: Instant) {
-        if self.sleep_factor > 0 {
-            tokio::time::sleep(started_at.elapsed() * self.sleep_factor).await;
+            bytes_per_second: u64::MAX,
+            slice_bytes: u64::MAX,
         }
     }
 }

@@ -6,8 +6,7 @@ use futures::future::BoxFuture;
 use minca_record::content_id::ContentId;
 use store::{Lease, SegmentKey, SegmentReplacement, Store, StoredFile};
 
-use super::report::{FileFault, Inconsistency, InconsistencyKind, RepairSource, ScrubReport};
-use super::{ScrubProgress, ScrubThrottle, Scrubber};
+use super::report::{FileFault, InconsistencyKind, RepairSource, ScrubReport};
 use crate::client::Bucket;
 use crate::error::BackupError;
 use crate::keys::{FileLocation, WriterId};
@@ -25,20 +24,19 @@ pub struct RepairReport {
     pub written: u64,
     /// Files repaired, including lost files that are queued to be fetched from devices again.
     pub files: u64,
-    /// Whether the space was scheduled for a restore, which the host runs at start-up.
+    /// Whether the space was scheduled for a restore, which a running host performs.
     pub is_restore_scheduled: bool,
-    /// The state of the space after the repair.
+    /// The inconsistencies that the repair could not remove.
     pub remaining: ScrubReport,
 }
 
-/// Repairs a space based on a scrub report. Only the lease holder may write to the space during the
-/// repair.
+/// Repairs a space based on a scrub report. No flush or compaction may run meanwhile, and no commit
+/// either if the report [needs a rebuild](ScrubReport::needs_rebuild).
 ///
 /// 1. Repairs the files with [`repair_files`].
 /// 2. Rewrites missing or corrupt bucket data from the store.
-/// 3. Scrubs again. If the store is still inconsistent and the bucket has every version intact,
-///    quarantines the space's rows and schedules a restore. Otherwise the store is left unchanged,
-///    because versions that depend on a lost one could not be restored.
+/// 3. If the rows are damaged, quarantines them and schedules a restore. By then the bucket has every
+///    version that was intact. The sums no longer count the others, so devices send those again.
 ///
 /// `new_writer_id` is 16 random bytes, used if the lease term has no store writer yet. `now` is in
 /// Unix seconds.
@@ -64,35 +62,46 @@ pub fn repair_space<'a>(
             remaining: report.clone(),
             ..RepairReport::default()
         };
-        if report.inconsistencies.is_empty() {
-            return Ok(repair);
-        }
-        if report.needs_restore() {
+        let needs_rebuild = report.needs_rebuild();
+        let remaining = &mut repair.remaining.inconsistencies;
+        if report.needs_restore() && !needs_rebuild {
             schedule_restore(store, lease, space).await?;
             repair.is_restore_scheduled = true;
-            let remaining = &mut repair.remaining.inconsistencies;
             remaining.retain(|found| found.repair_source == RepairSource::Unrepairable);
             return Ok(repair);
         }
-
-        repair.files = repair_files(store, bucket, lease, space, report).await?;
-        repair.remaining.remove(InconsistencyKind::is_about_file);
-        if repair.remaining.inconsistencies.is_empty() {
+        remaining.retain(|found| {
+            found.repair_source >= RepairSource::Devices && !found.kind.is_about_file()
+        });
+        // After a rebuild, the restore adopts the files.
+        if !needs_rebuild {
+            repair.files = repair_files(store, bucket, lease, space, report).await?;
+        }
+        if report.kinds().all(InconsistencyKind::is_about_file) {
             return Ok(repair);
         }
-        // A flush copies pending versions verbatim, so a corrupt one would spoil its whole segment.
-        let counters = store.space_counters(space).await?.unwrap_or_default();
-        let unflushed: HashSet<ContentId> = counters.unflushed.into_iter().collect();
-        if report.contains(|kind| {
-        matches!(kind, InconsistencyKind::Corrupt { version, .. } if unflushed.contains(version))
-    }) {
-        return Ok(repair);
-    }
-
+        let mut corrupt = Vec::new();
+        for kind in report.kinds() {
+            match kind {
+                InconsistencyKind::Corrupt { version, .. } => corrupt.push(*version),
+                InconsistencyKind::MissingMarker { writer } => {
+                    bucket.put_writer_marker(space, writer, now).await?;
+                }
+                _ => {}
+            }
+        }
+        for batch in corrupt.chunks(REQUEUE_BATCH_SIZE) {
+            store.cancel_flush(lease, space, batch).await?;
+        }
         if report.contains(|kind| *kind == InconsistencyKind::MissingMetadata) {
             rewrite_metadata(store, bucket, lease, space).await?;
         }
         let mut faulty = requeue_faulty_segments(store, lease, space, report).await?;
+        // Commits that arrive later must not prolong the flush.
+        let last = store
+            .flush_backlog(space)
+            .await?
+            .map(|backlog| backlog.last);
         loop {
             let flush = flush_space(
                 store,
@@ -105,35 +114,19 @@ pub fn repair_space<'a>(
             );
             let flushed = flush.await?;
             repair.written += flushed.versions;
-            if !flushed.has_more {
+            let first = store.flush_backlog(space).await?.map(|it| it.first);
+            if !flushed.has_more || first > last {
                 break;
             }
         }
         let own = own_writers(store, bucket, space, 0).await?;
         faulty.retain(|segment| own.contains_key(&segment.writer));
         bucket.delete_segments(space, &faulty).await?;
-
-        let scrubber = Scrubber {
-            store,
-            bucket,
-            space,
-            throttle: ScrubThrottle::unlimited(),
-            progress: &ScrubProgress::default(),
-        };
-        let mut remaining = scrubber.scrub_versions().await?.unwrap_or_default();
-        let is_restorable = |found: &Inconsistency| found.repair_source == RepairSource::Bucket;
-        let found = &mut remaining.inconsistencies;
-        if !found.is_empty() && found.iter().all(is_restorable) {
+        if needs_rebuild {
             store.quarantine(lease, space).await?;
             repair.is_restore_scheduled = true;
-            found.clear();
-        } else {
-            scrubber.scrub_unrecorded_segments(&mut remaining).await?;
         }
-        Ok(RepairReport {
-            remaining,
-            ..repair
-        })
+        Ok(repair)
     })
 }
 

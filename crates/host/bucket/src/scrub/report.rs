@@ -3,6 +3,7 @@
 use minca_record::content_id::ContentId;
 use store::{SegmentKey, StoredFile};
 
+use super::ScrubPosition;
 use crate::keys::WriterId;
 
 /// The result of scrubbing a space.
@@ -26,6 +27,8 @@ pub struct ScrubReport {
     pub inconsistencies: Vec<Inconsistency>,
     /// Whether the space was skipped because it is waiting to be restored.
     pub is_restore_pending: bool,
+    /// Where the next slice begins. `None` if the scrub is complete.
+    pub next: Option<ScrubPosition>,
 }
 
 impl ScrubReport {
@@ -33,6 +36,13 @@ impl ScrubReport {
     /// other repair, because its rows are stale.
     pub fn needs_restore(&self) -> bool {
         self.contains(|kind| matches!(kind, InconsistencyKind::SegmentNotInStore { .. }))
+    }
+
+    /// Whether the space's rows are missing or corrupt, so that they must be replaced by a restore.
+    pub fn needs_rebuild(&self) -> bool {
+        self.inconsistencies.iter().any(|found| {
+            found.kind.is_about_rows() && found.repair_source != RepairSource::Unrepairable
+        })
     }
 
     pub(super) fn contains(&self, predicate: impl Fn(&InconsistencyKind) -> bool) -> bool {
@@ -43,14 +53,16 @@ impl ScrubReport {
         self.inconsistencies.iter().map(|found| &found.kind)
     }
 
-    pub(super) fn add(&mut self, kind: InconsistencyKind, repair_source: RepairSource) {
+    /// Records an inconsistency.
+    pub fn add(&mut self, kind: InconsistencyKind, repair_source: RepairSource) {
         self.inconsistencies.push(Inconsistency {
             kind,
             repair_source,
         });
     }
 
-    pub(super) fn remove(&mut self, predicate: impl Fn(&InconsistencyKind) -> bool) {
+    /// Drops the inconsistencies that `predicate` selects.
+    pub fn remove(&mut self, predicate: impl Fn(&InconsistencyKind) -> bool) {
         self.inconsistencies.retain(|found| !predicate(&found.kind));
     }
 }
@@ -90,10 +102,12 @@ pub enum InconsistencyKind {
     NotInBucket { version: ContentId },
     /// The count and sum of a collection, or of one of its runs, do not match its versions.
     Sum { collection: String },
-    /// The space's byte or version total is wrong.
+    /// The space's counters do not match its rows.
     Totals,
-    /// The space's metadata backup is missing or invalid, so a restore would miss the space.
+    /// The space's metadata backup is missing, outdated or invalid, so a restore would miss the space.
     MissingMetadata,
+    /// A store writer that has objects lacks its marker.
+    MissingMarker { writer: WriterId },
     /// A recorded segment is missing from the bucket or differs from its row.
     Segment {
         writer: WriterId,
@@ -148,13 +162,13 @@ pub enum RepairSource {
 impl InconsistencyKind {
     /// Whether the scrub may have been unable to read some of the space's versions.
     pub(super) fn hides_versions(&self) -> bool {
-        matches!(
-            self,
-            Self::Corrupt { .. }
-                | Self::NotInStore { .. }
-                | Self::Segment { .. }
-                | Self::SegmentNotInStore { .. }
-        )
+        self.is_about_rows()
+            || matches!(self, Self::Segment { .. } | Self::SegmentNotInStore { .. })
+    }
+
+    pub(super) fn is_about_rows(&self) -> bool {
+        self.is_aggregate()
+            || (self.version().is_some() && !matches!(self, Self::NotInBucket { .. }))
     }
 
     /// Whether it concerns a sum or total, which a concurrent write invalidates.
@@ -179,6 +193,7 @@ impl InconsistencyKind {
             Self::Sum { .. } => "sum",
             Self::Totals => "totals",
             Self::MissingMetadata => "missing-metadata",
+            Self::MissingMarker { .. } => "missing-marker",
             Self::Segment { .. } => "segment",
             Self::SegmentNotInStore { .. } => "segment-not-in-store",
             Self::File { .. } => "file",
@@ -199,6 +214,7 @@ impl InconsistencyKind {
             | Self::Sum { .. }
             | Self::Totals
             | Self::MissingMetadata
+            | Self::MissingMarker { .. }
             | Self::Segment { .. }
             | Self::SegmentNotInStore { .. }
             | Self::File { .. }

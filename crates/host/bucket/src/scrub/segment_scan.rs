@@ -1,7 +1,6 @@
 //! Scrub phase that compares each recorded segment with the stored versions.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
@@ -35,7 +34,6 @@ pub(super) async fn scan_segments(
     let fetched = rows.into_iter().map(|row| fetch(bucket, space, row));
     let mut fetched = futures::stream::iter(fetched).buffered(PREFETCH_SEGMENTS);
     let mut faulty = Vec::new();
-    let mut started_at = Instant::now();
     while let Some((mut row, bytes)) = fetched.try_next().await? {
         let fault = match bytes {
             Ok(bytes) => compare(checker, index, &mut row, bytes).await?,
@@ -53,8 +51,7 @@ pub(super) async fn scan_segments(
             versions: row.versions,
         }));
         scrubber.progress.add_segment();
-        scrubber.throttle.pause(started_at).await;
-        started_at = Instant::now();
+        scrubber.pace(row.bytes).await;
     }
     Ok(faulty)
 }
@@ -86,7 +83,7 @@ async fn compare(
 }
 
 /// Reads a segment, returning a fault if it is missing or corrupt.
-async fn fetch(
+pub(super) async fn fetch(
     bucket: &Bucket,
     space: &ContentId,
     row: SegmentRow,

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Instant;
 
 use minca_record::content_id::ContentId;
 use minca_sync::item::Item;
@@ -13,10 +12,10 @@ use rows::{RowQuery, RowSet, StoredVersion};
 use store::StoreError;
 use tokio::task::JoinHandle;
 
-use super::Scrubber;
 use super::checker::{VersionChecker, VersionOutcome, VersionPage, join_check};
 use super::report::InconsistencyKind;
 use super::version_index::VersionIndex;
+use super::{STEP_BYTES, Scrubber};
 use crate::error::BackupError;
 
 const RUNS_PER_QUERY: usize = 8;
@@ -90,7 +89,6 @@ impl StoreScan<'_> {
         let spans = covering_spans(runs);
         let (mut is_consistent, mut total) = (!runs.is_empty(), Sum::EMPTY);
         for (index, spans) in spans.chunks(RUNS_PER_QUERY).enumerate() {
-            let started_at = Instant::now();
             let found = store.items(space, collection, depth, spans).await?;
             for (items, run) in found.iter().zip(runs.iter().skip(index * RUNS_PER_QUERY)) {
                 let sum: Sum = items.iter().map(|item| &item.id).collect();
@@ -101,7 +99,6 @@ impl StoreScan<'_> {
             if depth == Depth::Full {
                 self.check_items(&items).await?;
             }
-            self.scrubber.throttle.pause(started_at).await;
         }
         Ok((is_consistent, total))
     }
@@ -189,13 +186,16 @@ impl StoreScan<'_> {
         let Some(task) = self.in_flight.pop_front() else {
             return Ok(());
         };
+        let mut cost = 0;
         for outcome in join_check(task).await? {
             self.summary.versions += 1;
             self.summary.bytes += outcome.bytes;
             self.summary.index.insert(outcome.id, outcome.digest);
             self.summary.inconsistencies.extend(outcome.inconsistency);
             self.scrubber.progress.add_version();
+            cost += outcome.bytes + STEP_BYTES;
         }
+        self.scrubber.pace(cost).await;
         Ok(())
     }
 }

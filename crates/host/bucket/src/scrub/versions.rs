@@ -16,14 +16,18 @@ use super::report::{InconsistencyKind, RepairSource, ScrubReport};
 use super::segment_scan::scan_segments;
 use super::store_scan::scan_store;
 use super::version_index::VersionIndex;
-use crate::error::{BackupError, BucketError};
+use crate::error::BackupError;
 
 /// The maximum number of scans of a space that is being written concurrently.
 const MAX_SCANS: usize = 3;
 
 impl Scrubber<'_> {
-    /// Scrubs the versions and the recorded segments. Returns `None` if the space is not hosted.
-    pub(super) async fn scrub_versions(self) -> Result<Option<ScrubReport>, BackupError> {
+    /// Scrubs the versions, the recorded segments and the metadata backup, even if the space awaits a
+    /// restore. Returns `None` if the space is not hosted.
+    ///
+    /// # Errors
+    /// The store or the bucket failed.
+    pub async fn scrub_versions(self) -> Result<Option<ScrubReport>, BackupError> {
         let mut earlier: Option<HashSet<InconsistencyKind>> = None;
         for scans_left in (0..MAX_SCANS).rev() {
             let Some((mut report, was_modified)) = self.scan_once().await? else {
@@ -36,7 +40,10 @@ impl Scrubber<'_> {
                 report.remove(|kind| !earlier.contains(kind));
             }
             if report.inconsistencies.is_empty() || scans_left == 0 {
-                report.remove(InconsistencyKind::is_aggregate);
+                // The row counts come from one snapshot, so they hold for a busy space too.
+                if !self.store.lacks_rows(self.space).await? {
+                    report.remove(InconsistencyKind::is_aggregate);
+                }
                 return Ok(Some(report));
             }
             earlier = Some(report.kinds().cloned().collect());
@@ -55,29 +62,21 @@ impl Scrubber<'_> {
             return Ok(None);
         };
         let mut report = ScrubReport::default();
-        if opened.needs_restore {
-            report.is_restore_pending = true;
-            return Ok(Some((report, false)));
-        }
         let Some(constitution) = parse_constitution(*space, &opened.constitution) else {
             report.add(InconsistencyKind::Constitution, RepairSource::Unrepairable);
             return Ok(Some((report, false)));
         };
-        let checker = Arc::new(VersionChecker::load(store, constitution, self.throttle).await?);
+        let checker = Arc::new(VersionChecker::load(store, constitution).await?);
 
         let stored = scan_store(self, &checker, &opened.sums).await?;
         let (mut index, mut kinds) = (stored.index, stored.inconsistencies);
-        if (stored.versions, stored.bytes) != (counters.versions, counters.bytes) {
+        self.scrub_counters(&mut report).await?;
+        if (stored.versions, stored.bytes) != (counters.versions, counters.bytes)
+            && !report.contains(|kind| *kind == InconsistencyKind::Totals)
+        {
             kinds.push(InconsistencyKind::Totals);
         }
         (report.versions, report.segments) = (stored.versions, rows.len() as u64);
-        match self.bucket.get_metadata(space).await {
-            Ok(_) => {}
-            Err(BucketError::NotFound | BucketError::InvalidDocument(_)) => {
-                kinds.push(InconsistencyKind::MissingMetadata)
-            }
-            Err(error) => return Err(error.into()),
-        }
 
         index.exclude_removed(store.removed_versions(space).await?);
         for segment in scan_segments(self, &checker, &mut index, rows).await? {
@@ -137,6 +136,7 @@ fn choose_repair_source(kind: &InconsistencyKind, index: &VersionIndex) -> Repai
         }
         InconsistencyKind::NotInBucket { .. }
         | InconsistencyKind::MissingMetadata
+        | InconsistencyKind::MissingMarker { .. }
         | InconsistencyKind::Segment { .. } => RepairSource::Store,
         InconsistencyKind::Row { .. }
         | InconsistencyKind::Head { .. }
