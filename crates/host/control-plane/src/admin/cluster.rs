@@ -34,6 +34,23 @@ pub struct ClusterView {
     pub workers: Vec<WorkerView>,
     /// The unexpired leases, sorted by shard.
     pub leases: Vec<LeaseView>,
+    /// The live front-ends.
+    pub fronts: Vec<FrontView>,
+    /// The hosting and billing settings on which the processes disagree.
+    pub differing_settings: Vec<String>,
+    /// One sentence for each reason why some devices cannot sync. Empty in a healthy cluster.
+    pub outages: Vec<String>,
+    /// One sentence for each fault that needs attention but stops no sync.
+    pub warnings: Vec<String>,
+}
+
+/// A live front-end, as of its last report.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct FrontView {
+    /// Its host name.
+    pub name: String,
+    /// The ids of the live workers that it is not connected to.
+    pub unreachable_workers: Vec<String>,
 }
 
 /// A live worker, as of its last heartbeat.
@@ -49,6 +66,10 @@ pub struct WorkerView {
     pub version: String,
     /// Whether it hands over its shards and acquires none.
     pub draining: bool,
+    /// Whether it takes no shards, because it cannot serve them and another worker can.
+    pub withdrawn: bool,
+    /// Why it cannot serve shards.
+    pub fault: Option<String>,
     /// The shards it owns.
     pub shards: Vec<u32>,
     /// Spaces in memory.
@@ -84,7 +105,20 @@ impl From<&ClusterSnapshot> for ClusterView {
             term: status.lease.term,
             expires_in_ms: status.expires_in.as_millis().try_into().unwrap_or(u64::MAX),
         });
+        let fronts = snapshot.fronts().map(|front| {
+            let ids = snapshot.workers.iter().map(|worker| worker.info.id);
+            let unreachable = ids.filter(|id| !front.reaches(*id));
+            FrontView {
+                name: front.name.clone(),
+                unreachable_workers: unreachable.map(|id| id.to_string()).collect(),
+            }
+        });
+        let (outages, warnings) = problems(snapshot);
         ClusterView {
+            fronts: fronts.collect(),
+            differing_settings: snapshot.differing_settings().into_iter().collect(),
+            outages,
+            warnings,
             shards: snapshot.shards.len(),
             unowned: unowned.map(|(shard, _)| shard).collect(),
             leader: snapshot
@@ -98,6 +132,55 @@ impl From<&ClusterSnapshot> for ClusterView {
     }
 }
 
+/// The outages and the warnings of a [`ClusterView`].
+fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
+    let (mut outages, mut warnings) = (Vec::new(), Vec::new());
+    let (shards, fronts) = (snapshot.shards.len(), snapshot.fronts().count());
+    let owned = |worker: &WorkerStatus| snapshot.shards_of(worker.info.id).count();
+    let unserved = shards - snapshot.workers.iter().map(owned).sum::<usize>();
+    if unserved > 0 {
+        outages.push(format!("No worker owns {unserved} of {shards} shards."));
+    }
+    if fronts == 0 && !snapshot.processes.is_empty() {
+        outages.push("No front-end is running.".to_owned());
+    }
+    for worker in &snapshot.workers {
+        let (id, name) = (worker.info.id, &worker.info.name);
+        let cut_off = snapshot.fronts().filter(|front| !front.reaches(id)).count();
+        let link_fault =
+            (cut_off > 0).then(|| format!("{cut_off} of {fronts} front-ends cannot reach it"));
+        if let Some(fault) = snapshot.worker_fault(id).or(link_fault) {
+            let text = format!(
+                "Worker {:.8} ({name}) has a fault: {fault}.",
+                id.to_string()
+            );
+            let list = if owned(worker) > 0 {
+                &mut outages
+            } else {
+                &mut warnings
+            };
+            list.push(text);
+        }
+    }
+    for (id, report) in &snapshot.processes {
+        if let Some(fault) = report
+            .fault
+            .as_ref()
+            .filter(|_| snapshot.worker(*id).is_none())
+        {
+            warnings.push(format!("Front-end {} has a fault: {fault}.", report.name));
+        }
+    }
+    let differing = Vec::from_iter(snapshot.differing_settings()).join(", ");
+    if !differing.is_empty() {
+        warnings.push(format!(
+            "The processes' settings differ in {differing}. The most generous values apply, and \
+             nothing is swept, until they agree."
+        ));
+    }
+    (outages, warnings)
+}
+
 impl WorkerView {
     fn new(snapshot: &ClusterSnapshot, worker: &WorkerStatus) -> WorkerView {
         let WorkerStatus { info, load, .. } = worker.clone();
@@ -107,6 +190,8 @@ impl WorkerView {
             address: info.address,
             version: info.version,
             draining: worker.is_draining,
+            withdrawn: worker.is_withdrawn,
+            fault: snapshot.worker_fault(info.id),
             shards: snapshot.shards_of(info.id).map(|shard| shard.0).collect(),
             open_spaces: load.open_spaces,
             connections: load.connections,
@@ -160,7 +245,7 @@ async fn set_draining(
     let worker = find_worker(&snapshot.workers, selector)?;
     let (id, view) = (worker.info.id, WorkerView::new(&snapshot, worker));
     let mut others = snapshot.workers.iter().filter(|other| other.info.id != id);
-    let is_last = others.all(|other| other.is_draining);
+    let is_last = others.all(|other| !other.is_active());
     let event = AuditEvent::new(if draining { "drain" } else { "drain undo" });
     let update = admin.audited(event.target(id).detail(&view.name), async move {
         if draining && is_last {

@@ -198,7 +198,7 @@ impl Admin {
             })?;
             let subscription = admin.require_subscription(&id).await?;
             let now = (admin.clock)();
-            Ok(SubscriptionView::new(&subscription, service.policy(), now))
+            Ok(SubscriptionView::new(&subscription, &service.policy(), now))
         });
         credited.await
     }

@@ -173,7 +173,7 @@ impl Admin {
         limit: usize,
     ) -> Result<Vec<SubscriptionRow>, AdminError> {
         let service = self.service()?;
-        let (policy, now) = (service.policy(), service.subscription_time().await?);
+        let (policy, now) = (&service.policy(), service.subscription_time().await?);
         let found = self.store.search_subscriptions(search, policy, now, limit);
         let row = |found: &SubscriptionMatch| SubscriptionRow {
             view: SubscriptionView::new(&found.subscription, policy, now),
@@ -187,7 +187,7 @@ impl Admin {
         id: &SubscriptionId,
     ) -> Result<SubscriptionDetails, AdminError> {
         let service = self.service()?;
-        let (policy, now) = (service.policy(), service.subscription_time().await?);
+        let (policy, now) = (&service.policy(), service.subscription_time().await?);
         let found = self.require_subscription(id).await?;
         Ok(SubscriptionDetails {
             usage: self.usage(&found, policy).await?,
@@ -264,7 +264,7 @@ impl Admin {
                     let _ = service.back_up(&id).await;
                     service.wait_applied(&id).await?;
                     let subscription = admin.require_subscription(&id).await?;
-                    return Ok(SubscriptionView::new(&subscription, service.policy(), now));
+                    return Ok(SubscriptionView::new(&subscription, &service.policy(), now));
                 }
             }
         });

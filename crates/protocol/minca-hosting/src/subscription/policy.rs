@@ -1,9 +1,11 @@
 //! The operator's hosting policy: allowlist, prices, free tier, grace period and default quota.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, PoisonError, RwLock};
 
 use crate::billing::{Money, Tariff, Terms};
 use minca_record::did::Did;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::SubscriptionId;
@@ -20,7 +22,7 @@ pub const DEFAULT_RETENTION_DAYS: u64 = 30;
 pub const DEFAULT_QUOTA_BYTES: u64 = 10 << 30;
 
 /// Which accounts the host serves, and their quota and grace period.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
     /// Whether every subscription counts as paid.
     pub is_free: bool,
@@ -38,6 +40,7 @@ pub struct Policy {
     /// Default storage quota per subscription, in bytes. `None` means unlimited.
     pub quota: Option<u64>,
     /// The only accounts that may use the host. `None` allows all accounts.
+    #[serde(with = "allowlist")]
     pub allowlist: Option<BTreeSet<Did>>,
     /// The prices, if subscriptions have prepaid balances. `None` on a free host.
     pub pricing: Option<Pricing>,
@@ -46,7 +49,7 @@ pub struct Policy {
 }
 
 /// The prices of a host with prepaid balances (08 §18).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pricing {
     /// The price of 10⁹ bytes for 30 days.
     pub per_gb: Money,
@@ -55,7 +58,7 @@ pub struct Pricing {
 }
 
 /// The limits within which every account is hosted without paying (08 §17).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreeTier {
     /// The storage quota of an account that does not pay.
     pub account_bytes: u64,
@@ -116,6 +119,41 @@ impl Policy {
         Ok(())
     }
 
+    /// The policy that takes nothing from a subscriber which either `self` or `other` would grant.
+    /// It applies while the processes of a host disagree.
+    #[must_use]
+    pub fn most_generous(&self, other: &Policy) -> Policy {
+        let is_free = self.is_free || other.is_free;
+        let retention_days = self.retention_days.max(other.retention_days);
+        let pricing = [self.pricing, other.pricing].into_iter().flatten();
+        let pricing = pricing.reduce(|a, b| Pricing {
+            per_gb: a.per_gb.min(b.per_gb),
+            min_payment: a.min_payment.min(b.min_payment),
+        });
+        let tiers = [self.free_tier, other.free_tier].into_iter().flatten();
+        let free_tier = tiers.reduce(|a, b| FreeTier {
+            account_bytes: a.account_bytes.max(b.account_bytes),
+            space_writers: a.space_writers.max(b.space_writers),
+            space_bytes: a.space_bytes.max(b.space_bytes),
+            window_days: a.window_days.min(b.window_days),
+            grace_days: a.grace_days.max(b.grace_days),
+            keep_days: retention_days,
+            idle_days: a.idle_days.zip(b.idle_days).map(|(a, b)| a.max(b)),
+        });
+        let allowlists = self.allowlist.as_ref().zip(other.allowlist.as_ref());
+        Policy {
+            is_free,
+            grace_seconds: self.grace_seconds.max(other.grace_seconds),
+            retention_days,
+            charges_since: self.charges_since.max(other.charges_since),
+            free_tier_ended_at: self.free_tier_ended_at.max(other.free_tier_ended_at),
+            quota: self.quota.zip(other.quota).map(|(a, b)| a.max(b)),
+            allowlist: allowlists.map(|(a, b)| a | b),
+            pricing: pricing.filter(|_| !is_free),
+            free_tier: free_tier.filter(|_| !is_free),
+        }
+    }
+
     /// The free tier, if it applies to this subscription. Self-funded spaces always pay.
     pub fn free_tier_for(&self, id: &SubscriptionId) -> Option<FreeTier> {
         self.free_tier
@@ -166,5 +204,49 @@ impl Policy {
     /// them.
     pub fn allows_self_funded(&self) -> bool {
         self.allowlist.is_none()
+    }
+}
+
+/// The policy in force, which can change while the host runs. Clones share it.
+#[derive(Clone, Debug)]
+pub struct SharedPolicy(Arc<RwLock<Arc<Policy>>>);
+
+impl SharedPolicy {
+    /// The policy at this moment.
+    pub fn get(&self) -> Arc<Policy> {
+        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Replaces the policy for all clones.
+    pub fn set(&self, policy: Policy) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);
+    }
+}
+
+impl From<Policy> for SharedPolicy {
+    fn from(policy: Policy) -> SharedPolicy {
+        SharedPolicy(Arc::new(RwLock::new(Arc::new(policy))))
+    }
+}
+
+/// Serializes an allowlist as strings.
+mod allowlist {
+    use std::collections::BTreeSet;
+
+    use minca_record::did::Did;
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    type Allowlist = Option<BTreeSet<Did>>;
+
+    pub(super) fn serialize<S: Serializer>(list: &Allowlist, to: S) -> Result<S::Ok, S::Error> {
+        let texts = |list: &BTreeSet<Did>| Vec::from_iter(list.iter().map(Did::to_string));
+        list.as_ref().map(texts).serialize(to)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Allowlist, D::Error> {
+        let parse = |text: &String| Did::parse(text).map_err(D::Error::custom);
+        let texts = Option::<Vec<String>>::deserialize(from)?;
+        (texts.map(|texts| texts.iter().map(parse).collect())).transpose()
     }
 }

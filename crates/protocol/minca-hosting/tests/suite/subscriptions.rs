@@ -285,3 +285,42 @@ proptest! {
         prop_assert_eq!(status.spaces, if has_carry { hosted.len() as u64 } else { 0 });
     }
 }
+
+#[test]
+fn the_most_generous_policy_takes_nothing_that_either_side_grants() {
+    use minca_hosting::billing::Money;
+    use minca_hosting::policy::Pricing;
+
+    let priced = |dollars: &str, name: &str| Policy {
+        allowlist: Some(BTreeSet::from([did(name)])),
+        pricing: Some(Pricing {
+            per_gb: serde_json::from_str(dollars).unwrap(),
+            min_payment: Money::ZERO,
+        }),
+        ..Policy::paid()
+    };
+    let cheap = Policy {
+        retention_days: 7,
+        quota: None,
+        ..priced("1", "a")
+    };
+    let patient = Policy {
+        grace_seconds: 90 * DAY,
+        ..priced("2", "b")
+    };
+    let expected = Policy {
+        allowlist: Some(BTreeSet::from([did("a"), did("b")])),
+        grace_seconds: 90 * DAY,
+        retention_days: 30,
+        ..cheap.clone()
+    };
+    assert_eq!(cheap.most_generous(&patient), expected);
+    assert_eq!(patient.most_generous(&cheap), expected);
+    assert_eq!(cheap.most_generous(&cheap), cheap);
+    assert_eq!(
+        Policy::paid().most_generous(&Policy::free(None)),
+        Policy::free(None)
+    );
+    let json = serde_json::to_string(&expected).unwrap();
+    assert_eq!(serde_json::from_str::<Policy>(&json).unwrap(), expected);
+}

@@ -80,7 +80,8 @@ impl TotalsCache {
             let (admin, latest) = (Arc::clone(admin), Arc::clone(&self.latest));
             let refresh = tokio::spawn(async move {
                 let service = admin.service.as_ref();
-                let policy = service.map_or_else(Policy::paid, |service| service.policy().clone());
+                let policy =
+                    service.map_or_else(Policy::paid, |service| Policy::clone(&service.policy()));
                 match admin.store.totals(&policy, now).await {
                     Ok(totals) => *latest.lock() = Some((totals, now)),
                     Err(error) => tracing::warn!(%error, "could not count the console's totals"),

@@ -46,7 +46,7 @@ impl Handler {
                 let context = AttachContext {
                     subscriber,
                     subscription: current.as_ref(),
-                    policy: &handler.service.policy,
+                    policy: &handler.service.configured_policy,
                     now: request.now,
                     billing_time: now,
                 };
@@ -92,7 +92,7 @@ impl Handler {
     /// On the free tier, a shared space must not escape the shared-space limit as a carry space. One that is
     /// already attached stays valid, so that a stranger's pass cannot lock its account out.
     async fn check_not_ordinary(&self, space: &ContentId) -> Result<(), ApiError> {
-        if self.service.policy.free_tier.is_none() {
+        if self.service.policy().free_tier.is_none() {
             return Ok(());
         }
         let found = self
@@ -116,7 +116,7 @@ impl Handler {
             return Ok(());
         };
         let id = SubscriptionId::Account(signed.subscription);
-        let (store, policy) = (&self.service.store, &self.service.policy);
+        let (store, policy) = (&self.service.store, &self.service.policy());
         let now = self.service.subscription_time().await?;
         for attempt in 0..MAX_ATTEMPTS {
             let current = store.subscription(&id).await?;

@@ -60,17 +60,17 @@ impl Handler {
         let description = Description {
             did: key.did(),
             name: settings.name.clone(),
-            is_free: service.policy.is_free,
-            price: non_empty(&settings.price).or(service.policy.pricing.map(advertise)),
+            is_free: service.configured_policy.is_free,
+            price: non_empty(&settings.price).or(service.configured_policy.pricing.map(advertise)),
             terms: non_empty(&settings.terms),
             sends_reminders: service.mailer.is_some(),
-            fund: service.policy.pricing.map(|pricing| FundOffer {
+            fund: service.configured_policy.pricing.map(|pricing| FundOffer {
                 pricing,
                 has_checkout: provider.is_some(),
                 is_recurring: provider.is_some(),
                 manage_url: provider.and_then(|provider| provider.manage_url().map(str::to_owned)),
             }),
-            limits: service.policy.free_tier,
+            limits: service.configured_policy.free_tier,
         };
         Handler {
             description: description.to_json(),

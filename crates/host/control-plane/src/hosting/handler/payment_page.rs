@@ -88,7 +88,10 @@ impl Handler {
     ) -> Result<Response, ApiError> {
         self.limits.charge_request(client)?;
         let service = &*self.service;
-        let pricing = service.policy.pricing.filter(|_| service.takes_payments());
+        let pricing = service
+            .policy()
+            .pricing
+            .filter(|_| service.takes_payments());
         let pricing = pricing.ok_or(PayError::NotOffered)?;
         let now = service.subscription_time().await?;
         let Query(payee) = Query::try_from_uri(request.uri()).unwrap_or_default();

@@ -28,7 +28,7 @@ impl Handler {
         client: AddressKey,
     ) -> Result<String, ApiError> {
         self.service.provider().ok_or(PayError::NotOffered)?;
-        let request = PayRequest::parse(body, &id, &self.service.policy)?;
+        let request = PayRequest::parse(body, &id, &self.service.policy())?;
         let url = self.create_checkout(id, request, client).await?;
         Ok(json!({ "checkout": url }).to_string())
     }

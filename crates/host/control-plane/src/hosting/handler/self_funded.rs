@@ -72,7 +72,7 @@ impl Handler {
                 let context = SubmitPassContext {
                     space,
                     subscription: current.as_ref(),
-                    policy: &handler.service.policy,
+                    policy: &handler.service.configured_policy,
                     now,
                 };
                 accept_pass(&body, &context)

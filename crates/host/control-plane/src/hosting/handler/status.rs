@@ -15,7 +15,7 @@ impl Handler {
     /// The subscription's signed status, as JSON.
     pub(super) async fn status(self: &Arc<Self>, id: SubscriptionId) -> Result<String, ApiError> {
         let service = &*self.service;
-        let (store, policy) = (&service.store, &service.policy);
+        let (store, policy) = (&service.store, &service.policy());
         let now = service.subscription_time().await?;
         let found = store.subscription(&id).await?;
         let (usage, report) = match found.as_ref().and_then(|found| found.referrer_id()) {

@@ -7,6 +7,7 @@ mod backup;
 mod outage;
 mod reconcile;
 mod review;
+mod scrub;
 mod shared_space_limit;
 mod sweep;
 
@@ -108,14 +109,21 @@ async fn run_term(service: &SubscriptionService, lease: Option<LeaderLease>, run
             Ok(())
         },
     );
-    if service.policy.pricing.is_some() {
-        runner.spawn_periodic(
-            job("billing_heartbeat"),
-            outage::HEARTBEAT_INTERVAL,
-            Arc::clone(&service),
-            |service| async move { service.heartbeat().await },
-        );
-    }
+    runner.spawn_periodic(
+        job("billing_heartbeat"),
+        outage::HEARTBEAT_INTERVAL,
+        Arc::clone(&service),
+        |service| async move {
+            match service.policy().pricing {
+                Some(_) => service.heartbeat().await,
+                None => Ok(()),
+            }
+        },
+    );
+    let scrubs = Queue::default();
+    scrubs.trigger(());
+    let context = Arc::clone(&service);
+    runner.spawn(job("subscription_scrub"), &scrubs, context, scrub::run);
     if service.takes_payments() {
         runner.spawn_periodic(
             job("reconcile_payments"),

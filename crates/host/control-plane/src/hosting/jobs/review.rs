@@ -106,7 +106,7 @@ impl SubscriptionService {
 
     /// The settings that a review depends on.
     fn policy_fingerprint(&self) -> String {
-        let policy = &self.policy;
+        let policy = &self.policy();
         let settings = (
             policy.pricing,
             policy.free_tier,

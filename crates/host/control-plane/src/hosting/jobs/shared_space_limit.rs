@@ -13,7 +13,7 @@ impl SubscriptionService {
     /// # Errors
     /// If a database operation fails. The next run repeats the unfinished work.
     pub async fn review_shared_spaces(&self) -> Result<(), StoreError> {
-        let (store, tier) = (&self.store, self.policy.free_tier);
+        let (store, tier) = (&self.store, self.policy().free_tier);
         let clock = self.retention.read().await?;
         let (now, trusted) = (clock.latest(), clock.trusted());
         // A later day was recorded by a wrong clock.

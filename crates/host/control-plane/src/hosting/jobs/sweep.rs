@@ -24,7 +24,7 @@ use crate::hosting::service::{PAGE_SIZE, Reviewed, SubscriptionService};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SweepReport {
     /// False if the sweep was skipped because a restore or passes are being applied,
-    /// or because the host and database clocks disagree.
+    /// or because the host and database clocks, or the processes' settings, disagree.
     pub ran: bool,
     /// Subscriptions deleted.
     pub deleted_subscriptions: u64,
@@ -47,7 +47,12 @@ impl SubscriptionService {
         let mut report = SweepReport {
             ran: are_references_known(store, clocks.trusted).await?
                 && skew <= MAX_CLOCK_SKEW_SECONDS
-                && !store.is_restoring().await?,
+                && !store.is_restoring().await?
+                && store
+                    .cluster_snapshot()
+                    .await?
+                    .differing_settings()
+                    .is_empty(),
             ..SweepReport::default()
         };
         if !report.ran {
@@ -158,7 +163,7 @@ impl SubscriptionService {
         let ending = subscription.lifecycle.ending();
         let has_ended = (due.iter()).any(|notice| ending.is_some_and(|at| notice.covers(at)));
         let is_idle = due.iter().any(|notice| notice.cause == Cause::Idle);
-        let is_lapsed = subscription.state(&self.policy, clocks.passed()) == State::Lapsed;
+        let is_lapsed = subscription.state(&self.policy(), clocks.passed()) == State::Lapsed;
         let is_expired = reviewed.expires_at.is_some_and(|at| at <= clocks.passed());
         if is_expired || is_idle || (has_ended && is_lapsed) {
             report.deleted_subscriptions += u64::from(self.delete(subscription, clocks).await?);

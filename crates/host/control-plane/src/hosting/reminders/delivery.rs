@@ -125,7 +125,7 @@ impl SubscriptionService {
                 let is_due = Recipient::open(&row.id, sealed, &self.secret).is_none_or(|opened| {
                     opened
                         .progress
-                        .next_step(subscription.as_ref(), &self.policy, now)
+                        .next_step(subscription.as_ref(), &self.policy(), now)
                         != Step::Wait
                 });
                 pending.to_remind.extend(is_due.then_some(row.id));
@@ -161,7 +161,8 @@ impl SubscriptionService {
             };
             next.seal(&id, &self.secret)
         };
-        let step = (recipient.progress).next_step(subscription.as_ref(), &self.policy, clocks.now);
+        let step =
+            (recipient.progress).next_step(subscription.as_ref(), &self.policy(), clocks.now);
         match (step, subscription) {
             (Step::Wait, _) | (Step::Send(..), None) => return Ok(false),
             (Step::Remove, _) => drop(self.store.remove_recipients(&id).await?),
@@ -209,7 +210,7 @@ impl SubscriptionService {
             reminder,
             notices: self.notices(subscription).await?,
             now,
-            retention_days: self.policy.retention_days,
+            retention_days: self.policy().retention_days,
             renews: lifecycle.renews(),
             payment_to_revive: subscription.ledger.balance().payment_to_revive(now),
             payment_query: (needs_payment && provider.is_some())

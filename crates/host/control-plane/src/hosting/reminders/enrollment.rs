@@ -62,7 +62,7 @@ pub(in crate::hosting) async fn request(
     body: &[u8],
 ) -> Result<(), ApiError> {
     let is_offered =
-        matches!(subscription, SubscriptionId::Account(_)) || service.policy.allows_self_funded();
+        matches!(subscription, SubscriptionId::Account(_)) || service.policy().allows_self_funded();
     let Some(mailer) = service.mailer.as_ref().filter(|_| is_offered) else {
         return Err(ApiError::new(
             StatusCode::NOT_FOUND,
@@ -90,7 +90,7 @@ pub(in crate::hosting) async fn request(
             ("remind total attached", MAILS_FOR_KNOWN_SUBSCRIPTIONS)
         }
         Some(_) => ("remind total known", MAILS_FOR_KNOWN_SUBSCRIPTIONS),
-        None if service.policy.allowlist.is_some() => {
+        None if service.policy().allowlist.is_some() => {
             let message = "this host sends reminders only to its subscribers: start using it first";
             return Err(ApiError::new(StatusCode::FORBIDDEN, message));
         }

@@ -138,7 +138,7 @@ impl SubscriptionService {
         }
         let delete_at = self.delete_at().await?;
         let mut is_changed = merge_backup(&self.store, id, &backup, delete_at).await?;
-        if self.policy.pricing.is_some() {
+        if self.policy().pricing.is_some() {
             let merged = merge_ledger(&self.store, &self.bucket, &self.secret, id).await?;
             if merged.unreadable > 0 {
                 return Err(

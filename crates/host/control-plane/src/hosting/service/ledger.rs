@@ -84,7 +84,7 @@ impl SubscriptionService {
             attached = self.store.subscriptions_for(&referrer).await?;
             usage = self.store.usage(&referrer).await?;
         }
-        let limits = Limits::new(&attached, &self.policy, now);
+        let limits = Limits::new(&attached, &self.policy(), now);
         Ok(Measurement { usage, limits })
     }
 
@@ -151,7 +151,8 @@ impl SubscriptionService {
                 && sibling.ledger.balance().state(now) != State::Lapsed
                 && rank(sibling) < rank(subscription)
             {
-                let (_, report) = quota_usage(&self.store, &self.policy, &carry.space, now).await?;
+                let (_, report) =
+                    quota_usage(&self.store, &self.policy(), &carry.space, now).await?;
                 paid_elsewhere.extend(report.hosted.into_iter().chain([carry.space]));
             }
         }
@@ -161,7 +162,7 @@ impl SubscriptionService {
             usage.carry_space_bytes = 0;
         }
         let mut terms = self
-            .policy
+            .policy()
             .terms(&subscription.id, usage.evaluate(limits, now).bytes);
         terms.is_paused = subscription.lifecycle.is_on_hold();
         if !subscription.is_served() {
@@ -198,7 +199,7 @@ impl SubscriptionService {
     }
 
     async fn before_outage(&self, now: u64) -> Result<u64, StoreError> {
-        if self.policy.pricing.is_none() {
+        if self.policy().pricing.is_none() {
             return Ok(now);
         }
         let heartbeat = self.store.milestone(Milestone::Heartbeat).await?;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bucket::{Bucket, SubscriptionBackup};
 use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::Policy;
+use minca_hosting::policy::{Policy, SharedPolicy};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -56,9 +56,12 @@ pub struct SubscriptionService {
     /// The payment provider, and the host's key, which marks its payments there.
     pub(super) payments: Option<(Arc<dyn PaymentProvider>, Did)>,
     pub(super) secret: Arc<BucketSecret>,
-    pub(super) policy: Policy,
+    policy: SharedPolicy,
+    /// This process's own settings, by which it describes the host and admits subscribers.
+    pub(super) configured_policy: Policy,
     pub(super) clock: fn() -> u64,
     pub(super) review_interval: Duration,
+    pub(super) scrub_interval: Duration,
     pub(super) retention: Arc<RetentionClock>,
     pub(super) metrics: Option<BillingMetrics>,
     /// Whether the database was found to be as recent as the bucket, and until when that counts.
@@ -79,9 +82,11 @@ impl SubscriptionService {
             control: Control::new(Arc::clone(&store)),
             secret: Arc::new(secret),
             review_interval: Duration::from_secs(60),
+            scrub_interval: Duration::MAX,
             store,
             bucket,
-            policy,
+            policy: policy.clone().into(),
+            configured_policy: policy,
             mailer: None,
             payments: None,
             clock,
@@ -99,11 +104,27 @@ impl SubscriptionService {
         }
     }
 
+    /// Treats existing subscriptions by `policy`, which the processes of a cluster agree on, instead
+    /// of the policy given to [`SubscriptionService::new`].
+    #[must_use]
+    pub fn with_shared_policy(self, policy: SharedPolicy) -> SubscriptionService {
+        SubscriptionService { policy, ..self }
+    }
+
     /// Sets the pause between billing rounds, which is a minute by default.
     #[must_use]
     pub fn with_review_interval(self, review_interval: Duration) -> SubscriptionService {
         SubscriptionService {
             review_interval,
+            ..self
+        }
+    }
+
+    /// Sets how often the backups are checked. By default that happens only on request.
+    #[must_use]
+    pub fn with_scrub_interval(self, scrub_interval: Duration) -> SubscriptionService {
+        SubscriptionService {
+            scrub_interval,
             ..self
         }
     }
@@ -153,8 +174,9 @@ impl SubscriptionService {
         self.payments.as_ref().map(|(provider, _)| &**provider)
     }
 
-    pub(crate) fn policy(&self) -> &Policy {
-        &self.policy
+    /// The policy in force for existing subscriptions.
+    pub(crate) fn policy(&self) -> Arc<Policy> {
+        self.policy.get()
     }
 
     /// Waits until shard owners have applied all changes to the subscription's spaces.
@@ -228,7 +250,7 @@ impl SubscriptionService {
 
     /// The deletion time of a space whose last reference ends now, in seconds since 1970.
     pub(crate) async fn delete_at(&self) -> Result<u64, StoreError> {
-        Ok(self.policy.deletion_date(self.latest_time().await?))
+        Ok(self.policy().deletion_date(self.latest_time().await?))
     }
 
     /// The current time, in seconds since 1970. The database's clock is a lower bound, so that a

@@ -108,7 +108,7 @@ impl SubscriptionService {
         &self,
         subscription: &Subscription,
     ) -> Result<Vec<(ContentId, SharedSpaceLimit)>, StoreError> {
-        match (&subscription.carry, self.policy.free_tier) {
+        match (&subscription.carry, self.policy().free_tier) {
             (Some(carry), Some(_)) => self.store.shared_space_limits_for(&carry.space).await,
             _ => Ok(Vec::new()),
         }

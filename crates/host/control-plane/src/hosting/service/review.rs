@@ -45,7 +45,7 @@ impl SubscriptionService {
     }
 
     pub(in crate::hosting) fn idle_deadline_from(&self, now: u64) -> Option<u64> {
-        Some(idle_deadline(self.policy.idle_seconds()?, now))
+        Some(idle_deadline(self.policy().idle_seconds()?, now))
     }
 
     pub(in crate::hosting) async fn read_clocks(&self) -> Result<Clocks, StoreError> {
@@ -85,7 +85,7 @@ impl SubscriptionService {
         mut subscription: Subscription,
         clocks: Clocks,
     ) -> Result<Option<Reviewed>, StoreError> {
-        let (store, policy, id) = (&self.store, &self.policy, subscription.id);
+        let (store, policy, id) = (&self.store, &self.policy(), subscription.id);
         // The end of the restore requests another review.
         let is_restoring = store.is_restoring().await?;
         let before = subscription.lifecycle.clone();
@@ -146,7 +146,7 @@ impl SubscriptionService {
         clocks: Clocks,
         is_restoring: bool,
     ) -> Result<Option<u64>, StoreError> {
-        let (store, tier) = (&self.store, self.policy.free_tier);
+        let (store, tier) = (&self.store, self.policy().free_tier);
         let Some(referrer) = subscription.referrer_id() else {
             return Ok(None);
         };
@@ -185,12 +185,12 @@ impl SubscriptionService {
             limits: &measured.limits,
             shared_limits: &shared_limits,
             idle_at,
-            policy: &self.policy,
+            policy: &self.policy(),
             clocks,
         };
         let (endings, next_at) = outlook.endings();
         let retention = &mut subscription.lifecycle.retention;
-        retention.update(endings, self.policy.retention_days, clocks.latest);
+        retention.update(endings, self.policy().retention_days, clocks.latest);
         if retention.needs_final_warning(clocks.now) {
             let addresses = self.progress_of_addresses(&subscription.id).await?;
             retention.wait_for_warnings(

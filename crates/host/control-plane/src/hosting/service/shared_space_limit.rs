@@ -14,7 +14,7 @@ impl SubscriptionService {
         &self,
         space: ContentId,
     ) -> Result<Option<SharedSpaceStatus>, StoreError> {
-        let Some(tier) = &self.policy.free_tier else {
+        let Some(tier) = &self.policy().free_tier else {
             return Ok(None);
         };
         let first_day = first_day(tier, (self.clock)());
@@ -31,7 +31,7 @@ impl SubscriptionService {
         status: &mut Status,
         subscription: Option<&Subscription>,
     ) -> Result<(), StoreError> {
-        let Some(tier) = &self.policy.free_tier else {
+        let Some(tier) = &self.policy().free_tier else {
             return Ok(());
         };
         if let SubscriptionId::Space(space) = status.subscription
@@ -54,7 +54,7 @@ impl SubscriptionService {
         };
         // A fund without a pass hosts nothing, so it must not hide the notice.
         let is_funded = |own: Subscription| {
-            own.pass.is_some() && own.state(&self.policy, status.at) == State::Active
+            own.pass.is_some() && own.state(&self.policy(), status.at) == State::Active
         };
         for (space, limit) in self.store.shared_space_limits_for(&carry.space).await? {
             if let Some(entry) = limit.report(space) {

@@ -256,3 +256,26 @@ async fn a_lapsed_balance_reports_the_current_price() {
     assert_eq!(status["state"], "lapsed");
     assert_eq!(status["daily"], 20_000);
 }
+
+#[tokio::test]
+async fn a_requested_scrub_rewrites_lost_subscriptions_and_ledgers() {
+    use futures::TryStreamExt;
+    use object_store::{ObjectStore, ObjectStoreExt};
+
+    let mut host = Host::start().await;
+    host.submit_pass().await;
+    let payment = host.charge(space(1), 1_000, false);
+    host.deliver_all(&payment.events).await;
+    run_term(&host, acquire_leadership(&host.store).await).await;
+    let status = host.status(space(1)).await;
+    let objects: Vec<_> = host.objects.list(None).try_collect().await.unwrap();
+    for object in objects {
+        host.objects.delete(&object.location).await.unwrap();
+    }
+
+    host.store.request_scrub().await.unwrap();
+    while host.service().scrub_page().await.unwrap() {}
+    let report = host.recover(new_folder()).await;
+    assert_eq!(report.restored, 1);
+    assert_eq!(host.status(space(1)).await["balance"], status["balance"]);
+}
