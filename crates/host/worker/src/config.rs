@@ -48,6 +48,8 @@ pub struct WorkerConfig {
     pub compact_after: Duration,
     /// How often each space's database rows are verified against the bucket.
     pub scrub_interval: Duration,
+    /// The most bytes per second that scrubs read.
+    pub scrub_rate: u64,
     /// How often to poll for other writers' segments of open spaces, and for their copies of pending
     /// files; `None` if the host is the bucket's only writer.
     pub pull_interval: Option<Duration>,
@@ -101,6 +103,7 @@ impl Default for WorkerConfig {
             segment_bytes: 1 << 20,
             compact_after: Duration::from_secs(43_200),
             scrub_interval: Duration::from_secs(7 * 86_400),
+            scrub_rate: 32 << 20,
             pull_interval: None,
             peers_per_space: 1_024,
             replacements_per_minute: 10,

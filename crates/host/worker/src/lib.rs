@@ -19,6 +19,7 @@ mod accounts;
 mod batcher;
 mod config;
 mod connection;
+mod damage;
 mod database;
 mod files;
 mod flush_queue;

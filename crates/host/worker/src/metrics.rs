@@ -93,6 +93,7 @@ pub struct WorkerMetrics {
     pub total_shards: IntGauge,
     pub owned_shards: IntGauge,
     pub unowned_shards: IntGauge,
+    pub withdrawn: IntGauge,
     pub lease_changes: IntCounterVec,
     pub handover_duration: Histogram,
     pub leader: IntGauge,
@@ -261,6 +262,10 @@ impl WorkerMetrics {
                 "Shards in the cluster without a lease, as this worker last saw them. Aggregate \
                  with max.",
             )?,
+            withdrawn: registry.gauge(
+                "minca_host_worker_withdrawn",
+                "1 while this worker takes no shards, because it cannot serve them and another can.",
+            )?,
             lease_changes: registry.counters(
                 "minca_host_shard_lease_changes_total",
                 "Changes to this worker's shard leases. A lost lease expired and was taken over.",
@@ -309,11 +314,11 @@ impl WorkerMetrics {
             )?,
             scrubs: registry.counters(
                 "minca_host_scrubs_total",
-                "Spaces compared with their backups. A damaged space needs an operator. The result \
-                 is files_only if the versions would not fit in memory.",
+                "Spaces compared with their backups, by a scrub or after a failed read. A damaged \
+                 space needs an operator.",
                 &[(
                     "result",
-                    &["ok", "repaired", "damaged", "files_only", "error"],
+                    &["ok", "repaired", "damaged", "error"],
                 )],
             )?,
             oldest_scrub: registry.gauge(
@@ -370,6 +375,8 @@ impl WorkerMetrics {
             }
             // The batcher counts every result.
             Metric::CommitFailed => {}
+            // The repair job counts it once it is confirmed.
+            Metric::MissingRows => {}
             Metric::VersionDropped => self.dropped_versions.inc(),
         }
     }

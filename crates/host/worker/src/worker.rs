@@ -187,6 +187,7 @@ impl Worker {
                     accounts.clone(),
                     histories,
                     passes.clone(),
+                    queues.damage(),
                 )),
                 versions: Arc::new(VersionVerifier::new(pool.clone(), &metrics)),
                 notes: Arc::default(),
@@ -196,6 +197,7 @@ impl Worker {
                     bucket.clone(),
                     cache.clone(),
                     pool.clone(),
+                    queues.damage(),
                     &metrics,
                 )),
                 uploader: Arc::new(Uploader::new(
@@ -260,6 +262,7 @@ impl Worker {
                 pause: pause.clone(),
                 retention,
                 router: router.clone(),
+                batcher: batcher.clone(),
                 open_spaces,
                 uploader,
                 upload_budget,
@@ -293,7 +296,7 @@ impl Worker {
     }
 
     /// Checks that heartbeats succeed and that the database is not failing persistently. A worker
-    /// without shards is ready. The bucket is ignored, because commits do not depend on it.
+    /// without shards is ready, unless it has withdrawn because it cannot serve them and another can.
     pub fn readiness(&self) -> Result<(), String> {
         if let Some(cause) = self.monitor.persistent_failure() {
             return Err(cause);
@@ -304,7 +307,15 @@ impl Worker {
                 .cause()
                 .unwrap_or_else(|| "waiting to renew the database leases".to_owned()));
         }
-        Ok(())
+        match self.manager.withdrawal() {
+            Some(cause) => Err(format!("this worker takes no shards: {cause}")),
+            None => Ok(()),
+        }
+    }
+
+    /// Why database operations have been failing for a while, if they have.
+    pub fn database_fault(&self) -> Option<String> {
+        self.monitor.persistent_failure()
     }
 
     /// Whether this worker has a valid lease on `shard`.

@@ -49,7 +49,14 @@ pub trait Directory: Send + Sync {
     /// Whether the worker owns any shard.
     fn has_shards(&self, worker: &WorkerRef) -> bool;
 
-    /// Signals after each change of ownership.
+    /// The live workers. The front-end connects to all of them, so that a worker is known to be
+    /// reachable before it takes shards.
+    fn workers(&self) -> Vec<WorkerRef>;
+
+    /// Called when a session with the worker begins or ends.
+    fn set_connected(&self, _worker: &WorkerRef, _is_connected: bool) {}
+
+    /// Signals after each change of ownership or of the live workers.
     fn changes(&self) -> watch::Receiver<()>;
 
     /// Asks for an early refresh. Called at most four times a second.
@@ -82,6 +89,10 @@ impl Directory for SingleWorker {
 
     fn has_shards(&self, _: &WorkerRef) -> bool {
         true
+    }
+
+    fn workers(&self) -> Vec<WorkerRef> {
+        vec![WorkerRef::new("single", "local")]
     }
 
     fn changes(&self) -> watch::Receiver<()> {

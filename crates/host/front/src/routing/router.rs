@@ -68,6 +68,9 @@ impl Router {
                         session.detach(|space| self.has_moved(space, &worker));
                     }
                 }
+                for worker in self.directory.workers() {
+                    self.session(&worker);
+                }
                 self.retry.send_replace(());
             }
         };
@@ -177,13 +180,13 @@ impl Router {
         session.clone()
     }
 
-    /// Connects and reconnects for as long as the worker owns shards.
+    /// Connects and reconnects for as long as the worker is live.
     async fn maintain_session(self: Arc<Self>, worker: WorkerRef) {
         let (id, address) = (worker.id(), worker.address());
         let failures = &self.metrics.link_failures;
         let mut delays = backoff();
         let mut has_warned = false;
-        while self.directory.has_shards(&worker) {
+        while !self.forget_if_gone(&worker) {
             let link = timeout(CONNECT_TIMEOUT, self.directory.connect(&worker)).await;
             match link.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(link) => {
@@ -192,15 +195,15 @@ impl Router {
                     }
                     let started = Instant::now();
                     self.serve(&worker, link).await;
-                    if !self.directory.has_shards(&worker) {
-                        break;
+                    // A worker without shards may have stopped in good order.
+                    if self.directory.has_shards(&worker) {
+                        failures.with_label_values(&["lost"]).inc();
+                        tracing::warn!(
+                            worker = id,
+                            address,
+                            "lost the link to a worker; reconnecting"
+                        );
                     }
-                    failures.with_label_values(&["lost"]).inc();
-                    tracing::warn!(
-                        worker = id,
-                        address,
-                        "lost the link to a worker; reconnecting"
-                    );
                     if started.elapsed() > MAX_BACKOFF {
                         delays = backoff();
                     }
@@ -215,7 +218,16 @@ impl Router {
             self.refresh.notify_one();
             sleep(delays.next().unwrap_or(MAX_BACKOFF)).await;
         }
-        self.sessions.lock().remove(&worker);
+    }
+
+    /// Checked under the lock, so that a worker which has just returned is not left without a task.
+    fn forget_if_gone(&self, worker: &WorkerRef) -> bool {
+        let mut sessions = self.sessions.lock();
+        let is_gone = !self.directory.workers().contains(worker);
+        if is_gone {
+            sessions.remove(worker);
+        }
+        is_gone
     }
 
     /// Dispatches the worker's messages until the link ends or is no longer needed.
@@ -227,6 +239,7 @@ impl Router {
             .lock()
             .insert(worker.clone(), Some(Arc::clone(&session)));
         self.retry.send_replace(());
+        self.directory.set_connected(worker, true);
         tokio::select! {
             () = async {
                 while let Some(message) = receiver.recv().await {
@@ -234,12 +247,13 @@ impl Router {
                 }
             } => {}
             () = async {
-                while !session.is_idle() || self.directory.has_shards(worker) {
+                while !session.is_idle() || self.directory.workers().contains(worker) {
                     sleep(IDLE_CHECK_INTERVAL).await;
                 }
             } => {}
         }
         self.sessions.lock().insert(worker.clone(), None);
+        self.directory.set_connected(worker, false);
         session.close();
     }
 }

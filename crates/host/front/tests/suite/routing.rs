@@ -22,7 +22,8 @@ async fn two_workers(change: impl FnOnce(&mut FrontConfig)) -> (Cluster, Worker,
 async fn a_lost_session_closes_only_its_own_sockets_and_reconnects() {
     let (cluster, mut a, mut b) = two_workers(|_| {}).await;
     let mut on_a = cluster.join(public_space()).await;
-    assert_eq!(cluster.directory.connects.load(Relaxed), 1);
+    // Also to the worker that no socket has needed yet.
+    eventually!(cluster.directory.connects.load(Relaxed) == 2);
     let mut on_b = cluster.join(private_space()).await;
     let connection = a.next_admit().await;
     a.send(connection, "ack").await;

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use jobs::{Job, Runner};
 use minca_hosting::allowances::Allowances;
-use minca_hosting::policy::Policy;
+use minca_hosting::policy::SharedPolicy;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
@@ -43,7 +43,7 @@ const REPORTED_PAYERS: usize = 20;
 pub(crate) struct Accounts {
     store: Arc<Store>,
     /// `None` if the host does not offer subscriptions.
-    policy: Option<Policy>,
+    policy: Option<SharedPolicy>,
     accounts: Mutex<HashMap<SubscriptionId, Arc<Account>>>,
     index: PayerIndex,
     memory: Arc<SpaceMemory>,
@@ -65,7 +65,7 @@ impl Accounts {
     /// The accounts keep `index` up to date.
     pub(crate) fn new(
         store: Arc<Store>,
-        policy: Option<Policy>,
+        policy: Option<SharedPolicy>,
         index: PayerIndex,
         config: &WorkerConfig,
         metrics: &WorkerMetrics,
@@ -96,7 +96,7 @@ impl Accounts {
             let found = self.store.payers(&space).await?;
             for found in found.into_iter().filter(|it| it.subscription.is_served()) {
                 let (subscription, now) = (found.subscription, clock::unix_seconds());
-                let allowances = Allowances::of(&subscription, found.bytes, policy, now);
+                let allowances = Allowances::of(&subscription, found.bytes, &policy.get(), now);
                 let account = self.account(subscription.id);
                 if allowances.is_some() && !account.is_loaded() {
                     account.load(self.store.recent_usage(&subscription.id).await?);

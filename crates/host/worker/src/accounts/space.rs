@@ -24,6 +24,9 @@ const PAYERS_TTL: Duration = Duration::from_secs(60);
 /// How often a space that was refused something checks whether there is room again.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
+/// The delay before a reservation is repeated during a database outage.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// A space that has sent less than this many bytes is not in use.
 const MIN_EGRESS: u64 = 64 << 10;
 
@@ -203,10 +206,12 @@ impl SpaceAccount {
     }
 
     /// Whether `bytes` of records fit the limit of a carry space, if that applies.
-    async fn fits_carry_space(&self, bytes: u64) -> bool {
+    async fn fits_carry_space(&self, bytes: u64) -> Result<bool, StoreError> {
         let used = self.state.lock().carry_bytes;
-        used.is_none_or(|used| used + bytes <= MAX_CARRY_SPACE_BYTES)
-            || (self.measure_carry_space().await).is_ok_and(|room| bytes <= room)
+        Ok(
+            used.is_none_or(|used| used + bytes <= MAX_CARRY_SPACE_BYTES)
+                || bytes <= self.measure_carry_space().await?,
+        )
     }
 
     /// Requests `bytes` of memory in which to open the space.
@@ -293,7 +298,8 @@ impl SpaceAccount {
         }
     }
 
-    /// Reserves storage for as much of a message as fits. While the database fails nothing does.
+    /// Reserves storage for as much of a message as fits. It waits out a database outage, which
+    /// must not look like a full account.
     pub(crate) async fn reserve(&self, demand: Demand) -> Room {
         let mut storage = self.storage.lock().await;
         for (purpose, bytes, room) in [
@@ -378,7 +384,7 @@ impl SpaceAccount {
         let limit = match (purpose, &self.accounts.policy) {
             (Purpose::Files, Some(policy)) => {
                 let now = clock::unix_seconds();
-                remaining_quota(&self.accounts.store, policy, &self.space, now).await?
+                remaining_quota(&self.accounts.store, &policy.get(), &self.space, now).await?
             }
             (Purpose::Records, _) if is_carry_space => Some(self.measure_carry_space().await?),
             _ => None,
@@ -406,28 +412,48 @@ impl SpaceAccount {
         bytes: u64,
         is_from_member: bool,
     ) -> bool {
-        if purpose == Purpose::Records && !self.fits_carry_space(bytes).await {
-            self.record_refusal(purpose, bytes);
-            return false;
+        loop {
+            match self
+                .attempt_reserve(storage, purpose, bytes, is_from_member)
+                .await
+            {
+                Ok(true) => return true,
+                Err(StoreError::Unavailable(_) | StoreError::Aborted(_)) => {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
+                Ok(false) | Err(_) => {
+                    self.record_refusal(purpose, if is_from_member { bytes } else { 2 * bytes });
+                    return false;
+                }
+            }
+        }
+    }
+
+    async fn attempt_reserve(
+        &self,
+        storage: &mut Storage,
+        purpose: Purpose,
+        bytes: u64,
+        is_from_member: bool,
+    ) -> Result<bool, StoreError> {
+        if purpose == Purpose::Records && !self.fits_carry_space(bytes).await? {
+            return Ok(false);
         }
         // A refusal is checked against the latest payers, in case one has just paid.
         for max_age in [PAYERS_TTL, Duration::from_secs(1)] {
             let read_at = self.state.lock().read_at;
-            let Ok(payers) = self.current_payers(max_age).await else {
-                break;
-            };
+            let payers = self.current_payers(max_age).await?;
             if max_age < PAYERS_TTL && self.state.lock().read_at == read_at {
                 break;
             }
-            if let Ok(true) = self
+            if self
                 .reserve_from(&payers, storage, purpose, bytes, is_from_member)
-                .await
+                .await?
             {
-                return true;
+                return Ok(true);
             }
         }
-        self.record_refusal(purpose, if is_from_member { bytes } else { 2 * bytes });
-        false
+        Ok(false)
     }
 
     async fn reserve_from(

@@ -17,6 +17,7 @@ use prometheus::IntCounter;
 use store::Store;
 
 use super::cache::{FileCache, read_cached};
+use crate::damage::{Damage, DamageQueue};
 use crate::metrics::WorkerMetrics;
 use crate::scheduling::{CpuPool, Submitter, estimate_micros};
 
@@ -34,6 +35,7 @@ pub(crate) struct Downloader {
     bucket: Bucket,
     cache: Arc<FileCache>,
     pool: Arc<CpuPool>,
+    damage: DamageQueue,
     bytes_served: IntCounter,
 }
 
@@ -44,6 +46,7 @@ impl Downloader {
         bucket: Bucket,
         cache: Arc<FileCache>,
         pool: Arc<CpuPool>,
+        damage: DamageQueue,
         metrics: &WorkerMetrics,
     ) -> Downloader {
         Downloader {
@@ -52,6 +55,7 @@ impl Downloader {
             bucket,
             cache,
             pool,
+            damage,
             bytes_served: metrics.file_bytes.with_label_values(&["out"]),
         }
     }
@@ -124,7 +128,8 @@ impl Download {
         let space = self.from.space;
         let file = store.stored_file(&space, &self.want.file).await.ok()??;
         let cached = if FileCache::is_cacheable(file.file_ref.size) {
-            Some(ok_or_log(read_cached(cache, bucket, space, &file).await)??)
+            let bytes = ok_or_log(read_cached(cache, bucket, space, &file).await)?;
+            Some(self.or_report(bytes)?)
         } else {
             None
         };
@@ -137,6 +142,15 @@ impl Download {
             size: file.file_ref.size,
             cached,
         })
+    }
+
+    /// Has the repair job check the file if the bucket did not return a part of it.
+    fn or_report<T>(&self, part: Option<T>) -> Option<T> {
+        if part.is_none() {
+            let damage = Damage::File(self.want.file);
+            self.downloader.damage.trigger((self.from.space, damage));
+        }
+        part
     }
 
     /// Ends the reply, reporting the requested parts from `chunk` onwards as missing.
@@ -156,7 +170,10 @@ impl Download {
         let bucket = &self.downloader.bucket;
         let list = match file.cached {
             Some(bytes) => ChunkList::from_file(&bytes)?,
-            None => ok_or_log(bucket.chunk_list(&file.location, file.size).await)??,
+            None => {
+                let list = ok_or_log(bucket.chunk_list(&file.location, file.size).await)?;
+                self.or_report(list)?
+            }
         };
         let bytes = Bytes::copy_from_slice(list.as_bytes());
         Some(FileRead {
@@ -173,7 +190,8 @@ impl Download {
         let (index, offset) = (reader.offset / CHUNK_SIZE, reader.offset % CHUNK_SIZE);
         let remaining = chunk_len(reader.file.size, index)? - offset;
         let length = BATCH_BYTES.min(usize::try_from(remaining).ok()?);
-        let bytes = reader.read(&self.downloader.bucket, length).await?;
+        let bytes = reader.read(&self.downloader.bucket, length).await;
+        let bytes = self.or_report(bytes)?;
         let part = Part::Chunk(u32::try_from(index).ok()?);
         let frames = self.encode(part, offset, bytes).await?;
         reader.offset += length as u64;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::Policy;
+use minca_hosting::policy::{Policy, SharedPolicy};
 use store::{OperationKind, RetentionClock, Store, StoreError, are_references_known};
 
 use crate::database::StoreMonitor;
@@ -13,7 +13,7 @@ pub struct Hosting {
     /// Must be the same database as the worker's space store.
     pub store: Arc<Store>,
     /// Requirements and quotas for carry spaces.
-    pub policy: Policy,
+    pub policy: SharedPolicy,
     /// The key for the hashes by which the shared-space limit counts writers and readers.
     pub secret: Arc<BucketSecret>,
 }
@@ -21,7 +21,7 @@ pub struct Hosting {
 /// [`Hosting`] with outage tracking and the retention clock.
 pub(crate) struct HostingContext {
     store: Arc<Store>,
-    policy: Policy,
+    policy: SharedPolicy,
     monitor: Arc<StoreMonitor>,
     retention: Arc<RetentionClock>,
 }
@@ -45,8 +45,8 @@ impl HostingContext {
         &self.store
     }
 
-    pub(super) fn policy(&self) -> &Policy {
-        &self.policy
+    pub(super) fn policy(&self) -> Arc<Policy> {
+        self.policy.get()
     }
 
     /// The current time, in Unix seconds.
@@ -56,7 +56,7 @@ impl HostingContext {
 
     /// The end of the retention period of a reference that ends now, in Unix seconds.
     pub(super) fn retention_deadline(&self) -> u64 {
-        self.policy.deletion_date(self.now())
+        self.policy.get().deletion_date(self.now())
     }
 
     /// The time to compare retention deadlines with; `None` while references may be incomplete.

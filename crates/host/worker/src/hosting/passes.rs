@@ -221,7 +221,7 @@ impl PassApplier {
             return Ok(false);
         };
         let usage = self.hosting.read(store.usage(&carry_space)).await?;
-        let limits = Limits::new(&subscriptions, self.hosting.policy(), self.hosting.now());
+        let limits = Limits::new(&subscriptions, &self.hosting.policy(), self.hosting.now());
         let mut context = PageContext {
             lease,
             carry_space,

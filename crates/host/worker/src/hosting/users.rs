@@ -15,7 +15,7 @@ use jobs::{Error, Job, Next, Queue, Runner};
 use limits::Cache;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::lifecycle::idle_deadline;
-use minca_hosting::policy::Policy;
+use minca_hosting::policy::SharedPolicy;
 use minca_hosting::shared_space_limit::{day_of, first_day};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -38,7 +38,7 @@ const MAX_EXCESS_USERS: u64 = 1_000;
 pub(crate) struct UserRecorder {
     store: Arc<Store>,
     secret: Arc<BucketSecret>,
-    policy: Policy,
+    policy: SharedPolicy,
     events: Mutex<Events>,
     job: Queue<()>,
     /// The latest removed accounts of the spaces in `removals`.
@@ -101,7 +101,7 @@ impl UserRecorder {
     }
 
     async fn write_sync(self: Arc<Self>, space: ContentId) -> Result<Next, Error> {
-        if let Some(period) = self.policy.idle_seconds() {
+        if let Some(period) = self.policy.get().idle_seconds() {
             let idle_at = idle_deadline(period, unix_seconds());
             self.store.record_sync(&space, idle_at).await?;
         }
@@ -129,7 +129,11 @@ impl UserRecorder {
         if batch.is_empty() {
             return Ok(Next::Done);
         }
-        let max_writers = self.policy.free_tier.map_or(0, |tier| tier.space_writers);
+        let max_writers = self
+            .policy
+            .get()
+            .free_tier
+            .map_or(0, |tier| tier.space_writers);
         let max_users = max_writers.saturating_add(MAX_EXCESS_USERS);
         let now = unix_seconds();
         self.store.record_users(&batch, max_users, now).await?;
@@ -142,7 +146,7 @@ impl UserRecorder {
 
     /// Queues an event, unless the queue is full or today's events already cover it.
     fn push(&self, space: ContentId, term: u64, did: &str, action: UserAction) {
-        if self.policy.free_tier.is_none() {
+        if self.policy.get().free_tier.is_none() {
             return;
         }
         let is_writer = action != UserAction::Read;
@@ -217,7 +221,7 @@ impl UserTracker {
     /// Counts a connected peer as activity of the accounts that host the space. Call after each
     /// event, so that a socket that stays open counts every day.
     pub(crate) fn on_connected(&mut self) {
-        if self.recorder.policy.idle_seconds().is_none() {
+        if self.recorder.policy.get().idle_seconds().is_none() {
             return;
         }
         let day = day_of(unix_seconds());
@@ -235,7 +239,7 @@ impl UserTracker {
         let Some(batch) = self.committing.take() else {
             return;
         };
-        let tier = self.recorder.policy.free_tier.filter(|_| is_counted);
+        let tier = self.recorder.policy.get().free_tier.filter(|_| is_counted);
         let first_day = tier.map(|tier| first_day(&tier, unix_seconds()));
         for row in &batch.inserts {
             self.has_access_changes |= row.is_access_change();

@@ -13,6 +13,7 @@ use store::{Lease, RetentionClock, Store};
 use super::flush::SegmentCounter;
 use super::pause::Pause;
 use super::scan::{ScanResult, SpaceJob, scan_interval};
+use crate::damage::{Damage, DamageQueue};
 use crate::random::random_writer_id;
 use crate::scheduling::SpaceLocks;
 
@@ -20,6 +21,7 @@ use crate::scheduling::SpaceLocks;
 pub(super) struct Compactor {
     pub(super) store: Arc<Store>,
     pub(super) bucket: Bucket,
+    pub(super) damage: DamageQueue,
     pub(super) locks: SpaceLocks,
     pub(super) pause: Arc<Pause>,
     pub(super) retention: Arc<RetentionClock>,
@@ -72,14 +74,18 @@ impl Compactor {
         if compaction.skipped_segments > 0 {
             tracing::warn!(
                 segments = compaction.skipped_segments,
-                "the bucket has versions that the database lacks; run `holdfast restore --all`"
+                "the bucket has versions that the database lacks; the next scrub restores them"
             );
         }
         loop {
             let _permit = self.pause.permit().await?;
             let _lock = self.locks.lock(space).await;
             let step = compaction.step(store, bucket, random_writer_id()?, unix_seconds());
-            let step = step.await?;
+            let step = step.await.inspect_err(|error| {
+                if let bucket::BackupError::Store(store::StoreError::Corrupt(_)) = error {
+                    self.damage.trigger((space, Damage::CorruptRows));
+                }
+            })?;
             self.segments.add(step.written);
             if !step.has_more {
                 return Ok(());

@@ -19,6 +19,7 @@ mod orphans;
 mod passes;
 mod pause;
 mod queues;
+mod repair;
 mod restore;
 mod scan;
 mod scrub;
@@ -31,6 +32,7 @@ use store::{Holder, RetentionClock, Store};
 use tokio::time::{Duration, timeout};
 
 use crate::accounts::{Accounts, UploadBudget};
+use crate::batcher::Batcher;
 use crate::config::WorkerConfig;
 use crate::connection::RouterHandle;
 use crate::database::StoreMonitor;
@@ -51,6 +53,7 @@ use metadata::{MetadataBackup, MetadataRepair};
 use orphans::OrphanCollector;
 pub(crate) use pause::Pause;
 pub(crate) use queues::Queues;
+use repair::Repairer;
 use restore::Restorer;
 use scrub::Scrubber;
 
@@ -70,6 +73,7 @@ pub(crate) struct JobSetup {
     pub(crate) pause: Arc<Pause>,
     pub(crate) retention: Arc<RetentionClock>,
     pub(crate) router: RouterHandle,
+    pub(crate) batcher: Batcher,
     pub(crate) open_spaces: OpenSpaces,
     pub(crate) uploader: Arc<Uploader>,
     pub(crate) upload_budget: Arc<UploadBudget>,
@@ -106,6 +110,7 @@ impl Jobs {
             pause,
             retention,
             router,
+            batcher,
             open_spaces,
             uploader,
             upload_budget,
@@ -177,7 +182,22 @@ impl Jobs {
             pause: pause.clone(),
         };
         requests.spawn(&maintenance, &queues.flush_requests);
+        let repairer = Arc::new(Repairer {
+            store: store.clone(),
+            bucket: bucket.clone(),
+            leases: leases.clone(),
+            locks: locks.clone(),
+            pause: pause.clone(),
+            router: router.clone(),
+            batcher,
+            queues: queues.clone(),
+            segment_bytes: config.segment_bytes,
+            space_memory: config.space_memory as u64,
+            results: metrics.scrubs.clone(),
+        });
+        repairer.spawn(&maintenance);
         let compactor = Compactor {
+            damage: queues.damage(),
             store: store.clone(),
             bucket: bucket.clone(),
             locks: locks.clone(),
@@ -238,23 +258,17 @@ impl Jobs {
             store: store.clone(),
             leases: leases.clone(),
             router,
-            queue: queues.restore.clone(),
         });
-        queues
-            .restore
-            .spawn(&maintenance, &leases, restorer.clone());
+        queues.restore.spawn(&maintenance, &leases, restorer);
         let scrubber = Scrubber {
-            store: store.clone(),
-            bucket,
-            leases: leases.clone(),
-            pause: pause.clone(),
-            restorer,
+            repairer,
             interval: config.scrub_interval,
-            space_memory: config.space_memory,
-            results: metrics.scrubs.clone(),
+            bytes_per_second: config.scrub_rate,
+            requested_at: 0.into(),
+            listings: Queue::default(),
             oldest_scrub: metrics.oldest_scrub.clone(),
         };
-        scrubber.spawn(&maintenance, &queues.scrub);
+        scrubber.spawn(&maintenance, config.lease);
         lag::spawn(&maintenance, store, leases, config, metrics);
         spawn_retention_clock(&maintenance, retention, metrics);
         Jobs {

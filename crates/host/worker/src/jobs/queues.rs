@@ -8,6 +8,7 @@ use store::Shard;
 
 use super::copy_files::ScanCursors;
 use super::scan::ScanQueue;
+use crate::damage::DamageQueue;
 use crate::flush_queue::FlushQueue;
 
 /// Clones share the queues.
@@ -24,6 +25,7 @@ pub(crate) struct Queues {
     pub(super) prune: ScanQueue,
     pub(super) compact: ScanQueue,
     pub(super) scrub: ScanQueue,
+    pub(super) damage: DamageQueue,
     pub(super) expire: Queue<Shard>,
     pub(super) expire_uploads: Queue,
     pub(super) outbox: Queue,
@@ -44,6 +46,7 @@ impl Queues {
             prune: ScanQueue::default(),
             compact: ScanQueue::default(),
             scrub: ScanQueue::default(),
+            damage: Queue::default(),
             expire: Queue::default(),
             expire_uploads: Queue::default(),
             outbox: Queue::default(),
@@ -54,6 +57,11 @@ impl Queues {
     /// The carry spaces for which the passes job runs.
     pub(crate) fn carry_spaces(&self) -> Queue<ContentId> {
         self.passes.spaces()
+    }
+
+    /// Where reads report damage.
+    pub(crate) fn damage(&self) -> DamageQueue {
+        self.damage.clone()
     }
 
     /// The spaces whose pending files are looked for in the bucket.

@@ -3,37 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bucket::schedule_restore;
 use jobs::{Error, Job, Next};
 use minca_record::content_id::ContentId;
-use store::{Lease, Store, StoreError};
+use store::{Lease, Store};
 
-use super::scan::{ScanQueue, ScanResult, SpaceJob};
+use super::scan::{ScanResult, SpaceJob};
 use crate::connection::RouterHandle;
 use crate::shards::LeaseWatch;
-use crate::space::{DisconnectCause, RestoreOutcome};
+use crate::space::RestoreOutcome;
 
 /// The restore job. Each space's own task does the work, and logs the cause of a failure.
 pub(super) struct Restorer {
     pub(super) store: Arc<Store>,
     pub(super) leases: LeaseWatch,
     pub(super) router: RouterHandle,
-    pub(super) queue: ScanQueue,
-}
-
-impl Restorer {
-    /// Restores a space whose segments hold versions that the database lacks. Returns after one
-    /// attempt; if that fails, the job retries.
-    pub(super) async fn restore_stale(&self, space: ContentId) -> Result<(), StoreError> {
-        tracing::warn!("the bucket holds versions that the database lacks; restoring the space");
-        let lease = self.leases.for_space(&space).ok_or(StoreError::Fenced)?;
-        schedule_restore(&self.store, &lease, &space).await?;
-        let cause = DisconnectCause::RestoreNeeded;
-        self.router.disconnect(space, cause).await;
-        self.queue.scan(lease.shard);
-        self.router.restore(space).await;
-        Ok(())
-    }
 }
 
 impl SpaceJob for Restorer {

@@ -1,67 +1,56 @@
-//! Verifies each space against the bucket, slowly and one at a time, and repairs damaged files.
+//! Compares each space with its backup, at a limited rate, and has the differences repaired.
+//!
+//! One run is one slice of one space. The spaces that are due take turns, and the database records
+//! where each resumes, so a large space neither blocks the others nor starts over after a handover.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use bucket::{
-    BackupError, Bucket, ScrubProgress, ScrubReport, ScrubThrottle, repair_files, scrub_files_only,
-    scrub_space,
-};
-use jobs::{Error, Job, Next, Runner};
+use bucket::{ScrubPosition, ScrubProgress, ScrubThrottle, settle_unknown_space};
+use futures::{StreamExt, TryStreamExt};
+use jobs::{Error, Job, Next, Queue, Runner};
 use minca_record::content_id::ContentId;
-use prometheus::{IntCounterVec, IntGauge};
-use store::{Lease, Store};
+use prometheus::IntGauge;
+use serde::{Deserialize, Serialize};
+use store::{Lease, Milestone, StoreError};
 use tokio::time::Duration;
 
 use super::pause::Pause;
-use super::restore::Restorer;
-use super::scan::{ScanQueue, ScanResult, SpaceJob, scan_interval};
-use crate::shards::LeaseWatch;
+use super::repair::{Outcome, Repairer};
+use super::scan::{ScanResult, SpaceJob, scan_interval};
 
-/// Limits a scrub to 5% of one CPU.
-const THROTTLE: ScrubThrottle = ScrubThrottle {
-    threads: 1,
-    sleep_factor: 19,
-};
+/// A slice reads about as much as the rate allows in this many seconds.
+const SLICE_SECONDS: u64 = 2;
 
-/// Approximate memory that a scrub needs per version.
-const VERSION_BYTES: u64 = 200;
+/// A space's versions are validated in one step if that needs at most this much memory (about 50,000
+/// versions) and they are at most this large. The step then takes about as long as the largest file.
+const MAX_STEP_MEMORY: u64 = 10 << 20;
+const MAX_STEP_BYTES: u64 = 256 << 20;
 
-/// A scrub's memory limit is `space_memory` divided by this. It does not count against
-/// `space_memory`.
-const MEMORY_DIVISOR: u64 = 4;
+/// The first listing of spaces comes early, so that a worker which restarts weekly still makes one.
+const FIRST_LISTING_DELAY: Duration = Duration::from_secs(3_600);
+const LISTING_PAGE_SIZE: usize = 1_000;
 
-/// The result of scrubbing one space.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ScrubOutcome {
-    Intact,
-    /// Only files were scrubbed, because the versions would not fit in memory.
-    FilesOnly,
-    Repaired,
-    Damaged,
-}
-
-impl ScrubOutcome {
-    fn label(self) -> &'static str {
-        match self {
-            ScrubOutcome::Intact => "ok",
-            ScrubOutcome::FilesOnly => "files_only",
-            ScrubOutcome::Repaired => "repaired",
-            ScrubOutcome::Damaged => "damaged",
-        }
-    }
+/// The state of an unfinished scrub.
+#[derive(Serialize, Deserialize)]
+struct Cursor {
+    /// In seconds since 1970, by the database's clock.
+    started_at: u64,
+    position: ScrubPosition,
+    /// The worst result of a slice so far.
+    outcome: Outcome,
 }
 
 /// The scrub job.
 pub(super) struct Scrubber {
-    pub(super) store: Arc<Store>,
-    pub(super) bucket: Bucket,
-    pub(super) leases: LeaseWatch,
-    pub(super) pause: Arc<Pause>,
-    pub(super) restorer: Arc<Restorer>,
+    pub(super) repairer: Arc<Repairer>,
     /// How often each space is scrubbed.
     pub(super) interval: Duration,
-    pub(super) space_memory: usize,
-    pub(super) results: IntCounterVec,
+    pub(super) bytes_per_second: u64,
+    /// The last reading of [`Milestone::ScrubRequest`], or 0.
+    pub(super) requested_at: AtomicU64,
+    /// The queue of the job that compares the bucket's list of spaces with the database.
+    pub(super) listings: Queue,
     pub(super) oldest_scrub: IntGauge,
 }
 
@@ -69,7 +58,7 @@ impl SpaceJob for Scrubber {
     const SCAN_NAME: &'static str = "scrub_scan";
 
     fn settings(&self) -> Job {
-        Job::new("scrub").backoff(Duration::from_secs(600), self.scan_interval())
+        Job::new("scrub").backoff(Duration::from_secs(5), Duration::from_secs(3_600))
     }
 
     fn scan_interval(&self) -> Duration {
@@ -77,39 +66,96 @@ impl SpaceJob for Scrubber {
     }
 
     fn pause(&self) -> Option<&Pause> {
-        Some(&self.pause)
+        Some(&self.repairer.pause)
     }
 
     async fn find(&self, lease: &Lease, limit: usize) -> ScanResult {
-        let mut spaces = self.store.spaces_to_scrub(lease.shard, limit).await?;
-        spaces.retain(|(_, age)| *age >= self.interval);
+        let (store, mut max_age) = (&self.repairer.store, self.interval);
+        if let requested_at @ 1.. = self.requested_at.load(Ordering::Relaxed) {
+            // Ages are rounded, so a scrub within a second of the request is repeated. A request in
+            // the future, after the clock was set back, would repeat it forever.
+            if let Some(since) = store.database_clock().await?.checked_sub(requested_at) {
+                max_age = max_age.min(Duration::from_secs(since.saturating_sub(1)));
+            }
+        }
+        let mut spaces = store.spaces_to_scrub(lease.shard, limit).await?;
+        spaces.retain(|(_, age)| *age >= max_age);
         Ok(spaces.into_iter().map(|(space, _)| space).collect())
     }
 
     async fn run(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
-        let Some(outcome) = self.pause.unless_paused(self.scrub(&space)).await else {
-            return Ok(Next::Continue);
-        };
-        let label = outcome.as_ref().map_or("error", |outcome| outcome.label());
-        self.results.with_label_values(&[label]).inc();
-        let is_intact = outcome? == ScrubOutcome::Intact;
-        self.store.mark_scrubbed(lease, &space, is_intact).await?;
-        Ok(Next::Done)
+        let next = self.scrub_slice(lease, space).await;
+        next.inspect_err(|_| self.repairer.results.with_label_values(&["error"]).inc())
     }
 }
 
 impl Scrubber {
-    pub(super) fn spawn(self, runner: &Runner, queue: &ScanQueue) {
+    /// `poll_interval` is how often to look for a request to scrub everything.
+    pub(super) fn spawn(self, runner: &Runner, poll_interval: Duration) {
         let scrubber = Arc::new(self);
-        queue.spawn(runner, &scrubber.leases, Arc::clone(&scrubber));
+        let Repairer { queues, leases, .. } = &*scrubber.repairer;
+        queues.scrub.spawn(runner, leases, Arc::clone(&scrubber));
+        let (job, context) = (Job::new("scrub_request"), Arc::clone(&scrubber));
+        runner.spawn_periodic(job, poll_interval, context, Self::read_request);
+        let (job, context) = (Job::new("scrub_listing"), Arc::clone(&scrubber));
+        runner.spawn(job, &scrubber.listings, context, Self::scrub_listing);
+        (scrubber.listings).schedule((), scrubber.interval.min(FIRST_LISTING_DELAY));
         let interval = scrubber.scan_interval().min(Duration::from_secs(300));
         runner.spawn_periodic(Job::new("scrub_age"), interval, scrubber, Self::report_age);
     }
 
+    async fn read_request(self: Arc<Self>) -> Result<(), Error> {
+        let Repairer {
+            store,
+            queues,
+            leases,
+            ..
+        } = &*self.repairer;
+        let at = store.milestone(Milestone::ScrubRequest).await?.unwrap_or(0);
+        if self.requested_at.swap(at, Ordering::Relaxed) != at {
+            self.listings.trigger(());
+            (leases.shards().into_iter()).for_each(|shard| queues.scrub.scan(shard));
+        }
+        Ok(())
+    }
+
+    /// Finds the spaces of this worker's shards that only the bucket has.
+    async fn scrub_listing(self: Arc<Self>, (): ()) -> Result<Next, Error> {
+        let Repairer {
+            store,
+            bucket,
+            leases,
+            queues,
+            results,
+            ..
+        } = &*self.repairer;
+        let mut pages = bucket.hosted_space_ids().try_chunks(LISTING_PAGE_SIZE);
+        while let Some(page) = pages.next().await {
+            let mut page = page.map_err(|failed| failed.1)?;
+            page.retain(|space| leases.for_space(space).is_some());
+            for (space, was_deleted) in store.unknown_spaces(&page).await? {
+                if let Some(lease) = leases.for_space(&space)
+                    && settle_unknown_space(store, bucket, &lease, space, was_deleted).await?
+                {
+                    tracing::warn!(
+                        was_deleted,
+                        "the bucket has a space that the database lacks; it is restored, unless it was deleted"
+                    );
+                    results
+                        .with_label_values(&[Outcome::Repaired.label()])
+                        .inc();
+                    queues.restore.scan(lease.shard);
+                    queues.delete_space.scan(lease.shard);
+                }
+            }
+        }
+        Ok(Next::After(self.interval.max(Duration::from_secs(1))))
+    }
+
     async fn report_age(self: Arc<Self>) -> Result<(), Error> {
         let mut oldest = Duration::ZERO;
-        for shard in self.leases.shards() {
-            for (_, age) in self.store.spaces_to_scrub(shard, 1).await? {
+        for shard in self.repairer.leases.shards() {
+            for (_, age) in self.repairer.store.spaces_to_scrub(shard, 1).await? {
                 oldest = oldest.max(age);
             }
         }
@@ -117,64 +163,79 @@ impl Scrubber {
         Ok(())
     }
 
-    async fn scrub(&self, space: &ContentId) -> Result<ScrubOutcome, BackupError> {
-        let (store, bucket) = (&*self.store, &self.bucket);
-        let counters = store.space_counters(space).await?.unwrap_or_default();
-        let memory = self.space_memory as u64 / MEMORY_DIVISOR;
-        let size = store.load_size(space).await?;
-        let history = engine::memory_to_open(&size.unwrap_or_default()) as u64;
-        let is_too_large = counters.versions.saturating_mul(VERSION_BYTES) + history > memory;
-        let mut success = if is_too_large {
-            ScrubOutcome::FilesOnly
-        } else {
-            ScrubOutcome::Intact
+    async fn scrub_slice(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
+        let Repairer {
+            store,
+            bucket,
+            pause,
+            results,
+            ..
+        } = &*self.repairer;
+        let mut cursor = self.cursor(&space).await?;
+        let throttle = ScrubThrottle {
+            threads: 1,
+            bytes_per_second: self.bytes_per_second,
+            slice_bytes: self.bytes_per_second.saturating_mul(SLICE_SECONDS),
         };
         let progress = ScrubProgress::default();
-        let scrub = || async {
-            if is_too_large {
-                scrub_files_only(store, bucket, space, THROTTLE, &progress)
-                    .await
-                    .map(Some)
+        let scrubber = bucket::Scrubber::new(store, bucket, &space, throttle, &progress);
+        let Some(report) = pause.unless_paused(scrubber.slice(cursor.position)).await else {
+            return Ok(Next::Continue);
+        };
+        let Some(mut report) = report?.filter(|report| !report.is_restore_pending) else {
+            return Ok(Next::Done);
+        };
+        if cursor.outcome != Outcome::Intact {
+            // A version that an earlier slice could not read may reference any file.
+            report.orphaned_files.clear();
+        }
+        let next = report.next;
+        let outcome = Box::pin(self.repairer.repair(lease, space, report)).await?;
+        if outcome > cursor.outcome {
+            results.with_label_values(&[outcome.label()]).inc();
+            cursor.outcome = outcome;
+        }
+        if let Some(position) = next {
+            let cursor = serde_json::to_string(&Cursor { position, ..cursor })?;
+            store.save_scrub_cursor(lease, &space, &cursor).await?;
+            return Ok(Next::Continue);
+        }
+        if self.is_superseded(&cursor) {
+            return Ok(Next::After(Duration::from_secs(1)));
+        }
+        let is_intact = cursor.outcome == Outcome::Intact;
+        store.mark_scrubbed(lease, &space, is_intact).await?;
+        if is_intact {
+            results.with_label_values(&[Outcome::Intact.label()]).inc();
+        }
+        Ok(Next::Done)
+    }
+
+    /// Whether the bucket was found to be outdated after this scrub began.
+    fn is_superseded(&self, cursor: &Cursor) -> bool {
+        cursor.started_at < self.requested_at.load(Ordering::Relaxed)
+    }
+
+    async fn cursor(&self, space: &ContentId) -> Result<Cursor, StoreError> {
+        let store = &self.repairer.store;
+        let saved = store.scrub_cursor(space).await?;
+        let saved = saved.and_then(|text| serde_json::from_str(&text).ok());
+        if let Some(cursor) = saved.filter(|cursor| !self.is_superseded(cursor)) {
+            return Ok(cursor);
+        }
+        let bytes = store.space_counters(space).await?.unwrap_or_default().bytes;
+        let memory = self.repairer.memory_to_validate(space).await?;
+        let max_memory = MAX_STEP_MEMORY.min(self.repairer.space_memory);
+        // After the clock was set back, the request may lie in the future.
+        let requested_at = self.requested_at.load(Ordering::Relaxed);
+        Ok(Cursor {
+            started_at: store.database_clock().await?.max(requested_at),
+            position: if memory <= max_memory && bytes <= MAX_STEP_BYTES {
+                ScrubPosition::Versions
             } else {
-                scrub_space(store, bucket, space, THROTTLE, &progress).await
-            }
-        };
-        let mut report = scrub().await?;
-        if report.as_ref().is_some_and(ScrubReport::needs_restore) {
-            self.restorer.restore_stale(*space).await?;
-            success = ScrubOutcome::Repaired;
-            report = scrub().await?;
-        }
-        let is_clean = |report: &ScrubReport| {
-            report.inconsistencies.is_empty() && report.orphaned_files.is_empty()
-        };
-        let Some(report) = report.filter(|report| !is_clean(report)) else {
-            return Ok(success);
-        };
-        let repaired = match self.leases.for_space(space) {
-            Some(lease) => repair_files(store, bucket, &lease, space, &report).await,
-            None => Ok(0),
-        };
-        self.restorer.router.rescan_files(*space).await;
-        let repaired = repaired?;
-        if repaired > 0 {
-            tracing::warn!(
-                files = repaired,
-                "scrub found missing, damaged or unrecorded files; lost files will be fetched from devices"
-            );
-        }
-        let differences = report.inconsistencies.len() as u64 - repaired;
-        if differences == 0 {
-            return Ok(if repaired > 0 {
-                ScrubOutcome::Repaired
-            } else {
-                success
-            });
-        }
-        tracing::error!(
-            differences,
-            "a space is damaged in the database or in the bucket; run `holdfast verify` for details"
-        );
-        Ok(ScrubOutcome::Damaged)
+                ScrubPosition::Counters
+            },
+            outcome: Outcome::Intact,
+        })
     }
 }

@@ -16,11 +16,13 @@ use prometheus::{Histogram, IntGauge};
 use store::{
     ClusterSnapshot, Holder, Lease, Listener, OperationKind, Shard, Store, StoreError, Topic,
 };
+use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep, timeout};
 
 use super::assignment::assign;
 use super::heartbeat::Heartbeat;
 use super::table::LeaseTable;
+use super::withdrawal::Withdrawal;
 use crate::database::StoreMonitor;
 use crate::metrics::WorkerMetrics;
 
@@ -50,6 +52,7 @@ pub(super) struct Balancer {
     /// The workers that shards were assigned to in the last round. Expired ones come first, which
     /// reserves the leader lease for them during the grace period.
     members: Vec<Holder>,
+    withdrawal: Withdrawal,
     handovers: FuturesUnordered<BoxFuture<'static, ()>>,
     is_leaving: bool,
     /// The last logged number of shards, and leadership.
@@ -76,6 +79,7 @@ impl Balancer {
     ) -> Balancer {
         Balancer {
             listener: store.listen(Topic::Cluster, POLL_INTERVAL),
+            withdrawal: Withdrawal::new(table.ttl(), metrics.withdrawn.clone()),
             store,
             monitor,
             table,
@@ -88,6 +92,11 @@ impl Balancer {
             unowned_shards: metrics.unowned_shards.clone(),
             handover_duration: metrics.handover_duration.clone(),
         }
+    }
+
+    /// Why this worker is withdrawn, while it is.
+    pub(super) fn withdrawal(&self) -> watch::Receiver<Option<String>> {
+        self.withdrawal.cause()
     }
 
     /// Cancel-safe.
@@ -135,10 +144,8 @@ impl Balancer {
     /// Returns `None` after a failure, which the store middleware logs.
     async fn timed_round(&mut self) -> Option<Round> {
         let (monitor, limit) = (Arc::clone(&self.monitor), self.table.ttl() / 3);
-        monitor
-            .with_timeout(OperationKind::Lease, limit, self.round())
-            .await
-            .ok()
+        let round = monitor.with_timeout(OperationKind::Lease, limit, self.round());
+        round.await.inspect_err(|_| self.withdrawal.reset()).ok()
     }
 
     async fn wait(&mut self, round: Option<Round>) {
@@ -152,7 +159,16 @@ impl Balancer {
 
     pub(super) async fn round(&mut self) -> Result<Round, StoreError> {
         let store = Arc::clone(&self.store);
-        let snapshot = store.cluster_snapshot().await?;
+        let mut snapshot = store.cluster_snapshot().await?;
+        self.update_members(&snapshot);
+        if let Some(own) = snapshot.worker(self.id) {
+            let is_withdrawn = self.withdrawal.decide(&snapshot, own, &self.members);
+            if is_withdrawn != own.is_withdrawn {
+                store.set_withdrawn(self.id, is_withdrawn).await?;
+                snapshot = store.cluster_snapshot().await?;
+                self.update_members(&snapshot);
+            }
+        }
         let unowned = snapshot
             .shards
             .iter()
@@ -171,7 +187,6 @@ impl Balancer {
             store.set_draining(self.id, true).await?;
             return Ok(unsettled);
         }
-        self.update_members(&snapshot);
         let plan = self.plan(&snapshot);
         if !plan.release.is_empty() {
             store.release_leases(&plan.release).await?;
@@ -215,7 +230,7 @@ impl Balancer {
         let keeps_expired = self.heartbeat.suspects_outage();
         self.members
             .retain(|id| keeps_expired && snapshot.worker(*id).is_none());
-        let active = snapshot.workers.iter().filter(|worker| !worker.is_draining);
+        let active = snapshot.workers.iter().filter(|worker| worker.is_active());
         self.members.extend(active.map(|worker| worker.info.id));
     }
 

@@ -37,6 +37,7 @@ pub(crate) struct LeaseManager<S> {
     stop: mpsc::Sender<(S, oneshot::Sender<bool>)>,
     heartbeat: Arc<Heartbeat>,
     table: Arc<LeaseTable>,
+    withdrawal: watch::Receiver<Option<String>>,
 }
 
 impl<S: ShutdownSteps> LeaseManager<S> {
@@ -73,6 +74,7 @@ impl<S: ShutdownSteps> LeaseManager<S> {
             stop,
             heartbeat: heartbeat.clone(),
             table: table.clone(),
+            withdrawal: balancer.withdrawal(),
         };
         tokio::spawn(async move {
             let serve = async {
@@ -111,6 +113,11 @@ impl<S: ShutdownSteps> LeaseManager<S> {
 
     pub(crate) fn is_registered(&self) -> bool {
         self.heartbeat.is_registered()
+    }
+
+    /// Why the worker takes no shards, if it has withdrawn.
+    pub(crate) fn withdrawal(&self) -> Option<String> {
+        self.withdrawal.borrow().clone()
     }
 
     pub(crate) fn has_ended(&self) -> bool {

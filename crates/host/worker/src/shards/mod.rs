@@ -12,6 +12,7 @@ mod heartbeat;
 mod leases;
 mod manager;
 mod table;
+mod withdrawal;
 
 pub(crate) use leases::{LeaseWatch, ShardGuard};
 pub(crate) use manager::{LeaseManager, ShutdownSteps};

@@ -21,6 +21,7 @@ use super::storage::SpaceStorage;
 use super::trace::WriteTrace;
 use crate::accounts::{Demand, SpaceAccount, UploadBudget};
 use crate::batcher::Cost;
+use crate::damage::Damage;
 use crate::database::to_store_failure;
 use crate::files::{Downloader, Uploader};
 use crate::hosting::{UserRecorder, may_change_passes};
@@ -292,6 +293,10 @@ impl Executor {
                 code,
             }),
             Effect::ReadKeyChanged(read_key) => Some(Action::ReadKeyChanged(read_key)),
+            Effect::Metric(Metric::MissingRows) => {
+                storage.report(space, Damage::MissingRows);
+                None
+            }
             Effect::Metric(metric) => Some(Action::Count(metric)),
             Effect::Abandon => Some(Action::Abandon),
         }

@@ -14,6 +14,7 @@ use store::HostingState;
 use tokio::sync::mpsc;
 use tracing::{Instrument, Span};
 
+use super::DisconnectCause;
 use super::activity::{Activity, EngineClock};
 use super::bucket_reader::{BucketReader, BucketSource};
 use super::executor::{EffectServices, Executor};
@@ -299,6 +300,11 @@ impl Waiters {
                 biased;
                 () = share.granted() => return Ok(()),
                 input = inputs.recv() => match input {
+                    // The space may have been marked as damaged since it was measured.
+                    Some(Input::Disconnect { cause: DisconnectCause::RestoreNeeded, done }) => {
+                        let _ = done.send(());
+                        break;
+                    }
                     Some(input) => self.handle(input),
                     None => return Err(NotOpened::LinkDown),
                 },

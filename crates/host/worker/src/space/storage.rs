@@ -13,6 +13,7 @@ use tracing::Span;
 
 use crate::accounts::{Accounts, SpaceAccount};
 use crate::batcher::{Batcher, Cost};
+use crate::damage::{Damage, DamageQueue};
 use crate::database::to_store_failure;
 use crate::history::HistoryLoader;
 use crate::hosting::PassApplier;
@@ -71,6 +72,7 @@ pub(crate) struct SpaceStorage {
     histories: Arc<HistoryLoader>,
     /// `None` if the host does not offer subscriptions.
     passes: Option<Arc<PassApplier>>,
+    damage: DamageQueue,
 }
 
 impl SpaceStorage {
@@ -81,6 +83,7 @@ impl SpaceStorage {
         accounts: Arc<Accounts>,
         histories: Arc<HistoryLoader>,
         passes: Option<Arc<PassApplier>>,
+        damage: DamageQueue,
     ) -> SpaceStorage {
         SpaceStorage {
             store,
@@ -90,7 +93,13 @@ impl SpaceStorage {
             accounts,
             histories,
             passes,
+            damage,
         }
+    }
+
+    /// Has the repair job look at a space.
+    pub(super) fn report(&self, space: ContentId, damage: Damage) {
+        self.damage.trigger((space, damage));
     }
 
     /// For small reads, which need no permit.
@@ -113,6 +122,10 @@ impl SpaceStorage {
             .load_size(&space)
             .await?
             .ok_or(Close::NotAReader)?;
+        if size.is_damaged {
+            self.report(space, Damage::MissingRows);
+            return Err(Rejection::NotOwner);
+        }
         let account = SpaceAccount::open(&self.accounts, space).await?;
         Ok(MeasuredSpace { account, size })
     }
@@ -151,6 +164,9 @@ impl SpaceStorage {
             Err(HistoryError::Store(error)) => return Err(error.into()),
             Err(error) => {
                 tracing::error!(%error, "a space could not be opened");
+                if matches!(error, HistoryError::Corrupt) {
+                    self.report(space, Damage::CorruptRows);
+                }
                 return Err(Close::CouldNotOpen.into());
             }
         };
@@ -200,6 +216,9 @@ impl SpaceStorage {
     ) -> Result<Vec<StoredVersion>, StoreFailure> {
         let _permit = self.bulk_reads.acquire(from, ids.len()).await;
         let versions = self.store.versions(&from.space, ids, max_bytes).await;
+        if let Err(StoreError::Corrupt(_)) = versions {
+            self.report(from.space, Damage::CorruptRows);
+        }
         versions.map_err(to_store_failure)
     }
 

@@ -97,16 +97,72 @@ async fn a_space_is_scrubbed_in_the_background_and_its_age_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_segment_is_found_in_the_background_and_counted() {
-    let (folder, _, _) = populate().await;
+async fn a_damaged_segment_is_rewritten_in_a_small_and_in_a_large_space() {
+    for space_memory in [config().space_memory, 4] {
+        let (folder, _, _) = populate().await;
+        let mut segments = files(folder.path().join("bucket"));
+        segments.retain(|path| path.extension().is_some_and(|extension| extension == "seg"));
+        assert!(segments.len() > 1);
+        std::fs::write(&segments[0], "{}").unwrap();
+        let config = WorkerConfig {
+            space_memory,
+            ..scrubbing()
+        };
+        let host = TestWorker::restart(folder, config, "db").await;
+        eventually!(scrubs(&host, "ok") > 0);
+        assert_eq!(
+            (scrubs(&host, "repaired"), scrubs(&host, "damaged")),
+            (1, 0)
+        );
+        assert!(!segments[0].exists());
+        assert!(host.stop().await.0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_space_takes_turns_with_others_and_resumes_after_a_restart() {
+    let (folder, large, _) = populate().await;
+    let small = space(&[&key(2)], &[]);
+    // A slice is one segment, and takes two seconds.
+    let slow = WorkerConfig {
+        space_memory: 4,
+        scrub_rate: 32 << 10,
+        ..scrubbing()
+    };
+    let host = TestWorker::restart(folder, config(), "db").await;
+    host.host_space(&small).await;
+    let (_, store, folder) = host.stop().await;
+    store.close().await;
+    let host = TestWorker::restart(folder, slow, "db").await;
+    eventually!(scrubs(&host, "ok") > 0);
+    let cursor = async |store: &store::Store| store.scrub_cursor(&large.id()).await.unwrap();
+    eventually!(
+        cursor(&host.store.handle)
+            .await
+            .is_some_and(|it| it.contains("Segments") && !it.contains("],0]"))
+    );
+    let (_, store, folder) = host.stop().await;
+    store.close().await;
+
+    // The first segment is behind the cursor, so only the next scrub finds that it is gone.
     let mut segments = files(folder.path().join("bucket"));
     segments.retain(|path| path.extension().is_some_and(|extension| extension == "seg"));
-    assert!(segments.len() > 1);
-    std::fs::write(&segments[0], "{}").unwrap();
-    let host = TestWorker::restart(folder, scrubbing(), "db").await;
-    eventually!(scrubs(&host, "damaged") > 0);
-    assert_eq!(scrubs(&host, "ok"), 0);
-    assert!(host.stop().await.0);
+    segments.sort();
+    std::fs::remove_file(&segments[0]).unwrap();
+    let store = open(&folder, "db").await;
+    let resumed = cursor(&store).await.unwrap();
+    let position = serde_json::from_str::<serde_json::Value>(&resumed).unwrap()["position"].take();
+    let bucket = Bucket::new(objects(&folder).await, "").unwrap();
+    let (id, progress) = (large.id(), ScrubProgress::default());
+    let scrubber =
+        bucket::Scrubber::new(&store, &bucket, &id, ScrubThrottle::unlimited(), &progress);
+    let rest = scrubber
+        .slice(serde_json::from_value(position).unwrap())
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(rest.inconsistencies.is_empty() && rest.next.is_none());
+    assert!((1..segments.len() as u64).contains(&rest.segments));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -167,8 +223,7 @@ async fn the_files_of_an_oversized_space_are_still_scrubbed() {
         ..scrubbing()
     });
     let host = host.await;
-    eventually!(scrubs(&host, "files_only") > 0);
-    assert_eq!(scrubs(&host, "ok"), 0);
+    eventually!(scrubs(&host, "ok") > 0);
 }
 
 /// Corrupts a file in the bucket and returns the host once its scrub has noticed.
@@ -211,4 +266,57 @@ async fn damage_a_file(scrubbing: WorkerConfig) -> TestWorker {
     assert_eq!(stored.unwrap(), None);
     assert_eq!(scrubs(&host, "damaged"), 0);
     host
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rebuild_does_not_revive_a_pruned_version_that_a_segment_still_has() {
+    use sqlx::ConnectOptions;
+
+    let (folder, space, _) = populate().await;
+    let store = open(&folder, "db").await;
+    let pruned = store.segments(&space.id()).await.unwrap()[0].versions[1];
+    store.close().await;
+    // The sums still count it, which is what makes the scrub rebuild the space.
+    let file = folder.path().join("db").join(store::DATABASE_FILE);
+    let options = sqlx::sqlite::SqliteConnectOptions::new()
+        .filename(file)
+        .foreign_keys(false);
+    let mut connection = options.connect().await.unwrap();
+    for sql in [
+        "INSERT INTO removed_versions (space, since, id) SELECT space, 0, id FROM versions WHERE id = $1",
+        "DELETE FROM versions WHERE id = $1",
+    ] {
+        let query = sqlx::query(sql).bind(&pruned.digest()[..]);
+        assert_eq!(
+            query
+                .execute(&mut connection)
+                .await
+                .unwrap()
+                .rows_affected(),
+            1
+        );
+    }
+    sqlx::Connection::close(connection).await.unwrap();
+
+    let config = WorkerConfig {
+        compact_after: Duration::ZERO,
+        ..scrubbing()
+    };
+    let host = TestWorker::restart(folder, config, "db").await;
+    eventually_eq!(host.metrics.restored.get(), 1);
+    let id = space.id();
+    assert_eq!(
+        host.store
+            .space_counters(&id)
+            .await
+            .unwrap()
+            .unwrap()
+            .versions,
+        19
+    );
+    eventually!(host.store.removed_versions(&id).await.unwrap().is_empty());
+    for segment in files(host.folder.path().join("bucket")) {
+        let text = std::fs::read_to_string(segment).unwrap_or_default();
+        assert!(!text.contains(&pruned.to_string()));
+    }
 }

@@ -27,6 +27,10 @@ impl Directory for FakeDirectory {
         self.owners.lock().values().any(|owner| owner == worker)
     }
 
+    fn workers(&self) -> Vec<WorkerRef> {
+        self.owners.lock().values().cloned().collect()
+    }
+
     fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }

@@ -11,10 +11,12 @@ use std::collections::HashSet;
 use std::pin::pin;
 
 use bucket::{
-    BackupError, BucketError, ListedSegment, adopt_files, forget_missing_segments, parse_segment,
+    BackupError, BucketError, ListedSegment, SegmentEntry, adopt_files, forget_missing_segments,
+    parse_segment,
 };
 use clock::unix_seconds;
 use futures::StreamExt;
+use minca_record::content_id::ContentId;
 use minca_record::json::{Text, Value};
 use minca_record::requirement::is_access_collection;
 use store::{SegmentKey, Shard, Store, StoreError};
@@ -134,6 +136,8 @@ struct Segments<'a> {
     known: HashSet<([u8; 16], u64)>,
     /// Recorded but not listed, for example because they were compacted after a database backup.
     unlisted: HashSet<SegmentKey>,
+    /// Pruned versions, which segments keep until they are compacted.
+    removed: HashSet<ContentId>,
 }
 
 impl<'a> Segments<'a> {
@@ -144,7 +148,13 @@ impl<'a> Segments<'a> {
         let positions = known.iter().map(|key| (key.writer, key.counter)).collect();
         let mut unlisted: HashSet<SegmentKey> = known.into_iter().collect();
         pending.retain(|segment| !unlisted.remove(&SegmentKey::from(segment)));
+        let removed = feed
+            .source
+            .store
+            .removed_before_rebuild(&feed.space)
+            .await?;
         Ok(Segments {
+            removed: removed.into_iter().collect(),
             feed,
             pending,
             known: positions,
@@ -193,7 +203,7 @@ impl<'a> Segments<'a> {
             let mut fetches = pin!(fetches.buffered(concurrency));
             while let Some((segment, before, read)) = fetches.next().await {
                 let SegmentContents {
-                    versions,
+                    mut versions,
                     is_complete,
                 } = match read {
                     Ok(read) => read,
@@ -210,10 +220,11 @@ impl<'a> Segments<'a> {
                     Err(error) => return Err(error.into()),
                 };
                 let count = versions.len();
-                let ingested = feed
-                    .ingest(versions)
-                    .await?
-                    .ok_or(RestoreError::Cancelled)?;
+                let skipped = self.take_removed(&mut versions);
+                let ingested = feed.ingest(versions).await?;
+                let mut ingested = ingested.ok_or(RestoreError::Cancelled)?;
+                // Recorded with the segment, so that compaction rewrites it.
+                ingested.stored.extend(skipped);
                 made_progress |= ingested.stored.len() > before;
                 if ingested.stored.len() < count {
                     incomplete.push((segment, ingested.stored.len()));
@@ -229,6 +240,20 @@ impl<'a> Segments<'a> {
                 return Ok(faults);
             }
         }
+    }
+
+    /// Takes the pruned versions out of `versions`, and returns their ids.
+    fn take_removed(&self, versions: &mut Vec<Value>) -> Vec<ContentId> {
+        let mut skipped = Vec::new();
+        if !self.removed.is_empty() {
+            versions.retain(|version| {
+                let id = SegmentEntry::from_json(version).map(|entry| entry.id);
+                let removed = id.filter(|id| self.removed.contains(id));
+                skipped.extend(removed);
+                removed.is_none()
+            });
+        }
+        skipped
     }
 
     /// Records a fully ingested segment, unless another has the same writer and counter, as after a

@@ -56,7 +56,7 @@ impl Cluster {
             spaces: store.clone(),
             hosting: Some(Hosting {
                 store,
-                policy: Policy::free(None),
+                policy: Policy::free(None).into(),
                 secret: Arc::new(BucketSecret::from_host_seed(&[0; 32])),
             }),
         };

@@ -104,7 +104,7 @@ impl Fixture {
         let instrumented = store.with_middleware(Arc::new(store_metrics.clone()));
         let hosting = policy.map(|policy| Hosting {
             store: Arc::clone(&instrumented) as Arc<Store>,
-            policy,
+            policy: policy.into(),
             secret: Arc::new(BucketSecret::from_host_seed(&[0; 32])),
         });
         let stores = Stores {

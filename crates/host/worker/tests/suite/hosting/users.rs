@@ -37,7 +37,8 @@ async fn start(folder: tempfile::TempDir, window_days: Option<u64>) -> TestWorke
         policy: Policy {
             free_tier,
             ..Policy::paid()
-        },
+        }
+        .into(),
         secret: Arc::new(BucketSecret::from_host_seed(&[0; 32])),
     };
     let stores = Stores {
