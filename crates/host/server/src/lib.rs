@@ -13,5 +13,6 @@ mod mail_store;
 pub mod random;
 pub mod roles;
 mod shard_directory;
+pub mod shared_settings;
 pub mod storage;
 pub mod telemetry;

@@ -86,16 +86,19 @@ impl Receipt {
         &self.ids
     }
 
-    async fn read(&mut self, mut retry_for: Duration) -> ReadBack {
-        let (mut result, mut failures) = (ReadBack::default(), 0);
+    async fn read(&mut self, retry_for: Duration) -> ReadBack {
+        let (mut result, mut failures, mut failing_since) = (ReadBack::default(), 0, None);
         while let Err(error) = self.read_remaining(&mut result).await {
-            if retry_for.is_zero() {
+            // A held handshake takes far longer than the delay between two attempts.
+            if failing_since
+                .get_or_insert_with(tokio::time::Instant::now)
+                .elapsed()
+                >= retry_for
+            {
                 result.error = Some(error.to_string());
                 break;
             }
-            let delay = redial_delay(failures);
-            sleep(delay).await;
-            retry_for = retry_for.saturating_sub(delay);
+            sleep(redial_delay(failures)).await;
             failures += 1;
         }
         result

@@ -1,12 +1,12 @@
-//! The cluster's targets: handover time, balance and CPU per write.
+//! The cluster's targets: handover and failover time, balance and CPU per write.
 //!
 //! Each measurement gets a new cluster of real processes with Postgres, an S3 server, two
 //! front-ends and 200 spaces, under a load of 400 writes/s.
 
 use std::process::Stdio;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use testkit::cluster::{Cluster, NodeId, Role};
+use testkit::cluster::{Cluster, NodeId, Role, Route};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 
@@ -75,6 +75,37 @@ pub(crate) async fn cluster(run: Run, report: &mut Report) {
     );
 }
 
+/// The time until every space accepts writes again, with the default lease on Patroni.
+pub(crate) async fn failover(run: Run, report: &mut Report) {
+    let flags = ["--lease-ttl=15s", "--limits-sockets-per-address=100000"];
+    let mut cluster = Cluster::on_patroni(host::binary(), &flags).await;
+    let [a, b, workers @ ..] =
+        [Role::Front, Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
+    cluster.start_all(&[a, b, workers[0], workers[1]]).await;
+    cluster.until_balanced().await;
+    let mut load = Load::start(&cluster, [a, b], scaled(400, run.scale) as u32, 300).await;
+    for (measure, is_killed) in [
+        ("from a promotion until all spaces accept writes, s", true),
+        ("the same while the old primary keeps running, s", false),
+    ] {
+        let patroni = cluster.patroni();
+        let old = patroni.until_healthy().await;
+        patroni.kill_patroni(old);
+        if is_killed {
+            patroni.crash_postgres(old);
+        }
+        patroni.until_promoted(old).await;
+        report.add(measure, load.seconds_until_served(0).await, AtMost(30.0));
+        patroni.start_member(old);
+    }
+    cluster.patroni().until_healthy().await;
+    cluster.until_balanced().await;
+    cluster[workers[0]].proxy(Route::Link).blackhole();
+    let measure = "from an unreachable worker until all spaces accept writes, s";
+    report.add(measure, load.seconds_until_served(3).await, AtMost(60.0));
+    load.process.kill().await.unwrap();
+}
+
 /// Returns a balanced cluster, its front-ends and its workers.
 async fn start(workers: usize) -> (Cluster, [NodeId; 2], Vec<NodeId>) {
     let lease = format!("--lease-ttl={LEASE_SECONDS}s");
@@ -113,12 +144,35 @@ impl Load {
 
     async fn wait(&mut self, seconds: u32) {
         for _ in 0..seconds {
-            self.lines
-                .next_line()
-                .await
-                .unwrap()
-                .expect("the load ended early");
+            self.next_second().await;
         }
+    }
+
+    /// Reads one line. Returns whether all devices were connected and their writes acknowledged.
+    async fn next_second(&mut self) -> bool {
+        let line = self
+            .lines
+            .next_line()
+            .await
+            .unwrap()
+            .expect("the load ended early");
+        let line: serde_json::Value = serde_json::from_str(&line).unwrap();
+        let [waiting, stored] =
+            ["unacknowledged", "stored"].map(|name| line["live"][name].as_i64().unwrap_or(0));
+        line["disconnected"] == 0 && waiting < stored / 4
+    }
+
+    /// The time until a second in which all devices are served, after skipping `seconds`.
+    async fn seconds_until_served(&mut self, seconds: u32) -> f64 {
+        let started = Instant::now();
+        // The lines that are already waiting describe the past.
+        while tokio::time::timeout(Duration::from_millis(20), self.next_second())
+            .await
+            .is_ok()
+        {}
+        self.wait(seconds).await;
+        while !self.next_second().await {}
+        started.elapsed().as_secs_f64()
     }
 
     /// Asserts that every write was acknowledged and read back.

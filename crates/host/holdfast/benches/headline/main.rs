@@ -62,6 +62,7 @@ const HEADLINE: &[Scenario] = &[
 const EXTENDED: &[Scenario] = &[
     scenario!(large::large, Sqlite, Postgres),
     scenario!(cluster::cluster, Postgres),
+    scenario!(cluster::failover, Postgres),
     scenario!(nostr::nostr, Sqlite, Postgres),
     scenario!(soak::soak, Postgres),
 ];

@@ -16,6 +16,7 @@ use control_plane::payments::PaymentProvider;
 use server::admin_access;
 use server::config::{Config, Environment, LimitReport, LoadedConfig, Resources};
 use server::roles::{HostError, connect_to_worker, link_credentials, listen};
+use server::shared_settings::SharedSettings;
 use server::storage::bucket::CommandBucket;
 use server::storage::database::Database;
 use server::storage::ownership::{OpenMode, Ownership};
@@ -225,7 +226,23 @@ async fn check_ports(config: &Config) -> Result<Finding> {
 async fn is_running(config: &Config) -> bool {
     let client = AdminClient::from_config(config);
     let call = client.send(hyper::Method::GET, "/admin/cluster", Vec::new());
-    matches!(tokio::time::timeout(TIMEOUT, call).await, Ok(Ok(_)))
+    matches!(tokio::time::timeout(TIMEOUT, call).await, Ok(Ok(_))) || serves_metrics(config).await
+}
+
+/// Unlike the admin API, the metrics port also answers while the database is down.
+async fn serves_metrics(config: &Config) -> bool {
+    let url = format!(
+        "http://{}/metrics",
+        admin_access::local_address(config.metrics_listen)
+    );
+    let client = reqwest::Client::builder()
+        .tls_certs_only([])
+        .no_proxy()
+        .timeout(TIMEOUT)
+        .build();
+    let text = async { client.ok()?.get(url).send().await.ok()?.text().await.ok() };
+    text.await
+        .is_some_and(|text| text.contains("minca_host_ready"))
 }
 
 async fn check_data_folder(config: Arc<Config>) -> Result<Finding> {
@@ -401,7 +418,8 @@ impl Storage {
         else {
             return Ok(Finding::Ok("no shared database to check".to_owned()));
         };
-        let workers = database.store().cluster_snapshot().await?.workers;
+        let snapshot = database.store().cluster_snapshot().await?;
+        let workers = &snapshot.workers;
         if workers.is_empty() && !self.config.role.has_worker() {
             return Ok(Finding::Warn(
                 "no worker is running: start one, or devices cannot sync".to_owned(),
@@ -415,6 +433,23 @@ impl Storage {
                 .map(|worker| connect_to_worker(&worker.info, &credentials));
             futures::future::try_join_all(links).await?;
             text += ", all reachable from here";
+        }
+        let running = SharedSettings::of_running(database.store()).await?;
+        let differing = Vec::from_iter(SharedSettings::new(&self.config).differences(&running));
+        if !differing.is_empty() {
+            return Ok(Finding::Warn(format!(
+                "{text}; running processes have other values for {}: unless a change is being \
+                 rolled out, give all processes the same settings",
+                differing.join(", ")
+            )));
+        }
+        if let Some(fault) = workers
+            .iter()
+            .find_map(|it| snapshot.worker_fault(it.info.id))
+        {
+            return Ok(Finding::Warn(format!(
+                "{text}; one has a fault: {fault}. See `holdfast admin cluster`"
+            )));
         }
         Ok(Finding::Ok(text))
     }

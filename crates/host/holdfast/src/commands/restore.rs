@@ -15,6 +15,10 @@ pub struct RestoreArgs {
     /// Restore every space, even if no difference from the bucket is found
     #[arg(long)]
     all: bool,
+    /// Only read the bucket and report what would come back. Needs no database, and is safe while
+    /// the host runs
+    #[arg(long, conflicts_with = "all")]
+    dry_run: bool,
     #[command(flatten)]
     config: ConfigArgs,
 }
@@ -24,6 +28,9 @@ pub struct RestoreArgs {
 /// # Errors
 /// The restore failed, or the bucket has unreadable documents.
 pub async fn run(args: &RestoreArgs, config: &Config) -> Result<()> {
+    if args.dry_run {
+        return rehearse(config).await;
+    }
     let restored = recovery::restore(config, args.all).await?;
     if let Some(migration) = &restored.migration {
         print_migration(migration, config)?;
@@ -63,6 +70,52 @@ pub async fn run(args: &RestoreArgs, config: &Config) -> Result<()> {
             "cannot read {} in the bucket: upgrade Holdfast, or recover the damaged objects from a \
              copy of the bucket, then run `holdfast restore` again",
             plural(restored.unreadable, "document")
+        );
+    }
+    Ok(())
+}
+
+async fn rehearse(config: &Config) -> Result<()> {
+    let found = recovery::rehearse(config).await?;
+    print_line(format!(
+        "A restore would bring back {} with {} and {} ({} bytes), {} and {}. Nothing was changed.",
+        plural(found.spaces, "space"),
+        plural(found.versions, "version"),
+        plural(found.files, "file"),
+        found.file_bytes,
+        plural(found.subscriptions, "subscription"),
+        plural(found.ledger_entries, "ledger entry"),
+    ))?;
+    for (count, noun, doubt) in [
+        (
+            found.absent_files,
+            "file",
+            "referenced but not in the bucket: lost, or not uploaded yet",
+        ),
+        (
+            found.empty_spaces,
+            "space",
+            "without any version: lost, or never written to",
+        ),
+        (
+            found.unlisted_spaces,
+            "space",
+            "with objects but no metadata: lost, or no longer hosted",
+        ),
+    ] {
+        if count > 0 {
+            print_line(format!(
+                "Warning: {} {doubt}. `holdfast verify` on the live host tells which.",
+                plural(count, noun)
+            ))?;
+        }
+    }
+    if found.unreadable_documents + found.unreadable_segments + found.damaged_files > 0 {
+        bail!(
+            "a restore could not read {}, {} and {}: run `holdfast verify` on the live host",
+            plural(found.unreadable_documents, "document"),
+            plural(found.unreadable_segments, "segment"),
+            plural(found.damaged_files, "file"),
         );
     }
     Ok(())

@@ -47,6 +47,11 @@ impl Config {
             flush_after: self.bucket.flush_interval,
             compact_after: self.bucket.compaction_delay,
             segment_bytes: count(self.bucket.segment_size),
+            scrub_interval: match self.bucket.scrub_interval {
+                std::time::Duration::ZERO => std::time::Duration::MAX,
+                interval => interval,
+            },
+            scrub_rate: self.bucket.scrub_rate,
             pull_interval: self.bucket.pull_interval(),
             peers_per_space: count(self.sync.peers_per_space),
             file_memory: count(self.files.upload_memory),

@@ -42,11 +42,18 @@ impl FrontRole {
         listener: TcpListener,
         front: FrontConfig,
         connector: Connector,
-        metrics: FrontMetrics,
+        (metrics, unreachable_shards): (FrontMetrics, prometheus::IntGauge),
     ) -> FrontRole {
         let store = Arc::clone(services.database.store());
         let lease = config.lease_ttl;
-        let (directory, refresher) = ShardDirectory::start(store, connector, lease).await;
+        let (directory, refresher) = ShardDirectory::start(
+            store,
+            connector,
+            lease,
+            services.membership.health(),
+            unreachable_shards,
+        )
+        .await;
         let extra_routes = services.subscriptions.clone().map(|service| {
             let routes = control_plane::hosting::routes(service, services.key.clone(), api);
             if config.hosting.is_free_for_all() {
@@ -57,7 +64,7 @@ impl FrontRole {
         });
         let service = services.subscriptions.as_deref();
         let provider = service.and_then(|service| service.provider());
-        let pages = services.policy.clone().map(|policy| {
+        let pages = config.hosting().ok().flatten().map(|policy| {
             public_routes(Site {
                 settings: api.clone(),
                 policy,
@@ -86,7 +93,7 @@ impl FrontRole {
         }
     }
 
-    /// The readiness check. It ignores workers, because handshakes wait for an owner.
+    /// See [`ShardDirectory::readiness`].
     pub(super) fn readiness(&self) -> ReadyCheck {
         let directory = Arc::clone(&self.directory);
         Arc::new(move || directory.readiness())

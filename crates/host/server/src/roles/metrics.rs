@@ -5,7 +5,7 @@ use control_plane::hosting::BillingMetrics;
 use front::FrontMetrics;
 use instrumentation::Registry;
 use jobs::JobMetrics;
-use prometheus::IntGauge;
+use prometheus::{IntCounter, IntGauge};
 use store::{PoolMetrics, StoreMetrics};
 use worker::WorkerMetrics;
 
@@ -20,7 +20,11 @@ pub(super) struct Metrics {
     pub(super) bucket: BucketMetrics,
     pub(super) billing: BillingMetrics,
     pub(super) jobs: JobMetrics,
+    pub(super) outdated_bucket: IntCounter,
+    pub(super) differing_settings: IntGauge,
     pub(super) front: Option<FrontMetrics>,
+    /// `None` without a front-end.
+    pub(super) unreachable_shards: Option<IntGauge>,
     /// `None` without a front-end.
     pub(super) mailbox_bytes: Option<IntGauge>,
     pub(super) worker: Option<(WorkerMetrics, TotalsMetrics)>,
@@ -56,6 +60,12 @@ impl Metrics {
                  minute. Aggregate with max.",
             )
         });
+        let unreachable_shards = role.has_front().then(|| {
+            registry.gauge(
+                "minca_host_shards_unreachable",
+                "Shards whose owner this front-end is not connected to. Aggregate with min or max.",
+            )
+        });
         let worker = if role.has_worker() {
             Some((
                 WorkerMetrics::register(registry)?,
@@ -73,6 +83,15 @@ impl Metrics {
                 Some((worker, _)) => worker.jobs.clone(),
                 None => JobMetrics::register(registry)?,
             },
+            outdated_bucket: registry.add(IntCounter::new(
+                "minca_host_bucket_outdated_total",
+                "Times the bucket was found to lack the host's latest writes.",
+            )?)?,
+            differing_settings: registry.gauge(
+                "minca_host_settings_differing",
+                "Hosting and billing settings in which another process differs from this one.",
+            )?,
+            unreachable_shards: unreachable_shards.transpose()?,
             front: front.transpose()?,
             mailbox_bytes: mailbox_bytes.transpose()?,
             worker,
@@ -102,6 +121,7 @@ tenant. See [Monitoring](../operations/monitoring.md) for dashboards and alerts.
 - The leader refreshes its totals about once a minute, and removes them when its term ends.
   Aggregate them with `max`, because two scrapes may straddle a change of leader.
 - Latency histograms have buckets from 1 ms to 30 s; those of jobs from 10 ms to 10 minutes.
+- `minca_host_ready` is 1 while `/ready` answers 200, and 0 otherwise.
 - On Linux, the standard `process_*` metrics report CPU time, memory, threads and file descriptors.
 ";
 

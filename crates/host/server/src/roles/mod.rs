@@ -3,6 +3,7 @@
 mod admin_server;
 mod error;
 mod front_role;
+mod membership;
 mod metrics;
 mod operator;
 mod process;
@@ -37,6 +38,7 @@ use transport::LinkPort;
 use worker_role::WorkerRole;
 
 pub use error::HostError;
+pub(crate) use membership::Health;
 pub use rollback::Failure;
 pub(crate) use transport::Connector;
 pub use transport::LinkKind;
@@ -104,7 +106,11 @@ impl Host {
         let database = services::open_database(config, &operator, &metrics).await?;
         // Bind before the host key is created, so that a port conflict does not leave a new key
         // behind.
-        let (public, address) = match metrics.front.clone() {
+        let (public, address) = match metrics
+            .front
+            .clone()
+            .zip(metrics.unreachable_shards.clone())
+        {
             Some(metrics) => {
                 let (listener, address) = listen(config.listen)?;
                 (Some((listener, metrics)), address)
@@ -114,9 +120,9 @@ impl Host {
         let link_port = LinkPort::bind(config, process.link())?;
 
         operator.set_unready("waiting for the bucket");
-        let (policy, smtp) = (config.hosting()?, config.smtp()?);
+        let smtp = config.smtp()?;
         let services = Box::pin(Services::start(
-            config, &process, database, policy, smtp, payments, &metrics,
+            config, &process, database, smtp, payments, &metrics,
         ))
         .await?;
         let token = admin_access::token(config)?;
@@ -226,6 +232,7 @@ impl Host {
     /// The reason why the process must stop, if there is one.
     pub fn fatal_error(&self) -> Option<&'static str> {
         let has_failed = self.operator.has_failed()
+            || self.services.membership.has_failed()
             || self.front.as_ref().is_some_and(FrontRole::has_failed)
             || self.worker.as_ref().is_some_and(WorkerRole::has_failed);
         has_failed
@@ -244,7 +251,8 @@ impl Host {
             }
             drop(self.admin_files);
             // After a rollback, the worker's answers may be wrong.
-            let is_stale = self.services.database.store().detector().has_tripped();
+            let is_stale = self.services.database.store().detector().has_tripped()
+                || self.services.membership.has_lost_bucket();
             if let Some(front) = self.front.take_if(|_| is_stale) {
                 front.stop().await;
             }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bucket::Bucket;
+use bucket::{Bucket, KnownServers};
 use instrumentation::Registry;
 use prometheus::IntCounter;
 use store::Holder;
@@ -20,6 +20,7 @@ pub(super) struct ProcessState {
     holder: Holder,
     link: LinkKind,
     rollbacks: IntCounter,
+    known_servers: KnownServers,
     start: Start,
 }
 
@@ -32,6 +33,7 @@ impl ProcessState {
                 "minca_host_database_rollbacks_total",
                 "Times the database was found to have lost commits.",
             )?,
+            known_servers: KnownServers::default(),
             start: Start::First,
         })
     }
@@ -49,6 +51,10 @@ impl ProcessState {
     /// own leases to expire.
     pub(super) fn holder(&self) -> Holder {
         self.holder
+    }
+
+    pub(super) fn known_servers(&self) -> KnownServers {
+        self.known_servers.clone()
     }
 
     pub(super) fn link(&self) -> LinkKind {

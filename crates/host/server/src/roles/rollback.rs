@@ -21,7 +21,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Why a running host cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The database lost commits. Call [`Host::restart`].
+    /// The database lost commits, or another installation has used the bucket. Call [`Host::restart`].
     Rollback,
     /// The host must be stopped, for this reason.
     Fatal(&'static str),
@@ -39,6 +39,10 @@ impl Host {
             if let Ok(Err(error)) = tokio::time::timeout(CHECK_TIMEOUT, check).await {
                 // The worker reports outages.
                 tracing::debug!(%error, "the rollback check failed");
+            }
+            if self.services.membership.has_lost_bucket() {
+                tracing::error!("another installation has taken over the bucket; restarting");
+                return Failure::Rollback;
             }
             if self.services.database.store().detector().has_tripped() {
                 return Failure::Rollback;
@@ -82,10 +86,12 @@ impl Host {
     /// retried.
     pub fn restart(self, config: &Config) -> BoxFuture<'_, Result<Host, HostError>> {
         Box::pin(async move {
-            tracing::error!(
-                "database rollback detected: committed writes are missing; disconnecting devices, \
-             discarding cached state and recovering"
-            );
+            if !self.services.membership.has_lost_bucket() {
+                tracing::error!(
+                    "database rollback detected: committed writes are missing; disconnecting devices, \
+                     discarding cached state and recovering"
+                );
+            }
             let mut config = config.clone();
             config.listen = self.address;
             let port = self.operator.metrics_port();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use bucket::Bucket;
+use bucket::{Bucket, BucketError, BucketLease};
 use clock::unix_seconds;
 use control_plane::admin::{AddressList, Admin, AdminToken};
 use control_plane::hosting::{Mailer, SubscriptionService};
@@ -14,10 +14,11 @@ use control_plane::smtp::SmtpClient;
 use front::SuspendedAddresses;
 use jobs::Runner;
 use minca_hosting::document::BucketSecret;
-use minca_hosting::policy::Policy;
+use minca_hosting::policy::SharedPolicy;
 use minca_record::signing::SigningKey;
-use store::Control;
+use store::{Control, Store};
 
+use super::membership::Membership;
 use super::metrics::Metrics;
 use super::operator::OperatorPorts;
 use super::process::ProcessState;
@@ -39,10 +40,11 @@ pub(super) struct Services {
     /// Kept current by `addresses`.
     pub(super) suspended: SuspendedAddresses,
     /// `policy` and `subscriptions` are `None` if hosting is disabled.
-    pub(super) policy: Option<Policy>,
+    pub(super) policy: Option<SharedPolicy>,
     pub(super) subscriptions: Option<Arc<SubscriptionService>>,
     /// `None` without a front-end.
     pub(super) mail: Option<Arc<DatabaseMailStore>>,
+    pub(super) membership: Membership,
     jobs: Runner,
 }
 
@@ -72,41 +74,47 @@ impl Services {
         config: &Config,
         process: &ProcessState,
         database: Database,
-        mut policy: Option<Policy>,
         smtp: Option<SmtpClient>,
         payments: Option<Arc<dyn PaymentProvider>>,
         metrics: &Metrics,
     ) -> Result<Services, StorageError> {
         let bucket = open_bucket(config).await?;
         let bucket = bucket.with_metrics(metrics.bucket.clone());
-        bucket.probe().await?;
+        let (store, known) = (database.store(), process.known_servers());
+        let lease =
+            ownership::wait_for_bucket(config, &database, &bucket, process.purpose(), known).await;
+        // The probe explains a misconfigured bucket best.
+        if !matches!(
+            lease,
+            Err(StorageError::Bucket(BucketError::InUse) | StorageError::Ownership(_))
+        ) {
+            bucket.probe().await?;
+        }
+        let lease = Arc::new(lease?.with_counter(metrics.outdated_bucket.clone()));
         let (key, key_origin) =
             ownership::claim(config, &database, &bucket, process.purpose()).await?;
+        lease.renew().await?;
+        let bucket = bucket.with_lease(Arc::clone(&lease));
         let mut bucket = process.recover(config, &database, bucket).await?;
+        check_for_missing_checkpoints(store, &bucket, &lease).await?;
         if let Some((worker, _)) = &metrics.worker {
             bucket = bucket.with_deletion_log(worker.deletions.clone());
         }
-        let store = database.store();
-
-        if let Some(policy) = &mut policy {
-            // A clock that was set back must not shorten the grace period.
-            let clock = store::check_clock(store, unix_seconds()).await?;
-            policy.charges_since = store
-                .record_billing_mode(policy.is_free, clock.latest())
-                .await?;
-            policy.free_tier_ended_at = store
-                .record_free_tier(policy.free_tier.is_some(), clock.latest())
-                .await?;
-        }
+        let (id, differing) = (process.holder(), metrics.differing_settings.clone());
+        let membership = Membership::join(config, id, Arc::clone(store), lease, differing).await?;
+        let policy = membership.policy();
         let secret = host_key::read_bucket_secret(&config.host_key_file())?;
-        let subscriptions = policy.clone().map(|policy| {
+        let subscriptions = policy.clone().zip(config.hosting().ok().flatten());
+        let subscriptions = subscriptions.map(|(shared, own)| {
             let service = SubscriptionService::new(
                 Arc::clone(store),
                 bucket.clone(),
                 secret.clone(),
-                policy,
+                own,
                 unix_seconds,
             )
+            .with_shared_policy(shared)
+            .with_scrub_interval(config.worker().scrub_interval)
             .with_payments(payments, key.did())
             .with_review_interval(config.hosting.review_interval);
             let service =
@@ -138,6 +146,7 @@ impl Services {
             suspended,
             policy,
             subscriptions,
+            membership,
             jobs,
         })
     }
@@ -157,6 +166,24 @@ impl Services {
 
     pub(super) async fn stop(self) {
         self.jobs.stop().await;
+        self.membership.leave().await;
         self.database.close().await;
     }
+}
+
+/// Notices a copy of the bucket that is outdated by less than one renewal of its lease.
+async fn check_for_missing_checkpoints(
+    store: &Store,
+    bucket: &Bucket,
+    lease: &BucketLease,
+) -> Result<(), StorageError> {
+    // The first checkpoint is only in the database, and each process may be writing another.
+    let tolerance = 1 + store.cluster_snapshot().await?.processes.len() as u64;
+    let watermark = store.watermark().await?;
+    let status = bucket.checkpoint_status(store).await?;
+    if status.with_watermark(watermark).missing_checkpoints() > tolerance {
+        lease.report_outdated().await?;
+        bucket.checkpoint().await?;
+    }
+    Ok(())
 }

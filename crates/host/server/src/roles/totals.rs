@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use clock::unix_seconds;
 use instrumentation::{Registry, gauge_value};
 use jobs::{Error, Job, JobMetrics, Next, Queue, Runner};
-use minca_hosting::policy::Policy;
+use minca_hosting::policy::{Policy, SharedPolicy};
 use prometheus::IntGaugeVec;
 use store::{LeaderLease, Store};
 use tokio::sync::watch;
@@ -99,7 +99,7 @@ impl TotalsMetrics {
 pub(super) struct TotalsJob {
     pub(super) store: Arc<Store>,
     /// `None` if hosting is off.
-    pub(super) policy: Option<Policy>,
+    pub(super) policy: Option<SharedPolicy>,
     pub(super) metrics: TotalsMetrics,
 }
 
@@ -126,7 +126,8 @@ impl TotalsJob {
 
     async fn refresh(self) -> Result<Next, Error> {
         let started = Instant::now();
-        let policy = self.policy.clone().unwrap_or_else(Policy::paid);
+        let policy =
+            (self.policy.as_ref()).map_or_else(|| Policy::paid().into(), SharedPolicy::get);
         let totals = self.store.totals(&policy, unix_seconds()).await?;
         let set = |gauges: &IntGaugeVec, labels: &[&str], value: u64| {
             gauges.with_label_values(labels).set(gauge_value(value));

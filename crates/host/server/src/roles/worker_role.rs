@@ -11,6 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
 
 use super::HostError;
+use super::membership::host_name;
 use super::services::Services;
 use super::totals::{TotalsJob, TotalsMetrics};
 use super::transport::{LinkKind, LinkPort, LinkServer, LocalLink};
@@ -25,11 +26,6 @@ pub(super) struct WorkerRole {
     multiplexer: Multiplexer,
     link: Option<LinkServer>,
     _totals: AbortOnDropHandle<()>,
-}
-
-/// The machine's host name, which in Kubernetes is the pod's name.
-fn host_name() -> String {
-    sysinfo::System::host_name().unwrap_or_default()
 }
 
 impl WorkerRole {
@@ -66,6 +62,10 @@ impl WorkerRole {
         let (did, bucket) = (services.key.did(), services.bucket.clone());
         let job_metrics = metrics.jobs.clone();
         let worker = Arc::new(Worker::start(config, did, id, stores, bucket, end, metrics).await?);
+        let reported = Arc::downgrade(&worker);
+        services.membership.health().send_modify(|health| {
+            health.database_fault = Some(Arc::new(move || reported.upgrade()?.database_fault()));
+        });
         let totals = TotalsJob {
             store: Arc::clone(services.database.store()),
             policy: services.policy.clone(),

@@ -1,6 +1,6 @@
 //! Errors from opening a host's storage, classified as temporary or permanent.
 
-use bucket::{BucketError, OWNER_KEY, ProbeError, RestoreError};
+use bucket::{BackupError, BucketError, OWNER_KEY, ProbeError, RestoreError};
 use store::StoreError;
 
 use super::bucket::OpenBucketError;
@@ -73,11 +73,32 @@ pub enum OwnershipError {
          `holdfast restore`, as described in docs/operations/migration.md"
     )]
     NeedsMigration,
+    /// A table is empty that other tables show to have had rows.
+    #[error(
+        "the database is incomplete: the table `{0}` is empty, although other rows depend on it. Load \
+         the dump again with `--single-transaction`, or run `holdfast restore` on an empty database"
+    )]
+    IncompleteDatabase(&'static str),
+    /// The processes that are running use another bucket.
+    #[error(
+        "the running processes of this host use another bucket: check the bucket settings, or see \"Move to \
+         another bucket\" in docs/operations/bucket.md"
+    )]
+    OtherBucket,
     /// The owner record cannot be parsed.
     #[error(
         "`{OWNER_KEY}` in the bucket is damaged: check that this is the right bucket, then delete that object"
     )]
     DamagedRecord,
+}
+
+impl From<BackupError> for StorageError {
+    fn from(error: BackupError) -> StorageError {
+        match error {
+            BackupError::Store(error) => error.into(),
+            BackupError::Bucket(error) => error.into(),
+        }
+    }
 }
 
 impl StorageError {

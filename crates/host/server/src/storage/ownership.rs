@@ -1,11 +1,14 @@
 //! Checks that the host key, the database and the bucket belong together.
 //!
 //! A database gets a random id on first use, and the bucket records that id. Backups and standbys
-//! share the id; a database or bucket selected by a wrong setting does not.
+//! share the id; a database or bucket selected by a wrong setting does not. The bucket's lease
+//! then tells a copy of the database from the one that a running host uses.
 
-use std::time::Duration;
+use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use bucket::Bucket;
+use bucket::{Bucket, BucketLease, KnownServers};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use minca_record::hex;
@@ -20,6 +23,7 @@ use super::error::{OwnershipError, StorageError};
 use super::host_key::{self, ExistingData, HOST_DID_PROPERTY, KeyOrigin};
 use crate::config::Config;
 use crate::random::random;
+use crate::shared_settings::SharedSettings;
 
 const DATABASE_ID_PROPERTY: &str = "database-id";
 
@@ -57,6 +61,7 @@ pub struct Ownership {
     bucket_has_data: bool,
     lists_unknown_space: bool,
     needs_migration: bool,
+    missing_table: Option<&'static str>,
 }
 
 impl Ownership {
@@ -82,6 +87,7 @@ impl Ownership {
             }
             if let Some(store) = database.map(Database::store) {
                 found.database_id = store.host_property(DATABASE_ID_PROPERTY).await?;
+                found.missing_table = store.missing_table().await?;
                 found.has_spaces = !store.hosted_spaces(None, 1).await?.is_empty();
             }
             if let Some(bucket) = bucket.filter(|_| !found.has_spaces)
@@ -104,6 +110,9 @@ impl Ownership {
     pub fn check(&self, config: &Config, purpose: OpenMode) -> Result<(), OwnershipError> {
         if self.needs_migration && matches!(purpose, OpenMode::Serve | OpenMode::Restart) {
             return Err(OwnershipError::NeedsMigration);
+        }
+        if let Some(table) = self.missing_table {
+            return Err(OwnershipError::IncompleteDatabase(table));
         }
         let configured = config.store_kind();
         let mut needs_restore = self.lists_unknown_space;
@@ -153,6 +162,76 @@ impl Ownership {
         let both = self.record.as_ref().zip(self.database_id.as_ref());
         both.is_some_and(|(record, id)| record.database == *id)
     }
+}
+
+/// Waits until no other installation uses the bucket, and returns the lease, which is not taken yet.
+/// Call it before anything that writes to the bucket. It only reads.
+///
+/// # Errors
+/// Another installation is running, or [`Ownership::check`] fails.
+pub fn wait_for_bucket<'a>(
+    config: &'a Config,
+    database: &'a Database,
+    bucket: &'a Bucket,
+    purpose: OpenMode,
+    known: KnownServers,
+) -> BoxFuture<'a, Result<BucketLease, StorageError>> {
+    Box::pin(async move {
+        let machine = if database.is_shared() {
+            String::new()
+        } else {
+            folder_identity(config)
+        };
+        let store = Arc::clone(database.store());
+        let lease = BucketLease::new(bucket.clone(), store, machine, known, config.lease_ttl);
+        if lease.is_contested().await? {
+            // A wrong setting is reported without a wait.
+            let found = Ownership::read(Some(database), Some(bucket)).await?;
+            found.check(config, purpose)?;
+            tracing::warn!(
+                "checking whether the installation that last used the bucket still runs"
+            );
+        }
+        lease.wait_until_free().await?;
+        if database.is_shared() {
+            ensure_same_bucket(config, database, &lease).await?;
+        }
+        Ok(lease)
+    })
+}
+
+/// Fails if running processes use another bucket. If its folder has another path or it looks outdated,
+/// waits to see them renew its lease. The reports of killed processes expire meanwhile.
+async fn ensure_same_bucket(
+    config: &Config,
+    database: &Database,
+    lease: &BucketLease,
+) -> Result<(), StorageError> {
+    let (own, started_at) = (SharedSettings::new(config), Instant::now());
+    let first = lease.current_renewal().await?;
+    loop {
+        let is_last_attempt = started_at.elapsed() > 2 * config.lease_ttl;
+        let others = SharedSettings::of_running(database.store()).await?;
+        if others.is_empty() {
+            return Ok(());
+        }
+        let renewal = lease.current_renewal().await?;
+        let is_shared = renewal != first || others.iter().any(|other| own.has_same_folder(other));
+        if renewal.is_some() && is_shared && others.iter().all(|other| own.has_same_url(other)) {
+            return Ok(());
+        } else if is_last_attempt {
+            return Err(OwnershipError::OtherBucket.into());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Identifies the data folder until the machine restarts. Its lock admits one process, and every copy
+/// differs, even a snapshot of the whole machine.
+fn folder_identity(config: &Config) -> String {
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let folder = std::fs::metadata(&config.data).ok();
+    format!("{boot} {:?}", folder.map(|it| (it.dev(), it.ino())))
 }
 
 /// Runs the checks, opens the host key (creating it for a new host) and ties the three together.

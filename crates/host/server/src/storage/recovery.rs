@@ -1,16 +1,16 @@
 //! Runs a [`Restore`] on the database, bucket and host key that the settings name.
 
 use anyhow::{Result, bail};
-use bucket::{Bucket, Restore, RestoreSummary};
+use bucket::{Bucket, KnownServers, Rehearsal, Restore, RestoreSummary};
 use futures::future::BoxFuture;
 use minca_hosting::policy::Policy;
 use store::{Holder, Shard};
 
-use super::bucket::open_bucket;
+use super::bucket::{CommandBucket, open_bucket};
 use super::database::Database;
-use super::host_key::read_bucket_secret;
+use super::host_key::{HostKeyError, read_bucket_secret, read_did};
 use super::leases::{acquire_lease, ensure_no_workers};
-use super::ownership::{self, OpenMode};
+use super::ownership::{self, OpenMode, Ownership};
 use crate::config::Config;
 use crate::random::random;
 
@@ -33,6 +33,8 @@ async fn restore_into(config: &Config, database: &Database, all: bool) -> Result
     if bucket.is_empty().await? {
         bail!("the bucket is empty, so there is nothing to restore; check the bucket settings");
     }
+    let known = KnownServers::default();
+    ownership::wait_for_bucket(config, database, &bucket, OpenMode::Restore, known).await?;
     ownership::claim(config, database, &bucket, OpenMode::Restore).await?;
     let migration = Box::pin(prepare(config, database, &bucket)?.migrate()).await?;
     let restored = match &migration {
@@ -46,6 +48,35 @@ async fn restore_into(config: &Config, database: &Database, all: bool) -> Result
         migration,
         ..restored
     })
+}
+
+/// `holdfast restore --dry-run`: reads the bucket with the host key, and opens no database.
+///
+/// # Errors
+/// The bucket cannot be read or is empty, or the host key is another host's.
+pub async fn rehearse(config: &Config) -> Result<Rehearsal> {
+    let key_file = config.host_key_file();
+    let (did, secret) = (read_did(&key_file)?, read_bucket_secret(&key_file)?);
+    if config.remote_bucket()?.is_none() && !config.bucket_folder().try_exists()? {
+        bail!("the bucket's folder does not exist; check the bucket settings");
+    }
+    let opened = CommandBucket::open(config).await?;
+    let rehearsal = async {
+        let bucket = &opened.bucket;
+        let found = Ownership::read(None, Some(bucket)).await?;
+        let owner = found.existing_data();
+        if !owner.has_data {
+            bail!("the bucket is empty, so there is nothing to restore; check the bucket settings");
+        } else if owner.did.is_some_and(|owner| owner != did.to_string()) {
+            bail!(HostKeyError::OtherHost { path: key_file });
+        } else if found.needs_migration() {
+            bail!("the bucket has a reference host's data; `holdfast verify` reports its contents");
+        }
+        Ok(bucket.rehearse_restore(&secret).await?)
+    };
+    let rehearsal = Box::pin(rehearsal).await;
+    opened.close().await;
+    rehearsal
 }
 
 /// See [`Restore::recover`].

@@ -28,6 +28,9 @@ use tokio_util::task::AbortOnDropHandle;
 const MAX_CONNECTIONS: usize = 24;
 const EVICTION_GRACE: Duration = Duration::from_millis(2);
 
+const READY_HEADER: &str = "# HELP minca_host_ready 1 while /ready answers 200.\n\
+    # TYPE minca_host_ready gauge\n";
+
 /// A human-readable reason why the host is not ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotReady(pub String);
@@ -100,7 +103,12 @@ impl MetricsServer {
 
 async fn metrics(State(state): State<ServerState>) -> Response {
     match TextEncoder::new().encode_to_string(&state.registry.borrow().gather()) {
-        Ok(text) => ([(CONTENT_TYPE, TEXT_FORMAT)], text).into_response(),
+        Ok(text) => {
+            // Not in the registry, because it is computed now and also covers a failing start-up.
+            let is_ready = u8::from((state.ready)().is_ok());
+            let text = format!("{text}{READY_HEADER}minca_host_ready {is_ready}\n");
+            ([(CONTENT_TYPE, TEXT_FORMAT)], text).into_response()
+        }
         Err(error) => {
             tracing::error!(%error, "cannot encode the metrics");
             StatusCode::INTERNAL_SERVER_ERROR.into_response()

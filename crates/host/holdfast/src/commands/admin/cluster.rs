@@ -48,6 +48,8 @@ pub(super) async fn drain(client: &AdminClient, path: &str) -> Result<WorkerView
 
 fn state(worker: &WorkerView) -> &'static str {
     match (worker.draining, worker.shards.is_empty()) {
+        (false, _) if worker.withdrawn => "withdrawn",
+        (false, _) if worker.fault.is_some() => "failing",
         (false, _) => "active",
         (true, false) => "draining",
         (true, true) => "drained",
@@ -89,6 +91,12 @@ impl Render for ClusterView {
         }
         if !self.unowned.is_empty() {
             text += &format!("\nUnowned: {:?}", self.unowned);
+        }
+        text += &format!("\nFront-ends: {}", self.fronts.len());
+        for (label, lines) in [("Outage", &self.outages), ("Warning", &self.warnings)] {
+            for line in lines {
+                text += &format!("\n{label}: {line}");
+            }
         }
         text
     }

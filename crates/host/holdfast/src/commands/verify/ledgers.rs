@@ -1,20 +1,13 @@
 //! Checks that the database and the bucket have the same ledgers, that each stored balance follows
 //! from its entries, and that the reference host's billing records are imported.
 
-use std::collections::HashSet;
-
 use anyhow::Result;
-use bucket::{Bucket, ReferenceBilling};
-use minca_hosting::billing::{Entry, LedgerState};
-use minca_hosting::document::BucketSecret;
-use minca_hosting::subscription::SubscriptionId;
+use bucket::{Bucket, LedgerComparison, ReferenceBilling};
 use serde::Serialize;
-use store::Store;
 
 use super::PAGE_SIZE;
 use super::subscriptions::checked_secret;
 use server::config::Config;
-use server::random::random;
 use server::storage::database::Database;
 use units::plural;
 
@@ -59,15 +52,6 @@ impl LedgerReport {
     }
 }
 
-/// The comparison of one ledger's two copies.
-struct Comparison {
-    entries: u64,
-    missing_from_bucket: Vec<Entry>,
-    missing_from_database: Vec<Entry>,
-    unreadable: u64,
-    is_balance_wrong: bool,
-}
-
 /// Compares every ledger, and repairs the differences if `should_repair`.
 pub(super) async fn verify(
     config: &Config,
@@ -86,10 +70,10 @@ pub(super) async fn verify(
     if !ids.is_empty() {
         let secret = checked_secret(config, database).await?;
         for id in &ids {
-            let mut found = Comparison::read(store, bucket, &secret, id).await?;
+            let mut found = LedgerComparison::read(store, bucket, &secret, id).await?;
             if should_repair && found.repair(store, bucket, &secret, id).await? {
                 report.repaired += 1;
-                found = Comparison::read(store, bucket, &secret, id).await?;
+                found = LedgerComparison::read(store, bucket, &secret, id).await?;
             }
             report.entries += found.entries;
             report.missing_from_bucket += found.missing_from_bucket.len() as u64;
@@ -105,56 +89,4 @@ pub(super) async fn verify(
         report.not_imported += u64::from(entries.iter().all(|entry| entry.key != key));
     }
     Ok(report)
-}
-
-impl Comparison {
-    /// A running host commits an entry, writes it to the bucket and marks it as backed up. The
-    /// order of these reads ensures that no step of that looks like a difference.
-    async fn read(
-        store: &Store,
-        bucket: &Bucket,
-        secret: &BucketSecret,
-        id: &SubscriptionId,
-    ) -> Result<Comparison> {
-        let before = store.ledger_entries(id).await?;
-        let pending = store.ledger_entries_to_back_up(id).await?;
-        let state = store.ledger_state(id).await?;
-        let backup = bucket.ledger_backup(id, Vec::new(), secret).await?;
-        let after = store.ledger_entries(id).await?;
-        let is_unchanged = before.len() == after.len();
-        Ok(Comparison {
-            entries: after.len() as u64,
-            missing_from_bucket: without(without(before, &pending), &backup.new_entries),
-            missing_from_database: without(backup.new_entries, &after),
-            unreadable: backup.unreadable,
-            is_balance_wrong: is_unchanged && state != LedgerState::fold(after),
-        })
-    }
-
-    /// Returns whether there was anything to repair.
-    async fn repair(
-        &self,
-        store: &Store,
-        bucket: &Bucket,
-        secret: &BucketSecret,
-        id: &SubscriptionId,
-    ) -> Result<bool> {
-        let needs_merge = self.is_balance_wrong || !self.missing_from_database.is_empty();
-        if needs_merge {
-            let entries = &self.missing_from_database;
-            store.merge_into_ledger(id, entries, true).await?;
-        }
-        for entry in &self.missing_from_bucket {
-            bucket
-                .put_ledger_entry(id, entry, secret, random()?)
-                .await?;
-        }
-        Ok(needs_merge || !self.missing_from_bucket.is_empty())
-    }
-}
-
-fn without(mut entries: Vec<Entry>, others: &[Entry]) -> Vec<Entry> {
-    let keys: HashSet<&str> = others.iter().map(|entry| entry.key.as_str()).collect();
-    entries.retain(|entry| !keys.contains(entry.key.as_str()));
-    entries
 }

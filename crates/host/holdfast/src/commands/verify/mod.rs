@@ -136,6 +136,9 @@ impl Verifier<'_> {
         self.report.rolled_back = status.needs_recovery() && !self.should_repair;
         if self.should_repair {
             ensure_no_workers(self.database).await?;
+            let (mode, known) = (OpenMode::Verify, bucket::KnownServers::default());
+            ownership::wait_for_bucket(self.config, self.database, &self.bucket, mode, known)
+                .await?;
             self.report.recovered = status.needs_recovery();
             if self.report.recovered || ownership.lacks_record() {
                 ownership::claim(self.config, self.database, &self.bucket, OpenMode::Verify)

@@ -313,6 +313,9 @@ fn message(difference: &Inconsistency, subject: Option<&str>, reason: Option<&st
         InconsistencyKind::MissingMetadata => {
             "the bucket does not list the space, so a restore would miss it"
         }
+        InconsistencyKind::MissingMarker { .. } => {
+            "a writer marker is missing from the bucket, so a restore would miss files"
+        }
         InconsistencyKind::Segment { .. } => "the segment is missing or damaged in the bucket",
         InconsistencyKind::SegmentNotInStore { .. } => {
             "the segment has versions that the database lacks"

@@ -1,7 +1,7 @@
 //! Checks that the bucket has every subscription that the database records as backed up.
 
 use anyhow::{Result, ensure};
-use bucket::{Bucket, SubscriptionBackup, back_up_subscription};
+use bucket::{Bucket, back_up_subscription, lacks_subscription};
 use minca_hosting::document::BucketSecret;
 
 use super::{PAGE_SIZE, Report};
@@ -27,19 +27,7 @@ pub(super) async fn verify(
     let secret = checked_secret(config, database).await?;
     while let Some(last) = page.last().map(|row| row.id) {
         for row in &page {
-            // The host has yet to write this backup.
-            if !store
-                .is_subscription_backed_up(&row.id, row.revision)
-                .await?
-            {
-                continue;
-            }
-            let latest = match bucket.subscription_backup(&row.id, &secret).await? {
-                SubscriptionBackup::Present(backup) => Some(backup.revision),
-                SubscriptionBackup::Deleted(revision) => Some(revision),
-                SubscriptionBackup::Missing | SubscriptionBackup::Unreadable(_) => None,
-            };
-            if latest >= Some(row.revision) {
+            if !lacks_subscription(store, bucket, &secret, row).await? {
                 continue;
             }
             let nonce = random()?;

@@ -98,6 +98,23 @@ table! {
         )]
         pub segment_size: u64,
 
+        /// How often each space and subscription is compared with its backup, which reads all of
+        /// it from the bucket; 0s does so only after the bucket was found to be outdated
+        #[arg(
+            value_name = "DURATION",
+            default_value = format_duration(WorkerConfig::default().scrub_interval),
+            value_parser = units::seconds(0..=365 * units::DAY)
+        )]
+        pub(crate) scrub_interval: Duration,
+
+        /// The most that each worker reads per second for those comparisons, at least 64KiB
+        #[arg(
+            value_name = "SIZE",
+            default_value = format_size(WorkerConfig::default().scrub_rate),
+            value_parser = units::size(64 * KIB..=64 * 1024 * MIB)
+        )]
+        pub(crate) scrub_rate: u64,
+
         /// How often to poll the bucket for segments and files from other writers, as in a shared
         /// folder; 0s disables polling [default: 5m if `bucket.folder` is set, else 0s]
         #[arg(value_name = "DURATION", value_parser = units::seconds(0..=7 * units::DAY))]

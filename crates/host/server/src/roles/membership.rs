@@ -1,0 +1,266 @@
+//! A process's part in its cluster: it reports its health and settings, follows the policy that
+//! results from everyone's, and keeps the lease on the bucket.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bucket::BucketLease;
+use clock::unix_seconds;
+use instrumentation::gauge_value;
+use minca_hosting::policy::{Policy, SharedPolicy};
+use prometheus::IntGauge;
+use store::{Holder, ProcessReport, Store, StoreError, Topic};
+use tokio::sync::watch;
+use tokio::time::{Duration, Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::config::Config;
+use crate::shared_settings::SharedSettings;
+use crate::storage::StorageError;
+
+/// Bounds the requests of a stopping process, whose report and lease would otherwise expire.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The machine's host name, which in Kubernetes is the pod's name.
+pub(super) fn host_name() -> String {
+    sysinfo::System::host_name().unwrap_or_default()
+}
+
+/// What the roles contribute to the report. A change is published at once.
+#[derive(Clone, Default)]
+pub(crate) struct Health {
+    /// See [`ProcessReport::links`].
+    pub(crate) links: Option<BTreeSet<String>>,
+    /// Returns why the worker's database operations are failing.
+    pub(crate) database_fault: Option<Arc<dyn Fn() -> Option<String> + Send + Sync>>,
+}
+
+pub(super) struct Membership {
+    store: Arc<Store>,
+    id: Holder,
+    lease: Arc<BucketLease>,
+    policy: Option<SharedPolicy>,
+    health: watch::Sender<Health>,
+    task: AbortOnDropHandle<()>,
+}
+
+impl Membership {
+    /// Publishes the first report, and starts the task that repeats it and renews `lease`.
+    /// `differing` counts the settings that differ.
+    pub(super) async fn join(
+        config: &Config,
+        id: Holder,
+        store: Arc<Store>,
+        lease: Arc<BucketLease>,
+        differing: IntGauge,
+    ) -> Result<Membership, StoreError> {
+        let (health, changes) = watch::channel(Health::default());
+        let own = SharedSettings::new(config);
+        let policy = own.policy_with(std::iter::empty()).map(SharedPolicy::from);
+        let mut reporter = Reporter {
+            store: Arc::clone(&store),
+            id,
+            ttl: config.lease_ttl,
+            lease: Arc::clone(&lease),
+            health: changes,
+            own_text: serde_json::to_string(&own).unwrap_or_default(),
+            own,
+            others: Vec::new(),
+            policy: policy.clone(),
+            applied: None,
+            last: (ProcessReport::default(), Instant::now()),
+            could_write: true,
+            differing,
+        };
+        store.remove_process(id).await?;
+        reporter.report().await?;
+        let renewals = keep_renewing(Arc::clone(&lease), config.lease_ttl / 3);
+        let task = tokio::spawn(async move {
+            tokio::join!(reporter.run(), renewals);
+        });
+        Ok(Membership {
+            store,
+            id,
+            lease,
+            policy,
+            health,
+            task: AbortOnDropHandle::new(task),
+        })
+    }
+
+    /// The policy in force. `None` if hosting is off.
+    pub(super) fn policy(&self) -> Option<SharedPolicy> {
+        self.policy.clone()
+    }
+
+    pub(super) fn health(&self) -> watch::Sender<Health> {
+        self.health.clone()
+    }
+
+    /// Whether another installation has taken over the bucket.
+    pub(super) fn has_lost_bucket(&self) -> bool {
+        self.lease.is_lost()
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.task.is_finished()
+    }
+
+    /// Removes the report. The last process also releases the bucket.
+    pub(super) async fn leave(self) {
+        self.task.abort();
+        let _ = self.task.await;
+        let leave = async {
+            self.store.remove_process(self.id).await?;
+            if self.store.process_settings().await?.is_empty() {
+                self.lease.release().await?;
+            }
+            Ok::<_, StorageError>(())
+        };
+        if let Ok(Err(error)) = timeout(LEAVE_TIMEOUT, leave).await {
+            tracing::debug!(%error, "the report and the bucket's lease are left to expire");
+        }
+    }
+}
+
+async fn keep_renewing(lease: Arc<BucketLease>, interval: Duration) {
+    let mut had_fault = false;
+    loop {
+        sleep(interval).await;
+        // A failure of the database is reported elsewhere.
+        let _ = lease.renew().await;
+        match (lease.fault(), had_fault) {
+            (Some(error), false) => tracing::warn!(error, "cannot renew the lease in the bucket"),
+            (None, true) => tracing::info!("the lease in the bucket is renewed again"),
+            _ => continue,
+        }
+        had_fault = !had_fault;
+    }
+}
+
+struct Reporter {
+    store: Arc<Store>,
+    id: Holder,
+    ttl: Duration,
+    lease: Arc<BucketLease>,
+    health: watch::Receiver<Health>,
+    own: SharedSettings,
+    own_text: String,
+    /// The other settings that count, and when each was last seen.
+    others: Vec<(SharedSettings, Instant)>,
+    policy: Option<SharedPolicy>,
+    /// The policy from which the one in force was derived.
+    applied: Option<Policy>,
+    /// The last report, and when it was published.
+    last: (ProcessReport, Instant),
+    /// Whether the last [`Store::check_writable`] succeeded.
+    could_write: bool,
+    differing: IntGauge,
+}
+
+impl Reporter {
+    async fn run(mut self) {
+        loop {
+            // The sender outlives this task.
+            let _ = timeout(self.ttl / 3, self.health.changed()).await;
+            if let Ok(Err(error)) = timeout(self.ttl, self.report()).await {
+                tracing::debug!(%error, "cannot publish this process's report");
+            }
+        }
+    }
+
+    async fn report(&mut self) -> Result<(), StoreError> {
+        self.read_settings().await?;
+        self.apply_policy().await?;
+        let health = self.health.borrow_and_update().clone();
+        let database_fault = health.database_fault.and_then(|fault| fault());
+        let write_fault = self.write_fault().await;
+        let report = ProcessReport {
+            name: host_name(),
+            links: health.links,
+            fault: (database_fault.or(write_fault))
+                .or_else(|| self.lease.fault())
+                .or_else(|| self.hosting_fault()),
+            differing_settings: self.own.differences(self.others.iter().map(|it| &it.0)),
+        };
+        let store = &self.store;
+        (store.report_process(self.id, &report, &self.own_text, self.ttl)).await?;
+        if report != self.last.0 {
+            store.notify(Topic::Cluster).await?;
+        }
+        if report.differing_settings != self.last.0.differing_settings {
+            match Vec::from_iter(report.differing_settings.iter().cloned()).join(", ") {
+                settings if settings.is_empty() => {
+                    tracing::info!("all processes agree on the settings")
+                }
+                settings => tracing::warn!(
+                    settings,
+                    "settings differ between the processes; the most generous values apply, and \
+                     nothing is swept, until they agree"
+                ),
+            }
+        }
+        self.differing
+            .set(gauge_value(report.differing_settings.len()));
+        self.last = (report, Instant::now());
+        Ok(())
+    }
+
+    /// An idle or withdrawn worker attempts no commits, so their results cannot show that it is fit.
+    async fn write_fault(&mut self) -> Option<String> {
+        let fault = self.store.check_writable().await.err();
+        if let Some(error) = fault.as_ref().filter(|_| self.could_write) {
+            tracing::warn!(%error, "this process cannot write to the database");
+        }
+        self.could_write = fault.is_none();
+        fault.map(|error| error.to_string())
+    }
+
+    /// A process that started without hosting has none of its services, so it cannot follow the others.
+    fn hosting_fault(&self) -> Option<String> {
+        let is_needed = self.others.iter().any(|it| it.0.has_hosting());
+        (is_needed && !self.own.has_hosting())
+            .then(|| "hosting.enabled is off here, but on in other processes".to_owned())
+    }
+
+    /// Settings count until they have been absent for a lease period, not counting outages. A
+    /// process that restarts, or is slow to reconnect, therefore changes nothing.
+    async fn read_settings(&mut self) -> Result<(), StoreError> {
+        let mut running = SharedSettings::of_running(&self.store).await?;
+        running.retain(|settings| *settings != self.own);
+        let (now, was_interrupted) = (Instant::now(), self.last.1.elapsed() > self.ttl / 2);
+        self.others.retain_mut(|(settings, seen_at)| {
+            if was_interrupted {
+                *seen_at = now;
+            }
+            now - *seen_at < self.ttl && !running.contains(settings)
+        });
+        self.others
+            .extend(running.into_iter().map(|settings| (settings, now)));
+        Ok(())
+    }
+
+    async fn apply_policy(&mut self) -> Result<(), StoreError> {
+        let others = self.others.iter().map(|it| &it.0);
+        let mut wanted = self.own.policy_with(others.clone());
+        // A free tier also brings limits, so it starts only when all processes have it.
+        if let Some(policy) = wanted.as_mut().filter(|it| it.free_tier.is_some())
+            && (others.chain([&self.own])).any(SharedSettings::lacks_free_tier)
+            && !self.store.has_free_tier().await?
+        {
+            policy.free_tier = None;
+        }
+        let changed = wanted.clone().filter(|_| wanted != self.applied);
+        if let Some((shared, mut policy)) = self.policy.as_ref().zip(changed) {
+            let store = &self.store;
+            // A clock that was set back must not shorten the grace period.
+            let now = store::check_clock(store, unix_seconds()).await?.latest();
+            policy.charges_since = store.record_billing_mode(policy.is_free, now).await?;
+            policy.free_tier_ended_at =
+                (store.record_free_tier(policy.free_tier.is_some(), now)).await?;
+            shared.set(policy);
+            self.applied = wanted;
+        }
+        Ok(())
+    }
+}
