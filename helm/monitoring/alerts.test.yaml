@@ -62,7 +62,7 @@ tests:
       - {series: 'minca_host_backup_lag_threshold_seconds{job="holdfast", instance="a", operation="flush"}', values: 660x120}
       - {series: 'minca_host_backup_lag_seconds{job="holdfast", instance="a", operation="compaction"}', values: 43200x120}
       - {series: 'minca_host_backup_lag_threshold_seconds{job="holdfast", instance="a", operation="compaction"}', values: 86400x120}
-      - {series: 'minca_host_scrubs_total{job="holdfast", instance="a", result="repaired"}', values: 0+1x120}
+      - {series: 'minca_host_scrubs_total{job="holdfast", instance="a", result="ok"}', values: 0+1x120}
       - {series: 'minca_host_scrub_oldest_age_seconds{job="holdfast", instance="a"}', values: 604800x120}
       - {series: 'minca_host_retention_clock_lag_seconds{job="holdfast", instance="a"}', values: 60x120}
       - {series: 'minca_host_sockets{job="holdfast", instance="a", state="open"}', values: 800x120}
@@ -314,6 +314,91 @@ tests:
         eval_time: 8m
         exp_samples:
           - {labels: '{alertname="HoldfastWorkerUnreachable", severity="warning", job="holdfast", instance="a"}', value: 1}
+
+  - name: every front-end is running but unready
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_ready{job="holdfast", instance="a"}', values: 0x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 2m, exp_samples: []}
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="HoldfastNoFrontEnd", severity="critical", job="holdfast"}', value: 1}
+
+  - name: one front-end is cut off from a worker, and later all are
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_shards_unreachable{job="holdfast", instance="a"}', values: 32x10}
+      - {series: 'minca_host_shards_unreachable{job="holdfast", instance="b"}', values: 0x4 32x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 6m, exp_samples: []}
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="HoldfastWorkerUnreachable", severity="critical", job="holdfast"}', value: 1}
+
+  - name: a worker has withdrawn
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_worker_withdrawn{job="holdfast", instance="a"}', values: 1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="HoldfastWorkerWithdrawn", severity="warning", job="holdfast", instance="a"}', value: 1}
+
+  - name: settings differ for longer than a rolling update takes
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_settings_differing{job="holdfast", instance="a"}', values: 1x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="HoldfastSettingsDiffer", severity="warning", job="holdfast"}', value: 1}
+
+  - name: a scrub repairs a backup
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_scrubs_total{job="holdfast", instance="a", result="repaired"}', values: 0x4 1x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="HoldfastScrubFoundDamage", severity="warning", job="holdfast"}', value: 1}
+
+  - name: the bucket is replaced by an older copy
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_bucket_outdated_total{job="holdfast", instance="a"}', values: 0x4 1x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="HoldfastBucketOutdated", severity="critical", job="holdfast"}', value: 1}
 
   - name: a job keeps failing
     interval: 1m

@@ -133,12 +133,15 @@ groups:
         expr: |
           count by (job) (up{job=~"holdfast.*"} == 1)
           unless
-          count by (job) (minca_host_build_info{job=~"holdfast.*", role!="worker"})
+          count by (job) (
+            minca_host_build_info{job=~"holdfast.*", role!="worker"}
+              unless on (job, instance) minca_host_ready{job=~"holdfast.*"} == 0
+          )
         for: 3m
         labels:
           severity: critical
         annotations:
-          summary: No front-end is running
+          summary: No front-end is ready
           description: "{{ $labels.job }} has no process that accepts devices."
           runbook_url: docs/operations/runbooks.md#holdfastnofrontend
 
@@ -175,8 +178,41 @@ groups:
           severity: warning
         annotations:
           summary: A front-end cannot reach a worker
-          description: "{{ $labels.instance }} of {{ $labels.job }} keeps failing to connect to a worker that owns shards."
+          description: "{{ $labels.instance }} of {{ $labels.job }} keeps failing to connect to a worker."
           runbook_url: docs/operations/runbooks.md#holdfastworkerunreachable
+
+      - alert: HoldfastWorkerUnreachable
+        expr: |
+          min by (job) (minca_host_shards_unreachable{job=~"holdfast.*"}) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: No front-end can reach some shards
+          description: "Every front-end of {{ $labels.job }} is cut off from {{ $value }} shards or more."
+          runbook_url: docs/operations/runbooks.md#holdfastworkerunreachable
+
+      - alert: HoldfastWorkerWithdrawn
+        expr: |
+          minca_host_worker_withdrawn{job=~"holdfast.*"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A worker cannot serve shards
+          description: "{{ $labels.instance }} of {{ $labels.job }} has left its shards to the other workers."
+          runbook_url: docs/operations/runbooks.md#holdfastworkerwithdrawn
+
+      - alert: HoldfastSettingsDiffer
+        expr: |
+          max by (job) (minca_host_settings_differing{job=~"holdfast.*"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The processes' settings differ
+          description: "The processes of {{ $labels.job }} disagree on {{ $value }} hosting or billing settings."
+          runbook_url: docs/operations/runbooks.md#holdfastsettingsdiffer
 
       - alert: HoldfastJobFailing
         expr: |
@@ -259,6 +295,36 @@ groups:
           summary: The database and the backup differ
           description: A scrub of {{ $labels.job }} found damaged or missing data in the last 6 hours.
           runbook_url: docs/operations/runbooks.md#holdfastscrubfounddamage
+
+      - alert: HoldfastScrubFoundDamage
+        expr: |
+          sum by (job) (
+            increase(minca_host_scrubs_total{job=~"holdfast.*", result="repaired"}[6h]) > 0
+            or
+            minca_host_scrubs_total{job=~"holdfast.*", result="repaired"} > 0
+              and on (job, instance) time() - process_start_time_seconds{job=~"holdfast.*"} < 6 * 3600
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: The database and the backup differed
+          description: "{{ $labels.job }} repaired damaged or missing data in the last 6 hours."
+          runbook_url: docs/operations/runbooks.md#holdfastscrubfounddamage
+
+      - alert: HoldfastBucketOutdated
+        expr: |
+          sum by (job) (
+            increase(minca_host_bucket_outdated_total{job=~"holdfast.*"}[6h]) > 0
+            or
+            minca_host_bucket_outdated_total{job=~"holdfast.*"} > 0
+              and on (job, instance) time() - process_start_time_seconds{job=~"holdfast.*"} < 6 * 3600
+          )
+        labels:
+          severity: critical
+        annotations:
+          summary: The bucket lacks recent writes
+          description: "{{ $labels.job }} found its bucket to be older than its database in the last 6 hours."
+          runbook_url: docs/operations/runbooks.md#holdfastbucketoutdated
 
       - alert: HoldfastSegmentsLost
         expr: |
@@ -349,7 +415,7 @@ groups:
           severity: warning
         annotations:
           summary: Backups are not being verified
-          description: A space of {{ $labels.job }} was last scrubbed {{ $value | humanizeDuration }} ago. The schedule is weekly.
+          description: A space of {{ $labels.job }} was last scrubbed {{ $value | humanizeDuration }} ago. The default schedule is weekly.
           runbook_url: docs/operations/runbooks.md#holdfastscruboverdue
 
       - alert: HoldfastRetentionClockLag

@@ -1,6 +1,6 @@
 // Processes, shards, the database and the bucket.
 
-import { by, dashboard, graph, max, metric, p99By, percentiles, rate, rateBy, series, stat, sum, utilization } from "./panels.js";
+import { by, dashboard, graph, max, metric, nonZero, p99By, percentiles, rate, rateBy, ready, series, stat, sum, utilization } from "./panels.js";
 
 const GENERAL_POOL = 'pool="general"';
 
@@ -12,12 +12,18 @@ const lagOf = (operation: string) => ({
 export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
   Summary: [
     [
-      stat("Front-ends", "short", "Processes with the role front or all.",
-        sum(metric("build_info", 'role!="worker"')), { goodFrom: 1 }),
-      stat("Workers", "short", "Processes with the role worker or all.",
-        sum(metric("build_info", 'role!="front"')), { goodFrom: 1 }),
-      stat("Processes down", "short", "Targets that Prometheus cannot scrape.",
-        sum(`1 - ${series("up")}`), { badFrom: 1 }),
+      stat("Ready front-ends", "short", "Ready processes with the role front or all.",
+        ready("worker"), { goodFrom: 1, missing: "None" }),
+      stat("Ready workers", "short", "Ready processes with the role worker or all.",
+        ready("front"), { goodFrom: 1, missing: "None" }),
+      stat("Processes not ready", "short", "Targets that are unready, or that Prometheus cannot scrape.",
+        `count(${series("up")}) - ${sum(metric("ready"))}`, { badFrom: 1, missing: "All" }),
+      stat("Owned shards", "percentunit", "The share of the shards on which a worker has a valid lease.",
+        `${sum(metric("shards_owned"))} / ${max(metric("shards"))}`, { goodFrom: 1, missing: "No worker" }),
+    ],
+    [
+      stat("Differing settings", "short", "Hosting and billing settings on which the processes disagree.",
+        max(metric("settings_differing")), { badFrom: 1 }),
       stat("Failing job items", "short", "Items, such as spaces, whose last background job run failed.",
         sum(metric("job_failing_items")), { badFrom: 1 }),
       stat("Stored spaces", "short", "Includes spaces that await deletion.",
@@ -40,7 +46,7 @@ export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
         rateBy("result", "link_requests_total")),
       graph("Link latency, p99", "s", "Round trips to a worker. Admit includes opening the space.",
         p99By("operation", "link_request_duration_seconds")),
-      graph("Link failures", "ops", "Failed connection attempts and lost sessions to workers that own shards.",
+      graph("Link failures", "ops", "Failed connection attempts and lost sessions to workers.",
         rateBy("reason", "link_failures_total")),
     ],
   ],
@@ -108,7 +114,7 @@ export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
     [
       graph("Scrubs", "ops", "Spaces compared with their backup. Damaged needs an operator.",
         rateBy("result", "scrubs_total")),
-      graph("Oldest scrub", "s", "Longest time since a space was scrubbed. The schedule is weekly.",
+      graph("Oldest scrub", "s", "Longest time since a space was scrubbed. The schedule is bucket.scrub-interval.",
         { age: max(metric("scrub_oldest_age_seconds")) }),
       graph("Deletions and restores", "ops", "Items deleted after their retention period, and spaces restored from the bucket.",
         { ...rateBy("kind", "deletions_total"), "restored spaces": sum(rate(metric("spaces_restored_total"))) }),
@@ -116,10 +122,10 @@ export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
   ],
   "Background jobs": [
     [
-      graph("Job runs", "ops", "All results, by job.", rateBy("name", "job_runs_total")),
-      graph("Job duration, p99", "s", "Includes time paused or waiting for a lock.", p99By("name", "job_duration_seconds")),
+      graph("Job runs", "ops", "All results, by job.", nonZero(rateBy("name", "job_runs_total"))),
+      graph("Job duration, p99", "s", "Includes time paused or waiting for a lock.", nonZero(p99By("name", "job_duration_seconds"))),
       graph("Job failures", "ops", "Runs that failed, panicked or timed out. They are retried with backoff.",
-        rateBy("name", "job_runs_total", 'result!="ok"')),
+        nonZero(rateBy("name", "job_runs_total", 'result!="ok"'))),
     ],
   ],
 });

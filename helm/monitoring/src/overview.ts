@@ -1,12 +1,15 @@
 // The service as devices and subscribers experience it.
 
-import { by, dashboard, graph, max, metric, p99By, percentiles, rate, rateBy, stat, sum, total } from "./panels.js";
+import { by, dashboard, graph, max, metric, nonZero, p99By, percentiles, rate, rateBy, ready, series, stat, sum, total } from "./panels.js";
+
+const admitted = `${total("handshakes_total", 'fault="none"')} / ${total("handshakes_total", 'fault!="client"')}`;
+const timeServed = `avg_over_time(clamp_max(${ready("worker")}, 1)[$__range:15s])`;
 
 export default dashboard("holdfast-overview", "Holdfast / Overview", {
   Summary: [
     [
-      stat("Availability", "percentunit", "Handshakes admitted in the selected period, excluding client errors. Objective: 99.9%.",
-        `${total("handshakes_total", 'fault="none"')} / ${total("handshakes_total", 'fault!="client"')}`,
+      stat("Availability", "percentunit", "The share of the selected period with a ready front-end, times the share of handshakes admitted, excluding client errors. Objective: 99.9%.",
+        `${timeServed} * (${admitted} >= 0 or clamp_max(count(${series("up")}), 1))`,
         { goodFrom: 0.999 }).decimals(3),
       stat("Writes within 1 s", "percentunit", "Writes acknowledged within a second in the selected period. Objective: 99%.",
         `${total("write_ack_duration_seconds_bucket", 'le=~"1(.0)?"')} / ${total("write_ack_duration_seconds_count")}`,
@@ -15,10 +18,19 @@ export default dashboard("holdfast-overview", "Holdfast / Overview", {
         sum(metric("sockets", 'state="open"'))),
       stat("Writes", "wps", "Versions acknowledged per second.",
         sum(rate(metric("write_ack_duration_seconds_count")))),
-      stat("Unowned shards", "short", "The spaces of an unowned shard are unavailable. No data means that no worker is running.",
-        max(metric("shards_unowned")), { badFrom: 1 }),
-      stat("Backup lag", "s", "Age of the oldest write that is not in the bucket. Normally below bucket.flush-interval.",
-        max(metric("backup_lag_seconds", 'operation="flush"'))),
+    ],
+    [
+      stat("Ready front-ends", "short", "Without one, no device can connect.", ready("worker"), { goodFrom: 1, missing: "None" }),
+      stat("Unowned shards", "short", "The spaces of an unowned shard are unavailable.",
+        `${max(metric("shards"))} - ${sum(metric("shards_owned"))}`, { badFrom: 1, missing: "No worker" }),
+      stat("Unreachable shards", "short", "Shards whose owner some front-end cannot reach.",
+        max(metric("shards_unreachable")), { badFrom: 1, missing: "No front-end" }),
+      stat("Backup lag", "s", "Age of the oldest write that is not in the bucket. It is red from 11 minutes, the alert's threshold with the default bucket.flush-interval.",
+        max(metric("backup_lag_seconds", 'operation="flush"')), { badFrom: 660, missing: "No worker" }),
+    ],
+    [
+      graph("Firing alerts", "short", "Each has a runbook in docs/operations/runbooks.md.",
+        by("alertname", series("ALERTS", 'alertstate="firing"'))),
     ],
   ],
   Connections: [
@@ -46,7 +58,7 @@ export default dashboard("holdfast-overview", "Holdfast / Overview", {
       graph("Write latency", "s", "From receiving a version to acknowledging its commit.",
         percentiles("write_ack_duration_seconds")),
       graph("Sync limits", "ops", "Messages throttled or dropped by a worker.",
-        rateBy("limit", "sync_limit_hits_total")),
+        nonZero(rateBy("limit", "sync_limit_hits_total"))),
     ],
     [
       graph("Commits", "ops", "Batches of versions. Errors are retried; fenced commits are normal during a takeover.",

@@ -38,6 +38,17 @@ export function rateBy(label: string, name: string, matchers?: string): Queries 
   return by(label, rate(metric(name, matchers)));
 }
 
+/** Leaves out the lines that are zero, for a label with many values. */
+export function nonZero(queries: Queries): Queries {
+  return Object.fromEntries(Object.entries(queries).map(([legend, expr]) => [legend, `${expr} > 0`]));
+}
+
+/** The number of ready processes whose role is not `other`. It is 0 if the only targets have that role or are down. */
+export function ready(other: "front" | "worker"): string {
+  const processes = `${metric("ready")} and on (instance) ${metric("build_info", `role!="${other}"`)}`;
+  return `(${sum(processes)} or 0 * count(${series("up")}))`;
+}
+
 /** `used / limit`, with one line per process. */
 export function utilization(used: string, limit: string, suffix = ""): Queries {
   return { [`{{instance}}${suffix}`]: `sum by (instance) (${used}) / sum by (instance) (${limit})` };
@@ -82,13 +93,13 @@ export function graph(title: string, unit: Unit, description: string, queries: Q
   return unit === "percentunit" ? panel.axisSoftMax(1) : panel;
 }
 
-/** A single number. It is red below `goodFrom`, or from `badFrom` upwards. */
+/** A single number. It is red below `goodFrom`, or from `badFrom` upwards, or if it shows `missing` for no data. */
 export function stat(
   title: string,
   unit: Unit,
   description: string,
   expr: string,
-  { goodFrom, badFrom }: { goodFrom?: number; badFrom?: number } = {},
+  { goodFrom, badFrom, missing }: { goodFrom?: number; badFrom?: number; missing?: string } = {},
 ): Stat {
   const [base, above] = goodFrom === undefined ? ["green", "red"] : ["red", "green"];
   const value = goodFrom ?? badFrom;
@@ -96,7 +107,11 @@ export function stat(
     value === undefined
       ? [{ value: null, color: "text" }]
       : [{ value: null, color: base }, { value, color: above }];
-  return new Stat()
+  const noData: grafana.SpecialValueMap = {
+    type: grafana.MappingType.SpecialValue,
+    options: { match: grafana.SpecialValueMatch.Null, result: { text: missing, color: "red" } },
+  };
+  return (missing === undefined ? new Stat() : new Stat().mappings([noData]))
     .title(title)
     .description(description)
     .unit(unit)
