@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
 use minca_record::content_id::ContentId;
+use sqlx::postgres::PgPoolOptions;
 use sqlx::{AssertSqlSafe, PgPool};
 use testkit::cluster::Cluster;
 
@@ -14,8 +15,10 @@ pub struct Audit {
 impl Audit {
     /// Must be called before any worker starts.
     pub fn install(cluster: &mut Cluster) -> Audit {
-        cluster.postgres().run_sql(include_str!("audit.sql"));
-        let pool = PgPool::connect_lazy(&cluster.postgres().url()).unwrap();
+        cluster.run_sql(include_str!("audit.sql"));
+        // A connection that was kept could still lead to a former primary.
+        let options = PgPoolOptions::new().after_release(|_, _| Box::pin(async { Ok(false) }));
+        let pool = options.connect_lazy(&cluster.database_url()).unwrap();
         Audit { pool }
     }
 
@@ -23,10 +26,16 @@ impl Audit {
         &self.pool
     }
 
-    /// `SELECT count(*) FROM <rows>`.
+    /// `SELECT count(*) FROM <rows>`, retried during a failover.
     pub async fn count(&self, rows: &str) -> i64 {
-        let query = sqlx::query_scalar(AssertSqlSafe(format!("SELECT count(*) FROM {rows}")));
-        query.fetch_one(&self.pool).await.unwrap()
+        let mut count = None;
+        super::until(rows, async || {
+            let query = sqlx::query_scalar(AssertSqlSafe(format!("SELECT count(*) FROM {rows}")));
+            count = query.fetch_one(&self.pool).await.ok();
+            count.is_some()
+        })
+        .await;
+        count.unwrap()
     }
 
     /// The number of leases whose latest term was begun by `process`.

@@ -25,8 +25,9 @@ struct Cli {
     args: LoadArgs,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Progress {
+    sent: u64,
     stored: u64,
     disconnected: u64,
 }
@@ -52,8 +53,13 @@ impl Load {
         let (sender, progress) = watch::channel(Progress::default());
         let report = move |second: IntervalReport| {
             sender.send_modify(|progress| {
-                progress.stored += second.live.unwrap().stored;
+                let live = second.live.unwrap();
+                progress.sent += live.sent;
+                progress.stored += live.stored;
                 progress.disconnected = second.disconnected;
+                if second.at.is_multiple_of(10) {
+                    log(format_args!("{progress:?}, median {:?} ms", live.p50_ms));
+                }
             });
             Ok(())
         };
@@ -83,6 +89,30 @@ impl Load {
         waited
             .expect("the load makes progress")
             .expect("the load outlasts the test");
+    }
+
+    /// Waits until all devices are connected and no version has been waiting since before this call.
+    pub async fn until_served(&mut self) {
+        let Progress { sent, stored, .. } = *self.progress.borrow();
+        let waiting = self.progress.wait_for(|now| {
+            now.stored > sent.max(stored)
+                && now.sent <= now.stored + RATE as u64 / 4
+                && now.disconnected == 0
+        });
+        let is_served = matches!(tokio::time::timeout(TIMEOUT, waiting).await, Ok(Ok(_)));
+        assert!(
+            is_served,
+            "service did not return: {:?}",
+            *self.progress.borrow()
+        );
+        log("all spaces are served");
+    }
+
+    /// Stops writing, and returns the number of acknowledged versions that the host lacks.
+    pub async fn count_lost(self) -> usize {
+        self.stop.cancel();
+        let (_, mut receipts) = self.task.await.unwrap().unwrap();
+        read_back(&mut receipts, TIMEOUT).await.missing
     }
 
     /// Stops writing, and asserts that every version sent is acknowledged and can be read back.

@@ -2,6 +2,7 @@
 #![allow(clippy::print_stderr, reason = "the timeline explains a failure")]
 
 mod audit;
+mod database_faults;
 mod device;
 mod load;
 mod nemesis;

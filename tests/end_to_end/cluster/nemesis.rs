@@ -1,24 +1,29 @@
 //! Injects faults in rounds. The seed determines their kinds, targets, order and spacing.
 //!
-//! Each round has five faults: one cuts a worker off until its leases are taken over, three others
-//! overlap with it, and one changes the number of workers. Kinds are dealt from shuffled decks, so
-//! each occurs within four rounds.
+//! A round begins with five faults: one cuts a worker off until its leases are taken over, three
+//! others overlap with it, and one changes the number of workers. Then the database has a fault, and
+//! then one worker or the bucket. Service must return after each of the three parts. Kinds are dealt
+//! from shuffled decks, so each occurs within six rounds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::TryStreamExt;
+use object_store::ObjectStoreExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use testkit::cluster::{Cluster, NodeId, Route};
 
 use super::audit::Audit;
+use super::database_faults::{DATABASE_FAULTS, DatabaseFault};
+use super::load::Load;
 use super::{log, until};
 
-pub const FAULTS_PER_ROUND: u64 = 5;
+pub const FAULTS_PER_ROUND: u64 = 7;
 
 /// Enough for every kind of fault.
-pub const MIN_FAULTS: u64 = 4 * FAULTS_PER_ROUND;
+pub const MIN_FAULTS: u64 = 6 * FAULTS_PER_ROUND;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -27,15 +32,21 @@ enum Fault {
     KillFront,
     Blackhole(Route),
     Reset(Route),
+    OneWay(Route),
     CrashPostgres,
     ScaleTo(usize),
+    Database(DatabaseFault),
+    /// A partition that lasts until the worker has withdrawn and the others serve its spaces.
+    Lasting(&'static Fault),
+    DeleteObjects,
 }
 
-const LEASE_FAULTS: [Fault; 4] = [
+const LEASE_FAULTS: [Fault; 5] = [
     Fault::KillWorker,
     Fault::PauseWorker,
     Fault::Blackhole(Route::Postgres),
     Fault::Reset(Route::Postgres),
+    Fault::OneWay(Route::Postgres),
 ];
 
 const OTHER_FAULTS: [Fault; 6] = [
@@ -47,6 +58,22 @@ const OTHER_FAULTS: [Fault; 6] = [
     Fault::Reset(Route::Bucket),
 ];
 
+const LASTING_FAULTS: [Fault; 4] = [
+    Fault::Lasting(&Fault::Blackhole(Route::Link)),
+    Fault::Lasting(&Fault::OneWay(Route::Link)),
+    Fault::Lasting(&Fault::Reset(Route::Bucket)),
+    Fault::Lasting(&Fault::OneWay(Route::Bucket)),
+];
+
+/// The kinds of object that [`Fault::DeleteObjects`] deletes a few of, by a part of their keys.
+const DELETED_KINDS: [&str; 5] = [
+    ".seg",
+    "files/",
+    "host/carried/",
+    "host/writers/",
+    "host/revisions/",
+];
+
 /// The number of workers after each round. It starts at 3.
 const WORKER_COUNTS: [usize; 4] = [1, 4, 2, 3];
 
@@ -56,6 +83,8 @@ pub struct Nemesis {
     workers: [NodeId; 4],
     lease_deck: Vec<Fault>,
     other_deck: Vec<Fault>,
+    database_deck: Vec<Fault>,
+    lasting_deck: Vec<Fault>,
     rounds: usize,
     injected: BTreeMap<String, u64>,
 }
@@ -68,13 +97,78 @@ impl Nemesis {
             workers,
             lease_deck: Vec::new(),
             other_deck: Vec::new(),
+            database_deck: Vec::new(),
+            lasting_deck: Vec::new(),
             rounds: 0,
             injected: BTreeMap::new(),
         }
     }
 
     /// Injects one round of faults and heals them.
-    pub async fn run_round(&mut self, cluster: &mut Cluster, audit: &Audit) {
+    pub async fn run_round(&mut self, cluster: &mut Cluster, audit: &Audit, load: &mut Load) {
+        Box::pin(self.disturb_processes(cluster, audit)).await;
+        self.until_recovered(cluster, load).await;
+
+        let kinds = DATABASE_FAULTS.map(Fault::Database);
+        if let fault @ Fault::Database(kind) = deal(&mut self.database_deck, &kinds, &mut self.rng)
+        {
+            self.record(fault, "");
+            Box::pin(kind.run(cluster, load)).await;
+        }
+        self.until_recovered(cluster, load).await;
+
+        let mut running = self.workers.to_vec();
+        running.retain(|&id| cluster[id].is_running());
+        // A single worker has nobody to hand over to.
+        let fault = match running.len() {
+            1 => Fault::DeleteObjects,
+            _ => deal(&mut self.lasting_deck, &LASTING_FAULTS, &mut self.rng),
+        };
+        if let Fault::Lasting(partition) = fault {
+            let victim = cluster[running[0]].process_name();
+            self.record(fault, &victim);
+            inject(cluster, *partition, running[0]).await;
+            until("a worker withdraws", async || {
+                audit.leases_of(&victim).await == 0
+            })
+            .await;
+            load.until_served().await;
+            heal(cluster, *partition, running[0]);
+        } else {
+            self.record(fault, "");
+            self.delete_objects(cluster).await;
+        }
+        self.until_recovered(cluster, load).await;
+    }
+
+    /// Waits until service has returned, with no action but the end of the faults.
+    async fn until_recovered(&self, cluster: &Cluster, load: &mut Load) {
+        for id in self.fronts.into_iter().chain(self.workers) {
+            let node = &cluster[id];
+            until(&node.process_name(), async || {
+                !node.is_running() || node.is_ready().await
+            })
+            .await;
+        }
+        cluster.until_balanced().await;
+        load.until_served().await;
+    }
+
+    /// Deletes objects as a lifecycle rule would. The missing lease is what starts a scrub early.
+    async fn delete_objects(&mut self, cluster: &Cluster) {
+        let bucket = cluster.bucket();
+        let objects: Vec<_> = bucket.list(None).try_collect().await.unwrap();
+        for kind in DELETED_KINDS {
+            let keys = objects.iter().map(|object| &object.location);
+            let keys: Vec<_> = keys.filter(|key| key.as_ref().contains(kind)).collect();
+            for key in keys.sample(&mut self.rng, 3) {
+                bucket.delete(key).await.unwrap();
+            }
+        }
+        bucket.delete(&bucket::LEASE_KEY.into()).await.unwrap();
+    }
+
+    async fn disturb_processes(&mut self, cluster: &mut Cluster, audit: &Audit) {
         self.workers.shuffle(&mut self.rng);
         let (mut running, stopped): (Vec<NodeId>, Vec<NodeId>) = self
             .workers
@@ -89,7 +183,7 @@ impl Nemesis {
         for &(fault, node) in &faults {
             tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..500))).await;
             self.record(fault, &cluster[node].process_name());
-            inject(cluster, fault, node);
+            inject(cluster, fault, node).await;
         }
         if worker_count > running.len() {
             self.record(Fault::ScaleTo(worker_count), "");
@@ -107,9 +201,7 @@ impl Nemesis {
         for (fault, node) in faults {
             match fault {
                 Fault::KillWorker | Fault::KillFront => killed.push(node),
-                Fault::PauseWorker => cluster.resume(node),
-                Fault::Blackhole(route) | Fault::Reset(route) => cluster[node].proxy(route).heal(),
-                Fault::CrashPostgres | Fault::ScaleTo(_) => {}
+                _ => heal(cluster, fault, node),
             }
         }
         cluster.start_all(&killed).await;
@@ -154,7 +246,12 @@ impl Nemesis {
         assert!(total >= count);
         assert_eq!(
             self.injected.len(),
-            LEASE_FAULTS.len() + OTHER_FAULTS.len() + WORKER_COUNTS.len()
+            LEASE_FAULTS.len()
+                + OTHER_FAULTS.len()
+                + WORKER_COUNTS.len()
+                + DATABASE_FAULTS.len()
+                + LASTING_FAULTS.len()
+                + 1
         );
     }
 }
@@ -167,16 +264,27 @@ fn deal(deck: &mut Vec<Fault>, kinds: &[Fault], rng: &mut StdRng) -> Fault {
     deck.pop().unwrap()
 }
 
-fn inject(cluster: &mut Cluster, fault: Fault, node: NodeId) {
+async fn inject(cluster: &mut Cluster, fault: Fault, node: NodeId) {
     match fault {
         Fault::KillWorker | Fault::KillFront => cluster.kill(node),
         Fault::PauseWorker => cluster.pause(node),
         Fault::Blackhole(route) => cluster[node].proxy(route).blackhole(),
         Fault::Reset(route) => cluster[node].proxy(route).reset(),
+        Fault::OneWay(route) => cluster[node].proxy(route).hold_replies(),
         Fault::CrashPostgres => {
-            cluster.postgres().crash();
-            cluster.postgres().start_again();
+            let primary = cluster.patroni().until_healthy().await;
+            cluster.patroni().crash_postgres(primary);
         }
-        Fault::ScaleTo(_) => unreachable!("scaling is in no deck"),
+        _ => unreachable!("{fault:?} is not injected into a node"),
+    }
+}
+
+fn heal(cluster: &Cluster, fault: Fault, node: NodeId) {
+    match fault {
+        Fault::PauseWorker => cluster.resume(node),
+        Fault::Blackhole(route) | Fault::Reset(route) | Fault::OneWay(route) => {
+            cluster[node].proxy(route).heal();
+        }
+        _ => {}
     }
 }

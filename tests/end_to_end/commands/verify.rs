@@ -225,7 +225,7 @@ async fn database_damage_is_detected_and_repaired_from_the_bucket() {
         ),
         (
             "UPDATE collections SET items = items + 1".to_owned(),
-            &[sum],
+            &[sum, ("totals", "bucket")],
         ),
         (
             "UPDATE collections SET shallow = zeroblob(40)".to_owned(),
@@ -275,13 +275,18 @@ async fn bucket_damage_is_detected_and_repaired_from_the_database() {
     let (folder, config) = copy_data(&populated);
     std::fs::remove_dir_all(folder.path().join("bucket")).unwrap();
     std::fs::create_dir(folder.path().join("bucket")).unwrap();
-    let lost = [("missing-metadata", "store"), segment[0], segment[1]];
+    let lost = [
+        ("missing-marker", "store"),
+        ("missing-metadata", "store"),
+        segment[0],
+        segment[1],
+    ];
     assert_detected_and_repaired(&populated, &config, &lost).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damage_to_both_copies_is_reported_and_left_untouched() {
-    let populated = populate_and_stop(Visibility::Private, 40).await;
+async fn damage_to_both_copies_is_reported_and_the_rest_is_restored() {
+    let mut populated = populate_and_stop(Visibility::Private, 40).await;
     let (folder, config) = copy_data(&populated);
     let sql = format!(
         "UPDATE versions SET {} WHERE no = {A_NOTE}",
@@ -297,22 +302,24 @@ async fn damage_to_both_copies_is_reported_and_left_untouched() {
         ("segment", "devices"),
         ("segment", "store"),
     ];
-    assert_findings(&verify(&config, &[]).await, &expected);
-    let repaired = verify(&config, &["--repair"]).await;
-    assert!(!repaired.is_consistent());
-    // Versions that are intact in the database are back in the bucket. The rest is unchanged.
-    let remaining = verify(&config, &[]).await;
-    assert_findings(
-        &remaining,
-        &[("damaged", "devices"), ("segment", "devices")],
-    );
-    let view = &remaining.inconsistent_spaces[0];
+    let found = verify(&config, &[]).await;
+    assert_findings(&found, &expected);
+    let view = &found.inconsistent_spaces[0];
     assert_eq!(view.counts["damaged"]["devices"], 1);
     let damaged = view
         .differences
         .iter()
         .find(|difference| difference.kind == "damaged");
     assert_eq!(damaged.unwrap().reason, Some("body-mismatch"));
+    let repaired = verify(&config, &["--repair"]).await;
+    assert!(!repaired.is_consistent());
+
+    // The space no longer claims the lost version, so its device sends it again.
+    let host = Host::start(&config, LinkKind::Channel).await.unwrap();
+    let url = NodeUrl::parse(&format!("ws://{}/peer#{}", host.address(), host.did())).unwrap();
+    testkit::eventually!(crate::support::try_sync(&url, &mut populated.device).await);
+    assert!(host.stop().await);
+    assert_serves_all(&populated, &config).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -155,3 +155,20 @@ async fn pausing_from_another_data_folder_reaches_the_running_host() {
     let metrics = scrape_metrics(host.metrics_address).await;
     assert!(metrics.contains("\nminca_host_maintenance_paused 1"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_is_unready_while_its_pooler_is_in_transaction_mode() {
+    let server = Server::start();
+    migrate_with_shards(&server, 1).await;
+    let pooler = testkit::postgres_server::PgBouncer::start(&server, "admin_users = holdfast");
+    let url = format!(
+        "--store-url-file={}",
+        server.write_secret("url", &pooler.url()).display()
+    );
+    let kit = Kit::start_with(&[&url, "--lease-ttl=5s"]).await;
+    let address = kit.host().metrics_address();
+    pooler.set_mode(&server, "transaction");
+    testkit::eventually!(responds_with(address, "/ready", 503, "pool").await);
+    pooler.set_mode(&server, "session");
+    testkit::eventually!(responds_with(address, "/ready", 200, "").await);
+}

@@ -5,5 +5,6 @@ mod deletion;
 mod kills;
 mod outages;
 mod ownership;
+mod repair;
 mod rollback;
 mod segments;

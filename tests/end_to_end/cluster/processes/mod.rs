@@ -7,6 +7,7 @@ mod billing_mail;
 mod noisy_neighbours;
 mod one_host;
 mod prometheus;
+mod self_healing;
 
 use std::collections::BTreeSet;
 
@@ -22,6 +23,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::audit::Audit;
+use super::database_faults::DatabaseFault;
 use super::device::Device;
 use super::load::{Load, SPACES, assert_readable};
 use super::nemesis::{FAULTS_PER_ROUND, MIN_FAULTS, Nemesis};
@@ -30,6 +32,9 @@ use super::{TIMEOUT, log, until};
 use crate::support::{BINARY, body, new_device, now};
 
 const TEAMS: usize = 4;
+
+/// The load generator runs for at most 45 minutes, so a long test starts it again on new spaces.
+const ROUNDS_PER_LOAD: usize = 15;
 
 fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |value| value.parse().expect(name))
@@ -52,28 +57,47 @@ async fn random_faults_break_no_invariant() {
     let seed = variable("CHAOS_SEED", 1);
     let faults = variable("CHAOS_FAULTS", MIN_FAULTS).max(MIN_FAULTS);
     log(format_args!("CHAOS_SEED={seed} CHAOS_FAULTS={faults}"));
-    let mut cluster = Cluster::new(BINARY, &["--bucket-flush-interval=20s"]);
+    let mut cluster = Cluster::on_patroni(BINARY, &["--bucket-flush-interval=20s"]).await;
     let audit = Audit::install(&mut cluster);
     let (fronts, workers) = start(&mut cluster).await;
     let (rounds, mut tasks) = (watch::Sender::new(()), JoinSet::new());
     for team in join_all((0..TEAMS).map(|_| Team::create(&cluster, fronts))).await {
         tasks.spawn(team.run(rounds.subscribe()));
     }
-    let mut load = Load::start(&cluster, &fronts, 150 + 5 * faults).await;
 
     let mut nemesis = Nemesis::new(seed, fronts, workers);
-    for _ in 0..faults.div_ceil(FAULTS_PER_ROUND) {
-        rounds.send_replace(());
-        nemesis.run_round(&mut cluster, &audit).await;
-        load.until_progress(SPACES / 2).await;
-        assert!(tasks.try_join_next().is_none(), "a team failed");
+    let (mut receipts, mut redials, mut loads) = (Vec::new(), 0, 0);
+    let all_rounds = Vec::from_iter(0..faults.div_ceil(FAULTS_PER_ROUND));
+    for batch in all_rounds.chunks(ROUNDS_PER_LOAD) {
+        let mut load = Load::start(&cluster, &fronts, 180 * batch.len() as u64).await;
+        for _ in batch {
+            rounds.send_replace(());
+            Box::pin(nemesis.run_round(&mut cluster, &audit, &mut load)).await;
+            assert!(tasks.try_join_next().is_none(), "a team failed");
+        }
+        let (total, written) = load.finish().await;
+        receipts.extend(written);
+        (redials, loads) = (redials + total.connections.redials, loads + 1);
     }
     nemesis.assert_coverage(faults);
     drop(rounds);
 
     let mut teams = tasks.join_all().await;
-    load.until_progress(SPACES).await;
-    let (total, mut receipts) = load.finish().await;
+    let requested = "(SELECT value::bigint FROM host_properties WHERE name = 'scrub_requested_at')";
+    let unscrubbed = format!("spaces WHERE is_hosted AND scrubbed_at < to_timestamp({requested})");
+    while let before @ 1.. = audit.count(&unscrubbed).await {
+        until("the scrub makes progress", async || {
+            audit.count(&unscrubbed).await < before
+        })
+        .await;
+    }
+    let scrubbed = format!(
+        "host_properties WHERE CASE WHEN name = 'subscriptions_scrubbed_at' THEN value::bigint >= {requested} END"
+    );
+    until("the subscriptions are scrubbed", async || {
+        audit.count(&scrubbed).await == 1
+    })
+    .await;
     for team in &mut teams {
         audit.assert_durable(team.acknowledged()).await;
         Box::pin(team.assert_converges()).await;
@@ -94,15 +118,16 @@ async fn random_faults_break_no_invariant() {
     log(format_args!(
         "{terms} terms with writes; {cycles} removals, key changes and files"
     ));
-    assert_eq!(written, SPACES);
+    assert_eq!(written, SPACES * loads);
     assert!(terms > 2 * i64::from(SHARDS));
-    assert!(total.connections.redials > SPACES as u64);
+    assert!(redials > SPACES as u64);
 
     // SIGKILL, so that the restore depends on the flush above and not on a clean shutdown.
     for node in fronts.into_iter().chain(workers) {
         cluster.kill(node);
     }
     let subscriptions = audit.count("subscriptions").await;
+    cluster.patroni().until_healthy().await;
     cluster.erase_database();
     log(cluster.run(workers[0], "restore").await);
     cluster
@@ -173,6 +198,24 @@ async fn the_checker_fails_with_fencing_disabled() {
         checked.is_err_and(|all| all.iter().any(|line| line.starts_with(&violation)))
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_checker_finds_lost_writes_with_the_durability_barrier_disabled() {
+    // The leases outlast the loss of the standbys, so that only the barrier withholds acknowledgements.
+    let mut cluster = Cluster::on_patroni(BINARY, &["--lease-ttl=30s"]).await;
+    cluster.run_sql(
+        "CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+         CREATE TRIGGER skip BEFORE INSERT ON host_properties
+         FOR EACH ROW WHEN (NEW.name = 'barrier') EXECUTE FUNCTION skip()",
+    );
+    let node = cluster.add(Role::All).await;
+    let mut load = Load::start(&cluster, &[node], 200).await;
+    load.until_served().await;
+    let fault = DatabaseFault::InterruptedCommits("pg_terminate_backend");
+    Box::pin(fault.run(&mut cluster, &mut load)).await;
+    load.until_served().await;
+    assert!(load.count_lost().await > 0);
 }
 
 /// Takes a shard over, by the store's protocol, while a commit of its owner waits at the fence.

@@ -118,6 +118,12 @@ async fn dashboard_problems(prometheus: &Prometheus) -> Vec<String> {
                 .replace("$job", JOB)
                 .replace("$__rate_interval", "10m")
                 .replace("$__range", "10m");
+            // A healthy cluster has no alerts, and nothing but zeros for some labels.
+            let query = query.trim_end_matches(" > 0").to_owned();
+            if query.contains("ALERTS") {
+                assert_eq!(prometheus.query(&query).await, Vec::<Value>::new());
+                continue;
+            }
             assert!(
                 !query.contains("vector("),
                 "a default hides missing data: {query}"

@@ -98,9 +98,13 @@ async fn repair_restore_and_the_scrubber_do_not_depend_on_the_checkpoint() {
     back_up(&fixture.kit).await;
     fixture.upload(&content(2_000)).await;
     let (config, kit) = (fixture.kit.config(), &mut fixture.kit);
-    for method in ["repair", "restore", "scrub"] {
+    for (method, checkpoint) in [("repair", 1_000), ("restore", 2_000), ("scrub", 3_000)] {
         roll_back(kit).await;
-        execute(kit, "UPDATE watermark SET checkpoint = 1000".into()).await;
+        execute(
+            kit,
+            format!("UPDATE watermark SET checkpoint = {checkpoint}"),
+        )
+        .await;
         let report = verify(&config, &[]).await;
         assert!(!report.rolled_back && !report.is_consistent(), "{report:?}");
         assert_eq!((report.orphaned_segments, report.orphaned_files), (0, 0));

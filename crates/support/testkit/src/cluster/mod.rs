@@ -16,12 +16,16 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use minca_record::base64url;
+use object_store::ObjectStore;
+use object_store::aws::AmazonS3Builder;
+use object_store::prefix::PrefixStore;
 use tempfile::TempDir;
 
 use crate::cgroup::Cgroup;
 use crate::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
 use crate::poll::TIMEOUT;
 use crate::postgres_server::Server;
+use crate::postgres_server::patroni::Patroni;
 pub use node::{Node, Role, Route, reserve_port};
 pub use proxy::Proxy;
 use proxy::Upstream;
@@ -56,23 +60,54 @@ pub struct Cluster {
     has_proxies: bool,
     nodes: Vec<Node>,
     cgroups: Vec<(NodeId, Cgroup)>,
-    postgres: Server,
+    postgres: Postgres,
+    prefix: String,
     folder: TempDir,
+}
+
+enum Postgres {
+    Single(Server),
+    HighlyAvailable(Patroni),
+}
+
+impl Postgres {
+    fn url(&self) -> String {
+        match self {
+            Postgres::Single(server) => server.url(),
+            Postgres::HighlyAvailable(patroni) => patroni.url(),
+        }
+    }
 }
 
 impl Cluster {
     /// Creates a cluster without nodes. `flags` have the form `--name=value` and apply to all
     /// nodes.
     pub fn new(binary: impl Into<PathBuf>, flags: &[&str]) -> Cluster {
-        Cluster::create(binary.into(), flags, Server::start(), true)
+        Cluster::create(
+            binary.into(),
+            flags,
+            Postgres::Single(Server::start()),
+            true,
+        )
     }
 
     /// Like [`Cluster::new`], but without proxies and with Postgres's default WAL: for benchmarks.
     pub fn direct(binary: impl Into<PathBuf>, flags: &[&str]) -> Cluster {
-        Cluster::create(binary.into(), flags, Server::with_default_wal(), false)
+        Cluster::create(
+            binary.into(),
+            flags,
+            Postgres::Single(Server::with_default_wal()),
+            false,
+        )
     }
 
-    fn create(binary: PathBuf, flags: &[&str], postgres: Server, has_proxies: bool) -> Cluster {
+    /// Like [`Cluster::new`], on a highly available Postgres.
+    pub async fn on_patroni(binary: impl Into<PathBuf>, flags: &[&str]) -> Cluster {
+        let postgres = Postgres::HighlyAvailable(Patroni::start().await);
+        Cluster::create(binary.into(), flags, postgres, true)
+    }
+
+    fn create(binary: PathBuf, flags: &[&str], postgres: Postgres, has_proxies: bool) -> Cluster {
         let folder = TempDir::with_prefix("holdfast-cluster-").unwrap();
         let key = folder.path().join("host.key");
         let file = File::options()
@@ -81,11 +116,12 @@ impl Cluster {
             .mode(0o600)
             .open(&key);
         writeln!(file.unwrap(), "{}", base64url::encode(&HOST_SEED)).unwrap();
+        let prefix = fresh_prefix();
         let mut all_flags = vec![
             format!("--host-key={}", key.display()),
             format!("--data={}", folder.path().join("data").display()),
             format!("--store-url={}", postgres.url()),
-            format!("--bucket-url=s3://{BUCKET}/{}", fresh_prefix()),
+            format!("--bucket-url=s3://{BUCKET}/{prefix}"),
             format!("--bucket-endpoint={}", garage().endpoint()),
             format!("--bucket-region={REGION}"),
             format!("--bucket-key-id={}", OWNER.0),
@@ -104,6 +140,7 @@ impl Cluster {
             nodes: Vec::new(),
             cgroups: Vec::new(),
             postgres,
+            prefix,
             folder,
         };
         cluster.migrate();
@@ -118,14 +155,60 @@ impl Cluster {
     /// Replaces the database with an empty, migrated one. No node may be running.
     pub fn erase_database(&self) {
         assert!(!self.nodes.iter().any(Node::is_running));
-        self.postgres.run_sql(
+        self.run_sql(
             "SET client_min_messages = error; DROP SCHEMA public CASCADE; CREATE SCHEMA public",
         );
         self.migrate();
     }
 
+    /// The only Postgres server.
     pub fn postgres(&mut self) -> &mut Server {
-        &mut self.postgres
+        let Postgres::Single(server) = &mut self.postgres else {
+            panic!("this cluster is on Patroni")
+        };
+        server
+    }
+
+    /// The system that [`Cluster::on_patroni`] started.
+    pub fn patroni(&mut self) -> &mut Patroni {
+        let Postgres::HighlyAvailable(patroni) = &mut self.postgres else {
+            panic!("this cluster is not on Patroni")
+        };
+        patroni
+    }
+
+    /// The URL of the primary, which no proxy of a node affects.
+    pub fn database_url(&self) -> String {
+        self.postgres.url()
+    }
+
+    /// Runs `sql` on the primary as the superuser.
+    pub fn run_sql(&self, sql: &str) {
+        match &self.postgres {
+            Postgres::Single(server) => server.run_sql(sql),
+            Postgres::HighlyAvailable(patroni) => drop(patroni.query(None, sql).expect(sql)),
+        }
+    }
+
+    /// Direct access to the cluster's objects.
+    pub fn bucket(&self) -> Box<dyn ObjectStore> {
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let bucket = AmazonS3Builder::new()
+            .with_endpoint(garage().endpoint())
+            .with_allow_http(true)
+            .with_region(REGION)
+            .with_bucket_name(BUCKET)
+            .with_access_key_id(OWNER.0)
+            .with_secret_access_key(OWNER.1);
+        Box::new(PrefixStore::new(
+            bucket.build().unwrap(),
+            self.prefix.as_str(),
+        ))
+    }
+
+    /// Replaces the flags that override the cluster's from a node's next start on.
+    pub fn set_flags(&mut self, id: NodeId, flags: &[&str]) {
+        self.nodes[id.0].flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
     }
 
     /// Starts a new node and waits until it is ready.
@@ -147,10 +230,16 @@ impl Cluster {
             proxies: None,
             process: None,
             starts: 0,
+            flags: Vec::new(),
         };
         let upstreams = [
             Upstream::Tcp(node.link_address()),
-            Upstream::Unix(self.postgres.directory().join(".s.PGSQL.5432")),
+            match &self.postgres {
+                Postgres::Single(server) => {
+                    Upstream::Unix(server.directory().join(".s.PGSQL.5432"))
+                }
+                Postgres::HighlyAvailable(patroni) => Upstream::Tcp(patroni.address()),
+            },
             Upstream::Tcp(garage().address()),
         ];
         node.proxies = self.has_proxies.then(|| upstreams.map(Proxy::start));
@@ -187,7 +276,8 @@ impl Cluster {
         }
     }
 
-    fn spawn(&mut self, id: NodeId) {
+    /// Starts a stopped node without waiting for it.
+    pub fn spawn(&mut self, id: NodeId) {
         self.nodes[id.0].starts += 1;
         let node = &self[id];
         assert!(!node.is_running(), "{} is already running", node.name);
@@ -198,11 +288,15 @@ impl Cluster {
         if let Some([link, postgres, bucket]) = &node.proxies {
             advertised = link.address();
             command.arg(format!("--bucket-endpoint=http://{}", bucket.address()));
-            command.arg(format!(
-                "--store-url=postgres://holdfast@{}/postgres?sslmode=disable",
-                postgres.address()
-            ));
+            command.env(
+                "HOLDFAST_STORE_URL",
+                format!(
+                    "postgres://holdfast@{}/postgres?sslmode=disable",
+                    postgres.address()
+                ),
+            );
         }
+        command.args(&node.flags);
         if node.role != Role::Front {
             command.arg(format!("--link-listen={}", node.link_address()));
             command.arg(format!("--link-advertise={advertised}"));
@@ -369,7 +463,9 @@ impl Drop for Cluster {
                 eprintln!("{}: {line}", node.name);
             }
         }
-        let _ = std::fs::write(self.folder.path().join("postgres.log"), self.postgres.log());
+        if let Postgres::Single(server) = &self.postgres {
+            let _ = std::fs::write(self.folder.path().join("postgres.log"), server.log());
+        }
         self.folder.disable_cleanup(true);
         eprintln!("full logs: {}", self.folder.path().display());
     }

@@ -51,6 +51,8 @@ pub struct Node {
     pub(super) proxies: Option<[Proxy; 3]>,
     pub(super) process: Option<Child>,
     pub(super) starts: u32,
+    /// Flags that override the cluster's when this node serves.
+    pub(super) flags: Vec<String>,
 }
 
 /// Binds a port without listening. The kernel then assigns it to no other socket, but a server that

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
 
-use tokio::io::copy_bidirectional;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -22,6 +22,7 @@ pub(super) enum Upstream {
 enum State {
     Open,
     Blackhole,
+    OneWay,
     Reset,
 }
 
@@ -58,6 +59,11 @@ impl Proxy {
         self.state.send_replace(State::Blackhole);
     }
 
+    /// Forwards requests, but no replies until [`Proxy::heal`].
+    pub fn hold_replies(&self) {
+        self.state.send_replace(State::OneWay);
+    }
+
     /// Closes current and new connections until [`Proxy::heal`].
     pub fn reset(&self) {
         self.state.send_replace(State::Reset);
@@ -76,7 +82,7 @@ impl Drop for Proxy {
 }
 
 async fn serve(client: TcpStream, upstream: Upstream, mut state: watch::Receiver<State>) {
-    let mut forwarding = pin!(forward(client, upstream));
+    let mut forwarding = pin!(forward(client, upstream, state.clone()));
     loop {
         let current = *state.borrow_and_update();
         if current == State::Reset {
@@ -85,21 +91,48 @@ async fn serve(client: TcpStream, upstream: Upstream, mut state: watch::Receiver
         tokio::select! {
             biased;
             changed = state.changed() => if changed.is_err() { return },
-            _ = &mut forwarding, if current == State::Open => return,
+            _ = &mut forwarding, if current != State::Blackhole => return,
         }
     }
 }
 
-async fn forward(mut client: TcpStream, upstream: Upstream) -> io::Result<(u64, u64)> {
+async fn forward(
+    client: TcpStream,
+    upstream: Upstream,
+    state: watch::Receiver<State>,
+) -> io::Result<()> {
     client.set_nodelay(true)?;
     match upstream {
         Upstream::Tcp(address) => {
-            let mut server = TcpStream::connect(address).await?;
+            let server = TcpStream::connect(address).await?;
             server.set_nodelay(true)?;
-            copy_bidirectional(&mut client, &mut server).await
+            relay(client, server, state).await
         }
-        Upstream::Unix(path) => {
-            copy_bidirectional(&mut client, &mut UnixStream::connect(path).await?).await
-        }
+        Upstream::Unix(path) => relay(client, UnixStream::connect(path).await?, state).await,
     }
+}
+
+async fn relay(
+    client: TcpStream,
+    server: impl AsyncRead + AsyncWrite,
+    mut state: watch::Receiver<State>,
+) -> io::Result<()> {
+    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
+        (split(client), split(server));
+    let requests = async {
+        copy(&mut from_client, &mut to_server).await?;
+        to_server.shutdown().await
+    };
+    let replies = async {
+        let mut buffer = vec![0; 16 << 10];
+        loop {
+            let count = from_server.read(&mut buffer).await?;
+            let _ = state.wait_for(|state| *state != State::OneWay).await;
+            if count == 0 {
+                return to_client.shutdown().await;
+            }
+            to_client.write_all(&buffer[..count]).await?;
+        }
+    };
+    tokio::try_join!(requests, replies).map(drop)
 }

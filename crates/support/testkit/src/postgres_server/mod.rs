@@ -2,6 +2,7 @@
 //! The server stops when the test ends, even if the test is killed.
 
 mod backup;
+pub mod patroni;
 mod pgbouncer;
 pub mod proxy;
 mod shared;
