@@ -20,6 +20,7 @@ pub mod json_read;
 mod model;
 mod naive_json;
 pub mod negentropy;
+pub mod packing;
 pub mod pattern;
 pub mod policy;
 pub mod readers;

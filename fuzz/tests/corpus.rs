@@ -4,7 +4,7 @@ use std::path::Path;
 
 type Run = fn(&[u8]);
 
-const TARGETS: [(&str, Run); 20] = [
+const TARGETS: [(&str, Run); 21] = [
     ("access_case", holdfast_fuzz::access_case::run),
     ("did", holdfast_fuzz::did::run),
     ("handshake", holdfast_fuzz::handshake::run),
@@ -14,6 +14,7 @@ const TARGETS: [(&str, Run); 20] = [
     ("json_differential", holdfast_fuzz::json_differential::run),
     ("json_read", holdfast_fuzz::json_read::run),
     ("negentropy", holdfast_fuzz::negentropy::run),
+    ("packing", holdfast_fuzz::packing::run),
     ("pattern", holdfast_fuzz::pattern::run),
     ("policy", holdfast_fuzz::policy::run),
     ("readers", holdfast_fuzz::readers::run),

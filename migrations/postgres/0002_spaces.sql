@@ -3,7 +3,8 @@
 -- `space` is the number that this database assigned to a space. It comes first in the key of every
 -- per-space table, so that a distributed Postgres can partition by it. Versions, collections,
 -- accounts and notes are numbered within their space. Data that the protocol hashes is stored as
--- bytes, because `json` would not preserve it.
+-- bytes, because `json` would not preserve it. Envelopes, notes, bodies and record keys are packed
+-- (`store/src/packing.rs`).
 
 -- Every space that is or was hosted, until its deletion has finished.
 CREATE TABLE spaces (
@@ -51,6 +52,10 @@ CREATE TABLE spaces (
     files_to_fetch_since   bigint,
     -- The time of the last scrub, or of the row's creation.
     scrubbed_at            timestamptz NOT NULL DEFAULT now(),
+    -- The space's digest when its last full scrub began, and how many scrubs have been skipped since
+    -- because it was unchanged. The count is NULL unless that scrub found the space intact.
+    scrub_digest           bigint,
+    skipped_scrubs         integer,
 
     -- The end of the retention owed to former references. NULL if none has ended yet.
     retain_until           bigint,
@@ -67,8 +72,12 @@ CREATE TABLE spaces (
     is_unclaimed           boolean NOT NULL DEFAULT false,
     -- Whether it has a row in `carry_spaces`.
     is_carry_space         boolean NOT NULL DEFAULT false,
+    -- Indexed instead of the sizes, so that only the first commit after a review updates indexes.
+    is_resized             boolean NOT NULL GENERATED ALWAYS AS (bytes + file_bytes <> reviewed_bytes) STORED,
     -- Whether its rows are being checked and rebuilt from the bucket. It is not opened meanwhile.
     is_damaged             boolean NOT NULL DEFAULT false,
+    -- Whether the bucket may have segments without rows, so that the next compaction must list it.
+    needs_listing          boolean NOT NULL DEFAULT false,
 
     id                     bytea NOT NULL UNIQUE CHECK (octet_length(id) = 32),
     -- The DID of the current read key. NULL for a public space.
@@ -102,6 +111,7 @@ CREATE INDEX spaces_with_dropped_files ON spaces (shard, files_to_delete_since, 
 CREATE INDEX spaces_quarantined ON spaces (quarantine_of) WHERE quarantine_of IS NOT NULL;
 CREATE INDEX spaces_by_pass_key ON spaces (pass_key) WHERE pass_key IS NOT NULL;
 CREATE INDEX spaces_by_last_payer ON spaces (last_payer) WHERE last_payer IS NOT NULL;
+CREATE INDEX spaces_resized ON spaces (space) WHERE is_resized;
 CREATE INDEX spaces_unclaimed ON spaces (space) WHERE is_unclaimed;
 CREATE INDEX spaces_by_delete_at ON spaces (shard, delete_at, space) WHERE delete_at IS NOT NULL;
 CREATE INDEX spaces_with_files_to_fetch ON spaces (shard, files_to_fetch_since, space)
@@ -176,7 +186,7 @@ CREATE TABLE notes (
     bytes  bytea   NOT NULL,
     PRIMARY KEY (space, note),
     UNIQUE (space, sha256)
-);
+) PARTITION BY HASH (space);
 
 -- Versions, whole or as stubs.
 CREATE TABLE versions (
@@ -188,31 +198,58 @@ CREATE TABLE versions (
     collection     integer NOT NULL,
     account        integer NOT NULL,
     note           integer,
+    -- The unpacked sizes of the envelope with its note, and of the body. Usage counts these.
+    stub_bytes     integer NOT NULL,
+    body_bytes     integer NOT NULL,
     retain         boolean NOT NULL,
     deleted        boolean NOT NULL,
     -- In the shallow set even without a body (05 §5.1).
     always_shallow boolean NOT NULL,
     id             bytea   NOT NULL CHECK (octet_length(id) = 32),
     genesis        bytea   CHECK (octet_length(genesis) = 32),
-    key            text COLLATE "C" NOT NULL,
+    key            bytea   NOT NULL,
     envelope       bytea   NOT NULL,
     -- NULL in a stub, and in most deletes.
     body           bytea,
-    PRIMARY KEY (space, no),
-    UNIQUE (space, id)
-);
+    PRIMARY KEY (space, no)
+) PARTITION BY HASH (space);
 
--- The items of a collection in sync order.
+-- The items of a collection in sync order. An id is a hash of the collection and the timestamp, so this
+-- also makes ids unique.
 CREATE UNIQUE INDEX versions_by_item ON versions (space, collection, timestamp, id);
+
+-- Seven bytes fill one aligned word. An attacker can make a few ids share them, but not many.
+CREATE INDEX versions_by_id ON versions (space, substr(id, 1, 7));
+
+-- Compares `versions.id` in the form that uses `versions_by_id`. The planner inlines it.
+CREATE FUNCTION same_id(stored bytea, wanted bytea) RETURNS boolean LANGUAGE sql IMMUTABLE
+    AS 'SELECT substr(stored, 1, 7) = substr(wanted, 1, 7) AND substr(stored, 8) = substr(wanted, 8)';
 
 -- The head of each record. `current` and `first` are values of `versions.no`.
 CREATE TABLE records (
     space   bigint NOT NULL,
     current bigint NOT NULL,
     first   bigint,
-    key     text COLLATE "C" NOT NULL,
+    key     bytea  NOT NULL,
     PRIMARY KEY (space, key)
-) WITH (fillfactor = 80);
+) PARTITION BY HASH (space);
+
+-- One table holds at most 32 TB. Every statement opens all partitions of its tables, so there are only
+-- as many as a database of 256 TB needs: Amazon Aurora's limit, and the highest that we know of.
+DO $$
+DECLARE
+    partitioned record;
+BEGIN
+    FOR partitioned IN
+        SELECT * FROM (VALUES ('versions', 8, 100), ('records', 2, 90), ('notes', 2, 100))
+            AS listed (name, count, fillfactor), generate_series(0, count - 1) AS remainder
+    LOOP
+        EXECUTE format(
+            'CREATE TABLE %I PARTITION OF %I FOR VALUES WITH (MODULUS %s, REMAINDER %s) WITH (fillfactor = %s)',
+            partitioned.name || '_' || partitioned.remainder, partitioned.name,
+            partitioned.count, partitioned.remainder, partitioned.fillfactor);
+    END LOOP;
+END $$;
 
 -- Versions that arrived before a dependency. They are not acknowledged, summed, served or backed
 -- up.

@@ -51,7 +51,9 @@ CREATE INDEX subscriptions_with_renewal ON subscriptions (id) WHERE has_renewal;
 
 -- The queue of subscriptions whose usage, charge and quota must be reviewed.
 CREATE TABLE reviews (
-    -- 0 after a change to the subscription, 1 after a change of policy, otherwise a deadline.
+    -- Three queues, each of which is served in this order. After a change to the subscription it is
+    -- negative: the time of the change minus 2^40. After a change of policy it is 1. Otherwise it is a
+    -- deadline.
     due_at   bigint NOT NULL,
     -- Incremented by every request, so that one that arrives during a review is not lost.
     requests bigint NOT NULL DEFAULT 0,

@@ -37,6 +37,10 @@ CREATE TABLE spaces (
     scrubbed_at            INTEGER NOT NULL DEFAULT 0,
     scrub_cursor           TEXT,
     is_damaged             INTEGER NOT NULL DEFAULT 0 CHECK (is_damaged IN (0, 1)),
+    is_resized             INTEGER GENERATED ALWAYS AS (bytes + file_bytes <> reviewed_bytes),
+    scrub_digest           INTEGER,
+    skipped_scrubs         INTEGER,
+    needs_listing          INTEGER NOT NULL DEFAULT 0,
     quarantine_of          BLOB    CHECK (length(quarantine_of) = 32),
 
     -- The references, and the state derived from them.
@@ -70,6 +74,7 @@ CREATE INDEX spaces_with_dropped_files ON spaces (shard, files_to_delete_since, 
 CREATE INDEX spaces_quarantined ON spaces (quarantine_of) WHERE quarantine_of IS NOT NULL;
 CREATE INDEX spaces_by_pass_key ON spaces (pass_key) WHERE pass_key IS NOT NULL;
 CREATE INDEX spaces_by_last_payer ON spaces (last_payer) WHERE last_payer IS NOT NULL;
+CREATE INDEX spaces_resized ON spaces (space) WHERE is_resized;
 CREATE INDEX spaces_unclaimed ON spaces (space) WHERE is_unclaimed;
 CREATE INDEX spaces_by_delete_at ON spaces (shard, delete_at, space) WHERE delete_at IS NOT NULL;
 CREATE INDEX spaces_with_files_to_fetch ON spaces (shard, files_to_fetch_since, space)
@@ -127,7 +132,7 @@ CREATE TABLE versions (
     id             BLOB    NOT NULL CHECK (length(id) = 32),
     collection     INTEGER NOT NULL,
     timestamp      INTEGER NOT NULL CHECK (timestamp >= 0),
-    key            TEXT    NOT NULL,
+    key            BLOB    NOT NULL,
     seq            INTEGER NOT NULL CHECK (seq >= 0),
     genesis        BLOB    CHECK (length(genesis) = 32),
     account        INTEGER NOT NULL,
@@ -135,6 +140,8 @@ CREATE TABLE versions (
     deleted        INTEGER NOT NULL CHECK (deleted IN (0, 1)),
     always_shallow INTEGER NOT NULL CHECK (always_shallow IN (0, 1)),
     note           INTEGER,
+    stub_bytes     INTEGER NOT NULL,
+    body_bytes     INTEGER NOT NULL,
     -- The large columns come last, so that reading the others skips their overflow pages.
     envelope       BLOB    NOT NULL,
     body           BLOB,
@@ -148,7 +155,7 @@ CREATE UNIQUE INDEX versions_by_item ON versions (space, collection, timestamp, 
 
 CREATE TABLE records (
     space   INTEGER NOT NULL REFERENCES spaces,
-    key     TEXT    NOT NULL,
+    key     BLOB    NOT NULL,
     current INTEGER NOT NULL REFERENCES versions,
     first   INTEGER REFERENCES versions,
     PRIMARY KEY (space, key)

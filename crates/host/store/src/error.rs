@@ -9,7 +9,7 @@ pub type StoreResult<T> = Result<T, StoreError>;
 pub type StoreFuture<'a, T> = futures::future::BoxFuture<'a, StoreResult<T>>;
 
 /// The failure of a store operation.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
     /// The lease's term is over. Nothing was written, and the former owner must stop.
     #[error("the shard's lease was taken over: its term is no longer current")]

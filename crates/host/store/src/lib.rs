@@ -20,6 +20,7 @@ mod error;
 mod metrics;
 mod middleware;
 mod model;
+mod packing;
 pub mod postgres;
 mod quota;
 mod reader;

@@ -187,7 +187,11 @@ async fn writes_resume_after_a_real_disk_was_full_as_root() {
     let create = format!("CREATE TABLESPACE small LOCATION '{disk}'");
     fixture.run_sql(AssertSqlSafe(create)).await;
     fixture
-        .run_sql("ALTER TABLE versions SET TABLESPACE small")
+        .run_sql(
+            "DO $$ BEGIN FOR nth IN 0..7 LOOP
+                EXECUTE format('ALTER TABLE versions_%s SET TABLESPACE small', nth);
+            END LOOP; END $$",
+        )
         .await;
     let begin = async |fixture: &mut OutageFixture| {
         fixture.server.fill_small_disk();

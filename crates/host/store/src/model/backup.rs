@@ -37,8 +37,10 @@ pub struct FlushBacklog {
     /// The sequence number of the newest unflushed version. Versions committed later get higher
     /// ones.
     pub last: u64,
-    /// The size of the oldest version's envelope and body, in bytes.
+    /// The size of the oldest version, in bytes.
     pub first_bytes: u64,
+    /// Whether the space's metadata backup is out of date too, as after a change of its read key.
+    pub is_metadata_pending: bool,
 }
 
 /// This host's store writer for one space and lease term (05 §16.2, 08 §14.4).

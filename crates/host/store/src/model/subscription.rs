@@ -69,6 +69,8 @@ pub enum WriteOutcome {
 pub struct DueReview {
     /// The subscription, which may have been deleted.
     pub id: SubscriptionId,
+    /// The shard whose owner runs the review.
+    pub shard: super::Shard,
     /// Identifies the last request that the review covers.
     pub(crate) requests: u64,
 }

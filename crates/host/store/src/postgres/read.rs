@@ -46,10 +46,8 @@ const VERSIONS: &str = "WITH ids AS MATERIALIZED (
     SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body
     FROM (
         SELECT v.space, v.no, ids.position, row_number() OVER list AS nth,
-            sum(octet_length(v.envelope) + coalesce(octet_length(n.bytes), 0)
-                + coalesce(octet_length(v.body), 0)) OVER list AS bytes
-        FROM ids JOIN versions v USING (space, id)
-        LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
+            sum(v.stub_bytes + v.body_bytes) OVER list AS bytes
+        FROM ids JOIN versions v ON v.space = ids.space AND same_id(v.id, ids.id)
         WINDOW list AS (ORDER BY ids.position ROWS UNBOUNDED PRECEDING)
     ) measured
     JOIN versions v ON v.space = measured.space AND v.no = measured.no
@@ -70,8 +68,7 @@ const UNFLUSHED: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body
         SELECT space, no, row_number() OVER list AS nth, sum(length) OVER list AS bytes
         FROM (
             SELECT v.space, v.no,
-                octet_length(v.envelope) + coalesce(octet_length(n.bytes), 0)
-                    + coalesce(octet_length(v.body), 0) AS length
+                v.stub_bytes + v.body_bytes AS length
             FROM spaces s
             CROSS JOIN LATERAL (
                 SELECT space, version FROM flush_queue
@@ -79,7 +76,6 @@ const UNFLUSHED: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body
                 ORDER BY version LIMIT $4
             ) q
             JOIN versions v ON v.space = q.space AND v.no = q.version
-            LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
             WHERE s.id = $1
         ) page
         WINDOW list AS (ORDER BY no ROWS UNBOUNDED PRECEDING)
@@ -145,7 +141,9 @@ pub(super) async fn versions(
     max_bytes: usize,
 ) -> StoreResult<Vec<StoredVersion>> {
     let rows = fetch(pool, VERSIONS.into(), &[space, &ids, &max_bytes]).await?;
-    rows.iter().map(|row| decode_version(row, 0)).collect()
+    rows.iter()
+        .map(|row| decode_version(space, row, 0))
+        .collect()
 }
 
 pub(super) async fn unflushed_versions(
@@ -160,7 +158,7 @@ pub(super) async fn unflushed_versions(
         let page = remaining.clamp(1, UNFLUSHED_PAGE);
         let rows = fetch(pool, UNFLUSHED.into(), &[space, &after, &remaining, &page]).await?;
         for row in &rows {
-            versions.push(decode_version(row, 0)?);
+            versions.push(decode_version(space, row, 0)?);
         }
         let Some(last) = rows.last() else {
             return Ok(versions);

@@ -62,7 +62,9 @@ impl SpaceReader for PostgresReader {
         let rows = sqlx::query(ALL_VERSIONS)
             .bind(number)
             .fetch(&mut self.connection);
-        let versions = rows.map(|row| decode_version(&Row::Postgres(row.map_err(store_error)?), 0));
+        let space = *space;
+        let versions = rows
+            .map(move |row| decode_version(&space, &Row::Postgres(row.map_err(store_error)?), 0));
         Ok(versions.boxed())
     }
 }

@@ -29,7 +29,11 @@ const SQLITE_REWRITES: &[(&str, &str)] = &[
     ("last_version = requested.last_version,", ""),
     // Only Postgres indexes a collection's name by its digest.
     ("sha256(c.name::bytea) = sha256(requested.name::bytea)", "c.name = requested.name"),
+    // Only Postgres indexes a version's id by its prefix.
+    ("same_id(v.id, ", "v.id = ("),
     ("= ANY (ARRAY[version, current])", "IN (version, current)"),
+    // A record key that is not packed, as text.
+    ("encode(v.key, 'escape')", "CAST(v.key AS TEXT)"),
     ("NOT starts_with(c.name, 'sys.')", "c.name NOT GLOB 'sys.*'"),
     ("starts_with(c.name, 'sys.')", "c.name GLOB 'sys.*'"),
     // Arrays of ids, which SQLite receives as JSON. The first form takes a `Repeated` as `$1`.

@@ -4,12 +4,14 @@
 //! statements in the portable subset that [`dialect`] describes.
 
 pub(crate) mod backend;
+pub(crate) mod backup_writes;
 pub(crate) mod collection_name;
 pub(crate) mod commit;
 pub(crate) mod dialect;
 pub(crate) mod list;
 pub(crate) mod operations;
 pub(crate) mod param;
+mod round;
 pub(crate) mod row;
 pub(crate) mod schema;
 mod transaction;
@@ -21,7 +23,7 @@ use tokio::sync::RwLock;
 
 use crate::error::{StoreError, StoreFuture, StoreResult, unavailable};
 use crate::middleware::{Middleware, Next, Operation};
-use crate::model::{LeaderLease, Lease};
+use crate::model::Lease;
 use backend::{Access, Backend, Fence, LockPolicy, TransactionKind};
 use dialect::Sql;
 use param::Params;
@@ -37,8 +39,9 @@ pub struct Store {
     /// Innermost first.
     middleware: Vec<Arc<dyn Middleware>>,
     maintenance_lock: Arc<RwLock<()>>,
-    /// Set in the handle of the leader's jobs.
-    leader: Option<LeaderLease>,
+    rounds: Arc<round::RoundQueue>,
+    /// See [`Store::fenced`].
+    fence: Option<Lease>,
     /// See [`Store::with_clock`].
     clock: Option<fn() -> u64>,
 }
@@ -49,7 +52,8 @@ impl Store {
             backend: Arc::new(backend),
             middleware: Vec::new(),
             maintenance_lock: Arc::default(),
-            leader: None,
+            rounds: Arc::default(),
+            fence: None,
             clock: None,
         }
     }
@@ -187,11 +191,11 @@ impl Store {
         Err(error)
     }
 
-    /// Begins a write to the hosting tables. It is fenced if this is the leader's handle.
+    /// Begins a write to the hosting tables. It is fenced if this handle has a lease.
     async fn begin_hosting(&self) -> StoreResult<Transaction<'_>> {
         let kind = TransactionKind::ChangeReferences;
-        match &self.leader {
-            Some(leader) => self.begin_fenced(kind, leader.lease(), &[]).await,
+        match &self.fence {
+            Some(lease) => self.begin_fenced(kind, lease, &[]).await,
             None => self.begin(kind).await,
         }
     }

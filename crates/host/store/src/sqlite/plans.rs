@@ -138,7 +138,6 @@ async fn statements_read_only_the_requested_rows() {
         references::UNCLAIMED,
         restore::RECORD_DROPPED_BODIES,
         restore::TO_RESTORE,
-        reviews::DUE,
         reviews::HISTORY,
         reviews::POSTPONE_RANGE,
         reviews::RANGE_END,
@@ -183,12 +182,14 @@ async fn statements_read_only_the_requested_rows() {
         hosting_state::WRITE_STATES,
         passes::CHANGED_IN_SHARD,
         passes::QUEUE_ALL,
+        reviews::DUE,
         reviews::PRUNE_HISTORY,
         scrub::TO_SCRUB,
         subscriptions::DELETE_EXPIRED_REQUESTS,
         versions::OPEN,
     ];
     let mut lists = commit::map_statements(list::text);
+    lists.extend(crate::sql::backup_writes::map_statements(list::text));
     // A plain insert reads nothing. Its plan lists a search for the table's children, which runs
     // only while a foreign key is violated.
     lists.retain(|sql| !(sql.starts_with("INSERT") && sql.ends_with("AS requested")));

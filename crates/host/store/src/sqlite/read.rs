@@ -156,7 +156,7 @@ pub(super) async fn versions(
     ids: &[ContentId],
     max_bytes: usize,
 ) -> StoreResult<Vec<StoredVersion>> {
-    let mut collector = VersionCollector::new(max_bytes);
+    let mut collector = VersionCollector::new(*space, max_bytes);
     let mut reader = readers.acquire().await.map_err(store_error)?;
     // Each chunk fits into the read-ahead buffer, where the end of the statement takes one slot.
     // With a full buffer, the connection's thread would be woken for every row.
@@ -177,7 +177,7 @@ pub(super) async fn unflushed_versions(
     space: &ContentId,
     max_bytes: usize,
 ) -> StoreResult<Vec<StoredVersion>> {
-    let mut collector = VersionCollector::new(max_bytes);
+    let mut collector = VersionCollector::new(*space, max_bytes);
     let query = sqlx::query(UNFLUSHED).bind(space.digest().as_slice());
     collector.collect(query.fetch(readers)).await?;
     Ok(collector.versions)
@@ -185,14 +185,16 @@ pub(super) async fn unflushed_versions(
 
 /// Collects versions up to a size limit, and always the first.
 struct VersionCollector {
+    space: ContentId,
     versions: Vec<StoredVersion>,
     bytes: usize,
     max_bytes: usize,
 }
 
 impl VersionCollector {
-    fn new(max_bytes: usize) -> VersionCollector {
+    fn new(space: ContentId, max_bytes: usize) -> VersionCollector {
         VersionCollector {
+            space,
             versions: Vec::new(),
             bytes: 0,
             max_bytes,
@@ -205,7 +207,7 @@ impl VersionCollector {
         mut rows: impl TryStream<Ok = SqliteRow, Error = sqlx::Error> + Unpin,
     ) -> StoreResult<bool> {
         while let Some(row) = rows.try_next().await.map_err(store_error)? {
-            let version = decode_version(&Row::Sqlite(row), 0)?;
+            let version = decode_version(&self.space, &Row::Sqlite(row), 0)?;
             self.bytes += version.stored_bytes();
             if self.bytes > self.max_bytes && !self.versions.is_empty() {
                 return Ok(false);

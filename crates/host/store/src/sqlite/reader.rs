@@ -106,7 +106,9 @@ impl SpaceReader for SqliteReader {
         let mut rows = query::fetch(&self.pool, sql.into(), &[space]).await?;
         let number: i64 = rows.pop().ok_or(StoreError::NotHosted)?.get(0)?;
         let rows = sqlx::query(ALL_VERSIONS).bind(number).fetch(&self.pool);
-        let versions = rows.map(|row| decode_version(&Row::Sqlite(row.map_err(store_error)?), 0));
+        let space = *space;
+        let versions =
+            rows.map(move |row| decode_version(&space, &Row::Sqlite(row.map_err(store_error)?), 0));
         Ok(versions.boxed())
     }
 }

@@ -13,6 +13,7 @@ use super::files::TouchedFile;
 use super::runs::{CollectionNumber, StoredRun};
 use crate::codec::item;
 use crate::error::StoreResult;
+use crate::packing::unpack_key;
 use crate::sql::collection_name::escape;
 use crate::sql::list::{List, ListStatement};
 use crate::sql::row::Row;
@@ -64,7 +65,7 @@ pub(super) struct VersionState {
 
 const LOOKUP: &str = "SELECT requested.position, a.account, n.note,
         c.collection, c.items, c.sum, c.shallow, r.first, r.items, r.sum, r.shallow,
-        v.no, v.key, v.deleted, octet_length(v.body),
+        v.no, v.key, v.deleted, CASE WHEN v.body IS NOT NULL THEN v.body_bytes END,
         CASE WHEN NOT v.always_shallow THEN v.timestamp END, w.version IS NOT NULL,
         vc.name, vc.collection, vc.items, vc.sum, vc.shallow
     FROM $rows
@@ -75,7 +76,7 @@ const LOOKUP: &str = "SELECT requested.position, a.account, n.note,
     LEFT JOIN runs r ON r.space = c.space AND r.collection = c.collection AND r.first = (
         SELECT l.first FROM runs l WHERE l.space = c.space AND l.collection = c.collection
         ORDER BY l.first DESC LIMIT 1)
-    LEFT JOIN versions v ON v.space = requested.space AND v.id = requested.id
+    LEFT JOIN versions v ON v.space = requested.space AND same_id(v.id, requested.id)
     LEFT JOIN withheld_versions w ON w.space = v.space AND w.version = v.no
     LEFT JOIN collections vc ON vc.space = v.space AND vc.collection = v.collection";
 
@@ -154,7 +155,7 @@ impl StoredState {
             let item = timestamp.map(|timestamp| item(timestamp, id.digest()));
             let state = VersionState {
                 no,
-                key: row.get(12)?,
+                key: unpack_key(row.get(12)?),
                 deleted: row.get(13)?,
                 body: row.get(14)?,
                 location: item.transpose()?.map(|item| (name, item)),

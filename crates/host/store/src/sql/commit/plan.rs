@@ -62,6 +62,7 @@ pub(super) struct VersionWrite<'a> {
     pub(super) collection: i32,
     pub(super) account: i32,
     pub(super) note: Option<i32>,
+    pub(super) space_id: ContentId,
     pub(super) row: &'a VersionRow,
     pub(super) in_bucket: bool,
 }
@@ -359,6 +360,7 @@ fn insert_versions<'a>(
                 .unwrap_or_default(),
             account,
             note,
+            space_id: space.id,
             row,
             in_bucket: batch.in_bucket.contains(&row.id),
         });

@@ -3,9 +3,10 @@
 use minca_hosting::constants::{LINK_KEY_PREFIX, PASSES};
 use minca_sync::shallow::Sums;
 
-use super::plan::{CollectionWrite, Writes};
+use super::plan::{CollectionWrite, VersionWrite, Writes};
 use super::waiting;
 use crate::codec::sum_columns;
+use crate::packing::{Context, pack, pack_key};
 use crate::sql::collection_name::escape;
 use crate::sql::dialect::Sql;
 use crate::sql::list::{List, ListStatement};
@@ -21,7 +22,8 @@ const REQUEUE_FLUSH: &str = "INSERT INTO flush_queue (space, version, since)
     SELECT *, clock_timestamp() FROM $rows WHERE true
     ON CONFLICT (space, version) DO UPDATE SET is_requeued = true, in_bucket = false";
 
-const SET_BODIES: &str = "UPDATE versions AS v SET body = requested.body
+const SET_BODIES: &str =
+    "UPDATE versions AS v SET body = requested.body, body_bytes = requested.body_bytes
     FROM $rows WHERE v.space = requested.space AND v.no = requested.version";
 
 const RECORD_DROPS: &str = "INSERT INTO dropped_bodies (space, version, since)
@@ -64,23 +66,23 @@ const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
 const QUEUE_PASSES: Sql = Sql::PerDatabase {
     postgres:
         "INSERT INTO changed_passes AS queued (shard, carry_space, key, version)
-        SELECT s.shard, s.id, r.key, v.id FROM $rows
+        SELECT s.shard, s.id, requested.name, v.id FROM $rows
         JOIN records r ON r.space = requested.space AND r.key = requested.key
         JOIN spaces s ON s.space = r.space
         JOIN versions v ON v.space = r.space AND v.no = r.current
         JOIN collections c ON c.space = v.space AND c.collection = v.collection
         WHERE c.name = requested.passes OR requested.is_link
-            OR (SELECT true FROM passes p WHERE p.carry_space = s.id AND p.key = r.key) IS NOT NULL
+            OR (SELECT true FROM passes p WHERE p.carry_space = s.id AND p.key = requested.name) IS NOT NULL
         ON CONFLICT (carry_space, key)
         DO UPDATE SET is_requeued = (queued.version = excluded.version), version = excluded.version",
     sqlite: "INSERT INTO changed_passes (carry_space, key, version)
-        SELECT s.id, r.key, v.id FROM $rows
+        SELECT s.id, requested.name, v.id FROM $rows
         CROSS JOIN records r ON r.space = requested.space AND r.key = requested.key
         CROSS JOIN spaces s ON s.space = r.space
         CROSS JOIN versions v ON v.no = r.current
         CROSS JOIN collections c ON c.space = v.space AND c.collection = v.collection
         WHERE c.name = requested.passes OR requested.is_link
-            OR EXISTS (SELECT 1 FROM passes p WHERE p.carry_space = s.id AND p.key = r.key)
+            OR EXISTS (SELECT 1 FROM passes p WHERE p.carry_space = s.id AND p.key = requested.name)
         ON CONFLICT (carry_space, key)
         DO UPDATE SET is_requeued = (version = excluded.version), version = excluded.version",
 };
@@ -102,7 +104,8 @@ impl Writes<'_> {
     pub(super) fn follow_up_statements(&self) -> [ListStatement<'_>; 2] {
         let passes = List::of(&self.changed_passes)
             .with("space", |(space, _)| *space)
-            .with("key", |(_, key)| key)
+            .with("key", |(_, key)| pack_key(key))
+            .with("name", |(_, key)| key)
             .with("passes", |_| PASSES)
             .with("is_link", |(_, key)| key.starts_with(LINK_KEY_PREFIX));
         [self.files.update_spaces(), passes.statement(QUEUE_PASSES)]
@@ -129,7 +132,7 @@ impl Writes<'_> {
                 .with("space", |(space, ..)| *space)
                 .with("note", |(_, number, ..)| *number)
                 .with("sha256", |(_, _, hash, _)| hash)
-                .with("bytes", |(.., bytes)| *bytes)
+                .with("bytes", |(.., bytes)| pack_piece(bytes))
                 .insert_into("notes"),
         ]
     }
@@ -144,14 +147,21 @@ impl Writes<'_> {
                 .with("note", |version| version.note)
                 .with("id", |version| version.row.id)
                 .with("timestamp", |version| version.row.timestamp)
-                .with("key", |version| &version.row.key)
+                .with("key", |version| pack_key(&version.row.key))
                 .with("seq", |version| version.row.seq)
                 .with("genesis", |version| version.row.genesis)
                 .with("retain", |version| version.row.retain)
                 .with("deleted", |version| version.row.deleted)
                 .with("always_shallow", |version| version.row.is_always_shallow())
-                .with("envelope", |version| &version.row.envelope)
-                .with("body", |version| version.row.body.as_deref())
+                .with("stub_bytes", |version| {
+                    length(Some(&version.row.envelope))
+                        .saturating_add(length(version.row.proof.as_deref()))
+                })
+                .with("body_bytes", |version| length(version.row.body.as_deref()))
+                .with("envelope", pack_envelope)
+                .with("body", |version| {
+                    version.row.body.as_deref().map(pack_piece)
+                })
                 .insert_into("versions"),
             List::of(&self.versions)
                 .with("space", |version| version.space)
@@ -161,7 +171,8 @@ impl Writes<'_> {
             List::of(&self.bodies)
                 .with("space", |(space, ..)| *space)
                 .with("version", |(_, no, _)| *no)
-                .with("body", |(.., body)| *body)
+                .with("body_bytes", |(.., body)| length(*body))
+                .with("body", |(.., body)| body.map(pack_piece))
                 .statement(SET_BODIES),
             version_list(&self.fills).statement(REQUEUE_FLUSH),
             version_list(&self.fills).delete_from("dropped_bodies"),
@@ -170,7 +181,7 @@ impl Writes<'_> {
             version_list(&self.released).delete_from("withheld_versions"),
             List::of(&self.heads)
                 .with("space", |head| head.space)
-                .with("key", |head| head.key)
+                .with("key", |head| pack_key(head.key))
                 .with("current", |head| head.current)
                 .with("first", |head| head.first)
                 .statement(SET_HEADS),
@@ -214,6 +225,24 @@ impl Writes<'_> {
             .with("read_key", |row| row.read_key)
             .statement(UPDATE_SPACES)
     }
+}
+
+fn pack_envelope(version: &VersionWrite<'_>) -> Vec<u8> {
+    let row = version.row;
+    let [id, space] = [row.id, version.space_id].map(|id| id.to_string());
+    let context =
+        Context::of_envelope(&id, &space, &row.collection, &row.key, row.proof.as_deref());
+    pack(&row.envelope, context)
+}
+
+/// Packs a note or a body.
+fn pack_piece(text: &[u8]) -> Vec<u8> {
+    pack(text, Context::default())
+}
+
+/// The unpacked size of a piece. No message is large enough to saturate it.
+fn length(piece: Option<&[u8]>) -> i32 {
+    i32::try_from(piece.map_or(0, <[u8]>::len)).unwrap_or(i32::MAX)
 }
 
 /// A list of space and version numbers.

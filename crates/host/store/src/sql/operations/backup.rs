@@ -7,7 +7,7 @@ use rows::StoredVersion;
 
 use super::spaces::select_spaces;
 use crate::codec;
-use crate::error::{StoreError, StoreFuture, StoreResult, corrupt};
+use crate::error::{StoreError, StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Backup, Read, Space};
 use crate::model::{
@@ -15,13 +15,9 @@ use crate::model::{
     StoreWriter,
 };
 use crate::sql::Store;
+use crate::sql::backup_writes::BackupChange;
 use crate::sql::dialect::Sql;
-use crate::sql::param::{Params, Repeated};
-use crate::sql::row::{FromRow, Row};
-use crate::sql::transaction::Transaction;
-
-/// A space is queued for compaction each time a store writer has written this many segments.
-const SEGMENTS_PER_COMPACTION: u64 = 64;
+use crate::sql::row::{FromRow, Row, required};
 
 /// Selects the [`PendingMetadata`] of the spaces that match `$filter`.
 macro_rules! select_pending_metadata {
@@ -127,7 +123,7 @@ const BACKLOG: Sql = Sql::PerDatabase {
     postgres: "SELECT v.no,
             (SELECT version FROM flush_queue WHERE space = s.space
                 AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version DESC LIMIT 1),
-            octet_length(v.envelope) + coalesce(octet_length(v.body), 0)
+            v.stub_bytes + v.body_bytes, s.backup_revision <> s.revision
         FROM spaces s CROSS JOIN LATERAL
             (SELECT version FROM flush_queue WHERE space = s.space
                 AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version LIMIT 1) q
@@ -136,80 +132,16 @@ const BACKLOG: Sql = Sql::PerDatabase {
     sqlite: "SELECT v.no,
             (SELECT version FROM flush_queue WHERE space = s.space
                 AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version DESC LIMIT 1),
-            octet_length(v.envelope) + coalesce(octet_length(v.body), 0)
+            v.stub_bytes + v.body_bytes, s.backup_revision <> s.revision
         FROM spaces s CROSS JOIN versions v ON v.no =
             (SELECT version FROM flush_queue WHERE space = s.space
                 AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version LIMIT 1)
         WHERE s.id = $1",
 };
 
-/// The no-op update makes `RETURNING` yield an existing row. It must not assign a key column:
-/// SQLite would then rewrite the row, at the cost of an fsync per flush.
-const UPSERT_WRITER: &str =
-    "INSERT INTO store_writers AS w (space, term, writer) VALUES ($1, $2, $3)
-    ON CONFLICT (space, term) DO UPDATE SET last_counter = w.last_counter
-    RETURNING writer, last_counter, announced";
-
-/// An earlier store writer may have uploaded segments without recording them. Compaction finds
-/// them.
-const COMPACT_AFTER_TAKEOVER: &str = "UPDATE spaces
-    SET needs_compaction_since = coalesce(needs_compaction_since, clock_timestamp())
-    WHERE space = $1 AND EXISTS (SELECT 1 FROM store_writers WHERE space = $1 AND term < $2)";
-
-const QUEUE_COMPACTION: &str = "UPDATE spaces
-    SET needs_compaction_since = coalesce(needs_compaction_since, clock_timestamp())
-    WHERE space = $1";
-
 const WRITERS: &str =
     "SELECT w.writer FROM spaces s INNER JOIN store_writers w ON w.space = s.space
     WHERE s.id = $1 ORDER BY w.term";
-
-/// Also advances the store writer's counter, and cancels any pending deletion of the same object.
-const INSERT_SEGMENT: Sql = Sql::PerDatabase {
-    postgres: "WITH writer AS (
-            UPDATE store_writers SET last_counter = greatest(last_counter, $3)
-            WHERE space = $1 AND writer = $2
-        ), cancelled AS (
-            DELETE FROM replaced_segments WHERE space = $1 AND writer = $2 AND counter = $3 AND name = $4
-        )
-        INSERT INTO segments (space, writer, counter, name, bytes, versions)
-        VALUES ($1, $2, $3, $4, $5, $6)",
-    sqlite: "UPDATE store_writers SET last_counter = max(last_counter, $3)
-        WHERE space = $1 AND writer = $2;
-        DELETE FROM replaced_segments WHERE space = $1 AND writer = $2 AND counter = $3 AND name = $4;
-        INSERT INTO segments (space, writer, counter, name, bytes, versions)
-        VALUES ($1, $2, $3, $4, $5, $6)",
-};
-
-/// Removes versions from the flush queue. A requeued version only has its flag cleared, and stays
-/// queued for one more segment. In Postgres both writes see the rows as they were before the
-/// statement, so the order does not matter.
-const DEQUEUE: Sql = Sql::PerDatabase {
-    postgres: "WITH flushed AS MATERIALIZED (
-            SELECT q.space, q.version FROM unnest($1::bigint[], $2::bytea[]) AS requested (space, id)
-            JOIN versions v ON v.space = requested.space AND v.id = requested.id
-            JOIN flush_queue q ON q.space = v.space AND q.version = v.no
-        ), dequeued AS (
-            DELETE FROM flush_queue q USING flushed
-            WHERE q.space = flushed.space AND q.version = flushed.version AND NOT q.is_requeued
-        )
-        UPDATE flush_queue q SET is_requeued = false FROM flushed
-        WHERE q.space = flushed.space AND q.version = flushed.version AND q.is_requeued",
-    sqlite: "DELETE FROM flush_queue WHERE space = $1 AND NOT is_requeued AND version IN (
-            SELECT v.no FROM json_each($2) AS requested
-            CROSS JOIN versions v ON v.space = $1 AND v.id = unhex(requested.value)
-        );
-        UPDATE flush_queue SET is_requeued = false WHERE space = $1 AND is_requeued AND version IN (
-            SELECT v.no FROM json_each($2) AS requested
-            CROSS JOIN versions v ON v.space = $1 AND v.id = unhex(requested.value)
-        )",
-};
-
-const REFRESH_UNFLUSHED_SINCE: &str = "UPDATE spaces SET unflushed_since = (
-        SELECT since FROM flush_queue
-        WHERE space = $1 AND (spaces.restore_priority IS NULL OR NOT in_bucket)
-        ORDER BY version LIMIT 1
-    ) WHERE space = $1";
 
 const SEGMENTS: &str = "SELECT g.writer, g.counter, g.name, g.bytes, g.versions
     FROM spaces s INNER JOIN segments g ON g.space = s.space
@@ -319,15 +251,8 @@ impl Store {
     ) -> StoreFuture<'a, StoreWriter> {
         let op = Operation::new("store_writer", "backup").with_kind(Backup);
         self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let params: Params = &[&number, &lease.term, &new_id];
-            let writer: StoreWriter = tx.fetch_one(UPSERT_WRITER, params).await?;
-            if !writer.announced {
-                tx.execute(COMPACT_AFTER_TAKEOVER, &[&number, &lease.term])
-                    .await?;
-            }
-            tx.commit().await?;
-            Ok(writer)
+            let writer = self.change_backup(lease, space, BackupChange::Writer(new_id));
+            required(writer.await?)
         })
     }
 
@@ -346,12 +271,9 @@ impl Store {
     ) -> StoreFuture<'a, ()> {
         let op = Operation::new("mark_writer_announced", "backup").with_kind(Backup);
         self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let sql = "UPDATE store_writers SET announced = true WHERE space = $1 AND writer = $2";
-            if tx.execute(sql, &[&number, &writer]).await? == 0 {
-                return Err(corrupt("the space has no such store writer"));
-            }
-            tx.commit().await
+            self.change_backup(lease, space, BackupChange::Announced(writer))
+                .await
+                .map(drop)
         })
     }
 
@@ -364,20 +286,8 @@ impl Store {
     ) -> StoreFuture<'a, ()> {
         let op = Operation::new("record_segment", "backup").with_kind(Backup);
         self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            if is_recorded(&mut tx, number, segment).await? {
-                // A retry. The versions may have changed since, so they must not be dequeued again.
-                return tx.roll_back().await;
-            }
-            insert_segment(&mut tx, number, segment).await?;
-            if segment.counter.is_multiple_of(SEGMENTS_PER_COMPACTION) {
-                tx.execute(QUEUE_COMPACTION, &[&number]).await?;
-            }
-            let ids = &segment.versions;
-            let flushed: Params = &[&Repeated::new(number, ids), ids];
-            tx.execute(DEQUEUE, flushed).await?;
-            tx.execute(REFRESH_UNFLUSHED_SINCE, &[&number]).await?;
-            tx.commit().await
+            let change = BackupChange::Flushed(segment.clone());
+            self.change_backup(lease, space, change).await.map(drop)
         })
     }
 
@@ -395,43 +305,6 @@ impl Store {
             async move { self.read_all(SEGMENT_KEYS, &[space]).await },
         )
     }
-}
-
-async fn is_recorded(
-    tx: &mut Transaction<'_>,
-    space: i64,
-    segment: &SegmentRow,
-) -> StoreResult<bool> {
-    let sql = "SELECT name FROM segments WHERE space = $1 AND writer = $2 AND counter = $3";
-    let params: Params = &[&space, &segment.writer, &segment.counter];
-    match tx.fetch_optional::<String>(sql, params).await? {
-        None => Ok(false),
-        Some(name) if name == segment.name => Ok(true),
-        Some(_) => Err(corrupt(
-            "a different segment is already recorded with the same counter",
-        )),
-    }
-}
-
-pub(super) async fn insert_segment(
-    tx: &mut Transaction<'_>,
-    space: i64,
-    segment: &SegmentRow,
-) -> StoreResult<()> {
-    let SegmentRow {
-        writer,
-        counter,
-        name,
-        bytes,
-        versions,
-    } = segment;
-    let versions: Vec<u8> = versions.iter().flat_map(|id| *id.digest()).collect();
-    tx.execute(
-        INSERT_SEGMENT,
-        &[&space, writer, counter, name, bytes, &versions],
-    )
-    .await?;
-    Ok(())
 }
 
 impl FromRow for PendingMetadata {
@@ -460,16 +333,7 @@ impl FromRow for FlushBacklog {
             first: row.get(0)?,
             last: row.get(1)?,
             first_bytes: row.get(2)?,
-        })
-    }
-}
-
-impl FromRow for StoreWriter {
-    fn from_row(row: Row) -> StoreResult<StoreWriter> {
-        Ok(StoreWriter {
-            id: row.get(0)?,
-            last_counter: row.get(1)?,
-            announced: row.get(2)?,
+            is_metadata_pending: row.get(3)?,
         })
     }
 }

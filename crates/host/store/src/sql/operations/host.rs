@@ -201,8 +201,13 @@ impl Store {
     /// `record_usage`, `finish_review`, `prune_reviews`, `orphan_unclaimed_spaces`,
     /// `write_shared_space_limit`, `set_milestone`, `track_pass_backlog` and `prune_rate_limits`.
     pub fn fenced(&self, leader: LeaderLease) -> Arc<Store> {
+        self.fenced_by(*leader.lease())
+    }
+
+    /// Like [`Store::fenced`], for work that belongs to any shard.
+    pub fn fenced_by(&self, lease: crate::model::Lease) -> Arc<Store> {
         Arc::new(Store {
-            leader: Some(leader),
+            fence: Some(lease),
             ..self.clone()
         })
     }

@@ -24,11 +24,11 @@ use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
 
 /// Queues all records in the collection `$2` of the carry spaces `$1`, oldest first. SQLite takes a
-/// single carry space. The `LIMIT` keeps Postgres from scanning all spaces.
+/// single carry space. The `LIMIT` keeps Postgres from scanning all spaces. No pass or link has a packed key.
 pub(crate) const QUEUE_ALL: Sql = Sql::PerDatabase {
     postgres:
         "INSERT INTO changed_passes AS queued (shard, carry_space, key, version)
-        SELECT s.shard, s.id, r.key, v.id
+        SELECT s.shard, s.id, encode(r.key, 'escape'), v.id
         FROM unnest($1::bytea[]) AS requested (id)
         CROSS JOIN LATERAL (
             SELECT space, id, shard, deleting_since FROM spaces WHERE id = requested.id LIMIT 1
@@ -36,18 +36,18 @@ pub(crate) const QUEUE_ALL: Sql = Sql::PerDatabase {
         JOIN collections c ON c.space = s.space AND sha256(c.name::bytea) = sha256($2::text::bytea)
         JOIN versions v ON v.space = c.space AND v.collection = c.collection
         JOIN records r ON r.space = v.space AND r.key = v.key AND r.current = v.no
-        WHERE s.deleting_since IS NULL
+        WHERE s.deleting_since IS NULL AND substr(v.key, 1, 1) <> decode('ff', 'hex')
         ORDER BY v.timestamp, v.id
         ON CONFLICT (carry_space, key)
         DO UPDATE SET is_requeued = (queued.version = excluded.version), version = excluded.version",
     sqlite: "INSERT INTO changed_passes (carry_space, key, version)
-        SELECT s.id, r.key, v.id
+        SELECT s.id, CAST(r.key AS TEXT), v.id
         FROM spaces s
         CROSS JOIN collections c ON c.space = s.space AND c.name = $2
         CROSS JOIN versions v INDEXED BY versions_by_item
             ON v.space = c.space AND v.collection = c.collection
         CROSS JOIN records r ON r.space = v.space AND r.key = v.key AND r.current = v.no
-        WHERE s.id = $1 AND s.deleting_since IS NULL
+        WHERE s.id = $1 AND s.deleting_since IS NULL AND substr(v.key, 1, 1) <> x'ff'
         ORDER BY v.timestamp, v.id
         ON CONFLICT (carry_space, key)
         DO UPDATE SET is_requeued = (version = excluded.version), version = excluded.version",
@@ -60,7 +60,7 @@ const HAS_UNRECORDED: &str = "SELECT EXISTS (
     INNER JOIN collections c ON c.space = s.space AND c.name = $2
     INNER JOIN versions v ON v.space = c.space AND v.collection = c.collection
     WHERE s.id = $1 AND NOT v.deleted AND v.body IS NOT NULL
-        AND (SELECT true FROM passes p WHERE p.carry_space = s.id AND p.key = v.key) IS NULL
+        AND (SELECT true FROM passes p WHERE p.carry_space = s.id AND p.key = encode(v.key, 'escape')) IS NULL
 )";
 
 /// Skips carry spaces that are not hosted, because they cannot be opened.

@@ -33,16 +33,14 @@ pub(crate) const FIRST_RUN: &str = "SELECT c.collection, c.items, c.sum, c.shall
     ORDER BY c.collection, r.first LIMIT 1";
 
 /// The first `$3` versions of a collection, which are those of its first run.
-pub(crate) const FIRST_VERSIONS: &str = "SELECT v.no, v.id, v.key, v.body IS NOT NULL,
-        octet_length(v.envelope) + coalesce(octet_length(n.bytes), 0)
+pub(crate) const FIRST_VERSIONS: &str = "SELECT v.no, v.id, v.key, v.body IS NOT NULL, v.stub_bytes
     FROM versions v /*sqlite INDEXED BY versions_by_item*/
-    LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
     WHERE v.space = $1 AND v.collection = $2 ORDER BY v.timestamp, v.id LIMIT $3";
 
 /// Deletes versions and the rows that refer to them. A record is deleted with its current version.
 pub(crate) const REMOVE_VERSIONS: Sql = Sql::PerDatabase {
     postgres: "WITH pruned AS MATERIALIZED (
-            SELECT * FROM unnest($1::bigint[], $2::bigint[], $3::bytea[], $4::text[])
+            SELECT * FROM unnest($1::bigint[], $2::bigint[], $3::bytea[], $4::bytea[])
                 AS pruned (space, no, id, key)
         ), recorded AS (
             INSERT INTO removed_versions (space, id, since)
@@ -127,7 +125,8 @@ impl FromRow for FirstRun {
 struct PrunedVersion {
     no: i64,
     id: ContentId,
-    key: String,
+    /// In its packed form.
+    key: Vec<u8>,
     has_body: bool,
     bytes_without_body: i64,
 }

@@ -56,7 +56,7 @@ pub(crate) const TO_RESTORE: &str = "SELECT id FROM spaces
 
 pub(crate) const RECORD_DROPPED_BODIES: &str = "WITH selected AS MATERIALIZED (
         SELECT v.space, v.no FROM unnest($1::bigint[], $2::bytea[]) AS requested (space, id)
-        INNER JOIN versions v ON v.space = requested.space AND v.id = requested.id
+        INNER JOIN versions v ON v.space = requested.space AND same_id(v.id, requested.id)
     )
     INSERT INTO dropped_bodies (space, version, since)
     SELECT space, no, clock_timestamp() FROM selected WHERE true
@@ -65,12 +65,13 @@ pub(crate) const RECORD_DROPPED_BODIES: &str = "WITH selected AS MATERIALIZED (
 /// Queues a compaction, to clean up after earlier terms. The contents of restored files are still
 /// unverified, so their space's last scrub is backdated by a week, which makes the next one due.
 const MARK_RESTORED: Sql = Sql::PerDatabase {
-    postgres: "UPDATE spaces SET restore_priority = NULL, needs_compaction_since = clock_timestamp(),
+    postgres: "UPDATE spaces SET restore_priority = NULL, needs_listing = true, skipped_scrubs = NULL,
+            needs_compaction_since = clock_timestamp(),
             unflushed_since = (SELECT since FROM flush_queue WHERE space = $1 ORDER BY version LIMIT 1),
             scrubbed_at = CASE WHEN file_bytes > 0
                 THEN least(scrubbed_at, clock_timestamp() - interval '7 days') ELSE scrubbed_at END
         WHERE space = $1",
-    sqlite: "UPDATE spaces SET restore_priority = NULL,
+    sqlite: "UPDATE spaces SET restore_priority = NULL, needs_listing = true, skipped_scrubs = NULL,
             needs_compaction_since = CAST(unixepoch('subsec') * 1000 AS INTEGER),
             unflushed_since = (SELECT since FROM flush_queue WHERE space = $1 ORDER BY version LIMIT 1),
             scrubbed_at = CASE WHEN file_bytes > 0
@@ -80,6 +81,15 @@ const MARK_RESTORED: Sql = Sql::PerDatabase {
 
 /// Restoring spaces from the bucket.
 impl Store {
+    /// Whether a space is scheduled for restore, so that its rows may be incomplete.
+    pub fn needs_restore<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
+        let op = Operation::new("needs_restore", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            let sql = "SELECT restore_priority IS NOT NULL FROM spaces WHERE id = $1";
+            Ok(self.read_optional(sql, &[space]).await? == Some(true))
+        })
+    }
+
     /// Hosts spaces of the lease's shard that were found in the bucket, and schedules them for
     /// restore, atomically. Until a space is restored, versions read from the bucket
     /// ([`in_bucket`](rows::Batch::in_bucket)) are not flushed. A space that already has a

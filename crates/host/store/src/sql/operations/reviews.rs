@@ -3,16 +3,18 @@
 //! To avoid deadlocks, a transaction writes to `reviews` after it has taken its other locks, and in
 //! id order.
 
+use std::collections::BTreeMap;
+
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
-use crate::model::DueReview;
+use crate::model::{DueReview, Shard};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
-use crate::sql::param::{Params, column};
+use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
 
@@ -20,15 +22,19 @@ const DAY: u64 = 86_400;
 const HISTORY_SECONDS: u64 = 400 * DAY;
 const HISTORY_ROWS_PER_PRUNE: usize = 5_000;
 
-/// Space numbers per page of the size scan.
-const SCAN_PAGE: u64 = 10_000;
-
 /// Resized spaces per write. Commits to them wait for it.
 const RESIZED_PER_WRITE: usize = 100;
 
+/// The end of the queue of changes; see `reviews.due_at`.
+macro_rules! changed_now {
+    () => {
+        "extract(epoch FROM now())::bigint - 1099511627776"
+    };
+}
+
 /// Makes the reviews of the ids that `$select` yields due at `$due_at`, or leaves them earlier.
 macro_rules! request {
-    ($due_at:literal, $select:literal) => {
+    ($due_at:expr, $select:literal) => {
         concat!(
             "INSERT INTO reviews (id, due_at) SELECT id, ",
             $due_at,
@@ -43,19 +49,19 @@ macro_rules! request {
 
 /// The subscription `$1` and those that have attached the carry space `$2`. Either may be NULL.
 const REQUEST: &str = request!(
-    "0",
+    changed_now!(),
     "SELECT CAST($1 AS text) AS id WHERE $1 IS NOT NULL
     UNION SELECT id FROM subscriptions WHERE carry_space = $2"
 );
 
 pub(super) const REQUEST_FOR_SPACE: &str = request!(
-    "0",
+    changed_now!(),
     "SELECT DISTINCT u.id FROM passes p INNER JOIN subscriptions u ON u.carry_space = p.carry_space
     WHERE p.space = $1 AND p.key <> 'own'"
 );
 
 const REQUEST_FOR_RESIZED: &str = request!(
-    "0",
+    changed_now!(),
     "SELECT u.id FROM unnest($1::bytea[]) AS requested (id)
     INNER JOIN passes p ON p.space = requested.id
     INNER JOIN subscriptions u ON u.carry_space = p.carry_space
@@ -75,8 +81,8 @@ pub(crate) const POSTPONE_RANGE: &str =
 const SET_POLICY: &str = "INSERT INTO host_properties (name, value) VALUES ('reviewed_policy', $1)
     ON CONFLICT (name) DO UPDATE SET value = excluded.value";
 
-pub(crate) const RESIZED: &str = "SELECT id, bytes + file_bytes FROM spaces
-    WHERE space > $1 AND space <= $2 AND bytes + file_bytes <> reviewed_bytes";
+pub(crate) const RESIZED: &str = "SELECT id, bytes + file_bytes, space FROM spaces
+    WHERE is_resized AND space > $1 ORDER BY space LIMIT $2";
 
 const MARK_REVIEWED: Sql = Sql::PerDatabase {
     postgres: "UPDATE spaces s SET reviewed_bytes = new.bytes
@@ -84,8 +90,29 @@ const MARK_REVIEWED: Sql = Sql::PerDatabase {
     sqlite: "UPDATE spaces SET reviewed_bytes = $2 WHERE id = $1",
 };
 
-pub(crate) const DUE: &str =
-    "SELECT id, requests FROM reviews WHERE due_at <= $1 ORDER BY due_at LIMIT $2";
+/// The first `$2` reviews of the shards `$4` that are due at `$1`, from each of the three queues. A hash
+/// of the id assigns a review to one of the `$3` shards. The last column numbers the queues.
+pub(crate) const DUE: Sql = Sql::PerDatabase {
+    postgres: "SELECT due.*, queue FROM (VALUES (0, -1099511627776, 0), (1, 2, $1), (2, 1, least($1, 1)))
+            AS queues (queue, first, last)
+        CROSS JOIN LATERAL (
+            SELECT id, requests, (hashtext(id) & 2147483647) % $3 FROM reviews
+            WHERE due_at BETWEEN first AND last AND (hashtext(id) & 2147483647) % $3 = ANY ($4)
+            ORDER BY due_at LIMIT $2
+        ) due",
+    sqlite: "SELECT * FROM (SELECT id, requests, 0, 0 FROM reviews WHERE due_at <= 0 ORDER BY due_at LIMIT $2) AS counted
+        UNION ALL
+        SELECT * FROM (SELECT id, requests, 0, 1 FROM reviews WHERE due_at BETWEEN 2 AND $1 ORDER BY due_at LIMIT $2) AS counted
+        UNION ALL
+        SELECT * FROM (SELECT id, requests, 0, 2 FROM reviews WHERE due_at = 1 AND $1 > 0 LIMIT $2) AS counted",
+};
+
+/// A subscription that keeps changing must not stay at the front of the queue.
+const REQUEUE: &str = concat!(
+    "UPDATE reviews SET due_at = ",
+    changed_now!(),
+    " WHERE id = $1"
+);
 
 const RECORD_DAY: &str = "INSERT INTO usage_history (id, day, bytes) VALUES ($1, $2, $3)
     ON CONFLICT (id, day) DO UPDATE SET bytes = excluded.bytes";
@@ -144,32 +171,36 @@ impl Store {
         })
     }
 
-    /// Examines one page of spaces, and requests reviews of all subscriptions that reference one
-    /// whose size has changed since the previous call. Returns the next `cursor`, or `None` after
-    /// the last page. The first is 0.
+    /// Requests reviews of all subscriptions that reference one of a page of spaces whose size has
+    /// changed since the previous call. Returns the next `cursor`, or `None` after the last page. The
+    /// first is 0.
     pub fn request_reviews_for_resized(&self, cursor: u64) -> StoreFuture<'_, Option<u64>> {
-        Box::pin(async move {
-            let op = || Operation::new("request_reviews_for_resized", "maintenance");
-            let end = cursor.saturating_add(SCAN_PAGE);
-            let resized: Vec<(ContentId, u64)> = self
-                .run(op(), self.read_all(RESIZED, &[&cursor, &end]))
+        let op = Operation::new("request_reviews_for_resized", "maintenance");
+        self.run(op, async move {
+            let rows: Vec<Row> = self
+                .read_all(RESIZED, &[&cursor, &RESIZED_PER_WRITE])
                 .await?;
-            for chunk in resized.chunks(RESIZED_PER_WRITE) {
-                let ids = column(chunk, |(id, _)| *id);
-                self.run(op(), async {
-                    // Separate transactions, so that no space is locked while the requests are written.
-                    // A crash between them only repeats the requests.
-                    self.write(REQUEST_FOR_RESIZED, &[&ids]).await?;
-                    let mut tx = self.begin(TransactionKind::Plain).await?;
-                    tx.lock_spaces(&ids).await?;
-                    let sizes = column(chunk, |(_, bytes)| *bytes);
-                    tx.execute_batch(MARK_REVIEWED, &[&ids, &sizes]).await?;
-                    tx.commit().await
-                })
-                .await?;
-            }
-            let sql = "SELECT min(space) - 1 FROM spaces WHERE space > $1";
-            self.run(op(), self.read_one(sql, &[&end])).await
+            let Some(last) = rows.last() else {
+                return Ok(None);
+            };
+            let ids: Vec<ContentId> = rows
+                .iter()
+                .map(|row| row.get(0))
+                .collect::<Result<_, _>>()?;
+            let sizes: Vec<u64> = rows
+                .iter()
+                .map(|row| row.get(1))
+                .collect::<Result<_, _>>()?;
+            // Separate transactions, so that no space is locked while the requests are written.
+            // A crash between them only repeats the requests.
+            self.write(REQUEST_FOR_RESIZED, &[&ids]).await?;
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            tx.lock_spaces(&ids).await?;
+            tx.execute_batch(MARK_REVIEWED, &[&ids, &sizes]).await?;
+            tx.commit().await?;
+            (rows.len() == RESIZED_PER_WRITE)
+                .then(|| last.get(2))
+                .transpose()
         })
     }
 
@@ -248,13 +279,38 @@ impl Store {
         })
     }
 
-    /// At most `limit` reviews that are due at `now`: requested ones first, then by deadline.
+    /// At most `limit` reviews that are due at `now`. Changes, deadlines and changes of policy take
+    /// turns, so that no backlog of one kind delays the others.
     pub fn due_reviews(&self, now: u64, limit: usize) -> StoreFuture<'_, Vec<DueReview>> {
-        let op = Operation::new("due_reviews", "maintenance");
-        self.run(op, async move { self.read_all(DUE, &[&now, &limit]).await })
+        self.due_reviews_in((0..self.backend.shards()).map(Shard).collect(), now, limit)
     }
 
-    /// Dequeues a review or moves it to `next_at`, unless it was requested again in the meantime.
+    /// Like [`Self::due_reviews`], for those that belong to `shards`.
+    pub fn due_reviews_in(
+        &self,
+        shards: Vec<Shard>,
+        now: u64,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<DueReview>> {
+        let op = Operation::new("due_reviews", "maintenance");
+        self.run(op, async move {
+            let params: Params = &[&now, &limit, &self.backend.shards(), &shards];
+            let (mut lengths, mut due) = (BTreeMap::<u32, usize>::new(), BTreeMap::new());
+            for row in self.read_all::<Row>(DUE, params).await? {
+                let queue = row.get(3)?;
+                let turn = *lengths
+                    .entry(queue)
+                    .and_modify(|length| *length += 1)
+                    .or_default();
+                due.insert((turn, queue), DueReview::from_row(row)?);
+            }
+            let is_requested = |review: &DueReview| shards.contains(&review.shard);
+            Ok(due.into_values().filter(is_requested).take(limit).collect())
+        })
+    }
+
+    /// Dequeues a review or moves it to `next_at`. If it was requested again in the meantime, it moves
+    /// to the end of the queue of changes instead.
     pub fn finish_review<'a>(
         &'a self,
         review: &'a DueReview,
@@ -266,9 +322,15 @@ impl Store {
                 Some(_) => "UPDATE reviews SET due_at = $3 WHERE id = $1 AND requests = $2",
                 None => "DELETE FROM reviews WHERE id = $1 AND requests = $2",
             };
-            let tx = self.begin_hosting().await?;
-            let params: Params = &[&review.id, &review.requests, &next_at];
-            tx.execute_and_commit(sql, params).await.map(drop)
+            let mut tx = self.begin_hosting().await?;
+            if tx
+                .execute(sql, &[&review.id, &review.requests, &next_at])
+                .await?
+                == 0
+            {
+                tx.execute(REQUEUE, &[&review.id]).await?;
+            }
+            tx.commit().await
         })
     }
 
@@ -384,6 +446,7 @@ impl FromRow for DueReview {
         Ok(DueReview {
             id: row.get(0)?,
             requests: row.get(1)?,
+            shard: row.get(2)?,
         })
     }
 }

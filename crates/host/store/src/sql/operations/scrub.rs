@@ -51,11 +51,12 @@ const NEXT_SEGMENT: &str = "SELECT writer, counter, name, bytes, versions FROM s
     ORDER BY writer, counter LIMIT 1";
 
 const CANCEL_FLUSH: &str = "DELETE FROM flush_queue WHERE space = $1
-    AND version IN (SELECT no FROM versions WHERE space = $1 AND id = ANY ($2))";
+    AND version IN (SELECT v.no FROM unnest($2::bytea[]) AS requested (id)
+        INNER JOIN versions v ON v.space = $1 AND same_id(v.id, requested.id))";
 
 pub(crate) const REQUEUE: &str = "WITH selected AS MATERIALIZED (
         SELECT v.space, v.no FROM unnest($1::bigint[], $2::bytea[]) AS requested (space, id)
-        INNER JOIN versions v ON v.space = requested.space AND v.id = requested.id
+        INNER JOIN versions v ON v.space = requested.space AND same_id(v.id, requested.id)
     )
     INSERT INTO flush_queue (space, version, since)
     SELECT space, no, clock_timestamp() FROM selected WHERE true
@@ -74,7 +75,7 @@ const MOVE_TO_QUARANTINE: &str = "UPDATE spaces
 /// The restore must not bring these back from segments that have yet to be compacted.
 const KEEP_REMOVED: &str = "UPDATE removed_versions SET space = (SELECT space FROM spaces WHERE id = $2)
     WHERE space = $1
-        AND (SELECT true FROM versions v WHERE v.space = $1 AND v.id = removed_versions.id) IS NULL";
+        AND (SELECT true FROM versions v WHERE v.space = $1 AND same_id(v.id, removed_versions.id)) IS NULL";
 
 const REMOVED_BEFORE_REBUILD: &str = "SELECT r.id
     FROM spaces s INNER JOIN removed_versions r ON r.space = s.space
@@ -116,8 +117,10 @@ pub(crate) const TO_SCRUB: Sql = Sql::PerDatabase {
 };
 
 const MARK_SCRUBBED: Sql = Sql::PerDatabase {
-    postgres: "UPDATE spaces SET scrubbed_at = clock_timestamp(), scrub_cursor = NULL WHERE space = $1",
-    sqlite: "UPDATE spaces SET scrubbed_at = unixepoch(), scrub_cursor = NULL WHERE space = $1",
+    postgres: "UPDATE spaces SET scrubbed_at = clock_timestamp(), scrub_cursor = NULL,
+        skipped_scrubs = $2 WHERE space = $1",
+    sqlite: "UPDATE spaces SET scrubbed_at = unixepoch(), scrub_cursor = NULL,
+        skipped_scrubs = $2 WHERE space = $1",
 };
 
 /// Keeps a quarantined copy that has more versions than the restored space.
@@ -203,7 +206,7 @@ impl Store {
         })
     }
 
-    /// Queues a space for compaction, which deletes its redundant segments.
+    /// Queues a space for compaction, which lists the bucket and deletes redundant segments.
     pub fn request_compaction<'a>(
         &'a self,
         lease: &'a Lease,
@@ -212,8 +215,9 @@ impl Store {
         let op = Operation::new("request_compaction", "maintenance").with_kind(Space);
         self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let sql = "UPDATE spaces SET needs_compaction_since = clock_timestamp()
-                WHERE space = $1 AND needs_compaction_since IS NULL";
+            let sql = "UPDATE spaces SET needs_listing = true,
+                    needs_compaction_since = coalesce(needs_compaction_since, clock_timestamp())
+                WHERE space = $1";
             tx.execute(sql, &[&number]).await?;
             tx.commit().await
         })
@@ -234,6 +238,40 @@ impl Store {
                 found.push((space, tombstone == Some(true)));
             }
             Ok(found)
+        })
+    }
+
+    /// The sizes of a space's versions and of its files, in bytes. `None` if it is not hosted.
+    pub fn space_sizes<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<(u64, u64)>> {
+        let op = Operation::new("space_sizes", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            let sql = "SELECT bytes, file_bytes FROM spaces WHERE id = $1 AND is_hosted";
+            self.read_optional(sql, &[space]).await
+        })
+    }
+
+    /// Marks a space as scrubbed if it was found intact with the same `digest`, and fewer than
+    /// `max_skipped` scrubs have been skipped since. Otherwise records `digest` for the scrub that must
+    /// follow, and returns false.
+    pub fn skip_scrub<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        digest: i64,
+        max_skipped: i32,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("skip_scrub", "maintenance").with_kind(Space);
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let sql = "UPDATE spaces SET scrub_digest = $2, skipped_scrubs =
+                    CASE WHEN scrub_digest = $2 AND skipped_scrubs < $3 THEN skipped_scrubs + 1 END
+                WHERE space = $1 RETURNING skipped_scrubs";
+            let skipped: Option<i32> = tx.fetch_one(sql, &[&number, &digest, &max_skipped]).await?;
+            if skipped.is_some() {
+                tx.execute(MARK_SCRUBBED, &[&number, &skipped]).await?;
+            }
+            tx.commit().await?;
+            Ok(skipped.is_some())
         })
     }
 
@@ -369,7 +407,8 @@ impl Store {
         let op = Operation::new("mark_scrubbed", "maintenance").with_kind(Space);
         self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            tx.execute(MARK_SCRUBBED, &[&number]).await?;
+            tx.execute(MARK_SCRUBBED, &[&number, &is_intact.then_some(0_i32)])
+                .await?;
             if is_intact {
                 tx.execute(DELETE_QUARANTINED, &[space]).await?;
             }

@@ -19,6 +19,7 @@ use crate::error::{BatchError, StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Commit, Read};
 use crate::model::{Lease, Shard, SpaceBatch};
+use crate::packing::{Context, pack_key, unpack, unpack_key};
 use crate::sql::Store;
 use crate::sql::backend::LockPolicy;
 use crate::sql::commit::{self, waiting};
@@ -42,7 +43,7 @@ pub(crate) const OPEN: Sql = Sql::PerDatabase {
             SELECT space, restore_priority, is_carry_space, ingest_mode, bytes, outsider_bytes
             FROM spaces WHERE id = $1 AND is_hosted
         )
-        SELECT 0, NULL::bytea, NULL::text, NULL::text, constitution, NULL::bytea, NULL::bytea,
+        SELECT 0, NULL::bytea, NULL::text, NULL::bytea, constitution, NULL::bytea, NULL::bytea,
             target.restore_priority, target.is_carry_space, target.ingest_mode, target.bytes
         FROM target JOIN constitutions USING (space)
         UNION ALL
@@ -112,7 +113,6 @@ macro_rules! select_access {
                 ON c.space = s.space AND sha256(c.name::bytea) = sha256(requested.name::bytea)
             INNER JOIN versions v /*sqlite INDEXED BY versions_by_item*/
                 ON v.space = c.space AND v.collection = c.collection
-            LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
             WHERE s.id = $1"
         )
     };
@@ -150,10 +150,7 @@ pub(crate) const LOAD_SIZE: &str = concat!(
         target.is_damaged OR ",
     lacks_sampled_rows!(),
     " FROM spaces target CROSS JOIN (",
-    select_access!(
-        "count(*) AS count, coalesce(sum(octet_length(v.envelope) + coalesce(octet_length(n.bytes), 0)
-            + coalesce(octet_length(v.body), 0)), 0) AS bytes"
-    ),
+    select_access!("count(*) AS count, coalesce(sum(v.stub_bytes + v.body_bytes), 0) AS bytes"),
     ") AS access WHERE target.id = $1 AND target.is_hosted"
 );
 
@@ -161,12 +158,10 @@ pub(crate) const LOAD_SIZE: &str = concat!(
 pub(crate) const BYTES_USED: &str = "SELECT CASE WHEN s.ingest_mode = 1 AND EXISTS (
         SELECT 1 FROM collections c WHERE c.space = s.space AND NOT starts_with(c.name, 'sys.')
     ) THEN (
-        SELECT CAST(coalesce(sum(octet_length(v.envelope) + coalesce(octet_length(n.bytes), 0)
-            + coalesce(octet_length(v.body), 0)), 0) AS bigint)
+        SELECT CAST(coalesce(sum(v.stub_bytes + v.body_bytes), 0) AS bigint)
         FROM collections c
         INNER JOIN versions v /*sqlite INDEXED BY versions_by_item*/
             ON v.space = c.space AND v.collection = c.collection
-        LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
         WHERE c.space = s.space AND starts_with(c.name, 'sys.')
     ) ELSE s.bytes END + s.waiting_bytes
     FROM spaces s WHERE s.id = $1 AND s.is_hosted";
@@ -182,7 +177,7 @@ const READ: &str = "WITH keys AS MATERIALIZED (
         FROM $rows INNER JOIN spaces s ON s.id = requested.space
     ), found AS MATERIALIZED (
         SELECT keys.position, keys.space, v.no AS version, r.current, r.first FROM keys
-        LEFT JOIN versions v ON v.space = keys.space AND v.id = keys.id
+        LEFT JOIN versions v ON v.space = keys.space AND same_id(v.id, keys.id)
         LEFT JOIN records r ON r.space = keys.space AND r.key = keys.key
         WHERE v.no IS NOT NULL OR r.current IS NOT NULL
     )
@@ -209,7 +204,7 @@ pub(crate) fn read_statement<'a>(keys: &'a [RowKeys<'a>]) -> ListStatement<'a> {
         .with("position", |keys| keys.query)
         .with("space", |keys| keys.space)
         .with("id", |keys| keys.id)
-        .with("key", |keys| keys.key)
+        .with("key", |keys| keys.key.map(|key| pack_key(key)))
         .statement(READ)
 }
 
@@ -218,7 +213,8 @@ pub(crate) const BODIES: &str = "WITH ids AS MATERIALIZED (
         SELECT s.space, requested.id
         FROM spaces s CROSS JOIN unnest($2::bytea[]) AS requested (id) WHERE s.id = $1
     )
-    SELECT v.id, v.body FROM ids INNER JOIN versions v USING (space, id) WHERE v.body IS NOT NULL";
+    SELECT v.id, v.body FROM ids INNER JOIN versions v ON v.space = ids.space AND same_id(v.id, ids.id)
+    WHERE v.body IS NOT NULL";
 
 pub(crate) const WAITING_VERSIONS: &str = "WITH ids AS MATERIALIZED (
         SELECT s.space, requested.id
@@ -343,7 +339,7 @@ impl Store {
         let op = Operation::new("open_space", "open_space").with_kind(Read);
         self.run(op, async move {
             let rows = self.read_all(OPEN, &[space, &access]).await?;
-            decode_opened_space(rows)
+            decode_opened_space(space, rows)
         })
     }
 
@@ -374,6 +370,9 @@ impl Store {
             }
             for ((space, query), found) in queries.iter().zip(&mut found) {
                 found.bodies = self.read_by_id(BODIES, space, &query.bodies).await?;
+                for body in found.bodies.values_mut() {
+                    *body = unpack(body, Context::default());
+                }
                 found.waiting = self
                     .read_by_id(WAITING_VERSIONS, space, &query.waiting)
                     .await?;
@@ -468,7 +467,7 @@ impl Store {
     }
 }
 
-fn decode_opened_space(rows: Vec<Row>) -> StoreResult<Option<OpenedSpace>> {
+fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<OpenedSpace>> {
     let (mut sums, mut access, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
     let (mut space_row, mut has_pending_files, mut outsider_bytes) = (None, false, 0);
     let mut dids = DidCache::default();
@@ -479,7 +478,7 @@ fn decode_opened_space(rows: Vec<Row>) -> StoreResult<Option<OpenedSpace>> {
                 let collection_sums = codec::sums(row.get(7)?, row.get(4)?, row.get(5)?)?;
                 sums.push((row.collection_name(2)?, collection_sums));
             }
-            ACCESS_VERSION => access.push(decode_version(&row, 1)?),
+            ACCESS_VERSION => access.push(decode_version(space, &row, 1)?),
             OUTSIDER_BYTES => outsider_bytes = row.get(7)?,
             PENDING_FILE => has_pending_files = true,
             WAITING_VERSION => waiting.push(waiting::decode(row.get(1)?, row.get(4)?, &mut dids)?),
@@ -507,7 +506,7 @@ fn add_row(found: &mut RowSet, row: &Row, dids: &mut DidCache) -> StoreResult<()
     let version = VersionMeta {
         id: row.get(1)?,
         collection: row.collection_name(2)?,
-        key: row.get(3)?,
+        key: unpack_key(row.get(3)?),
         seq: row.get(4)?,
         genesis: row.get(5)?,
         root: root.map_err(|_| corrupt("a DID is malformed"))?,
@@ -528,13 +527,28 @@ fn add_row(found: &mut RowSet, row: &Row, dids: &mut DidCache) -> StoreResult<()
 }
 
 /// Decodes a version's id, collection, key, envelope, note and body, starting at column `first`.
-pub(crate) fn decode_version(row: &Row, first: usize) -> StoreResult<StoredVersion> {
+pub(crate) fn decode_version(
+    space: &ContentId,
+    row: &Row,
+    first: usize,
+) -> StoreResult<StoredVersion> {
+    let piece = |index| -> StoreResult<_> {
+        let packed: Option<&[u8]> = row.get(first + index)?;
+        Ok(packed.map(|packed| unpack(packed, Context::default())))
+    };
+    let id: ContentId = row.get(first)?;
+    let (collection, key) = (
+        row.collection_name(first + 1)?,
+        unpack_key(row.get(first + 2)?),
+    );
+    let (ids, proof) = ([&id, space].map(ToString::to_string), piece(4)?);
+    let context = Context::of_envelope(&ids[0], &ids[1], &collection, &key, proof.as_deref());
     Ok(StoredVersion {
-        id: row.get(first)?,
-        collection: row.collection_name(first + 1)?,
-        key: row.get(first + 2)?,
-        envelope: row.get(first + 3)?,
-        proof: row.get(first + 4)?,
-        body: row.get(first + 5)?,
+        id,
+        envelope: unpack(row.get(first + 3)?, context),
+        collection,
+        key,
+        proof,
+        body: piece(5)?,
     })
 }

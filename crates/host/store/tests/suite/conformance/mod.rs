@@ -172,6 +172,7 @@ macro_rules! conformance_tests {
             quota::waiting_spaces_are_hosted_when_quota_allows_and_stay_hosted,
             reviews::changes_request_reviews_of_the_affected_subscriptions,
             reviews::a_request_during_a_review_is_not_lost,
+            reviews::a_backlog_of_changes_does_not_delay_a_deadline,
             reviews::a_resized_space_requests_reviews_once,
             reviews::a_new_policy_requests_all_reviews_and_postpones_idle_deadlines,
             reviews::history_has_the_last_size_of_each_day_with_a_change,

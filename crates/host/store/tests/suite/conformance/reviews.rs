@@ -276,3 +276,20 @@ pub(crate) async fn totals_count_accounts_by_plan(store: &Store) {
         assert_eq!((totals.free_plan, totals.paid_plan), expected);
     }
 }
+
+pub(crate) async fn a_backlog_of_changes_does_not_delay_a_deadline(store: &Store) {
+    store.request_review(&id(1)).await.unwrap();
+    let review = store.due_reviews(0, 1).await.unwrap()[0];
+    store.finish_review(&review, Some(50)).await.unwrap();
+    for number in 2..12 {
+        store.request_review(&id(number)).await.unwrap();
+    }
+    assert_eq!(store.due_reviews(50, 2).await.unwrap()[1].id, id(1));
+    let of_shard = store
+        .due_reviews_in(vec![review.shard], 50, 99)
+        .await
+        .unwrap();
+    assert!(of_shard.iter().any(|due| due.id == id(1)));
+    assert!(of_shard.iter().all(|due| due.shard == review.shard));
+    assert_eq!(store.due_reviews_in(Vec::new(), 50, 99).await.unwrap(), []);
+}

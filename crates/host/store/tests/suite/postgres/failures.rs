@@ -250,9 +250,11 @@ async fn a_value_that_only_postgres_rejects_fails_only_its_batch() {
     } = setup().await;
     let (space_id, lease) = host_space(&store, 1).await;
     let (other, _) = host_space(&store, 2).await;
-    // Postgres text cannot contain U+0000. No valid version has one in its key.
+    // Postgres cannot index a key this long. No valid version has one.
     let refused = VersionRow {
-        key: "no\0tes".to_owned(),
+        key: (0..200)
+            .map(|number| version(number).id.to_string())
+            .collect(),
         ..version(2)
     };
     let good = [version(1), version(3), version(4)].map(|row| insert_batch(vec![row]));

@@ -591,10 +591,12 @@ async fn every_data_table_is_accessed_by_index() {
         .unwrap();
     flush_statistics(&store, &mut session).await;
     let searched = sqlx::query(
-        "SELECT relname::text, seq_scan, idx_scan FROM pg_stat_user_tables
+        "SELECT regexp_replace(relname, '_[0-9]+$', ''), max(seq_scan), sum(idx_scan)::bigint
+         FROM pg_stat_user_tables
          WHERE relname NOT IN ('deployment', 'watermark', '_sqlx_migrations',
              'schema_compatibility', 'workers', 'processes', 'worker_usage',
-             'bucket_pause', 'flush_requests')",
+             'bucket_pause', 'flush_requests')
+         GROUP BY 1",
     )
     .fetch_all(&mut session.0)
     .await
@@ -613,7 +615,7 @@ async fn every_data_table_is_accessed_by_index() {
 /// The number of sequential scans that the migrations cause: one per index.
 fn migration_scans(table: &str) -> i64 {
     match table {
-        "spaces" => 15,
+        "spaces" => 16,
         "subscriptions" => 7,
         "mail" => 5,
         "files" | "outbox" => 4,

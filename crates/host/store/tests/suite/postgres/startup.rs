@@ -101,7 +101,8 @@ async fn a_program_runs_and_restarts_after_an_expand_migration_but_not_after_a_c
     let apply = |number: i64, oldest_program: i64| {
         server.run_sql(&format!(
             "DO $$ DECLARE name text; BEGIN
-                FOR name IN SELECT tablename FROM pg_tables WHERE schemaname = 'public' LOOP
+                FOR name IN SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace
+                    AND relkind IN ('r', 'p') AND NOT relispartition LOOP
                     EXECUTE format('ALTER TABLE %I ADD COLUMN added_{number} text', name);
                 END LOOP;
             END $$;

@@ -1,0 +1,380 @@
+//! The compact form in which envelopes, notes, bodies and record keys are stored.
+//!
+//! Packing works on bytes and parses no JSON, so it loses nothing for any input. It replaces common
+//! JSON fragments, text that the row has elsewhere, and runs of base32 or base64url with control
+//! characters, which canonical JSON never contains. Canonical JSON is therefore also a valid packed
+//! form of itself.
+//!
+//! **This is a storage format.** No table below may change, and new opcodes need a migration.
+
+use std::ops::Range;
+
+/// Followed by a byte that stands for itself.
+const ESCAPE: u8 = 0;
+/// Followed by the number of an earlier run.
+const REPEAT: u8 = 1;
+/// Each is followed by a run's length in characters (LEB128), and by the characters' bits.
+const RUNS: Range<u8> = 2..5;
+/// Each stands for an entry of the context.
+const CONTEXT: Range<u8> = 5..10;
+/// The opcodes of [`FRAGMENTS`]. UTF-8 has no byte above 0xF4.
+const LOW_FRAGMENTS: Range<u8> = 10..32;
+const FIRST_HIGH_FRAGMENT: u8 = 0xf5;
+
+/// Of two fragments with a common start, the longer comes first.
+const FRAGMENTS: [&[u8]; 33] = [
+    b"{\"author\":\"",
+    b"\",\"bodyHash\":\"",
+    b"\",\"collection\":\"",
+    b"\",\"createdAt\":\"",
+    b"\",\"deleted\":true,\"genesis\":\"",
+    b"\",\"genesis\":\"",
+    b"\",\"id\":\"",
+    b"\",\"key\":\"",
+    b"\",\"log\":{\"n\":",
+    b",\"prev\":\"",
+    b"\"},\"prev\":\"",
+    b"\"},\"seen\":[\"",
+    b"\",\"seen\":[\"",
+    b",\"retain\":true",
+    b",\"seen\":[\"",
+    b"\"],\"seq\":",
+    b",\"signature\":\"",
+    b"\",\"space\":\"",
+    b"\",\"tags\":[\"",
+    b",\"links\":[",
+    b"{\"keyId\":\"",
+    b"\",\"sealed\":\"",
+    b"{\"payload\":{\"aud\":\"did:key:",
+    b"\",\"cmd\":\"/\",\"exp\":",
+    b",\"iss\":\"did:key:",
+    b"\",\"nbf\":",
+    b",\"nonce\":\"",
+    b"\",\"pol\":[],\"sub\":\"did:key:",
+    b"\"},\"sig\":\"",
+    b"\",\"type\":\"minca/ucan/dlg@1\"}",
+    b"did:key:",
+    b"\",\"",
+    b"\"}",
+];
+
+/// Shorter runs save nothing.
+const MIN_RUN: usize = 10;
+/// Only the first runs can be repeated, which bounds the search.
+const MAX_REPEATABLE: usize = 16;
+/// Longer runs are never repeated, so that corrupt input cannot expand without bound.
+const MAX_REPEATED_LENGTH: usize = 64;
+
+/// In the order of [`RUNS`]: times and numbers, base32, and base64url, which contains base58.
+static ALPHABETS: [Alphabet; 3] = [
+    Alphabet::new(b"0123456789-:.TZ+"),
+    Alphabet::new(b"abcdefghijklmnopqrstuvwxyz234567"),
+    Alphabet::new(b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"),
+];
+const BASE32: usize = 1;
+
+/// Begins a packed key of the form `<26 base32 characters>.<26 base32 characters>`, which is what
+/// clients generate. It sorts after every other key.
+const GENERATED_KEY: u8 = 0xff;
+const KEY_HALF: usize = 26;
+
+/// Text that is stored elsewhere. Packing and unpacking need the same context.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Context<'a>([&'a [u8]; 5]);
+
+impl<'a> Context<'a> {
+    /// The context of an envelope. Its author is normally the audience of its note.
+    pub(crate) fn of_envelope(
+        id: &'a str,
+        space: &'a str,
+        collection: &'a str,
+        key: &'a str,
+        note: Option<&'a [u8]>,
+    ) -> Context<'a> {
+        let audience = note.and_then(|note| note.strip_prefix(b"{\"payload\":{\"aud\":\""));
+        let audience = audience.and_then(|rest| rest.split(|byte| *byte == b'"').next());
+        let [id, space, collection, key] = [id, space, collection, key].map(str::as_bytes);
+        Context([id, space, collection, key, audience.unwrap_or_default()])
+    }
+}
+
+/// Packs `text`. If [`unpack`] would not reproduce it, it is stored as it is.
+pub(crate) fn pack(text: &[u8], context: Context<'_>) -> Vec<u8> {
+    let packed = pack_unchecked(text, context);
+    if unpack(&packed, context) == text {
+        return packed;
+    }
+    let mut raw = Vec::with_capacity(text.len());
+    text.iter().for_each(|byte| push_literal(&mut raw, *byte));
+    raw
+}
+
+/// [`pack`] without its check, for tests of the round trip.
+pub(crate) fn pack_unchecked(text: &[u8], context: Context<'_>) -> Vec<u8> {
+    let mut packed = Vec::with_capacity(text.len());
+    let mut runs: Vec<&[u8]> = Vec::new();
+    let (mut rest, mut starts_string) = (text, false);
+    while let Some(&first) = rest.first() {
+        let is_at_start = |known: &&[u8]| known.first() == Some(&first) && rest.starts_with(known);
+        let mut entries = CONTEXT.zip(context.0).filter(|_| starts_string);
+        let mut fragments = fragment_opcodes().zip(FRAGMENTS);
+        let length = if let Some((opcode, known)) = (entries.find(|(_, it)| is_at_start(it)))
+            .or_else(|| {
+                (b"{\",d".contains(&first)).then(|| fragments.find(|(_, it)| is_at_start(it)))?
+            }) {
+            packed.push(opcode);
+            known.len()
+        } else {
+            let (opcode, alphabet, run) = best_run(rest);
+            if run.len() < MIN_RUN {
+                push_literal(&mut packed, first);
+                packed.extend(run.iter().skip(1));
+            } else if let Some((number, _)) = (0..).zip(&runs).find(|(_, it)| **it == run) {
+                packed.extend([REPEAT, number]);
+            } else {
+                packed.push(opcode);
+                push_length(&mut packed, run.len());
+                alphabet.pack(run, &mut packed);
+                runs.extend(is_repeatable(runs.len(), run.len()).then_some(run));
+            }
+            run.len().max(1)
+        };
+        starts_string = rest[length - 1] == b'"';
+        rest = &rest[length..];
+    }
+    packed
+}
+
+/// The inverse of [`pack`]. Malformed input is returned as it is, so that a corrupt row fails
+/// validation like any other, without making its neighbours unreadable.
+pub(crate) fn unpack(packed: &[u8], context: Context<'_>) -> Vec<u8> {
+    try_unpack(packed, context).unwrap_or_else(|| packed.to_vec())
+}
+
+fn try_unpack(mut rest: &[u8], context: Context<'_>) -> Option<Vec<u8>> {
+    let mut text = Vec::with_capacity(rest.len() + rest.len() / 3 + 400);
+    let mut runs: Vec<Range<usize>> = Vec::new();
+    while let Some(&byte) = rest.split_off_first() {
+        if !is_opcode(byte) {
+            text.push(byte);
+        } else if byte == ESCAPE {
+            text.push(*rest.split_off_first()?);
+        } else if byte == REPEAT {
+            let run = runs.get(usize::from(*rest.split_off_first()?))?;
+            text.extend_from_within(run.clone());
+        } else if RUNS.contains(&byte) {
+            let (start, length) = (text.len(), read_length(&mut rest)?);
+            ALPHABETS[usize::from(byte - RUNS.start)].unpack(&mut rest, length, &mut text)?;
+            runs.extend(is_repeatable(runs.len(), length).then_some(start..text.len()));
+        } else if CONTEXT.contains(&byte) {
+            text.extend(context.0[usize::from(byte - CONTEXT.start)]);
+        } else {
+            text.extend(FRAGMENTS[fragment_opcodes().position(|it| it == byte)?]);
+        }
+    }
+    Some(text)
+}
+
+/// Packs a record key. Different keys stay different, and all but generated ones stay UTF-8.
+pub(crate) fn pack_key(key: &str) -> Vec<u8> {
+    let alphabet = &ALPHABETS[BASE32];
+    let is_half =
+        |half: &str| half.len() == KEY_HALF && alphabet.run(half.as_bytes()).len() == KEY_HALF;
+    match key.split_once('.') {
+        Some((owner, name)) if is_half(owner) && is_half(name) => {
+            let mut packed = vec![GENERATED_KEY];
+            alphabet.pack([owner, name].concat().as_bytes(), &mut packed);
+            packed
+        }
+        _ => key.into(),
+    }
+}
+
+/// The inverse of [`pack_key`].
+pub(crate) fn unpack_key(packed: &[u8]) -> String {
+    let mut text = Vec::with_capacity(2 * KEY_HALF + 1);
+    if let [GENERATED_KEY, bits @ ..] = packed
+        && ALPHABETS[BASE32]
+            .unpack(&mut &*bits, 2 * KEY_HALF, &mut text)
+            .is_some()
+    {
+        text.insert(KEY_HALF, b'.');
+    } else {
+        text.extend(packed);
+    }
+    String::from_utf8_lossy(&text).into_owned()
+}
+
+fn fragment_opcodes() -> impl Iterator<Item = u8> {
+    LOW_FRAGMENTS.chain(FIRST_HIGH_FRAGMENT..=u8::MAX)
+}
+
+fn is_opcode(byte: u8) -> bool {
+    !(LOW_FRAGMENTS.end..FIRST_HIGH_FRAGMENT).contains(&byte)
+}
+
+fn is_repeatable(earlier_runs: usize, length: usize) -> bool {
+    earlier_runs < MAX_REPEATABLE && length <= MAX_REPEATED_LENGTH
+}
+
+fn push_literal(packed: &mut Vec<u8>, byte: u8) {
+    packed.extend(is_opcode(byte).then_some(ESCAPE));
+    packed.push(byte);
+}
+
+/// The longest run at the start of `text`, in the smallest alphabet that has it.
+fn best_run(text: &[u8]) -> (u8, &'static Alphabet, &[u8]) {
+    let runs = RUNS
+        .zip(&ALPHABETS)
+        .map(|(opcode, alphabet)| (opcode, alphabet, alphabet.run(text)));
+    let none = (RUNS.start, &ALPHABETS[0], &text[..0]);
+    runs.fold(none, |best, next| {
+        if next.2.len() > best.2.len() {
+            next
+        } else {
+            best
+        }
+    })
+}
+
+fn push_length(packed: &mut Vec<u8>, mut length: usize) {
+    while length >= 0x80 {
+        packed.push(length.to_le_bytes()[0] | 0x80);
+        length >>= 7;
+    }
+    packed.push(length.to_le_bytes()[0]);
+}
+
+fn read_length(rest: &mut &[u8]) -> Option<usize> {
+    let mut length = 0;
+    for shift in [0, 7, 14, 21] {
+        let byte = *rest.split_off_first()?;
+        length |= usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(length);
+        }
+    }
+    None
+}
+
+/// A set of 16, 32 or 64 characters. Unlike a base64 decoder, it packs a run of any length and with
+/// any last character.
+struct Alphabet {
+    characters: &'static [u8],
+    /// The position of each byte in `characters`, or `u8::MAX`.
+    values: [u8; 256],
+    bits: usize,
+}
+
+impl Alphabet {
+    const fn new(characters: &'static [u8]) -> Alphabet {
+        let (mut values, mut value) = ([u8::MAX; 256], 0);
+        while (value as usize) < characters.len() {
+            values[characters[value as usize] as usize] = value;
+            value += 1;
+        }
+        let bits = characters.len().ilog2() as usize;
+        Alphabet {
+            characters,
+            values,
+            bits,
+        }
+    }
+
+    /// The longest prefix of `text` in this alphabet.
+    fn run<'a>(&self, text: &'a [u8]) -> &'a [u8] {
+        let end = text
+            .iter()
+            .position(|byte| self.values[usize::from(*byte)] == u8::MAX);
+        &text[..end.unwrap_or(text.len())]
+    }
+
+    /// Eight characters fill `bits` bytes, starting at the lowest bit.
+    fn pack(&self, run: &[u8], packed: &mut Vec<u8>) {
+        for chunk in run.chunks(8) {
+            let word = chunk.iter().rfold(0, |word, byte| {
+                word << self.bits | u64::from(self.values[usize::from(*byte)])
+            });
+            packed.extend_from_slice(&word.to_le_bytes()[..(chunk.len() * self.bits).div_ceil(8)]);
+        }
+    }
+
+    fn unpack(&self, rest: &mut &[u8], length: usize, text: &mut Vec<u8>) -> Option<()> {
+        let bytes = rest.split_off(..(length * self.bits).div_ceil(8))?;
+        let (end, mask) = (text.len() + length, self.characters.len() - 1);
+        for chunk in bytes.chunks(self.bits) {
+            let word = chunk
+                .iter()
+                .rfold(0, |word, byte| word << 8 | u64::from(*byte));
+            let value = |nth: usize| usize::from((word >> (nth * self.bits)).to_le_bytes()[0]);
+            text.extend_from_slice(&std::array::from_fn::<_, 8, _>(|nth| {
+                self.characters[value(nth) & mask]
+            }));
+        }
+        text.truncate(end);
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const ID: &str = "bplbebyv3smvjn6jg6njzyxc6e6cpnti4n62cip4k4efs26bz6gaa";
+    const SPACE: &str = "b4zupnyxqwkqk3salvmii6ythk2cl3q567aqto7guhkajzzm3yk4a";
+    const KEY: &str = "plkkylckxrnfhqjsqo52jqfjt4.dmfhha4x5kbmqjinlsd64wvezm";
+    const NOTE: &[u8] = br#"{"payload":{"aud":"did:key:zDnaeRUFAu6wXt7mmu85jYR9uq6dB6xRQxNBZxrve1q7KDGgD","cmd":"/","exp":1798403712,"iss":"did:key:zDnaewpbNJQtAJ8yx54JjoNj11EhwFxExM1tLLTgYhFCfK76L","nbf":1798399812,"nonce":"YMHHqv45O4722ic-","pol":[],"sub":"did:key:zDnaewpbNJQtAJ8yx54JjoNj11EhwFxExM1tLLTgYhFCfK76L"},"sig":"OQp82un5iDvyTWw16HyEH1SxxS0M_KpbpEZ-7cNhEdAtzOdoC80Il09bywLOgkJTEWOCsEIjO5wcnehE-MyfRw","type":"minca/ucan/dlg@1"}"#;
+    const ENVELOPE: &[u8] = br#"{"author":"did:key:zDnaeRUFAu6wXt7mmu85jYR9uq6dB6xRQxNBZxrve1q7KDGgD","bodyHash":"bnqnly7sz72luvwrzswopqkzsw2n2zkczn5cjf7ssbvczesuurqma","collection":"app.note","createdAt":"2026-12-27T19:35:12.155Z","id":"bplbebyv3smvjn6jg6njzyxc6e6cpnti4n62cip4k4efs26bz6gaa","key":"plkkylckxrnfhqjsqo52jqfjt4.dmfhha4x5kbmqjinlsd64wvezm","log":{"n":0},"seen":["b4zupnyxqwkqk3salvmii6ythk2cl3q567aqto7guhkajzzm3yk4a"],"seq":0,"signature":"_kE9IKasdmSdq2UsF4jeGiEjRDCChkNmCG4H5zU_nnurGL1G7EPCNQdd92IiC-pdrcQXc-fbTdENa5vB_inmqQ","space":"b4zupnyxqwkqk3salvmii6ythk2cl3q567aqto7guhkajzzm3yk4a"}"#;
+
+    fn context() -> Context<'static> {
+        Context::of_envelope(ID, SPACE, "app.note", KEY, Some(NOTE))
+    }
+
+    #[test]
+    fn the_format_is_stable() {
+        let packed = [
+            pack(ENVELOPE, context()),
+            pack(NOTE, Context::default()),
+            pack_key(KEY),
+        ];
+        assert_eq!(packed.each_ref().map(Vec::len), [138, 183, 34]);
+        let digest = minca_record::content_id::ContentId::of(&packed.concat());
+        assert_eq!(
+            digest.to_string(),
+            "bfyt5iejz4ni32ulkmikksreopw37wjcc53prurjbsghwpcnrfc4a"
+        );
+    }
+
+    #[test]
+    fn json_unpacks_to_itself() {
+        for text in [ENVELOPE, NOTE, "\"ü€😀\"".as_bytes()] {
+            assert_eq!(unpack(text, context()), text);
+        }
+    }
+
+    /// Mixes arbitrary bytes with everything that packing replaces.
+    fn text() -> impl Strategy<Value = Vec<u8>> {
+        let known = [&FRAGMENTS[..], &context().0, &[ENVELOPE, NOTE, b"\""]].concat();
+        let piece = prop_oneof![
+            prop::collection::vec(any::<u8>(), 0..4),
+            prop::sample::select(known).prop_map(Vec::from),
+            "[0-9:.TZ+-]{0,30}|[a-z2-7]{0,70}|[A-Za-z0-9_-]{0,300}".prop_map(Vec::from),
+        ];
+        prop::collection::vec(piece, 0..40).prop_map(|pieces| pieces.concat())
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_round_trips_without_the_fallback(text in text()) {
+            prop_assert_eq!(try_unpack(&pack_unchecked(&text, context()), context()), Some(text.clone()));
+            unpack(&text, context());
+        }
+
+        #[test]
+        fn any_key_round_trips(key in "[a-z2-8]{25,27}\\.[a-z2-7]{26}|.{0,60}") {
+            prop_assert_eq!(unpack_key(&pack_key(&key)), key);
+        }
+    }
+}

@@ -1,0 +1,344 @@
+//! The statements of a [round](super::round). Their number does not depend on the number of spaces.
+
+use std::collections::BTreeMap;
+
+use minca_record::content_id::ContentId;
+
+use super::backend::WriteError;
+use super::dialect::Sql;
+use super::list::{List, ListStatement};
+use super::round::{Outcome, Request};
+use super::row::Row;
+use super::transaction::Transaction;
+use crate::error::{StoreResult, corrupt};
+use crate::model::{SegmentKey, SegmentReplacement, SegmentRow, StoreWriter};
+
+/// A space is queued for compaction each time a store writer has written this many segments.
+const SEGMENTS_PER_COMPACTION: u64 = 64;
+
+/// A change to one space's backup state. Each is described at the store method that requests it.
+pub(super) enum BackupChange {
+    /// `store_writer`, with the id for a new one.
+    Writer([u8; 16]),
+    /// `mark_writer_announced`.
+    Announced([u8; 16]),
+    /// `record_segment`.
+    Flushed(SegmentRow),
+    /// `replace_segments`.
+    Replaced(SegmentReplacement),
+    /// `mark_compacted`.
+    Compacted,
+}
+
+impl BackupChange {
+    /// The number of version ids that it writes or looks up.
+    pub(super) fn versions(&self) -> usize {
+        match self {
+            Self::Flushed(segment) => segment.versions.len(),
+            Self::Replaced(SegmentReplacement { new, dropped, .. }) => {
+                dropped.len() + new.iter().map(|it| it.versions.len()).sum::<usize>()
+            }
+            _ => 0,
+        }
+    }
+
+    /// The store writer and the counter to look up.
+    fn key(&self) -> (Option<[u8; 16]>, Option<u64>) {
+        match self {
+            Self::Announced(writer) => (Some(*writer), None),
+            Self::Flushed(segment) => (Some(segment.writer), Some(segment.counter)),
+            _ => (None, None),
+        }
+    }
+}
+
+/// The store writer of the term, whether an earlier term had one, whether the requested writer exists,
+/// and the name of the requested segment.
+const LOOKUP: &str = "SELECT requested.position, w.writer, w.last_counter, w.announced,
+        (SELECT true FROM store_writers earlier
+            WHERE earlier.space = requested.space AND earlier.term < requested.term LIMIT 1) IS NOT NULL,
+        (SELECT true FROM store_writers named
+            WHERE named.space = requested.space AND named.writer = requested.writer) IS NOT NULL,
+        (SELECT name FROM segments g WHERE g.space = requested.space
+            AND g.writer = requested.writer AND g.counter = requested.counter)
+    FROM $rows LEFT JOIN store_writers w ON w.space = requested.space AND w.term = requested.term";
+
+const UPDATE_WRITERS: &str = "UPDATE store_writers AS w
+    SET last_counter = greatest(w.last_counter, requested.counter), announced = w.announced OR requested.announced
+    FROM $rows WHERE w.space = requested.space AND w.writer = requested.writer";
+
+const QUEUE_DELETION: &str = "INSERT INTO replaced_segments (space, writer, counter, name)
+    SELECT * FROM $rows WHERE true ON CONFLICT DO NOTHING";
+
+/// Removes versions from the flush queue. A requeued version only has its flag cleared, and stays
+/// queued for one more segment. In Postgres both writes see the rows as they were before the
+/// statement, so the order does not matter.
+const DEQUEUE: Sql = Sql::PerDatabase {
+    postgres: "WITH flushed AS MATERIALIZED (
+            SELECT q.space, q.version FROM $rows
+            JOIN versions v ON v.space = requested.space AND same_id(v.id, requested.id)
+            JOIN flush_queue q ON q.space = v.space AND q.version = v.no
+        ), dequeued AS (
+            DELETE FROM flush_queue q USING flushed
+            WHERE q.space = flushed.space AND q.version = flushed.version AND NOT q.is_requeued
+        )
+        UPDATE flush_queue q SET is_requeued = false FROM flushed
+        WHERE q.space = flushed.space AND q.version = flushed.version AND q.is_requeued",
+    sqlite: "DELETE FROM flush_queue WHERE NOT is_requeued AND (space, version) IN (
+            SELECT v.space, v.no FROM $rows
+            CROSS JOIN versions v ON v.space = requested.space AND v.id = requested.id
+        );
+        UPDATE flush_queue SET is_requeued = false WHERE is_requeued AND (space, version) IN (
+            SELECT v.space, v.no FROM $rows
+            CROSS JOIN versions v ON v.space = requested.space AND v.id = requested.id
+        )",
+};
+
+/// Deletes the records of dropped bodies that no segment contains any more.
+const CLEAR_DROPPED: Sql = Sql::PerDatabase {
+    postgres: "WITH compacted AS MATERIALIZED (
+            SELECT v.space, v.no FROM $rows
+            JOIN versions v ON v.space = requested.space AND same_id(v.id, requested.id)
+        )
+        DELETE FROM dropped_bodies d USING compacted
+        WHERE d.space = compacted.space AND d.version = compacted.no",
+    sqlite: "DELETE FROM dropped_bodies WHERE (space, version) IN (
+            SELECT v.space, v.no FROM $rows
+            CROSS JOIN versions v ON v.space = requested.space AND v.id = requested.id
+        )",
+};
+
+/// A compaction leaves only the bodies that were dropped while it ran.
+const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
+        unflushed_since = CASE WHEN NOT requested.is_flushed THEN s.unflushed_since ELSE (
+            SELECT since FROM flush_queue
+            WHERE space = s.space AND (s.restore_priority IS NULL OR NOT in_bucket)
+            ORDER BY version LIMIT 1
+        ) END,
+        needs_compaction_since = CASE WHEN requested.is_compacted THEN (
+            SELECT min(since) FROM (
+                SELECT min(since) AS since FROM dropped_bodies remaining WHERE space = s.space
+                UNION ALL
+                SELECT min(since) FROM removed_versions WHERE space = s.space
+            ) AS oldest
+        ) ELSE coalesce(s.needs_compaction_since,
+            CASE WHEN requested.needs_compaction THEN clock_timestamp() END) END,
+        needs_listing = requested.needs_listing OR (s.needs_listing AND NOT requested.is_compacted)
+    FROM $rows WHERE s.space = requested.space";
+
+/// A space's number and a store writer's id.
+type WriterKey = (i64, [u8; 16]);
+
+/// The rows to write. A tuple starts with the space's number.
+#[derive(Default)]
+struct Writes<'a> {
+    new_writers: Vec<(i64, u64, [u8; 16])>,
+    /// The highest new counter of each store writer, and whether it has been announced.
+    writers: Vec<(WriterKey, (u64, bool))>,
+    segments: Vec<(i64, &'a SegmentRow)>,
+    /// The keys of `segments`, whose pending deletions are cancelled.
+    uploaded: Vec<(i64, SegmentKey)>,
+    retired: Vec<(i64, SegmentKey)>,
+    flushed: Vec<(i64, ContentId)>,
+    dropped: Vec<(i64, ContentId)>,
+    compacted: Vec<i64>,
+    spaces: Vec<SpaceWrite>,
+}
+
+#[derive(Default)]
+struct SpaceWrite {
+    space: i64,
+    is_flushed: bool,
+    is_compacted: bool,
+    needs_compaction: bool,
+    needs_listing: bool,
+}
+
+/// Applies requests for distinct spaces, each given with its space's number.
+pub(super) async fn apply(
+    tx: &mut Transaction<'_>,
+    requests: &[(i64, &Request)],
+) -> StoreResult<Vec<Outcome>> {
+    let mut writes = Writes::default();
+    let mut outcomes = vec![Ok(None); requests.len()];
+    for row in tx.fetch_rows(&lookup(requests)).await? {
+        let position = row.position(requests.len())?;
+        outcomes[position] = writes.add(requests[position], &row);
+    }
+    let rejection = |error| match error {
+        WriteError::Rejected(_) => corrupt("a segment or store writer is already recorded"),
+        WriteError::Store(error) => error,
+    };
+    tx.write_lists(&writes.statements())
+        .await
+        .map_err(rejection)?;
+    for statement in writes.later_statements() {
+        tx.fetch_rows(&statement).await?;
+    }
+    Ok(outcomes)
+}
+
+fn lookup<'a>(requests: &'a [(i64, &'a Request)]) -> ListStatement<'a> {
+    List::of(requests)
+        .with_position()
+        .with("space", |(space, _)| *space)
+        .with("term", |(_, request)| request.lease.term)
+        .with("writer", |(_, request)| request.change.key().0)
+        .with("counter", |(_, request)| request.change.key().1)
+        .statement(LOOKUP)
+}
+
+impl<'a> Writes<'a> {
+    /// Adds a request, given its row of [`LOOKUP`]. Adds nothing if it fails.
+    fn add(&mut self, (space, request): (i64, &'a Request), found: &Row) -> Outcome {
+        let unchanged = SpaceWrite {
+            space,
+            ..SpaceWrite::default()
+        };
+        match &request.change {
+            BackupChange::Writer(new_id) => {
+                let stored: Option<[u8; 16]> = found.get(1)?;
+                let writer = StoreWriter {
+                    id: stored.unwrap_or(*new_id),
+                    last_counter: found.get::<Option<u64>>(2)?.unwrap_or(0),
+                    announced: found.get::<Option<bool>>(3)? == Some(true),
+                };
+                // An earlier store writer may have uploaded segments without recording them.
+                if !writer.announced && found.get(4)? {
+                    self.spaces.push(SpaceWrite {
+                        needs_compaction: true,
+                        needs_listing: true,
+                        ..unchanged
+                    });
+                }
+                if stored.is_none() {
+                    self.new_writers.push((space, request.lease.term, *new_id));
+                }
+                return Ok(Some(writer));
+            }
+            BackupChange::Announced(writer) if found.get(5)? => {
+                self.writers.push(((space, *writer), (0, true)))
+            }
+            BackupChange::Announced(_) => {
+                return Err(corrupt("the space has no such store writer"));
+            }
+            BackupChange::Flushed(segment) => match found.get::<Option<&str>>(6)? {
+                // A retry. The versions may have changed since, so they must not be dequeued again.
+                Some(name) if name == segment.name => {}
+                Some(_) => {
+                    return Err(corrupt(
+                        "a different segment is already recorded with the same counter",
+                    ));
+                }
+                None => {
+                    self.add_segments(space, std::slice::from_ref(segment));
+                    self.flushed
+                        .extend(segment.versions.iter().map(|id| (space, *id)));
+                    self.spaces.push(SpaceWrite {
+                        is_flushed: true,
+                        needs_compaction: segment.counter.is_multiple_of(SEGMENTS_PER_COMPACTION),
+                        ..unchanged
+                    });
+                }
+            },
+            BackupChange::Replaced(SegmentReplacement { new, old, dropped }) => {
+                self.add_segments(space, new);
+                self.retired
+                    .extend(old.iter().map(|key| (space, key.clone())));
+                self.dropped.extend(dropped.iter().map(|id| (space, *id)));
+            }
+            BackupChange::Compacted => {
+                self.compacted.push(space);
+                self.spaces.push(SpaceWrite {
+                    is_compacted: true,
+                    ..unchanged
+                });
+            }
+        }
+        Ok(None)
+    }
+
+    fn add_segments(&mut self, space: i64, segments: &'a [SegmentRow]) {
+        let mut writers = BTreeMap::new();
+        for segment in segments {
+            let (counter, _) = writers.entry((space, segment.writer)).or_insert((0, false));
+            *counter = segment.counter.max(*counter);
+            self.segments.push((space, segment));
+            self.uploaded.push((space, segment.into()));
+        }
+        self.writers.extend(writers);
+    }
+
+    /// The statements of which none reads a row that another writes.
+    fn statements(&self) -> [ListStatement<'_>; 8] {
+        [
+            List::of(&self.new_writers)
+                .with("space", |(space, ..)| *space)
+                .with("term", |(_, term, _)| *term)
+                .with("writer", |(.., writer)| writer)
+                .insert_into("store_writers"),
+            List::of(&self.writers)
+                .with("space", |((space, _), _)| *space)
+                .with("writer", |((_, writer), _)| writer)
+                .with("counter", |(_, (counter, _))| *counter)
+                .with("announced", |(_, (_, announced))| *announced)
+                .statement(UPDATE_WRITERS),
+            List::of(&self.segments)
+                .with("space", |(space, _)| *space)
+                .with("writer", |(_, row)| &row.writer)
+                .with("counter", |(_, row)| row.counter)
+                .with("name", |(_, row)| &row.name)
+                .with("bytes", |(_, row)| row.bytes)
+                .with("versions", |(_, row)| {
+                    Vec::from_iter(row.versions.iter().flat_map(|id| *id.digest()))
+                })
+                .insert_into("segments"),
+            key_list(&self.uploaded).delete_from("replaced_segments"),
+            key_list(&self.retired).delete_from("segments"),
+            key_list(&self.retired).statement(QUEUE_DELETION),
+            id_list(&self.dropped).delete_from("removed_versions"),
+            List::of(&self.compacted)
+                .with("space", |space| *space)
+                .delete_from("replaced_segments"),
+        ]
+    }
+
+    /// The statements that run one at a time afterwards.
+    fn later_statements(&self) -> [ListStatement<'_>; 3] {
+        [
+            id_list(&self.flushed).statement(DEQUEUE),
+            id_list(&self.dropped).statement(CLEAR_DROPPED),
+            List::of(&self.spaces)
+                .with("space", |row| row.space)
+                .with("is_flushed", |row| row.is_flushed)
+                .with("is_compacted", |row| row.is_compacted)
+                .with("needs_compaction", |row| row.needs_compaction)
+                .with("needs_listing", |row| row.needs_listing)
+                .statement(UPDATE_SPACES),
+        ]
+    }
+}
+
+fn key_list(rows: &[(i64, SegmentKey)]) -> List<'_, (i64, SegmentKey)> {
+    List::of(rows)
+        .with("space", |(space, _)| *space)
+        .with("writer", |(_, key)| &key.writer)
+        .with("counter", |(_, key)| key.counter)
+        .with("name", |(_, key)| &key.name)
+}
+
+fn id_list(rows: &[(i64, ContentId)]) -> List<'_, (i64, ContentId)> {
+    List::of(rows)
+        .with("space", |(space, _)| *space)
+        .with("id", |(_, id)| id)
+}
+
+/// Maps every statement of a round, for the tests of query plans.
+#[cfg(test)]
+pub(crate) fn map_statements<T>(map: fn(&ListStatement<'_>) -> T) -> Vec<T> {
+    let writes = Writes::default();
+    let mut statements = vec![lookup(&[])];
+    statements.extend(writes.statements());
+    statements.extend(writes.later_statements());
+    statements.iter().map(map).collect()
+}
