@@ -55,10 +55,10 @@ pub use restore::{
 pub use scrub::{
     FileFault, Inconsistency, InconsistencyKind, LedgerComparison, RepairReport, RepairSource,
     ScrubPosition, ScrubProgress, ScrubReport, ScrubThrottle, Scrubber, SegmentFault,
-    lacks_subscription, repair_files, repair_space, scrub_space,
+    lacks_subscription, repair_files, repair_space, scrub_space, space_digest,
 };
 pub use segments::{
     Compaction, CompactionStats, FlushBacklog, FlushPolicy, FlushStats, ListedSegment,
-    MAX_SEGMENT_BYTES, SegmentEntry, UnrecordedSegments, flush_space, parse_segment,
-    unrecorded_segments,
+    MAX_SEGMENT_BYTES, PendingSegment, SegmentEntry, UnrecordedSegments, flush_space,
+    parse_segment, unrecorded_segments,
 };

@@ -3,6 +3,8 @@
 //! A space gets a segment as soon as it has enough bytes to fill one. When its oldest commit
 //! reaches `flush_after`, or on request, it is drained up to a high-water mark: the newest version
 //! pending at that moment. Later commits start a new timer, so they never prolong a flush.
+//!
+//! Timers are rounded down, so that spaces become due together and are flushed in one round.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,11 +13,16 @@ use jobs::{Next, Queue};
 use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
 use store::Shard;
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant};
+
+/// The rounds per `flush_after`. A flush is early by at most the time between two.
+const ROUNDS: u32 = 10;
 
 /// Tracks the spaces with unflushed commits and schedules their runs.
 pub(crate) struct FlushQueue {
     policy: FlushPolicy,
+    /// The time of the first round.
+    epoch: Instant,
     state: Mutex<State>,
     spaces: Queue<ContentId>,
     shards: Queue<Shard>,
@@ -65,6 +72,7 @@ impl FlushQueue {
     pub(crate) fn new(policy: FlushPolicy) -> FlushQueue {
         FlushQueue {
             policy,
+            epoch: Instant::now(),
             state: Mutex::default(),
             spaces: Queue::default(),
             shards: Queue::default(),
@@ -77,7 +85,7 @@ impl FlushQueue {
         let pending = state.pending.entry(space).or_default();
         pending
             .commits
-            .record_commit(bytes, Instant::now().into_std());
+            .record_commit(bytes, self.last_round().into_std());
         self.reschedule(&mut state, space);
     }
 
@@ -127,6 +135,12 @@ impl FlushQueue {
             .entry(space)
             .or_default()
             .is_drain_requested = true;
+    }
+
+    fn last_round(&self) -> Instant {
+        let (now, period) = (Instant::now(), self.policy.max_age / ROUNDS);
+        let since = (now - self.epoch).as_nanos().checked_rem(period.as_nanos());
+        now - Duration::from_nanos_u128(since.unwrap_or(0))
     }
 
     fn policy(&self, ignores_size: bool) -> FlushPolicy {
@@ -191,8 +205,6 @@ impl FlushQueue {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::Duration;
-
     use super::*;
 
     const AFTER: Duration = Duration::from_secs(300);
@@ -216,6 +228,21 @@ mod tests {
         let _guard = queue.begin_pull(space);
         tokio::time::advance(AFTER).await;
         assert_eq!(queue.next_slice(space), Some(Slice::Drain(None)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn spaces_written_at_about_the_same_time_become_due_together() {
+        let (queue, _) = queue();
+        let spaces = [0, 1, 2].map(|number| ContentId::of(&[number]));
+        for space in spaces {
+            queue.record_commit(space, 1);
+            tokio::time::advance(AFTER / 15).await;
+        }
+        tokio::time::advance(AFTER - AFTER / 5).await;
+        assert_eq!(
+            spaces.map(|space| queue.next_slice(space).is_some()),
+            [true, true, false]
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -323,6 +323,14 @@ impl Worker {
         self.leases.for_shard(shard).is_some()
     }
 
+    /// The leases that are valid now.
+    pub fn valid_leases(&self) -> Vec<store::Lease> {
+        let shards = self.leases.shards().into_iter();
+        shards
+            .filter_map(|shard| self.leases.for_shard(shard))
+            .collect()
+    }
+
     /// The leader lease while this worker holds it. Singleton jobs run under it.
     pub fn leadership(&self) -> watch::Receiver<Option<LeaderLease>> {
         self.manager.leadership()

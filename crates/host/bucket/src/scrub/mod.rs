@@ -10,6 +10,7 @@
 //! Only `repair` and `subscriptions` write anything.
 
 mod checker;
+mod digest;
 mod files;
 mod progress;
 mod repair;
@@ -35,6 +36,7 @@ use crate::error::{BackupError, BucketError};
 use crate::keys::WriterId;
 use crate::segments::unrecorded_segments;
 
+pub use digest::space_digest;
 pub use progress::{ScrubProgress, ScrubThrottle};
 pub use repair::{RepairReport, repair_files, repair_space};
 pub use report::{

@@ -5,7 +5,7 @@
 //! deletes the old ones. A concurrent reader therefore finds every version, and the next compaction
 //! cleans up after a crash at any point.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use minca_record::content_id::ContentId;
 use store::{Lease, SegmentKey, SegmentReplacement, SegmentRow, Store, StoreError};
@@ -18,7 +18,7 @@ use crate::client::Bucket;
 use crate::error::BackupError;
 use crate::files::writers_with_files;
 use crate::keys::WriterId;
-use crate::metadata::{ensure_marked_writer, own_writers};
+use crate::metadata::ensure_marked_writer;
 
 /// Small segments are merged once there are this many.
 const MERGE_THRESHOLD: usize = 8;
@@ -64,8 +64,9 @@ impl Compaction {
     /// Selects the segments to rewrite: small ones, missing ones, and those that contain a dropped
     /// body or version. Only the host's own segments are considered. `now` is in Unix seconds.
     ///
-    /// Segments that an earlier lease term wrote but failed to record are included, unless they
-    /// contain data that the store lacks, because the database may have been rolled back.
+    /// The bucket is listed only if it [may differ](Store::needs_listing) from the rows. Segments that
+    /// an earlier lease term wrote but failed to record are then included, unless they contain data that
+    /// the store lacks, because the database may have been rolled back.
     pub async fn plan(
         store: &Store,
         bucket: &Bucket,
@@ -74,27 +75,37 @@ impl Compaction {
         now: u64,
         segment_bytes: usize,
     ) -> Result<Compaction, BackupError> {
-        let own = own_writers(store, bucket, space, now).await?;
-        let mut listed = bucket.list_segments(space).await?;
-        listed.retain(|segment| own.contains_key(&segment.writer));
+        let mut segments = store.segments(space).await?;
+        let replaced = store.replaced_segments(space).await?;
+        let writers = store.store_writers(space).await?;
+        let mut own: BTreeMap<WriterId, u64> = writers.into_iter().map(|id| (id, now)).collect();
+        // Only its marker can tell whether any other store writer is the host's own.
+        let mut named =
+            (segments.iter().map(|it| it.writer)).chain(replaced.iter().map(|it| it.writer));
+        let is_listed = named.any(|writer| !own.contains_key(&writer))
+            || store.needs_listing(lease, space).await?;
+        let mut listed = Vec::new();
+        if is_listed {
+            own.extend(bucket.marked_writers(space).await?);
+            listed = bucket.list_segments(space).await?;
+            listed.retain(|segment| own.contains_key(&segment.writer));
+        }
         let removed = store.removed_versions(space).await?;
         let removed: HashSet<ContentId> = removed.into_iter().collect();
         let mut dropped = store.dropped_bodies(space).await?;
         dropped.extend(&removed);
-        let mut segments = store.segments(space).await?;
         segments.retain(|segment| own.contains_key(&segment.writer));
 
         let known: HashSet<SegmentKey> = segments.iter().map(SegmentKey::from).collect();
         let present: HashSet<SegmentKey> = listed.iter().map(SegmentKey::from).collect();
         let with_dropped: HashSet<ContentId> = dropped.iter().copied().collect();
         let must_rewrite = |segment: &SegmentRow| {
-            !present.contains(&SegmentKey::from(segment))
+            (is_listed && !present.contains(&SegmentKey::from(segment)))
                 || segment.versions.iter().any(|id| with_dropped.contains(id))
         };
         let mut selected = select_for_rewrite(segments, must_rewrite, segment_bytes as u64);
         let mut skipped = 0;
         // Replaced segments are already queued for deletion and need no rewrite.
-        let replaced = store.replaced_segments(space).await?;
         for segment in &listed {
             let key = SegmentKey::from(segment);
             if known.contains(&key) || replaced.contains(&key) {
@@ -127,6 +138,16 @@ impl Compaction {
             skipped_segments: skipped,
             segment_bytes,
         })
+    }
+
+    /// The size of the segments that the next step rewrites, in bytes.
+    pub fn next_step_bytes(&self) -> u64 {
+        self.steps
+            .front()
+            .into_iter()
+            .flatten()
+            .map(|segment| segment.bytes)
+            .sum()
     }
 
     /// Runs the next step under the lease it was planned with. After an error, plan again.

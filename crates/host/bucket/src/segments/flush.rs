@@ -22,6 +22,8 @@ pub struct FlushStats {
     pub bytes: u64,
     /// Whether versions are still pending, because they did not fit or were committed concurrently.
     pub has_more: bool,
+    /// The sequence number of the oldest of those.
+    pub next: Option<u64>,
 }
 
 /// Writes one segment of a space's unflushed versions, as the store writer of the lease term. The
@@ -44,34 +46,61 @@ pub async fn flush_space(
     segment_bytes: usize,
 ) -> Result<FlushStats, BackupError> {
     let versions = store.unflushed_versions(space, segment_bytes).await?;
-    if versions.is_empty() {
-        return Ok(FlushStats::default());
+    let pending = PendingSegment::pack(&versions, segment_bytes);
+    drop(versions);
+    pending
+        .write(store, bucket, lease, space, new_writer_id, now)
+        .await
+}
+
+/// The two halves of [`flush_space`], for a caller that accounts for memory in between.
+pub struct PendingSegment(Option<PackedSegment>);
+
+impl PendingSegment {
+    /// Packs as many of a space's unflushed versions as fit in one segment. The rest wait for the next
+    /// flush, so that only the last segment of a backlog is small.
+    pub fn pack(versions: &[StoredVersion], segment_bytes: usize) -> PendingSegment {
+        let mut segmenter = Segmenter::new(segment_bytes);
+        let full = versions.iter().find_map(|version| segmenter.push(version));
+        PendingSegment(full.or_else(|| segmenter.finish()))
     }
-    let writer = ensure_marked_writer(store, bucket, lease, space, new_writer_id, now).await?;
-    let mut stats = FlushStats::default();
-    if let Some(segment) = first_segment(&versions, segment_bytes) {
-        drop(versions);
+
+    /// The size of the segment; 0 if there was nothing to flush.
+    pub fn bytes(&self) -> u64 {
+        self.0
+            .as_ref()
+            .map_or(0, |segment| segment.bytes.len() as u64)
+    }
+
+    /// Uploads and records the segment. The arguments are those of [`flush_space`].
+    pub async fn write(
+        self,
+        store: &Store,
+        bucket: &Bucket,
+        lease: &Lease,
+        space: &ContentId,
+        new_writer_id: WriterId,
+        now: u64,
+    ) -> Result<FlushStats, BackupError> {
+        let Some(segment) = self.0 else {
+            return Ok(FlushStats::default());
+        };
+        let writer = ensure_marked_writer(store, bucket, lease, space, new_writer_id, now).await?;
         let counter = writer.last_counter + 1;
         let row = upload_segment(store, bucket, lease, space, writer.id, counter, segment).await?;
         store.record_segment(lease, space, &row).await?;
-        stats.segments = 1;
-        stats.versions = row.versions.len() as u64;
-        stats.bytes = row.bytes;
+        let next = store
+            .flush_backlog(space)
+            .await?
+            .map(|backlog| backlog.first);
+        Ok(FlushStats {
+            segments: 1,
+            versions: row.versions.len() as u64,
+            bytes: row.bytes,
+            has_more: next.is_some(),
+            next,
+        })
     }
-    stats.has_more = store.flush_backlog(space).await?.is_some();
-    Ok(stats)
-}
-
-/// Packs as many versions as fit in one segment. The rest wait for the next flush, so that only the
-/// last segment of a backlog is small.
-fn first_segment(versions: &[StoredVersion], segment_bytes: usize) -> Option<PackedSegment> {
-    let mut segmenter = Segmenter::new(segment_bytes);
-    for version in versions {
-        if let Some(full) = segmenter.push(version) {
-            return Some(full);
-        }
-    }
-    segmenter.finish()
 }
 
 /// Uploads a segment and returns the row that the caller must record.

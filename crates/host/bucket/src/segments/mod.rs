@@ -23,7 +23,7 @@ use crate::keys::{self, WriterId};
 
 pub use compact::{Compaction, CompactionStats};
 pub use entry::{SegmentEntry, parse_segment};
-pub use flush::{FlushStats, flush_space};
+pub use flush::{FlushStats, PendingSegment, flush_space};
 pub use flush_policy::{FlushBacklog, FlushPolicy};
 pub(crate) use segmenter::{PackedSegment, Segmenter, encode_version};
 pub use unrecorded::{UnrecordedSegments, unrecorded_segments};

@@ -10,12 +10,23 @@ use minca_record::content_id::ContentId;
 use prometheus::IntCounterVec;
 use store::{Lease, RetentionClock, Store};
 
+use super::budget::SegmentBudget;
 use super::flush::SegmentCounter;
+use super::gathering::Gathering;
 use super::pause::Pause;
 use super::scan::{ScanResult, SpaceJob, scan_interval};
 use crate::damage::{Damage, DamageQueue};
 use crate::random::random_writer_id;
 use crate::scheduling::SpaceLocks;
+
+/// Concurrent runs share transactions and checkpoints.
+const CONCURRENCY: usize = 100;
+
+/// The full segments that all runs together hold in memory. It is enough for two of the largest steps.
+pub(super) const MEMORY_SEGMENTS: u32 = 64;
+
+/// Planning reads all of a space's segment rows, so it reserves as much as the largest step.
+const PLAN_SEGMENTS: u64 = 32;
 
 /// The compaction job.
 pub(super) struct Compactor {
@@ -27,6 +38,8 @@ pub(super) struct Compactor {
     pub(super) retention: Arc<RetentionClock>,
     pub(super) compact_after: Duration,
     pub(super) segment_bytes: usize,
+    pub(super) gathering: Gathering,
+    pub(super) budget: SegmentBudget,
     pub(super) segments: SegmentCounter,
     pub(super) results: IntCounterVec,
 }
@@ -35,7 +48,7 @@ impl SpaceJob for Compactor {
     const SCAN_NAME: &'static str = "compact_scan";
 
     fn settings(&self) -> Job {
-        let job = Job::new("compact").concurrency(2);
+        let job = Job::new("compact").concurrency(CONCURRENCY);
         job.backoff(Duration::from_secs(60), self.scan_interval())
     }
 
@@ -63,14 +76,27 @@ impl SpaceJob for Compactor {
 impl Compactor {
     /// Compacts one space. Releases the locks between steps, so that the space's own flush and a
     /// pause wait for one step only.
+    ///
+    /// A repair may have scheduled a restore in the meantime. The rows are then incomplete, and the end of
+    /// the restore queues another compaction.
     async fn compact(&self, lease: &Lease, space: ContentId) -> Result<(), Error> {
         let (store, bucket) = (&*self.store, &self.bucket);
-        let mut compaction = {
+        let (mut compaction, reading) = {
+            let _reserved = self
+                .budget
+                .reserve(PLAN_SEGMENTS * self.segment_bytes as u64)
+                .await?;
             let _permit = self.pause.permit().await?;
             let _lock = self.locks.lock(space).await;
+            let reading = self.gathering.begin();
+            if store.needs_restore(&space).await? {
+                return Ok(());
+            }
             let now = self.retention.read().await?.trusted();
-            Compaction::plan(store, bucket, lease, &space, now, self.segment_bytes).await?
+            let plan = Compaction::plan(store, bucket, lease, &space, now, self.segment_bytes);
+            (plan.await?, reading)
         };
+        reading.gather().await;
         if compaction.skipped_segments > 0 {
             tracing::warn!(
                 segments = compaction.skipped_segments,
@@ -78,8 +104,12 @@ impl Compactor {
             );
         }
         loop {
+            let _reserved = self.budget.reserve(compaction.next_step_bytes()).await?;
             let _permit = self.pause.permit().await?;
             let _lock = self.locks.lock(space).await;
+            if store.needs_restore(&space).await? {
+                return Ok(());
+            }
             let step = compaction.step(store, bucket, random_writer_id()?, unix_seconds());
             let step = step.await.inspect_err(|error| {
                 if let bucket::BackupError::Store(store::StoreError::Corrupt(_)) = error {

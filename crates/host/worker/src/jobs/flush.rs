@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bucket::{Bucket, FlushPolicy, FlushStats, flush_space};
+use bucket::{Bucket, FlushPolicy, FlushStats, PendingSegment};
 use clock::unix_seconds;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -17,15 +17,20 @@ use tokio::time::{Duration, timeout};
 use tracing::Instrument;
 
 use super::breaker::CircuitBreaker;
+use super::budget::SegmentBudget;
+use super::gathering::Gathering;
 use super::scan::MIN_INTERVAL;
 use crate::flush_queue::{FlushQueue, Slice};
 use crate::random::random_writer_id;
 use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 
-/// Each run holds one segment in memory. Compaction and deletion together lock fewer spaces than
-/// this, so runs waiting for their locks cannot take every slot.
-const CONCURRENCY: usize = 8;
+/// Concurrent runs share transactions and checkpoints. Compaction and deletion together lock fewer
+/// spaces than this, so runs waiting for their locks cannot take every slot.
+const CONCURRENCY: usize = 128;
+
+/// The full segments that all runs together hold in memory, and the runs that read at one time.
+const MEMORY_SEGMENTS: u32 = 8;
 
 /// Bounds memory: a version larger than a segment (up to 15 MiB) is uploaded whole.
 const OVERSIZED_CONCURRENCY: usize = 2;
@@ -37,7 +42,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) fn backup_job(name: &'static str, flush_after: Duration) -> Job {
     let max_backoff = flush_after.clamp(MIN_INTERVAL, Duration::from_secs(15));
     Job::new(name)
-        .concurrency(CONCURRENCY)
+        .concurrency(MEMORY_SEGMENTS as usize)
         .backoff(Duration::from_secs(5), max_backoff)
         // Longer than the bucket client's own timeouts, which give more specific errors.
         .timeout(Duration::from_secs(300))
@@ -68,6 +73,13 @@ impl SegmentCounter {
     }
 }
 
+/// What the runs of the job share.
+struct Shared {
+    gathering: Gathering,
+    budget: SegmentBudget,
+    oversized: Semaphore,
+}
+
 /// The flush job.
 pub(super) struct Flusher {
     pub(super) store: Arc<Store>,
@@ -83,16 +95,20 @@ pub(super) struct Flusher {
 
 impl Flusher {
     pub(super) fn spawn(self: &Arc<Self>, runner: &Runner) {
-        let job = backup_job("flush", self.policy.max_age);
+        let job = backup_job("flush", self.policy.max_age).concurrency(CONCURRENCY);
         let context = (
             Arc::clone(self),
-            Arc::new(Semaphore::new(OVERSIZED_CONCURRENCY)),
+            Arc::new(Shared {
+                gathering: Gathering::default(),
+                budget: SegmentBudget::new(MEMORY_SEGMENTS, self.policy.max_bytes),
+                oversized: Semaphore::new(OVERSIZED_CONCURRENCY),
+            }),
         );
         runner.spawn(
             job,
             self.queue.spaces(),
             context,
-            |(flusher, oversized), space| async move { flusher.flush(space, &oversized).await },
+            |(flusher, shared), space| async move { flusher.flush(space, &shared).await },
         );
         let job = Job::new("flush_scan");
         runner.spawn(job, self.queue.shards(), Arc::clone(self), Flusher::scan);
@@ -118,27 +134,41 @@ impl Flusher {
         ))
     }
 
-    async fn flush(&self, space: ContentId, oversized: &Semaphore) -> Result<Next, Error> {
+    async fn flush(&self, space: ContentId, shared: &Shared) -> Result<Next, Error> {
         let queue = &self.queue;
         let _lock = self.locks.lock(space).await;
         let Some(lease) = self.leases.for_space(&space) else {
             queue.forget(space);
             return Ok(Next::Done);
         };
+        let slice = queue.next_slice(space);
+        let mut reserved = shared.budget.reserve(self.policy.max_bytes).await?;
+        let mut reading = shared.gathering.begin();
+        let backlog = self.store.flush_backlog(&space).await?;
         // A commit may have changed the read key.
-        self.metadata_backups.trigger(space);
-        let Some(slice) = queue.next_slice(space) else {
+        if backlog.is_none_or(|backlog| backlog.is_metadata_pending) {
+            self.metadata_backups.trigger(space);
+        }
+        let Some(slice) = slice else {
             return Ok(queue.finish(space, 0, None));
         };
-        let backlog = self.store.flush_backlog(&space).await?;
         let is_oversized =
             backlog.is_some_and(|backlog| backlog.first_bytes > self.policy.max_bytes);
         let _permit = if is_oversized {
-            Some(oversized.acquire().await?)
+            // While it waits, it must not hold up ordinary runs.
+            drop(reading);
+            shared.budget.shrink(&mut reserved, 0);
+            let permit = shared.oversized.acquire().await?;
+            reading = shared.gathering.begin();
+            Some(permit)
         } else {
             None
         };
-        let write = Box::pin(self.write_segment(&lease, space));
+        let on_packed = |bytes| {
+            shared.budget.shrink(&mut reserved, bytes);
+            reading.gather()
+        };
+        let write = Box::pin(self.write_segment(&lease, space, on_packed));
         let Some(flushed) = self.leases.while_valid(lease, write).await.transpose()? else {
             // The next run checks the lease again.
             return Ok(Next::Continue);
@@ -148,20 +178,30 @@ impl Flusher {
             Slice::Full(bytes) => queue.finish(space, bytes, None),
             Slice::Drain(mark) => {
                 let mark = mark.or(backlog.map(|backlog| backlog.last));
-                let remaining = self.store.flush_backlog(&space).await?;
-                let is_unreached =
-                    |mark: &u64| remaining.is_some_and(|backlog| backlog.first <= *mark);
+                let is_unreached = |mark: &u64| flushed.next.is_some_and(|next| next <= *mark);
                 queue.finish(space, 0, mark.filter(is_unreached))
             }
         })
     }
 
-    async fn write_segment(&self, lease: &Lease, space: ContentId) -> Result<FlushStats, Error> {
+    /// Awaits `on_packed`, with the size of the segment, before it writes anything.
+    async fn write_segment<F: Future<Output = ()>>(
+        &self,
+        lease: &Lease,
+        space: ContentId,
+        on_packed: impl FnOnce(u64) -> F,
+    ) -> Result<FlushStats, Error> {
         let (store, bucket) = (&*self.store, &self.bucket);
         let (now, size) = (unix_seconds(), self.policy.max_bytes as usize);
         let writer = random_writer_id()?;
         let write = async {
-            match flush_space(store, bucket, lease, &space, writer, now, size).await {
+            let segment =
+                PendingSegment::pack(&store.unflushed_versions(&space, size).await?, size);
+            on_packed(segment.bytes()).await;
+            match segment
+                .write(store, bucket, lease, &space, writer, now)
+                .await
+            {
                 // The space was deleted while it was queued.
                 Err(bucket::BackupError::Store(StoreError::NotHosted)) => Ok(FlushStats::default()),
                 result => result,

@@ -8,10 +8,12 @@
 //! [`Jobs::start`].
 
 mod breaker;
+mod budget;
 mod compact;
 mod control;
 mod copy_files;
 mod flush;
+mod gathering;
 mod gc;
 mod lag;
 mod metadata;
@@ -205,6 +207,11 @@ impl Jobs {
             retention: retention.clone(),
             compact_after: config.compact_after,
             segment_bytes: config.segment_bytes,
+            gathering: gathering::Gathering::default(),
+            budget: budget::SegmentBudget::new(
+                compact::MEMORY_SEGMENTS,
+                config.segment_bytes as u64,
+            ),
             segments,
             results: metrics.compactions.clone(),
         };

@@ -2,11 +2,12 @@
 //!
 //! One run is one slice of one space. The spaces that are due take turns, and the database records
 //! where each resumes, so a large space neither blocks the others nor starts over after a handover.
+//! A space whose digest has not changed since it was found intact is read only every few intervals.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bucket::{ScrubPosition, ScrubProgress, ScrubThrottle, settle_unknown_space};
+use bucket::{ScrubPosition, ScrubProgress, ScrubThrottle, settle_unknown_space, space_digest};
 use futures::{StreamExt, TryStreamExt};
 use jobs::{Error, Job, Next, Queue, Runner};
 use minca_record::content_id::ContentId;
@@ -26,6 +27,10 @@ const SLICE_SECONDS: u64 = 2;
 /// versions) and they are at most this large. The step then takes about as long as the largest file.
 const MAX_STEP_MEMORY: u64 = 10 << 20;
 const MAX_STEP_BYTES: u64 = 256 << 20;
+
+/// The scrubs that an unchanged space skips in a row. Only damage that changes no count, size or
+/// entity tag waits for the next one, and both copies would have to suffer it to lose data.
+const MAX_SKIPPED: i32 = 7;
 
 /// The first listing of spaces comes early, so that a worker which restarts weekly still makes one.
 const FIRST_LISTING_DELAY: Duration = Duration::from_secs(3_600);
@@ -171,7 +176,16 @@ impl Scrubber {
             results,
             ..
         } = &*self.repairer;
-        let mut cursor = self.cursor(&space).await?;
+        let saved = store.scrub_cursor(&space).await?;
+        let saved = saved.and_then(|text| serde_json::from_str(&text).ok());
+        let mut cursor = match saved.filter(|cursor| !self.is_superseded(cursor)) {
+            Some(cursor) => cursor,
+            None if self.skip_if_unchanged(lease, &space).await? => {
+                results.with_label_values(&[Outcome::Intact.label()]).inc();
+                return Ok(Next::Done);
+            }
+            None => self.new_cursor(&space).await?,
+        };
         let throttle = ScrubThrottle {
             threads: 1,
             bytes_per_second: self.bytes_per_second,
@@ -216,13 +230,18 @@ impl Scrubber {
         cursor.started_at < self.requested_at.load(Ordering::Relaxed)
     }
 
-    async fn cursor(&self, space: &ContentId) -> Result<Cursor, StoreError> {
+    async fn skip_if_unchanged(&self, lease: &Lease, space: &ContentId) -> Result<bool, Error> {
+        let Repairer { store, bucket, .. } = &*self.repairer;
+        // A request to scrub everything changes every digest.
+        let salt = self.requested_at.load(Ordering::Relaxed);
+        Ok(match space_digest(store, bucket, space, salt).await? {
+            Some(digest) => store.skip_scrub(lease, space, digest, MAX_SKIPPED).await?,
+            None => false,
+        })
+    }
+
+    async fn new_cursor(&self, space: &ContentId) -> Result<Cursor, StoreError> {
         let store = &self.repairer.store;
-        let saved = store.scrub_cursor(space).await?;
-        let saved = saved.and_then(|text| serde_json::from_str(&text).ok());
-        if let Some(cursor) = saved.filter(|cursor| !self.is_superseded(cursor)) {
-            return Ok(cursor);
-        }
         let bytes = store.space_counters(space).await?.unwrap_or_default().bytes;
         let memory = self.repairer.memory_to_validate(space).await?;
         let max_memory = MAX_STEP_MEMORY.min(self.repairer.space_memory);

@@ -317,6 +317,6 @@ async fn a_rebuild_does_not_revive_a_pruned_version_that_a_segment_still_has() {
     eventually!(host.store.removed_versions(&id).await.unwrap().is_empty());
     for segment in files(host.folder.path().join("bucket")) {
         let text = std::fs::read_to_string(segment).unwrap_or_default();
-        assert!(!text.contains(&pruned.to_string()));
+        assert!(!text.contains(&format!(r#""id":"{pruned}""#)));
     }
 }

@@ -109,6 +109,10 @@ async fn segment_newer_than_the_store_is_kept(backend: Backend) {
     let host = host_with_dropped_bodies(backend).await;
     host.put_newer_segment().await;
     for _ in 0..2 {
+        host.store
+            .request_compaction(&host.lease, &host.space)
+            .await
+            .unwrap();
         assert_eq!(host.compact().await.unwrap().0.skipped_segments, 1);
     }
     let expected: BTreeSet<String> = ids(20).into_iter().chain([version_id(1_000)]).collect();
@@ -191,6 +195,10 @@ async fn unparsable_segment_is_kept(backend: Backend) {
             .unwrap();
     }
     for _ in 0..2 {
+        host.store
+            .request_compaction(&host.lease, &host.space)
+            .await
+            .unwrap();
         assert_eq!(host.compact().await.unwrap().0.skipped_segments, 3);
     }
 }
