@@ -72,10 +72,17 @@ impl WorkerRole {
             metrics: totals,
         };
         let totals = tokio::spawn(totals.run(worker.leadership(), job_metrics.clone()));
-        let leader_jobs = services
-            .subscriptions
-            .clone()
-            .map(|service| LeaderJobs::start(service, worker.leadership(), job_metrics));
+        let leader_jobs = services.subscriptions.clone().map(|service| {
+            let owner = Arc::downgrade(&worker);
+            let leases = move || {
+                owner
+                    .upgrade()
+                    .map(|it| it.valid_leases())
+                    .unwrap_or_default()
+            };
+            let service = Arc::unwrap_or_clone(service).with_shard_leases(leases);
+            LeaderJobs::start(Arc::new(service), worker.leadership(), job_metrics)
+        });
         Ok(WorkerRole {
             worker,
             leader_jobs,

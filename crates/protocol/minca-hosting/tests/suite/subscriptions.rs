@@ -302,14 +302,14 @@ fn the_most_generous_policy_takes_nothing_that_either_side_grants() {
     let cheap = Policy {
         retention_days: 7,
         quota: None,
-        ..priced("1", "a")
+        ..priced("1", "account")
     };
     let patient = Policy {
         grace_seconds: 90 * DAY,
-        ..priced("2", "b")
+        ..priced("2", "host")
     };
     let expected = Policy {
-        allowlist: Some(BTreeSet::from([did("a"), did("b")])),
+        allowlist: Some(BTreeSet::from([did("account"), did("host")])),
         grace_seconds: 90 * DAY,
         retention_days: 30,
         ..cheap.clone()

@@ -31,7 +31,7 @@ pub(super) fn spawn(
         backups,
     };
     let job = Job::new("subscription_backup")
-        .concurrency(4)
+        .concurrency(16)
         .backoff(Duration::from_millis(250), Duration::from_secs(4))
         .timeout(Duration::from_secs(300));
     runner.spawn(job, &context.backups, context.clone(), back_up);

@@ -1,4 +1,5 @@
-//! The singleton jobs, which run only in the process that holds the leader lease.
+//! The singleton jobs, which run only in the process that holds the leader lease. Only the
+//! queued reviews are shared among all workers.
 //!
 //! Every job runs at the start of each term, so frequent leader changes cannot postpone it. A
 //! leader that has not yet noticed its replacement is stopped by the fence on its database writes.
@@ -80,18 +81,27 @@ impl Drop for LeaderJobs {
     }
 }
 
-/// Spawns the jobs if there is a lease, and forwards notifications to them. Never returns.
+/// Spawns the jobs that this process runs with or without the lease, and forwards notifications to them. Never returns.
 async fn run_term(service: &SubscriptionService, lease: Option<LeaderLease>, runner: &Runner) {
     let Some(lease) = lease else {
-        return std::future::pending().await;
+        if service.shard_leases.is_none() {
+            return std::future::pending().await;
+        }
+        let reviews = review::spawn(runner, Arc::new(service.clone()));
+        let mut changes = service.store.listen(Topic::Subscriptions, POLL_INTERVAL);
+        loop {
+            reviews.trigger(review::Run::Queued);
+            changes.changed().await;
+        }
     };
-    let service = Arc::new(service.fenced(lease));
+    let service = Arc::new(service.fenced(*lease.lease()));
     let job = |name| Job::new(name).backoff(Duration::from_secs(15), MAX_RETRY_DELAY);
 
     let sweeps = Queue::default();
     sweeps.trigger(());
     runner.spawn(job("sweep"), &sweeps, Arc::clone(&service), run_sweep);
     let reviews = review::spawn(runner, Arc::clone(&service));
+    reviews.trigger(review::Run::Round);
     runner.spawn_periodic(
         job("shared_space_limit"),
         service.review_interval * ROUNDS_PER_SHARED_SPACE_REVIEW,

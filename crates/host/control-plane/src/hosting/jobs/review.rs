@@ -1,7 +1,8 @@
 //! The billing round, which runs the reviews of subscriptions (08 §17, §18).
 //!
 //! Only subscriptions that changed or reached a deadline are reviewed. Commits request no reviews,
-//! so a read-only scan finds the spaces whose size has changed.
+//! so the leader's round requests them for the spaces whose size has changed. Each worker runs the
+//! reviews of its own shards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +37,6 @@ pub(super) enum Run {
 /// Returns the queue that triggers runs.
 pub(super) fn spawn(runner: &Runner, service: Arc<SubscriptionService>) -> Queue<Run> {
     let runs = Queue::default();
-    runs.trigger(Run::Round);
     let job = Job::new("quota").backoff(Duration::from_secs(2), Duration::from_secs(60));
     runner.spawn(job, &runs, service, |service, run| async move {
         Ok(match run {
@@ -123,12 +123,26 @@ impl SubscriptionService {
         let mut deferred = DeferredError::default();
         for _ in 0..BATCHES_PER_RUN {
             let now = self.billing_time().await?;
-            let due = self.store.due_reviews(now, BATCH_SIZE).await?;
+            let leases = self.shard_leases.as_ref().map(|leases| leases());
+            let due = match &leases {
+                Some(leases) => {
+                    let shards = leases.iter().map(|lease| lease.shard).collect();
+                    self.store.due_reviews_in(shards, now, BATCH_SIZE).await?
+                }
+                None => self.store.due_reviews(now, BATCH_SIZE).await?,
+            };
             if due.is_empty() {
                 return deferred.into_result().map(|()| true);
             }
             let clocks = self.read_clocks().await?;
-            let reviews = stream::iter(due).map(|due| self.run_review(due, clocks));
+            let reviews = stream::iter(due).map(|due| {
+                let lease = leases
+                    .iter()
+                    .flatten()
+                    .find(|lease| lease.shard == due.shard);
+                let service = lease.map_or_else(|| self.clone(), |lease| self.fenced(*lease));
+                async move { service.run_review(due, clocks).await }
+            });
             let results: Vec<_> = reviews.buffer_unordered(CONCURRENT_REVIEWS).collect().await;
             self.control.notify().await;
             results

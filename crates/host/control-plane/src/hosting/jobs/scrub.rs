@@ -7,6 +7,7 @@ use std::time::Duration;
 use bucket::{
     LedgerComparison, back_up_subscription, lacks_subscription, settle_unknown_subscriptions,
 };
+use futures::{StreamExt, TryStreamExt, stream};
 use jobs::{Error, Next};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::{Milestone, Topic};
@@ -18,6 +19,9 @@ const CURSOR_PROPERTY: &str = "subscription_scrub_cursor";
 
 /// Subscriptions per run.
 const PAGE_SIZE: usize = 100;
+
+/// A check mostly waits for the bucket.
+const CONCURRENT_CHECKS: usize = 8;
 
 /// How often to check whether a pass is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(15);
@@ -61,8 +65,13 @@ impl SubscriptionService {
             }
         }
         let page = store.subscriptions(last.as_ref(), PAGE_SIZE).await?;
-        for row in &page {
-            if Box::pin(self.scrub_subscription(row)).await? {
+        let checks: Vec<_> = page
+            .iter()
+            .map(|row| Box::pin(self.scrub_subscription(row)))
+            .collect();
+        let mut checks = stream::iter(checks).buffer_unordered(CONCURRENT_CHECKS);
+        while let Some(is_repaired) = checks.try_next().await? {
+            if is_repaired {
                 tracing::warn!("repaired a difference between a subscription and its backup");
                 self.control.publish(Topic::Subscriptions).await;
             }

@@ -19,8 +19,7 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use store::{
-    Control, ControlError, LeaderLease, RetentionClock, Scope, Store, StoreError, Topic,
-    check_clock,
+    Control, ControlError, Lease, RetentionClock, Scope, Store, StoreError, Topic, check_clock,
 };
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -62,6 +61,8 @@ pub struct SubscriptionService {
     pub(super) clock: fn() -> u64,
     pub(super) review_interval: Duration,
     pub(super) scrub_interval: Duration,
+    /// See [`SubscriptionService::with_shard_leases`].
+    pub(super) shard_leases: Option<Arc<dyn Fn() -> Vec<Lease> + Send + Sync>>,
     pub(super) retention: Arc<RetentionClock>,
     pub(super) metrics: Option<BillingMetrics>,
     /// Whether the database was found to be as recent as the bucket, and until when that counts.
@@ -83,6 +84,7 @@ impl SubscriptionService {
             secret: Arc::new(secret),
             review_interval: Duration::from_secs(60),
             scrub_interval: Duration::MAX,
+            shard_leases: None,
             store,
             bucket,
             policy: policy.clone().into(),
@@ -120,6 +122,19 @@ impl SubscriptionService {
         }
     }
 
+    /// Makes the jobs run only the reviews of the shards that `leases` returns, each under its lease, and
+    /// also while this process is not the leader. By default the leader runs all reviews.
+    #[must_use]
+    pub fn with_shard_leases(
+        self,
+        leases: impl Fn() -> Vec<Lease> + Send + Sync + 'static,
+    ) -> SubscriptionService {
+        SubscriptionService {
+            shard_leases: Some(Arc::new(leases)),
+            ..self
+        }
+    }
+
     /// Sets how often the backups are checked. By default that happens only on request.
     #[must_use]
     pub fn with_scrub_interval(self, scrub_interval: Duration) -> SubscriptionService {
@@ -130,9 +145,9 @@ impl SubscriptionService {
     }
 
     /// A copy whose database writes fail once `leader`'s term is over.
-    pub(super) fn fenced(&self, leader: LeaderLease) -> SubscriptionService {
+    pub(super) fn fenced(&self, lease: Lease) -> SubscriptionService {
         SubscriptionService {
-            store: self.store.fenced(leader),
+            store: self.store.fenced_by(lease),
             ..self.clone()
         }
     }

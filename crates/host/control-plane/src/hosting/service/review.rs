@@ -25,7 +25,7 @@ impl SubscriptionService {
     pub(crate) async fn review_now(&self, id: &SubscriptionId) -> Result<(), StoreError> {
         self.review(id, self.read_clocks().await?).await?;
         self.control.notify().await;
-        // This review may have overwritten a newer one by the leader.
+        // This review may have overwritten a newer one from the queue.
         self.store.request_review(id).await
     }
 
