@@ -95,7 +95,8 @@ pub(crate) async fn failover(run: Run, report: &mut Report) {
             patroni.crash_postgres(old);
         }
         patroni.until_promoted(old).await;
-        report.add(measure, load.seconds_until_served(0).await, AtMost(30.0));
+        // The old primary may have served until this moment, so a stall shows only after a while.
+        report.add(measure, load.seconds_until_served(3).await, AtMost(30.0));
         patroni.start_member(old);
     }
     cluster.patroni().until_healthy().await;
@@ -157,6 +158,7 @@ impl Load {
             .unwrap()
             .expect("the load ended early");
         let line: serde_json::Value = serde_json::from_str(&line).unwrap();
+        let line = &line["second"];
         let [waiting, stored] =
             ["unacknowledged", "stored"].map(|name| line["live"][name].as_i64().unwrap_or(0));
         line["disconnected"] == 0 && waiting < stored / 4

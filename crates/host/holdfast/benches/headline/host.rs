@@ -102,6 +102,46 @@ impl Storage {
         Some(query(server, sql).parse().unwrap())
     }
 
+    fn server(&self) -> &Server {
+        self.postgres
+            .as_ref()
+            .expect("this scenario needs Postgres")
+    }
+
+    /// Restarts Postgres so that [`Storage::statements`] works.
+    pub(crate) fn count_statements(&mut self) {
+        query(
+            self.server(),
+            "ALTER SYSTEM SET shared_preload_libraries = pg_stat_statements",
+        );
+        self.postgres.iter_mut().for_each(|server| {
+            server.stop();
+            server.start_again();
+        });
+        query(self.server(), "CREATE EXTENSION pg_stat_statements");
+    }
+
+    /// The number of statements so far, including `BEGIN` and `COMMIT`.
+    pub(crate) fn statements(&self) -> f64 {
+        let sql = "SELECT coalesce(sum(calls), 0) FROM pg_stat_statements";
+        query(self.server(), sql).parse().unwrap()
+    }
+
+    pub(crate) fn vacuum(&self) {
+        query(self.server(), "VACUUM");
+    }
+
+    /// Logs the largest tables and indexes, in bytes per version.
+    pub(crate) fn log_table_sizes(&self, versions: f64) {
+        let sql = format!(
+            "SELECT format('  %s %s', regexp_replace(relname, '_[0-9]+', ''),
+                round(sum(pg_table_size(oid)) / {versions}))
+            FROM pg_class WHERE relnamespace = 'public'::regnamespace AND relkind IN ('r', 'i')
+            GROUP BY regexp_replace(relname, '_[0-9]+', '') ORDER BY sum(pg_table_size(oid)) DESC LIMIT 14"
+        );
+        eprintln!("  {}", query(self.server(), &sql));
+    }
+
     /// The size of the database, without its write-ahead log.
     pub(crate) fn database_bytes(&self) -> f64 {
         let sqlite = || {
@@ -200,8 +240,12 @@ impl Host {
 
     /// Backs up everything that is committed.
     pub(crate) async fn flush(&self) {
-        let flushed = self.admin.send(Method::POST, "/admin/flush", Vec::new());
-        flushed.await.unwrap();
+        self.send(Method::POST, "/admin/flush").await;
+    }
+
+    /// Calls an admin route that takes no body.
+    pub(crate) async fn send(&self, method: Method, path: &str) {
+        self.admin.send(method, path, Vec::new()).await.unwrap();
     }
 
     pub(crate) async fn metrics(&self) -> Metrics {

@@ -11,6 +11,7 @@
 
 mod client;
 mod cluster;
+mod cost;
 mod file;
 mod host;
 mod large;
@@ -52,6 +53,7 @@ const HEADLINE: &[Scenario] = &[
     scenario!(writes::hellos, Postgres),
     scenario!(writes::bulk, Sqlite, Postgres),
     scenario!(quiet::quiet, Postgres),
+    scenario!(cost::cost, Postgres),
     scenario!(sockets::idle, Postgres),
     scenario!(sockets::redial, Postgres),
     scenario!(file::file, Sqlite),

@@ -108,6 +108,15 @@ impl Tenant {
         self.request(&versions)
     }
 
+    /// Like [`Tenant::push`], for versions by a new device. Also returns their size on the wire.
+    pub(crate) fn push_with_new_note(&mut self, count: usize) -> (Request, usize) {
+        let mut author = self.other_device();
+        let versions: Vec<_> = (0..count).map(|_| author.write()).collect();
+        (self.sum, self.records) = (author.sum, author.records);
+        let bytes = versions.iter().map(|version| version.canonical().len());
+        (self.request(&versions), bytes.sum())
+    }
+
     /// Signs the deletion of a record, and returns the message that pushes it.
     pub(crate) fn push_delete(&mut self) -> Request {
         let (key, position) = self.records.remove(0);
