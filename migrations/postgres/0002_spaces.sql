@@ -183,10 +183,12 @@ CREATE TABLE notes (
     space  bigint  NOT NULL,
     note   integer NOT NULL,
     sha256 bytea   NOT NULL CHECK (octet_length(sha256) = 32),
-    bytes  bytea   NOT NULL,
-    PRIMARY KEY (space, note),
-    UNIQUE (space, sha256)
+    bytes  bytea   NOT NULL
 ) PARTITION BY HASH (space);
+
+-- Partitioned tables have unique indexes instead of constraints, which `pg_restore --clean` fails to drop.
+CREATE UNIQUE INDEX notes_key ON notes (space, note);
+CREATE UNIQUE INDEX notes_by_digest ON notes (space, sha256);
 
 -- Versions, whole or as stubs.
 CREATE TABLE versions (
@@ -210,9 +212,10 @@ CREATE TABLE versions (
     key            bytea   NOT NULL,
     envelope       bytea   NOT NULL,
     -- NULL in a stub, and in most deletes.
-    body           bytea,
-    PRIMARY KEY (space, no)
+    body           bytea
 ) PARTITION BY HASH (space);
+
+CREATE UNIQUE INDEX versions_key ON versions (space, no);
 
 -- The items of a collection in sync order. An id is a hash of the collection and the timestamp, so this
 -- also makes ids unique.
@@ -230,9 +233,10 @@ CREATE TABLE records (
     space   bigint NOT NULL,
     current bigint NOT NULL,
     first   bigint,
-    key     bytea  NOT NULL,
-    PRIMARY KEY (space, key)
+    key     bytea  NOT NULL
 ) PARTITION BY HASH (space);
+
+CREATE UNIQUE INDEX records_key ON records (space, key);
 
 -- One table holds at most 32 TB. Every statement opens all partitions of its tables, so there are only
 -- as many as a database of 256 TB needs: Amazon Aurora's limit, and the highest that we know of.
@@ -241,13 +245,17 @@ DECLARE
     partitioned record;
 BEGIN
     FOR partitioned IN
-        SELECT * FROM (VALUES ('versions', 8, 100), ('records', 2, 90), ('notes', 2, 100))
-            AS listed (name, count, fillfactor), generate_series(0, count - 1) AS remainder
+        SELECT *, name || '_' || remainder AS partition
+        FROM (VALUES ('versions', 8, 100, 'no'), ('records', 2, 90, 'key'), ('notes', 2, 100, 'note'))
+            AS listed (name, count, fillfactor, key), generate_series(0, count - 1) AS remainder
     LOOP
         EXECUTE format(
             'CREATE TABLE %I PARTITION OF %I FOR VALUES WITH (MODULUS %s, REMAINDER %s) WITH (fillfactor = %s)',
-            partitioned.name || '_' || partitioned.remainder, partitioned.name,
-            partitioned.count, partitioned.remainder, partitioned.fillfactor);
+            partitioned.partition, partitioned.name, partitioned.count, partitioned.remainder,
+            partitioned.fillfactor);
+        -- Logical replication needs this in place of a primary key.
+        EXECUTE format('ALTER TABLE %I REPLICA IDENTITY USING INDEX %I',
+            partitioned.partition, format('%s_space_%s_idx', partitioned.partition, partitioned.key));
     END LOOP;
 END $$;
 
