@@ -44,7 +44,8 @@ async fn segments_are_flushed_to_an_s3_server() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flush_stops_early_when_the_bucket_fails_and_succeeds_later() {
-    const SPACES: usize = 12;
+    // More than one round holds.
+    const SPACES: usize = 160;
     let server = S3Server::start().await;
     let secret = secret_file();
     let mut kit = with_bucket_on(&server, &secret).await;

@@ -8,7 +8,7 @@ use tokio::time::{Duration, Instant, timeout};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Opens when a write fails and a probe of the bucket fails too. One space's failure does not open
-/// it.
+/// it. After each cooldown, a probe must succeed before writes resume.
 pub(super) struct CircuitBreaker {
     bucket: Bucket,
     cooldown: Duration,
@@ -32,6 +32,14 @@ impl CircuitBreaker {
         &self,
         write: impl Future<Output = Result<T, BackupError>>,
     ) -> Result<T, Error> {
+        if self.opened.lock().is_some() {
+            let _probing = self.probing.lock().await;
+            // The probe of another call may have closed it meanwhile.
+            let opened = self.opened.lock().clone();
+            if let Some((_, cause)) = opened {
+                self.probe(cause).await;
+            }
+        }
         if let Some(cause) = self.outage() {
             return Err(cause.into());
         }
@@ -40,15 +48,17 @@ impl CircuitBreaker {
             result => return Ok(result?),
         };
         let _probing = self.probing.lock().await;
-        if self.outage().is_none()
-            && !matches!(
-                timeout(PROBE_TIMEOUT, self.bucket.probe()).await,
-                Ok(Ok(()))
-            )
-        {
-            *self.opened.lock() = Some((Instant::now(), error.to_string()));
-        }
+        self.probe(error.to_string()).await;
         Err(error.into())
+    }
+
+    /// Opens or closes according to a probe, unless a cooldown is running. The caller holds `probing`.
+    async fn probe(&self, cause: String) {
+        if self.outage().is_none() {
+            let probe = timeout(PROBE_TIMEOUT, self.bucket.probe()).await;
+            let has_failed = !matches!(probe, Ok(Ok(())));
+            *self.opened.lock() = has_failed.then(|| (Instant::now(), cause));
+        }
     }
 
     /// The cause of the outage, while open.
