@@ -28,7 +28,8 @@ DECLARE
     version bytea;
     latest audit.terms;
 BEGIN
-    IF TG_TABLE_NAME = 'versions' AND TG_OP = 'INSERT' THEN
+    -- The name is that of a partition.
+    IF TG_TABLE_NAME LIKE 'versions%' AND TG_OP = 'INSERT' THEN
         version := NEW.id;
     END IF;
     SELECT * INTO latest FROM audit.terms

@@ -179,9 +179,12 @@ async fn assert_detected_and_repaired(
 const A_NOTE: &str = "(SELECT min(no) FROM versions JOIN collections c USING (space, collection)
     WHERE c.name = 'app.note' AND seq = 0 AND body IS NOT NULL AND retain = 0)";
 
-/// An SQL assignment that corrupts a column without changing its length.
+/// An SQL assignment that changes the 20th byte from the end of a column. That byte is in a packed
+/// signature or ciphertext, so the unpacked length stays the same.
 fn corrupt_column(column: &str) -> String {
-    format!("{column} = CAST(replace(CAST({column} AS TEXT), 'a', 'b') AS BLOB)")
+    let before = format!("substr({column}, 1, length({column}) - 20)");
+    let byte = format!("iif(substr({column}, -20, 1) = x'41', x'42', x'41')");
+    format!("{column} = CAST({before} || {byte} || substr({column}, -19) AS BLOB)")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

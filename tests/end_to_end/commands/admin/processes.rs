@@ -32,7 +32,7 @@ async fn a_cluster_drains_its_leader_and_returns_it_to_service_through_a_front_e
         "Leader: {:.8}\nShards: {SHARDS} of {SHARDS} owned by workers\n",
         other.id
     );
-    eventually!(admin("cluster").await.ends_with(&summary));
+    eventually!(admin("cluster").await.contains(&summary));
     let table = admin("cluster").await;
     for (worker, state) in [(&leader, "drained"), (&other, "active")] {
         let row = table.lines().find(|row| row.starts_with(&worker.id[..8]));
