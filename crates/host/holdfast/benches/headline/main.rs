@@ -17,6 +17,7 @@ mod host;
 mod large;
 mod nostr;
 mod quiet;
+mod reads;
 mod report;
 mod restore;
 mod soak;
@@ -52,7 +53,9 @@ const HEADLINE: &[Scenario] = &[
     scenario!(writes::tenants, Sqlite, Postgres),
     scenario!(writes::hellos, Postgres),
     scenario!(writes::bulk, Sqlite, Postgres),
-    scenario!(quiet::quiet, Postgres),
+    scenario!(quiet::quiet, Sqlite, Postgres),
+    scenario!(reads::live, Sqlite),
+    scenario!(reads::download, Sqlite),
     scenario!(cost::cost, Postgres),
     scenario!(sockets::idle, Postgres),
     scenario!(sockets::redial, Postgres),

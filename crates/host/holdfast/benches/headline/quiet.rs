@@ -3,7 +3,8 @@
 use testkit::postgres_server::Server;
 
 use crate::host::{Host, Storage};
-use crate::report::Report;
+use crate::report::Target::AtMost;
+use crate::report::{Report, Target};
 use crate::tenant::populate;
 use crate::usage::{Calibration, cpu_seconds};
 use crate::{Run, scaled};
@@ -12,18 +13,16 @@ pub(crate) async fn quiet(run: Run, report: &mut Report) {
     let storage = Storage::new(run.backend);
     let mut tenants = populate(&storage, scaled(1_000, run.scale), 5).await;
     let host = storage.serve(&[]);
-    let meter = Meter {
-        storage: &storage,
-        host: &host,
-        count: tenants.len() as f64,
-    };
+    let meter = Meter::new(&storage, &host, tenants.len());
     let mut sockets = Vec::new();
     let connect = async {
         for tenant in &tenants {
             sockets.push(tenant.connect(host.address).await.unwrap());
         }
     };
-    meter.measure(report, "connection", connect).await;
+    meter
+        .measure(report, "connection", [None; 2], connect)
+        .await;
     // The first flush of a lease term also announces the store writer.
     for (write, flush) in [("first write", "first flush"), ("write", "flush")] {
         let pushes: Vec<_> = tenants.iter_mut().map(|tenant| tenant.push(1)).collect();
@@ -32,33 +31,54 @@ pub(crate) async fn quiet(run: Run, report: &mut Report) {
                 push.call(socket).await.unwrap();
             }
         };
-        meter.measure(report, write, push).await;
-        meter.measure(report, flush, host.flush()).await;
+        meter
+            .measure(report, write, [Some(AtMost(8.0)); 2], push)
+            .await;
+        meter.measure(report, flush, [None; 2], host.flush()).await;
     }
 }
 
 /// Measures work that consists of `count` operations.
-struct Meter<'a> {
+pub(crate) struct Meter<'a> {
     storage: &'a Storage,
     host: &'a Host,
     count: f64,
 }
 
-impl Meter<'_> {
-    async fn measure(&self, report: &mut Report, operation: &str, work: impl Future<Output = ()>) {
+impl<'a> Meter<'a> {
+    pub(crate) fn new(storage: &'a Storage, host: &'a Host, count: usize) -> Meter<'a> {
+        let count = count as f64;
+        Meter {
+            storage,
+            host,
+            count,
+        }
+    }
+
+    /// Reports the CPU time per operation. The `targets` are those of the host and of Postgres.
+    pub(crate) async fn measure(
+        &self,
+        report: &mut Report,
+        operation: &str,
+        targets: [Option<Target>; 2],
+        work: impl Future<Output = ()>,
+    ) {
+        eprintln!("  measuring {operation}: pid {}", self.host.pid());
         let postgres = self.storage.postgres.as_ref().map(Server::pid);
         let cpu = || [Some(self.host.pid()), postgres].map(|pid| pid.map(cpu_seconds));
         let calibration = Calibration::new();
         let (metrics, before) = (self.host.metrics().await, cpu());
         let ((), verification) = calibration.during(work).await;
-        for ((name, before), after) in ["host", "Postgres"].into_iter().zip(before).zip(cpu()) {
+        let processes = ["host", "Postgres"].into_iter().zip(targets);
+        for (((name, target), before), after) in processes.zip(before).zip(cpu()) {
             if let Some((before, after)) = before.zip(after) {
                 let label = format!("{name} CPU per {operation}, verifications");
-                report.add(&label, (after - before) / self.count / verification, None);
+                report.add(&label, (after - before) / self.count / verification, target);
             }
         }
         let after = self.host.metrics().await;
         after.log_increases(&metrics, "bucket_operations_total");
+        after.limit_hits(&metrics);
         if operation.ends_with("flush") {
             let requests = after.since(&metrics, "bucket_operations_total") / self.count;
             report.add(&format!("bucket requests per {operation}"), requests, None);

@@ -16,18 +16,24 @@ use crate::{Run, scaled};
 const HELLO_INTERVAL: Duration = Duration::from_secs(30);
 const REDIAL_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Returns a restarted host, and two devices for each of its spaces.
-async fn restarted_host(storage: &Storage, sockets: usize) -> (Host, Vec<Tenant>) {
-    let tenants = populate(storage, sockets.div_ceil(2), 5).await;
-    let devices = tenants.into_iter().flat_map(|t| [t.other_device(), t]);
+/// Returns a restarted host, and `per_space` devices for each of its spaces.
+async fn restarted_host(
+    storage: &Storage,
+    sockets: usize,
+    per_space: usize,
+) -> (Host, Vec<Tenant>) {
+    let tenants = populate(storage, sockets.div_ceil(per_space), 5).await;
+    let devices = tenants
+        .iter()
+        .flat_map(|tenant| (0..per_space).map(|_| tenant.other_device()));
     let devices = devices.collect();
     (storage.serve(&[]), devices)
 }
 
-/// 2,000 sockets each send a hello every 30 s.
+/// 2,000 sockets in 500 spaces each send a hello every 30 s.
 pub(crate) async fn idle(run: Run, report: &mut Report) {
     let storage = Storage::new(run.backend);
-    let (host, devices) = restarted_host(&storage, scaled(2_000, run.scale)).await;
+    let (host, devices) = restarted_host(&storage, scaled(2_000, run.scale), 4).await;
     let count = devices.len() as f64;
     let empty_kib = memory_kib(host.pid(), "RssAnon");
     let sockets = stream::iter(&devices).map(async |device| {
@@ -57,9 +63,9 @@ pub(crate) async fn idle(run: Run, report: &mut Report) {
     let seconds = 2.0 * HELLO_INTERVAL.as_secs_f64();
     let rate = after.since(&before, "database_operations_total") / seconds;
     report.add("all store operations per second", rate, None);
-    report.add("host CPU, % of a core", 100.0 * cpu / seconds, None);
+    report.add("host CPU, % of a core", 100.0 * cpu / seconds, AtMost(1.0));
     let kib = (memory_kib(host.pid(), "RssAnon") - empty_kib) / count;
-    report.add("memory per socket, with half a space, KiB", kib, None);
+    report.add("memory per socket, four per space, KiB", kib, AtMost(8.0));
 }
 
 /// Store operations on single spaces. The other kinds are periodic and independent of sockets.
@@ -74,7 +80,7 @@ fn space_queries(metrics: &Metrics) -> f64 {
 /// 10,000 sockets dial a host that has just started, all at the same moment.
 pub(crate) async fn redial(run: Run, report: &mut Report) {
     let storage = Storage::new(run.backend);
-    let (host, devices) = restarted_host(&storage, scaled(10_000, run.scale)).await;
+    let (host, devices) = restarted_host(&storage, scaled(10_000, run.scale), 2).await;
     let (count, address) = (devices.len(), host.address);
     eprintln!("  measuring: pid {}", host.pid());
     let before = host.metrics().await;

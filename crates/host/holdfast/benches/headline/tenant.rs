@@ -124,7 +124,8 @@ impl Tenant {
         self.request(&[version])
     }
 
-    fn request(&self, versions: &[Version]) -> Request {
+    /// The message that pushes `versions`.
+    pub(crate) fn request(&self, versions: &[Version]) -> Request {
         let count = versions.len();
         let encoded: Vec<_> = versions.iter().map(Version::canonical).collect();
         let message = match encoded.as_slice() {

@@ -20,8 +20,8 @@ pub(crate) const WRITES: usize = 80;
 pub(crate) async fn tenants(run: Run, report: &mut Report) {
     let cost = tenants_cost(run).await;
     let host_target = match run.backend {
-        Backend::Sqlite => 4.0,
-        Backend::Postgres => 2.5,
+        Backend::Sqlite => 3.5,
+        Backend::Postgres => 3.0,
     };
     cost.report_cpu(report, Some((host_target, 1.5)));
     cost.report_details(report);

@@ -1,0 +1,114 @@
+//! The cost of sending versions: to readers that are connected, and to a new device.
+
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use minca_client::client::{Connection, Options};
+use minca_client::identity::randomness::SystemRandomness;
+use minca_client::replica::Replica;
+use minca_client::storage::local_store::LocalStore;
+use minca_record::content_id::ContentId;
+use minca_sync::envelope::write_sync;
+use minca_sync::message::write_stored;
+use testkit::raw_client::{BINARY, RawFrame};
+use tokio::time::interval;
+
+use crate::client::{Request, TIMEOUT};
+use crate::host::Storage;
+use crate::quiet::Meter;
+use crate::report::Report;
+use crate::report::Target::AtMost;
+use crate::tenant::enroll;
+use crate::{Run, scaled};
+
+const READERS: usize = 50;
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
+const RECORDS: usize = 10_000;
+const DEVICES: usize = 4;
+
+/// One device writes 100 times a second. Fifty others receive each version and acknowledge it.
+pub(crate) async fn live(run: Run, report: &mut Report) {
+    let storage = Storage::new(run.backend);
+    let host = storage.serve(&[]);
+    let mut writer = enroll(&host, 1).await.remove(0);
+    let mut socket = writer.connect(host.address).await.unwrap();
+    let mut readers = Vec::new();
+    for _ in 0..READERS {
+        let reader = writer.other_device();
+        let socket = reader.connect(host.address).await.unwrap();
+        readers.push((reader.device.did(), socket));
+    }
+    let writes = scaled(1_000, run.scale);
+    let pushes: Vec<_> = (0..writes).map(|_| writer.push(1)).collect();
+    let ids = || pushes.iter().map(|push| &push.response.1);
+    // Each reader acknowledges the previous version, and then waits for the next.
+    let scripts = readers.iter().map(|(did, _)| {
+        let mut frame = Vec::new();
+        let requests = ids().map(|id| {
+            let stored = ContentId::parse(id).unwrap();
+            let stored = write_sync(did, |out| write_stored(out, [&stored]));
+            Request {
+                frame: std::mem::replace(&mut frame, RawFrame::new(BINARY, stored).encode()),
+                response: (r#""type":"push-update""#, id.clone()),
+                writes: 0,
+            }
+        });
+        requests.collect::<Vec<_>>()
+    });
+    let scripts: Vec<_> = scripts.collect();
+    let reading = readers.iter_mut().zip(scripts);
+    let reading = join_all(reading.map(async |((_, socket), script)| {
+        for request in script {
+            request.call(socket).await.unwrap();
+        }
+    }));
+    let writing = async {
+        let mut ticks = interval(WRITE_INTERVAL);
+        for push in &pushes {
+            ticks.tick().await;
+            push.call(&mut socket).await.unwrap();
+        }
+    };
+    let meter = Meter::new(&storage, &host, writes * READERS);
+    let work = async { drop(join(writing, reading).await) };
+    meter
+        .measure(report, "delivery", [Some(AtMost(0.6)), None], work)
+        .await;
+}
+
+/// New devices reconcile and fetch 10,000 records, one device at a time.
+pub(crate) async fn download(run: Run, report: &mut Report) {
+    let storage = Storage::new(run.backend);
+    let host = storage.serve(&[]);
+    let mut writer = enroll(&host, 1).await.remove(0);
+    let mut socket = writer.connect(host.address).await.unwrap();
+    let batches = scaled(RECORDS / 200, run.scale);
+    for _ in 0..batches {
+        // Without earlier records, no write is an edit.
+        let versions = (0..200).map(|_| {
+            writer.records.clear();
+            writer.write()
+        });
+        let versions: Vec<_> = versions.collect();
+        writer.request(&versions).call(&mut socket).await.unwrap();
+    }
+    host.flush().await;
+    let work = async {
+        for _ in 0..DEVICES {
+            let (space, device) = (writer.space.clone(), writer.other_device().device);
+            let random = Box::new(SystemRandomness);
+            let mut replica = Replica::new(space, device, LocalStore::in_memory(), random);
+            let connection = Connection::open(&host.url, &mut replica, Options::default());
+            let mut connection = connection.await.unwrap();
+            connection
+                .sync_until_level(&mut replica, TIMEOUT)
+                .await
+                .unwrap();
+            assert_eq!(replica.store().len(), batches * 200);
+        }
+    };
+    let meter = Meter::new(&storage, &host, DEVICES * batches * 200);
+    meter
+        .measure(report, "record", [Some(AtMost(0.2)), None], Box::pin(work))
+        .await;
+}
