@@ -1,12 +1,13 @@
-//! Times billing rounds and console pages on Postgres, with many subscriptions of which few have
+//! Times billing rounds, the leader's jobs and console pages on Postgres, with many subscriptions of which few have
 //! changed.
 //!
-//! `cargo bench -p api --bench billing [SUBSCRIPTIONS]` defaults to 1,000,000. The database shares
+//! `cargo bench -p control-plane --bench billing [SUBSCRIPTIONS]` defaults to 1,000,000. The database shares
 //! this machine.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
 mod console;
+mod leader;
 mod seed;
 
 use std::sync::Arc;
@@ -98,5 +99,6 @@ async fn main() {
     time(&label(CHANGED), ROUND_TARGET, round()).await;
     let last_changed = seed::subscription_id(count / CHANGED * CHANGED);
     assert_eq!(store.usage_history(&last_changed).await.unwrap().len(), 2);
-    console::time_pages(store, service).await;
+    console::time_pages(Arc::clone(&store), service.clone()).await;
+    leader::time_jobs(&store, &service, &mut sql, count).await;
 }

@@ -9,31 +9,35 @@ use sqlx::{AssertSqlSafe, PgConnection};
 /// The size of each account's one space. One account in ten pays, and has ten times as much.
 const SPACE_BYTES: u64 = 100_000_000;
 
-/// Account `n` has the carry space number `2n - 1`, with a pass for the space number `2n`.
+/// Account `n` has the carry space number `2n - 1`, with a pass for the space number `2n`. One such
+/// space in ten has three writers.
 const INSERT_ROWS: &str = "
     INSERT INTO spaces (space, id, shard, revision, backup_revision, is_hosted, by_operator,
         is_carry_space, ingest_mode, bytes, reviewed_bytes) OVERRIDING SYSTEM VALUE
     SELECT 2 * n - own, CASE own WHEN 1 THEN carry_space ELSE space END, 0, 1, 1, true, false,
         own = 1, own, bytes * (1 - own), bytes * (1 - own)
     FROM seeds, generate_series(0, 1) AS own ORDER BY 1;
-    INSERT INTO carry_spaces (carry_space, account, is_suspended, constitution)
+    INSERT INTO carry_spaces (carry_space, account, is_paused, constitution)
     SELECT carry_space, id, false, '{}' FROM seeds;
     INSERT INTO passes (carry_space, key, space, is_waiting, constitution)
     SELECT carry_space, 'pass:' || n, space, false, '{}' FROM seeds;
     INSERT INTO subscriptions (id, paid_until, created_at, revision, backup_revision, carry_space,
-        details, bytes, idle_at, depleted_at, lapses_at)
+        details, bytes, idle_at, depleted_at, lapses_at, kept_until, is_ended, has_renewal)
     SELECT id, 0, now, 1, 1, carry_space,
         convert_to(format('{\"carry\":[\"%s\",\"%s\"],\"unknown\":[]}', id, repeat('i', 800)), 'UTF8'),
-        bytes, now + 180 * 86400, depleted_at, depleted_at
+        bytes, now + 180 * 86400, depleted_at, depleted_at, 0, false, false
     FROM seeds;
     INSERT INTO usage_history (id, day, bytes) SELECT id, (now / 86400 - 1) * 86400, bytes FROM seeds;
     INSERT INTO reviews (id, due_at) SELECT id, depleted_at FROM seeds WHERE depleted_at > 0;
+    INSERT INTO space_users (day, is_writer, space, hash)
+    SELECT now / 86400, true, space, substr(sha256(writer::text::bytea), 1, 16)
+    FROM seeds, generate_series(1, CASE n % 10 WHEN 5 THEN 3 ELSE 1 END) AS writer;
     ANALYZE";
 
 /// Spaces that no longer pay, alternately in grace and lapsed. Accounts have the free plan instead.
 const INSERT_UNPAID: &str = r#"
-    INSERT INTO subscriptions (id, paid_until, created_at, revision, backup_revision, details)
-    SELECT id, $2 - 86400 - n % 2 * $3, 1, 1, 1, '{"unknown":[]}'
+    INSERT INTO subscriptions (id, paid_until, created_at, revision, backup_revision, details, kept_until, is_ended, has_renewal)
+    SELECT id, $2 - 86400 - n % 2 * $3, 1, 1, 1, '{"unknown":[]}', 0, false, false
     FROM unnest($1::text[]) WITH ORDINALITY AS given (id, n)"#;
 
 /// The subscription of account `number`, counted from 1.
