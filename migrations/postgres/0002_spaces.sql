@@ -272,3 +272,38 @@ CREATE TABLE waiting (
     PRIMARY KEY (space, id)
 );
 CREATE INDEX waiting_by_age ON waiting (since);
+
+-- Checks the leases, and locks the spaces `ids` in id order to avoid deadlocks. Returns no row if a
+-- term is over, and one row of nulls if there is no space to lock. `holders` and `ids` are in hex.
+--
+-- As a function it keeps its plans although it is called in the same round trip as BEGIN, where a
+-- prepared statement cannot be used.
+CREATE FUNCTION fence(
+    shards integer[], holders text[], terms bigint[], counters bigint[], ids text[], skip_locked boolean
+) RETURNS TABLE (
+    id bytea, space bigint, shard integer, is_hosted boolean, is_carry_space boolean, last_version bigint,
+    last_collection integer, last_account integer, last_note integer, file_refs bigint
+) LANGUAGE plpgsql AS $$
+BEGIN
+    IF cardinality(shards) <> (
+        SELECT count(*) FROM unnest(shards, holders, terms, counters) AS listed (shard, holder, term, writes)
+        JOIN leases l ON l.shard = listed.shard
+        JOIN shard_writes w ON w.shard = listed.shard
+        WHERE lease_is_current(l, decode(listed.holder, 'hex'), listed.term) AND w.writes >= listed.writes
+    ) THEN
+        RETURN;
+    ELSIF skip_locked THEN
+        RETURN QUERY SELECT s.id, s.space, s.shard, s.is_hosted, s.is_carry_space, s.last_version,
+            s.last_collection, s.last_account, s.last_note, s.file_refs
+        FROM unnest(ids) AS requested (hex) JOIN spaces s ON s.id = decode(requested.hex, 'hex')
+        ORDER BY s.id FOR UPDATE OF s SKIP LOCKED;
+    ELSE
+        RETURN QUERY SELECT s.id, s.space, s.shard, s.is_hosted, s.is_carry_space, s.last_version,
+            s.last_collection, s.last_account, s.last_note, s.file_refs
+        FROM unnest(ids) AS requested (hex) JOIN spaces s ON s.id = decode(requested.hex, 'hex')
+        ORDER BY s.id FOR UPDATE OF s;
+    END IF;
+    IF NOT FOUND THEN
+        RETURN NEXT;
+    END IF;
+END $$;

@@ -168,7 +168,7 @@ impl Backend for PostgresBackend {
     }
 
     async fn probe(&self) -> StoreResult<()> {
-        self.pool.begin(PROBE).await?.commit().await
+        self.pool.begin(PROBE).await?.0.commit().await
     }
 
     async fn close(&self) {

@@ -98,6 +98,8 @@ impl PostgresOptions {
             ("tcp_keepalives_interval", "10"),
             ("tcp_keepalives_count", "3"),
             ("jit", "off"),
+            // The only text form of `bytea` that sqlx decodes.
+            ("bytea_output", "hex"),
             // Every statement looks rows up by key. Going by estimates, the planner would scan a
             // table of 100,000 rows for 1,000 keys, and commits would slow down as it grows.
             ("enable_seqscan", "off"),

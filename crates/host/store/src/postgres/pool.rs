@@ -129,7 +129,7 @@ impl Established {
     ///
     /// Prepared statements have the same names in every session. A pooler keeps a transaction in
     /// one session, so checking the token first ensures that a name means this connection's statement.
-    async fn begin(&mut self, setup: &str) -> StoreResult<()> {
+    async fn begin(&mut self, setup: &str) -> StoreResult<Vec<Row>> {
         let is_behind_pooler = self.session.is_behind_pooler();
         let check = if is_behind_pooler {
             format!("SELECT current_setting('{TOKEN}', true);")
@@ -139,12 +139,14 @@ impl Established {
         // A stricter default isolation would use one snapshot, older than the locks it waits for.
         // No READ WRITE: it would override the setting that fences a demoted primary.
         let sql = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {check} {setup}");
-        let rows = self.run_text(sql).await?;
-        let token = rows.first().and_then(|row| row.get::<String>(0).ok());
-        if is_behind_pooler && token != Some(self.token.to_string()) {
-            return Err(unavailable(TRANSACTION_POOLING));
+        let mut rows = self.run_text(sql).await?.into_iter();
+        if is_behind_pooler {
+            let token = rows.next().and_then(|row| row.get::<String>(0).ok());
+            if token != Some(self.token.to_string()) {
+                return Err(unavailable(TRANSACTION_POOLING));
+            }
         }
-        Ok(())
+        Ok(rows.collect())
     }
 }
 
@@ -222,13 +224,15 @@ impl Pool {
     }
 
     /// Begins a transaction and runs the trusted statements `setup`, in one round trip.
-    pub(super) async fn begin(&self, setup: &str) -> StoreResult<PooledTransaction<'_>> {
+    /// Also returns their rows.
+    pub(super) async fn begin(
+        &self,
+        setup: &str,
+    ) -> StoreResult<(PooledTransaction<'_>, Vec<Row>)> {
         let mut pooled = self.checkout(Traffic::Write).await?;
-        pooled.established.begin(setup).await?;
-        Ok(PooledTransaction {
-            pooled,
-            durability: &self.durability,
-        })
+        let rows = pooled.established.begin(setup).await?;
+        let durability = &self.durability;
+        Ok((PooledTransaction { pooled, durability }, rows))
     }
 
     async fn checkout(&self, traffic: Traffic) -> StoreResult<PoolConnection<'_>> {

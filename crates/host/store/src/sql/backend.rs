@@ -92,7 +92,8 @@ pub(crate) type LockedSpaces = HashMap<ContentId, LockedSpace>;
 impl FromRow for LockedSpace {
     fn from_row(row: Row) -> StoreResult<LockedSpace> {
         Ok(LockedSpace {
-            id: row.get(0)?,
+            // sqlx cannot borrow bytes from the result of an unprepared statement.
+            id: crate::codec::id(&row.get::<Vec<u8>>(0)?)?,
             space: row.get(1)?,
             shard: row.get(2)?,
             is_hosted: row.get(3)?,
