@@ -181,3 +181,27 @@ pub(crate) async fn a_quarantined_copy_is_deleted_after_a_clean_scrub(store: &St
         2
     );
 }
+
+pub(crate) async fn only_an_intact_and_unchanged_space_skips_a_few_scrubs(store: &Store) {
+    let (space_id, lease) = host_space(store, 1).await;
+    let skips = async |digest| {
+        store
+            .skip_scrub(&lease, &space_id, digest, 2)
+            .await
+            .unwrap()
+    };
+    let scrub = async |is_intact| {
+        let marked = store.mark_scrubbed(&lease, &space_id, is_intact).await;
+        marked.unwrap();
+    };
+    assert!(!skips(1).await, "it was never scrubbed");
+    assert!(!skips(1).await, "that scrub did not finish");
+    scrub(false).await;
+    assert!(!skips(1).await, "that scrub found damage");
+    scrub(true).await;
+    assert_eq!([skips(1).await, skips(1).await], [true; 2]);
+    assert!(!skips(1).await, "it has skipped enough");
+    scrub(true).await;
+    assert!(!skips(2).await, "it has changed");
+    assert!(!skips(2).await, "the change was not scrubbed");
+}

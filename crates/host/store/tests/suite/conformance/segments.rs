@@ -314,3 +314,38 @@ pub(crate) async fn segment_operations_reject_an_unknown_space(store: &Store) {
         .await;
     assert!(matches!(recorded, Err(StoreError::NotHosted)));
 }
+
+pub(crate) async fn a_failed_change_does_not_affect_the_rest_of_its_round(store: &Store) {
+    let mut lease = None;
+    for number in 1..=3 {
+        let (space_id, current) = host_space(store, number).await;
+        commit(store, &current, space_id, insert_batch(vec![version(1)])).await;
+        lease = Some(current);
+    }
+    let lease = lease.unwrap();
+    let term = lease.term + 1;
+    let (wrong, row) = (store::Lease { term, ..lease }, segment(1, &[version(1).id]));
+    let spaces = [1, 2, 3, 4].map(space);
+    // One task polls all four, so they are queued before the round starts.
+    let results = tokio::join!(
+        store.record_segment(&lease, &spaces[0], &row),
+        store.record_segment(&wrong, &spaces[1], &row),
+        store.record_segment(&lease, &spaces[2], &row),
+        store.record_segment(&lease, &spaces[3], &row),
+    );
+    assert!(
+        matches!(
+            results,
+            (
+                Ok(()),
+                Err(StoreError::Fenced),
+                Ok(()),
+                Err(StoreError::NotHosted)
+            )
+        ),
+        "{results:?}"
+    );
+    for (space_id, unflushed) in spaces.into_iter().zip([0, 1, 0]) {
+        assert_eq!(unflushed_ids(store, space_id).await.len(), unflushed);
+    }
+}
