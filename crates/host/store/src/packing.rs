@@ -301,18 +301,29 @@ impl Alphabet {
 
     fn unpack(&self, rest: &mut &[u8], length: usize, text: &mut Vec<u8>) -> Option<()> {
         let bytes = rest.split_off(..(length * self.bits).div_ceil(8))?;
-        let (end, mask) = (text.len() + length, self.characters.len() - 1);
-        for chunk in bytes.chunks(self.bits) {
-            let word = chunk
-                .iter()
-                .rfold(0, |word, byte| word << 8 | u64::from(*byte));
-            let value = |nth: usize| usize::from((word >> (nth * self.bits)).to_le_bytes()[0]);
-            text.extend_from_slice(&std::array::from_fn::<_, 8, _>(|nth| {
-                self.characters[value(nth) & mask]
-            }));
+        let end = text.len() + length;
+        match self.bits {
+            4 => self.unpack_words::<4>(bytes, text),
+            5 => self.unpack_words::<5>(bytes, text),
+            _ => self.unpack_words::<6>(bytes, text),
         }
         text.truncate(end);
         Some(())
+    }
+
+    /// Appends eight characters per `BITS` bytes. A constant width lets the compiler unroll this.
+    fn unpack_words<const BITS: usize>(&self, bytes: &[u8], text: &mut Vec<u8>) {
+        let (characters, mask) = (&self.characters[..1 << BITS], (1 << BITS) - 1);
+        let mut append = |chunk: &[u8]| {
+            let mut word = [0; 8];
+            word[..chunk.len()].copy_from_slice(chunk);
+            let word = u64::from_le_bytes(word);
+            let value = |nth: usize| usize::from((word >> (nth * BITS)).to_le_bytes()[0]) & mask;
+            text.extend(std::array::from_fn::<_, 8, _>(|nth| characters[value(nth)]));
+        };
+        let (chunks, rest) = bytes.as_chunks::<BITS>();
+        chunks.iter().for_each(|chunk| append(chunk));
+        append(rest);
     }
 }
 
