@@ -41,7 +41,7 @@ where
     };
     tracing::debug!(reason = ?end, "closing a socket");
     let _gauge = peer.shared.metrics.socket_in("closing");
-    closing::close(peer, end).await;
+    Box::pin(closing::close(peer, end)).await;
 }
 
 async fn serve_admitted<S>(peer: &mut Peer<S>, route: &Route) -> Disconnect

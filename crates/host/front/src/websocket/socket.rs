@@ -7,10 +7,10 @@ use crate::websocket::frame::{
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_util::io::poll_read_buf;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tungstenite::protocol::frame::coding::Data;
 
 /// Maximum bytes per read beyond the current frame.
@@ -102,12 +102,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Returns the number of bytes read, 0 at EOF. All earlier input must have been decoded.
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let frame_bytes = self.decoder.remaining_frame_bytes().min(MAX_FRAME_READ);
-        let mut unread = Vec::with_capacity(frame_bytes + MAX_READ_AHEAD);
-        let count = ready!(poll_read_buf(Pin::new(&mut self.io), cx, &mut unread))?;
-        // Under backpressure this buffer can be long-lived.
-        unread.shrink_to_fit();
-        self.unread = unread;
-        Poll::Ready(Ok(count))
+        // On the stack, because most polls find no input and most messages are small.
+        let mut buffer = [MaybeUninit::uninit(); MAX_READ];
+        let mut buffer = ReadBuf::uninit(&mut buffer[..frame_bytes + MAX_READ_AHEAD]);
+        ready!(Pin::new(&mut self.io).poll_read(cx, &mut buffer))?;
+        self.unread = buffer.filled().to_vec();
+        Poll::Ready(Ok(self.unread.len()))
     }
 
     /// Discards input and returns whether it contained a close frame. EOF is an error. The decoder
