@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use minca_record::content_id::ContentId;
 use tokio::sync::RwLockReadGuard;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::Store;
 use crate::error::{StoreError, StoreResult};
@@ -22,6 +22,9 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(240);
 
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Covers a notification that was lost, or that a shard's new owner has not seen.
+const REPUBLISH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why a control operation did not complete. Every operation can be repeated.
 #[derive(Debug, thiserror::Error)]
@@ -223,8 +226,13 @@ impl Control {
         let poll = async {
             self.publish(topic).await;
             let mut delay = Duration::from_millis(1);
+            let mut published_at = Instant::now();
             loop {
                 sleep(delay).await;
+                if published_at.elapsed() >= REPUBLISH_INTERVAL {
+                    self.publish(topic).await;
+                    published_at = Instant::now();
+                }
                 match check().await {
                     Ok(Some(result)) => return result,
                     other => last_error = other.err(),

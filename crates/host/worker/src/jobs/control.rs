@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use jobs::{Error, Job, Next, Queue, Runner};
 use minca_record::content_id::ContentId;
-use store::{ChangeKind, Holder, SpaceChange, Store, StoreError, Topic};
+use store::{ChangeKind, Holder, Listener, SpaceChange, Store, StoreError, Topic};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -22,6 +22,10 @@ use crate::space::{DisconnectCause, OpenSpaces};
 /// Bounds the delay that a lost notification causes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
+/// A flush or pause command repeats its notification while it waits. Polling only finds the requests
+/// of a command that was interrupted.
+const MAINTENANCE_POLL_INTERVAL: Duration = Duration::from_secs(30);
+
 /// Outbox rows read per run, in addition to those waiting for a disconnect.
 const PAGE: usize = 512;
 
@@ -30,9 +34,9 @@ fn control_job(name: &'static str) -> Job {
     Job::new(name).backoff(POLL_INTERVAL / 8, POLL_INTERVAL / 2)
 }
 
-/// Triggers `queue` now and at each notification on `topic`.
-fn spawn_listener(runner: &Runner, store: &Store, topic: Topic, queue: &Queue) {
-    let listener = Arc::new(Mutex::new(store.listen(topic, POLL_INTERVAL)));
+/// Triggers `queue` now and whenever `listener` wakes.
+fn spawn_listener(runner: &Runner, listener: Listener, queue: &Queue) {
+    let listener = Arc::new(Mutex::new(listener));
     runner.spawn_periodic(
         control_job("control_listener"),
         Duration::ZERO,
@@ -61,7 +65,11 @@ pub(super) struct Outbox {
 impl Outbox {
     pub(super) fn spawn(self, runner: &Runner, queue: &Queue) {
         let outbox = Arc::new(self);
-        spawn_listener(runner, &outbox.store, Topic::Control, queue);
+        spawn_listener(
+            runner,
+            outbox.store.listen(Topic::Control, POLL_INTERVAL),
+            queue,
+        );
         let job = control_job("disconnect").concurrency(16);
         let job = job.timeout(Duration::from_secs(15));
         runner.spawn(job, &outbox.disconnects, outbox.clone(), Self::disconnect);
@@ -151,7 +159,8 @@ impl MaintenanceRequests {
     pub(super) fn spawn(self, runner: &Runner, flushes: &Queue) {
         let (requests, pauses) = (Arc::new(self), Queue::default());
         for queue in [flushes, &pauses] {
-            spawn_listener(runner, &requests.store, Topic::Maintenance, queue);
+            let listener = (requests.store).listen(Topic::Maintenance, MAINTENANCE_POLL_INTERVAL);
+            spawn_listener(runner, listener, queue);
         }
         let job = control_job("flush_request");
         runner.spawn(job, flushes, Arc::clone(&requests), Self::flush);
