@@ -429,6 +429,8 @@ impl StoredVersion {
 /// The state needed to open a space, read in one round trip.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenedSpace {
+    /// The key that readers must prove, unless the space is public.
+    pub read_key: Option<Did>,
     /// Canonical JSON of the constitution (03 §1.1).
     pub constitution: Vec<u8>,
     /// Whether the space must be restored from the bucket. The stored data may be incomplete.

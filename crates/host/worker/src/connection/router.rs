@@ -194,7 +194,7 @@ impl Router {
             ToWorker::Message { connection, bytes } => {
                 let fits = self
                     .connections
-                    .get(&connection)
+                    .get_mut(&connection)
                     .is_none_or(|handle| handle.try_enqueue(bytes));
                 if !fits {
                     self.connections.remove(&connection);
@@ -209,7 +209,7 @@ impl Router {
                 }
             }
             ToWorker::Oversized { connection } => {
-                if let Some(connection) = self.connections.get(&connection) {
+                if let Some(connection) = self.connections.get_mut(&connection) {
                     connection.report_oversized();
                 }
             }
@@ -283,18 +283,10 @@ async fn read_policy(
     space: &ContentId,
     read_keys: &[Did],
 ) -> Result<ReadPolicy, StoreError> {
-    let policy = store.read_policy(space).await?;
-    let listed = match read_keys {
-        [] => None,
-        _ => store.listed_read_key(space, read_keys).await?,
-    };
+    let policy = store.read_policy_for(space, read_keys).await?;
     Ok(match policy.map(|policy| policy.read_key) {
         None => ReadPolicy::NotHosted,
         Some(None) => ReadPolicy::Public,
-        Some(Some(current)) => ReadPolicy::Private {
-            read_key: listed
-                .filter(|_| !read_keys.contains(&current))
-                .unwrap_or(current),
-        },
+        Some(Some(read_key)) => ReadPolicy::Private { read_key },
     })
 }

@@ -10,12 +10,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use engine::{PeerId, PeerMessage, Principal};
-use futures::FutureExt;
+use futures::channel::mpsc as queue;
+use futures::{FutureExt, StreamExt};
 use instrumentation::span;
 use link::{ConnectionId, LinkSender, ToFront};
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
-use tokio::sync::mpsc::error::TrySendError;
+use minca_sync::message::Message;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{Instrument, Span};
@@ -31,7 +32,8 @@ const QUEUE_CAPACITY: usize = link::INBOUND_WINDOW / 64;
 /// The router's handle to a connection's task.
 #[derive(Debug)]
 pub(super) struct Connection {
-    messages: mpsc::Sender<Inbound>,
+    /// Not a tokio channel, which keeps 1.5 KB allocated while it is empty.
+    messages: queue::Sender<Inbound>,
     credit: Arc<PendingCredit>,
     _connected: DropGuard,
 }
@@ -58,13 +60,14 @@ impl Connection {
         to_front: LinkSender<ToFront>,
         parser: Arc<Parser>,
     ) -> Connection {
-        let (messages, inbound) = mpsc::channel(QUEUE_CAPACITY);
+        let (messages, inbound) = queue::channel(QUEUE_CAPACITY);
         let connection = authenticated.connection;
         let principal = Principal::Address(authenticated.address);
         let task = Task {
             connection,
             from: Submitter::bulk(space_id, principal, PeerId(connection.0)),
             space,
+            to_front,
             parser,
             credit: Arc::default(),
             disconnected: CancellationToken::new(),
@@ -77,23 +80,24 @@ impl Connection {
         tokio::spawn(async move {
             if let Err(close) = task.run(authenticated, inbound).await {
                 let code = close.code();
-                let _ = to_front.send(ToFront::Close { connection, code }).await;
+                let _ = task
+                    .to_front
+                    .send(ToFront::Close { connection, code })
+                    .await;
             }
         });
         handle
     }
 
     /// Returns false if the queue is full, which means that the link window was exceeded.
-    pub(super) fn try_enqueue(&self, bytes: Bytes) -> bool {
+    pub(super) fn try_enqueue(&mut self, bytes: Bytes) -> bool {
         // A task that has ended closes its own connection.
-        !matches!(
-            self.messages.try_send(Inbound::Message(bytes)),
-            Err(TrySendError::Full(_))
-        )
+        let result = self.messages.try_send(Inbound::Message(bytes));
+        !result.is_err_and(|error| error.is_full())
     }
 
     /// Reports a message that the front-end dropped for its size.
-    pub(super) fn report_oversized(&self) {
+    pub(super) fn report_oversized(&mut self) {
         let _ = self.messages.try_send(Inbound::Oversized);
     }
 
@@ -108,6 +112,7 @@ struct Task {
     connection: ConnectionId,
     from: Submitter,
     space: mpsc::Sender<Input>,
+    to_front: LinkSender<ToFront>,
     parser: Arc<Parser>,
     credit: Arc<PendingCredit>,
     disconnected: CancellationToken,
@@ -116,9 +121,9 @@ struct Task {
 impl Task {
     /// Runs until the peer disconnects, or fails with the reason to close its socket.
     async fn run(
-        self,
+        &self,
         authenticated: AuthenticatedPeer,
-        inbound: mpsc::Receiver<Inbound>,
+        inbound: queue::Receiver<Inbound>,
     ) -> Result<(), Close> {
         let connection = self.connection;
         self.send(Input::Join(authenticated)).await?;
@@ -144,19 +149,19 @@ impl Task {
         }
     }
 
-    async fn forward_messages(&self, mut inbound: mpsc::Receiver<Inbound>) -> Result<(), Close> {
+    async fn forward_messages(&self, mut inbound: queue::Receiver<Inbound>) -> Result<(), Close> {
         let connection = self.connection;
         let forward = |message, bytes, span| {
             self.send(Input::Message {
                 connection,
-                message,
+                message: Box::new(message),
                 bytes,
                 span,
             })
         };
         // Excess bytes forwarded since the last barrier.
         let mut excess = 0;
-        while let Some(next) = inbound.recv().await {
+        while let Some(next) = inbound.next().await {
             let Inbound::Message(bytes) = next else {
                 forward(PeerMessage::Oversized, 0, Span::none()).await?;
                 continue;
@@ -174,6 +179,13 @@ impl Task {
                     return Err(Close::TooBig);
                 }
             };
+            if let PeerMessage::Sync(Message::Stored(_)) = parsed.message {
+                // Every reader acknowledges every delivery, and a host has no use for that (05 §4).
+                let bytes = u32::try_from(length).unwrap_or(u32::MAX);
+                let credit = ToFront::Credit { connection, bytes };
+                let _ = self.to_front.send(credit).await;
+                continue;
+            }
             forward(parsed.message, length, span).await?;
             excess += parsed.excess;
             if excess > UNRESERVED_BYTES {

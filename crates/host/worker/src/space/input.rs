@@ -21,7 +21,8 @@ pub(crate) enum Input {
     /// `bytes` is the message's length on the wire.
     Message {
         connection: ConnectionId,
-        message: PeerMessage,
+        /// Boxed, because the channel of every open space allocates 32 inputs at a time.
+        message: Box<PeerMessage>,
         bytes: usize,
         span: tracing::Span,
     },

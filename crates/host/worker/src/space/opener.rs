@@ -151,20 +151,12 @@ impl SpaceOpener {
             };
             Ok::<_, NotOpened>((measured, memory, registration, loaded))
         };
-        let (
-            MeasuredSpace { account, .. },
-            memory,
-            registration,
-            LoadedSpace {
-                stored,
-                judge,
-                read_key,
-            },
-        ) = tokio::select! {
+        let (MeasuredSpace { account, .. }, memory, registration, LoadedSpace { stored, judge }) = tokio::select! {
             loaded = load => loaded?,
             () = guard.closing() => return Err(Rejection::NotOwner.into()),
         };
-        let (policy, needs_restore) = (stored.policy, stored.needs_restore);
+        let (policy, read_key, needs_restore) =
+            (stored.policy, stored.read_key, stored.needs_restore);
         let sockets = Sockets::new(config.peers_per_space, config.replacements_per_minute);
         let state = HostingState { read_key, policy };
         let peers = Peers::new(

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bucket::HistoryError;
 use engine::{Judge, StoreFailure};
 use minca_record::content_id::ContentId;
-use minca_record::did::Did;
 use minca_sync::close::Close;
 use rows::{Batch, IngestMode, LoadSize, OpenedSpace, RowQuery, RowSet, StoredVersion};
 use store::{Lease, Store, StoreError};
@@ -58,8 +57,6 @@ pub(super) struct LoadedSpace {
     pub(super) stored: OpenedSpace,
     /// Write permissions according to the access versions.
     pub(super) judge: Judge,
-    /// The key that readers of a private space must prove.
-    pub(super) read_key: Option<Did>,
 }
 
 /// Adds grouped reads and commits, fair bulk reads and pass processing to the store.
@@ -145,8 +142,6 @@ impl SpaceStorage {
                 1 + engine::memory_to_open(size) / 65_536,
             )
             .await;
-        let read_policy = self.store.read_policy(&space).await?;
-        let read_key = read_policy.ok_or(Close::NotAReader)?.read_key;
         let stored = self.histories.read(account, size).await?;
         drop(permit);
         let mut stored = stored.ok_or(Close::NotAReader)?;
@@ -170,11 +165,7 @@ impl SpaceStorage {
                 return Err(Close::CouldNotOpen.into());
             }
         };
-        Ok(LoadedSpace {
-            stored,
-            judge,
-            read_key,
-        })
+        Ok(LoadedSpace { stored, judge })
     }
 
     /// Reads rows, together with those of other spaces if the query is small.

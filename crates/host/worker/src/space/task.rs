@@ -280,7 +280,7 @@ impl SpaceTask {
                 let peer = to_peer_id(connection);
                 Some(Event::Message {
                     peer,
-                    message,
+                    message: *message,
                     bytes,
                 })
             }

@@ -86,17 +86,19 @@ const UPSERT: Sql = Sql::PerDatabase {
             AND (NOT by_operator OR read_key IS DISTINCT FROM excluded.read_key)",
 };
 
-/// One of the keys `$2` that is listed for the space `$1`.
-const LISTED_READ_KEY: Sql = Sql::PerDatabase {
-    postgres: "SELECT listed.read_key FROM spaces s, unnest($2::text[]) AS offered (read_key),
-        LATERAL (
-            SELECT read_key FROM read_keys
-            WHERE space = s.space AND read_key = offered.read_key LIMIT 1
-        ) listed
-        WHERE s.id = $1 LIMIT 1",
-    sqlite: "SELECT listed.read_key FROM spaces s CROSS JOIN json_each($2) AS offered
-        CROSS JOIN read_keys listed ON listed.space = s.space AND listed.read_key = offered.value
-        WHERE s.id = $1 LIMIT 1",
+/// The read key of the space `$1`, and one of the keys `$2` that a commit has listed for it.
+const READ_POLICY: Sql = Sql::PerDatabase {
+    postgres: "SELECT s.read_key, (
+            SELECT listed.read_key FROM unnest($2::text[]) AS offered (read_key), LATERAL (
+                SELECT read_key FROM read_keys
+                WHERE space = s.space AND read_key = offered.read_key LIMIT 1
+            ) listed LIMIT 1
+        ) FROM spaces s WHERE s.id = $1 AND s.is_hosted",
+    sqlite: "SELECT s.read_key, (
+            SELECT listed.read_key FROM json_each($2) AS offered
+            CROSS JOIN read_keys listed ON listed.space = s.space AND listed.read_key = offered.value
+            LIMIT 1
+        ) FROM spaces s WHERE s.id = $1 AND s.is_hosted",
 };
 
 /// Clears the retention period: the data stays until another reference ends and sets a new one.
@@ -204,26 +206,26 @@ impl Store {
 
     /// A space's read policy, or `None` if it is not hosted. Takes the same time in both cases.
     pub fn read_policy<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<ReadPolicy>> {
-        let op = Operation::new("read_policy", "lookup").with_kind(Read);
-        self.run(op, async move {
-            let sql = "SELECT read_key FROM spaces WHERE id = $1 AND is_hosted";
-            let row: Option<Option<String>> = self.read_optional(sql, &[space]).await?;
-            let stored = row.as_ref().and_then(Option::as_deref);
-            let parsed = codec::did(stored.unwrap_or(PLACEHOLDER_DID))?;
-            let read_key = stored.map(|_| parsed);
-            Ok(row.map(|_| ReadPolicy { read_key }))
-        })
+        self.read_policy_for(space, &[])
     }
 
-    /// One of `keys` that a commit has listed for the space, if any is.
-    pub fn listed_read_key<'a>(
+    /// The policy for a peer that claims `keys`. If those lack the current read key but include an
+    /// earlier one, the policy names that one.
+    pub fn read_policy_for<'a>(
         &'a self,
         space: &'a ContentId,
         keys: &'a [Did],
-    ) -> StoreFuture<'a, Option<Did>> {
-        let op = Operation::new("listed_read_key", "lookup").with_kind(Read);
+    ) -> StoreFuture<'a, Option<ReadPolicy>> {
+        let op = Operation::new("read_policy", "lookup").with_kind(Read);
         self.run(op, async move {
-            self.read_optional(LISTED_READ_KEY, &[space, &keys]).await
+            let row: Option<(Option<String>, Option<Did>)> =
+                self.read_optional(READ_POLICY, &[space, &keys]).await?;
+            let stored = row.as_ref().and_then(|row| row.0.as_deref());
+            let current = codec::did(stored.unwrap_or(PLACEHOLDER_DID))?;
+            let earlier = row.as_ref().and_then(|row| row.1);
+            let earlier = earlier.filter(|_| !keys.contains(&current));
+            let read_key = stored.map(|_| earlier.unwrap_or(current));
+            Ok(row.map(|_| ReadPolicy { read_key }))
         })
     }
 

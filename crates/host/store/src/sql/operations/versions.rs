@@ -40,10 +40,10 @@ const OUTSIDER_BYTES: i64 = 5;
 /// A single statement, so that everything comes from one snapshot.
 pub(crate) const OPEN: Sql = Sql::PerDatabase {
     postgres: "WITH target AS (
-            SELECT space, restore_priority, is_carry_space, ingest_mode, bytes, outsider_bytes
+            SELECT space, read_key, restore_priority, is_carry_space, ingest_mode, bytes, outsider_bytes
             FROM spaces WHERE id = $1 AND is_hosted
         )
-        SELECT 0, NULL::bytea, NULL::text, NULL::bytea, constitution, NULL::bytea, NULL::bytea,
+        SELECT 0, NULL::bytea, read_key, NULL::bytea, constitution, NULL::bytea, NULL::bytea,
             target.restore_priority, target.is_carry_space, target.ingest_mode, target.bytes
         FROM target JOIN constitutions USING (space)
         UNION ALL
@@ -73,10 +73,11 @@ pub(crate) const OPEN: Sql = Sql::PerDatabase {
             SELECT FROM withheld_versions w WHERE w.space = target.space ORDER BY w.version LIMIT 1
         ) withheld",
     sqlite: "WITH target AS (
-            SELECT space, constitution, restore_priority, is_carry_space, ingest_mode, bytes, outsider_bytes
+            SELECT space, read_key, constitution, restore_priority, is_carry_space, ingest_mode, bytes,
+                outsider_bytes
             FROM spaces WHERE id = $1 AND is_hosted
         )
-        SELECT 0, NULL, NULL, NULL, constitution, NULL, NULL,
+        SELECT 0, NULL, read_key, NULL, constitution, NULL, NULL,
             restore_priority, is_carry_space, ingest_mode, bytes
         FROM target
         UNION ALL
@@ -490,6 +491,7 @@ fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<
     };
     Ok(Some(OpenedSpace {
         constitution: row.get(4)?,
+        read_key: row.get(2)?,
         needs_restore: !row.is_null(7)?,
         policy: hosting_state::decode_policy(&row, 8)?,
         has_pending_files,

@@ -406,16 +406,17 @@ pub(crate) async fn a_read_key_is_committed_with_its_batch(store: &Store) {
     assert_eq!(policy.read_key, Some(did(1)));
     let after = store.hosted_spaces(None, 10).await.unwrap();
     assert_eq!(after[0].revision, before[0].revision + 1);
-    for (space_id, keys, listed) in [
+    for (space_id, keys, to_prove) in [
         (space_id, &[did(8), first_key][..], Some(first_key)),
-        (space_id, &[did(8)], None),
+        (space_id, &[first_key, did(1)], Some(did(1))),
+        (space_id, &[did(8)], Some(did(1))),
         (space(2), &[first_key], None),
     ] {
-        assert_eq!(
-            store.listed_read_key(&space_id, keys).await.unwrap(),
-            listed
-        );
+        let policy = store.read_policy_for(&space_id, keys).await.unwrap();
+        assert_eq!(policy.and_then(|policy| policy.read_key), to_prove);
     }
+    let opened = store.open_space(&space_id).await.unwrap().unwrap();
+    assert_eq!(opened.read_key, Some(did(1)));
     // Writing the same key again does not raise the revision.
     commit(store, &lease, space_id, keyed(vec![version(2)], 1)).await;
     let last = store.hosted_spaces(None, 10).await.unwrap();

@@ -65,7 +65,7 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
     store.host_space(lease, &new_space(1)).await.unwrap();
     store.hosted_spaces(Some(space_id), 10).await.unwrap();
     store.read_policy(&space_id).await.unwrap();
-    store.listed_read_key(&space_id, &[did(1)]).await.unwrap();
+    store.read_policy_for(&space_id, &[did(1)]).await.unwrap();
     store.open_space(&space_id).await.unwrap();
     store.read(&space_id, &wanted).await.unwrap();
     let at = |timestamp| Item {
