@@ -108,16 +108,20 @@ impl Storage {
             .expect("this scenario needs Postgres")
     }
 
-    /// Restarts Postgres so that [`Storage::statements`] works.
-    pub(crate) fn count_statements(&mut self) {
-        query(
-            self.server(),
-            "ALTER SYSTEM SET shared_preload_libraries = pg_stat_statements",
-        );
-        self.postgres.iter_mut().for_each(|server| {
+    /// Restarts Postgres, if there is one, with these `name = value` settings.
+    pub(crate) fn configure(&mut self, settings: &[&str]) {
+        if let Some(server) = &mut self.postgres {
+            for setting in settings {
+                query(server, &format!("ALTER SYSTEM SET {setting}"));
+            }
             server.stop();
             server.start_again();
-        });
+        }
+    }
+
+    /// Restarts Postgres so that [`Storage::statements`] works.
+    pub(crate) fn count_statements(&mut self) {
+        self.configure(&["shared_preload_libraries = pg_stat_statements"]);
         query(self.server(), "CREATE EXTENSION pg_stat_statements");
     }
 

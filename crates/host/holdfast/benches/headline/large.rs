@@ -29,10 +29,17 @@ const VERSIONS_PER_SPACE: u64 = 1_000;
 /// Writes per tenant before and during the measurement.
 const WARM_UP: usize = 4;
 const WRITES: usize = 16;
+/// What the sizing guide recommends for a server with 16 GB of memory.
+const POSTGRES_SETTINGS: [&str; 3] = [
+    "shared_buffers = '4GB'",
+    "max_wal_size = '16GB'",
+    "checkpoint_timeout = '30min'",
+];
 const LEASE_TTL: Duration = Duration::from_secs(3_600);
 
 pub(crate) async fn large(run: Run, report: &mut Report) {
-    let storage = Storage::new(run.backend);
+    let mut storage = Storage::new(run.backend);
+    storage.configure(&POSTGRES_SETTINGS);
     let host = storage.serve(&[]);
     let mut tenants = enroll(&host, scaled(SPACES, run.scale)).await;
     host.stop();

@@ -60,14 +60,13 @@ impl Server {
     /// benchmarks.
     pub fn with_default_wal() -> Server {
         let port = free_port();
-        let mut server = Server::prepare(&[
-            "max_wal_size=1GB",
-            "min_wal_size=80MB",
-            "listen_addresses=127.0.0.1",
-            &format!("port={port}"),
-        ]);
+        let mut server = Server::prepare(&["listen_addresses=127.0.0.1", &format!("port={port}")]);
         server.port = Some(port);
         let data = data_dir(server.folder.path());
+        // In the file, so that `ALTER SYSTEM` can override them.
+        let path = data.join("postgresql.conf");
+        let settings = std::fs::read_to_string(&path).unwrap();
+        std::fs::write(path, settings + "max_wal_size = 1GB\nmin_wal_size = 80MB\n").unwrap();
         run(unprivileged_command(&server.bin_dir.join("pg_resetwal"))
             .args(["--wal-segsize", "16", "-D"])
             .arg(data)
