@@ -21,7 +21,7 @@ x-holdfast: &holdfast
     # Free hosting for any account. Safe only while the front-end is published on loopback.
     HOLDFAST_HOSTING_LOCAL_ONLY: "true"
     # To try balances and the free tier instead (docs/operations/billing.md):
-    # HOLDFAST_BILLING_PRICE_PER_GB: "0.10"
+    # HOLDFAST_BILLING_PRICE_PER_GB: "1.50"
     # HOLDFAST_FREE_TIER_ENABLED: "true"
 
 x-healthcheck: &healthcheck
