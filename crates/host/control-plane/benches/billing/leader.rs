@@ -42,8 +42,8 @@ pub(crate) async fn time_jobs(
     count: u64,
 ) {
     let totals = async { assert!(store.totals(&policy(), now()).await.unwrap().spaces > count) };
-    // The database cancels a statement after 30 s.
-    extrapolate("totals", count, MINUTE / 2, totals).await;
+    // Nothing waits for the totals, and their job adapts its interval.
+    extrapolate("totals", count, HOUR, totals).await;
     let shared = async { service.review_shared_spaces().await.unwrap() };
     extrapolate("shared-space limit", count, 5 * MINUTE, shared).await;
     let sweep = async { assert!(service.sweep().await.unwrap().ran) };

@@ -12,7 +12,7 @@ use crate::model::{LeaderLease, Totals};
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
-use crate::sql::row::{self, FromRow, Row};
+use crate::sql::row::{self, Row};
 
 /// The no-op update makes `RETURNING` yield an existing row.
 const INIT_PROPERTY: &str = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
@@ -29,41 +29,42 @@ const RECORD_BACKLOG: &str = "INSERT INTO host_properties (name, value)
 
 const CLEAR_BACKLOG: &str = "DELETE FROM host_properties WHERE name = 'pass_backlog_since'";
 
-/// Scans `spaces` and `subscriptions` once each. The filters mirror `Subscription::state`. `$1` is
-/// when charging began; `$2` and `$3` are the earliest ends of an active subscription and of one in
-/// its grace period. `$4` is the current time, and `$5` is whether accounts have a free tier.
-/// `$6` replaces `$1` for accounts.
-const TOTALS: &str = "SELECT s.*, u.*,
-        (SELECT count(*) FROM quota_notices),
-        (SELECT count(*) FROM reviews WHERE due_at <= $4),
-        (SELECT count(*) FROM ledger_entries WHERE NOT is_backed_up),
-        l.*
+/// The rows that one statement of the totals reads, so that none approaches the statement timeout.
+const TOTALS_PAGE: usize = 100_000;
+
+/// The totals of the `$2` spaces after number `$1`, and the last number.
+const SPACE_TOTALS: &str = "SELECT max(space), count(*), CAST(coalesce(sum(bytes), 0) AS bigint),
+        CAST(coalesce(sum(file_bytes), 0) AS bigint)
+    FROM (SELECT space, bytes, file_bytes FROM spaces WHERE space > $1 ORDER BY space LIMIT $2) AS counted";
+
+/// The last id and the totals of the `$8` subscriptions after `$7`. The filters mirror
+/// `Subscription::state`. `$1` is when charging began; `$2` and `$3` are the earliest ends of an active
+/// subscription and of one in its grace period. `$4` is the current time, and `$5` is whether accounts
+/// have a free tier. `$6` replaces `$1` for accounts.
+const SUBSCRIPTION_TOTALS: &str = "SELECT max(id), count(*) FILTER (WHERE is_active),
+        count(*) FILTER (WHERE NOT is_active AND is_in_service),
+        count(*) FILTER (WHERE NOT is_active AND NOT is_in_service),
+        count(*) FILTER (WHERE has_plan AND NOT is_paid),
+        count(*) FILTER (WHERE has_plan AND is_paid)
     FROM (
-        SELECT count(*) AS spaces, CAST(coalesce(sum(bytes), 0) AS bigint) AS record_bytes,
-            CAST(coalesce(sum(file_bytes), 0) AS bigint) AS file_bytes
-        FROM spaces
-    ) s, (
-        SELECT count(*) FILTER (WHERE is_active) AS active,
-            count(*) FILTER (WHERE NOT is_active AND is_in_service) AS grace,
-            count(*) FILTER (WHERE NOT is_active AND NOT is_in_service) AS lapsed,
-            count(*) FILTER (WHERE has_plan AND NOT is_paid) AS free_plan,
-            count(*) FILTER (WHERE has_plan AND is_paid) AS paid_plan
+        SELECT id, ends >= $2 OR depleted_at > $4 OR has_plan AS is_active, has_plan,
+            paid_until >= $4 OR depleted_at > $4 AS is_paid,
+            ends >= $3 OR lapses_at > $4 AS is_in_service
         FROM (
-            SELECT ends >= $2 OR depleted_at > $4 OR has_plan AS is_active, has_plan,
-                paid_until >= $4 OR depleted_at > $4 AS is_paid,
-                ends >= $3 OR lapses_at > $4 AS is_in_service
-            FROM (
-                SELECT $5 AND id LIKE 'did:%' AS has_plan, paid_until, depleted_at, lapses_at,
-                    greatest(paid_until, CASE WHEN id LIKE 'did:%' AND created_at < $6 THEN $6
-                        WHEN created_at < $1 THEN $1 ELSE 0 END) AS ends
-                FROM subscriptions
-            ) terms
-        ) states
-    ) u, (
-        SELECT count(*) FILTER (WHERE NOT is_stopped AND under_since IS NULL) AS over_shared_space_limit,
-            count(*) FILTER (WHERE is_stopped) AS stopped
-        FROM shared_space_limits
-    ) l";
+            SELECT id, $5 AND id LIKE 'did:%' AS has_plan, paid_until, depleted_at, lapses_at,
+                greatest(paid_until, CASE WHEN id LIKE 'did:%' AND created_at < $6 THEN $6
+                    WHEN created_at < $1 THEN $1 ELSE 0 END) AS ends
+            FROM subscriptions WHERE id > $7 ORDER BY id LIMIT $8
+        ) terms
+    ) states";
+
+/// The lengths of queues. `$1` is the current time.
+const QUEUE_TOTALS: &str = "SELECT (SELECT count(*) FROM quota_notices),
+        (SELECT count(*) FROM reviews WHERE due_at <= $1),
+        (SELECT count(*) FROM ledger_entries WHERE NOT is_backed_up),
+        count(*) FILTER (WHERE NOT is_stopped AND under_since IS NULL),
+        count(*) FILTER (WHERE is_stopped)
+    FROM shared_space_limits";
 
 /// Copies and standbys of a database share its contents, but not this.
 const SERVER_IDENTITY: Sql = Sql::PerDatabase {
@@ -227,43 +228,58 @@ impl Store {
         })
     }
 
-    /// Counts all spaces and subscriptions, with a scan of both tables. `now` is in seconds
-    /// since 1970.
+    /// Counts all spaces and subscriptions, a page at a time and so not from one snapshot. `now` is
+    /// in seconds since 1970.
     pub fn totals<'a>(&'a self, policy: &'a Policy, now: u64) -> StoreFuture<'a, Totals> {
-        let op = Operation::new("totals", "maintenance");
-        self.run(op, async move {
+        Box::pin(async move {
+            let row = self.read_totals(QUEUE_TOTALS, &[&now]).await?;
+            let mut totals = Totals {
+                quota_notices: row.get(0)?,
+                due_reviews: row.get(1)?,
+                ledger_backlog: row.get(2)?,
+                over_shared_space_limit: row.get(3)?,
+                stopped_shared_spaces: row.get(4)?,
+                ..Totals::default()
+            };
+            let mut next = Some(0_i64);
+            while let Some(after) = next {
+                let row = self
+                    .read_totals(SPACE_TOTALS, &[&after, &TOTALS_PAGE])
+                    .await?;
+                next = row.get(0)?;
+                totals.spaces += row.get::<u64>(1)?;
+                totals.record_bytes += row.get::<u64>(2)?;
+                totals.file_bytes += row.get::<u64>(3)?;
+            }
             let active_from = if policy.is_free { 0 } else { now };
             // A subscription that was never paid has no grace period.
             let grace_from = now.saturating_sub(policy.grace_seconds).max(1);
-            let params: Params = &[
-                &policy.charges_since,
-                &active_from,
-                &grace_from,
-                &now,
-                &policy.free_tier.is_some(),
-                &policy.charges_accounts_since(),
-            ];
-            self.read_one(TOTALS, params).await
+            let mut next = Some(String::new());
+            while let Some(after) = next {
+                let params: Params = &[
+                    &policy.charges_since,
+                    &active_from,
+                    &grace_from,
+                    &now,
+                    &policy.free_tier.is_some(),
+                    &policy.charges_accounts_since(),
+                    &after,
+                    &TOTALS_PAGE,
+                ];
+                let row = self.read_totals(SUBSCRIPTION_TOTALS, params).await?;
+                next = row.get(0)?;
+                totals.active += row.get::<u64>(1)?;
+                totals.grace += row.get::<u64>(2)?;
+                totals.lapsed += row.get::<u64>(3)?;
+                totals.free_plan += row.get::<u64>(4)?;
+                totals.paid_plan += row.get::<u64>(5)?;
+            }
+            Ok(totals)
         })
     }
-}
 
-impl FromRow for Totals {
-    fn from_row(row: Row) -> StoreResult<Totals> {
-        Ok(Totals {
-            spaces: row.get(0)?,
-            record_bytes: row.get(1)?,
-            file_bytes: row.get(2)?,
-            active: row.get(3)?,
-            grace: row.get(4)?,
-            lapsed: row.get(5)?,
-            free_plan: row.get(6)?,
-            paid_plan: row.get(7)?,
-            quota_notices: row.get(8)?,
-            due_reviews: row.get(9)?,
-            ledger_backlog: row.get(10)?,
-            over_shared_space_limit: row.get(11)?,
-            stopped_shared_spaces: row.get(12)?,
-        })
+    async fn read_totals(&self, sql: &'static str, params: Params<'_>) -> StoreResult<Row> {
+        let op = Operation::new("totals", "maintenance");
+        self.run(op, self.read_one(sql, params)).await
     }
 }
