@@ -10,7 +10,7 @@ use store::{Lease, Store};
 use super::scan::{ScanResult, SpaceJob};
 use crate::connection::RouterHandle;
 use crate::shards::LeaseWatch;
-use crate::space::RestoreOutcome;
+use crate::space::{DisconnectCause, RestoreOutcome};
 
 /// The restore job. Each space's own task does the work, and logs the cause of a failure.
 pub(super) struct Restorer {
@@ -34,6 +34,13 @@ impl SpaceJob for Restorer {
     async fn run(&self, _: &Lease, space: ContentId) -> Result<Next, Error> {
         let is_closing = || self.router.is_closed() || !self.leases.is_admitting(&space);
         match self.router.restore(space).await {
+            // The space was opened before its restore was scheduled.
+            Some(RestoreOutcome::Restored) if self.store.needs_restore(&space).await? => {
+                self.router
+                    .disconnect(space, DisconnectCause::RestoreNeeded)
+                    .await;
+                Ok(Next::After(Duration::from_secs(1)))
+            }
             Some(RestoreOutcome::Restored) => Ok(Next::Done),
             Some(RestoreOutcome::Interrupted) => Ok(Next::Continue),
             None if is_closing() => Ok(Next::Done),
