@@ -9,7 +9,7 @@ use minca_record::json;
 use minca_record::version::supersedes;
 use parking_lot::Mutex;
 use rows::{RowSet, StoredVersion, VersionMeta};
-use store::Store;
+use store::{Store, StoreError};
 
 use super::report::InconsistencyKind;
 use super::version_index::VersionDigest;
@@ -109,6 +109,24 @@ pub(super) fn validate(
     let value = json::from_slice(encoded, json::MAX_MESSAGE_DEPTH).map_err(|_| "no-json")?;
     let validated = validator.validate(value, space);
     validated.map_err(|refusal| refusal.reason())
+}
+
+/// Returns `versions` unless one is invalid or has another id than its row.
+pub(crate) async fn ensure_valid(
+    space: ContentId,
+    versions: Vec<StoredVersion>,
+) -> Result<Vec<StoredVersion>, StoreError> {
+    let check = tokio::task::spawn_blocking(move || {
+        let mut validator = Validator::default();
+        let is_valid = |stored: &StoredVersion| {
+            let validated = validate(&mut validator, space, &encode_version(stored));
+            validated.is_ok_and(|validated| validated.checked.version.id() == stored.id)
+        };
+        versions.iter().all(is_valid).then_some(versions)
+    });
+    let checked = check.await;
+    let checked = checked.map_err(|_| StoreError::Unavailable("a check was interrupted".into()))?;
+    checked.ok_or_else(|| StoreError::Corrupt("a stored version is invalid".into()))
 }
 
 /// Checks one version, and returns its validated form if it is consistent.

@@ -151,6 +151,7 @@ impl Jobs {
             queue: queues.flush.clone(),
             metadata_backups: queues.metadata.spaces(),
             segments: segments.clone(),
+            damage: queues.damage(),
         });
         flusher.spawn(&backup);
         if let Some(users) = users {

@@ -320,3 +320,73 @@ async fn a_rebuild_does_not_revive_a_pruned_version_that_a_segment_still_has() {
         assert!(!text.contains(&format!(r#""id":"{pruned}""#)));
     }
 }
+
+/// Runs SQL on the database of a running worker.
+async fn run_sql(host: &TestWorker, sql: &'static str) {
+    let file = host.folder.path().join("db").join(store::DATABASE_FILE);
+    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(file);
+    let mut connection = sqlx::ConnectOptions::connect(&options).await.unwrap();
+    let result = sqlx::raw_sql(sql).execute(&mut connection).await.unwrap();
+    assert_eq!(result.rows_affected(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_compaction_does_not_replace_a_good_copy_with_a_corrupt_row() {
+    let space = space(&[&key(1)], &[]);
+    let mut founder = VersionSigner::new(key(1), &space);
+    let config = || WorkerConfig {
+        compact_after: Duration::ZERO,
+        ..config()
+    };
+    let mut host = TestWorker::start(config()).await;
+    host.host_space(&space).await;
+    host.front.join(1, space.id(), key(1).did()).await;
+    let mut versions = vec![founder.write(&Draft::first("kept", "text"))];
+    versions.push(founder.write(&Draft::first("edited", "one")));
+    for text in ["two", "three"] {
+        versions.push(founder.write(&Draft::after(versions.last().unwrap(), Some(text))));
+    }
+    let kept = [testkit::signer::version_id(&versions[0])];
+    for version in &versions[..3] {
+        host.front.push(1, version).await;
+        host.front.next_stored(1).await;
+    }
+    let read = async |host: &TestWorker| host.store.versions(&space.id(), &kept, 1).await.ok();
+    let original = read(&host).await;
+    let (_, store, folder) = host.stop().await;
+    store.close().await;
+
+    let mut host = TestWorker::restart(folder, config(), "db").await;
+    let corrupt = "UPDATE versions SET body = CAST('\"other\"' AS BLOB) WHERE key = \
+        (SELECT key FROM versions GROUP BY key HAVING count(*) = 1)";
+    run_sql(&host, corrupt).await;
+    assert_ne!(read(&host).await, original);
+    host.front.join(1, space.id(), key(1).did()).await;
+    host.front.push(1, &versions[3]).await;
+    eventually_eq!(read(&host).await, original);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_corrupt_row_does_not_spoil_the_backup_of_its_neighbours() {
+    let space = space(&[&key(1)], &[]);
+    let mut founder = VersionSigner::new(key(1), &space);
+    let mut host = TestWorker::start(config()).await;
+    host.host_space(&space).await;
+    host.front.join(1, space.id(), key(1).did()).await;
+    for name in ["corrupt", "healthy"] {
+        host.front
+            .push(1, &founder.write(&Draft::first(name, "text")))
+            .await;
+        host.front.next_stored(1).await;
+    }
+    let corrupt =
+        "UPDATE versions SET envelope = x'04ff' WHERE no = (SELECT min(no) FROM versions)";
+    run_sql(&host, corrupt).await;
+    let (_, _, folder) = host.stop().await;
+    let mut segments = files(folder.path().join("bucket"));
+    segments.retain(|path| path.extension().is_some_and(|extension| extension == "seg"));
+    assert_eq!(segments.len(), 1);
+    let segment = std::fs::read(&segments[0]).unwrap();
+    assert!(minca_record::json::from_slice(&segment, 64).is_ok());
+    assert!(String::from_utf8_lossy(&segment).contains("healthy"));
+}
