@@ -138,7 +138,7 @@ impl Middleware for Faults {
         match operation.name {
             "open_space" if is_set(&self.hangs_at_open) => std::future::pending().await,
             "open_space" => panics(&self.panics_at_open),
-            "read_policy" if is_set(&self.fails_lookups) => return failed(),
+            "read_policy" | "open_space" if is_set(&self.fails_lookups) => return failed(),
             "read_policy" => {
                 let count = self.lookups.fetch_add(1, Ordering::SeqCst) + 1;
                 self.max_lookups.fetch_max(count, Ordering::SeqCst);
