@@ -136,9 +136,9 @@ impl Middleware for Faults {
             |flag: &AtomicBool| assert!(!flag.swap(false, Ordering::SeqCst), "injected panic");
         let failed = || Err(StoreError::Unavailable("injected failure".to_owned()));
         match operation.name {
+            "read_policy" | "open_space" if is_set(&self.fails_lookups) => return failed(),
             "open_space" if is_set(&self.hangs_at_open) => std::future::pending().await,
             "open_space" => panics(&self.panics_at_open),
-            "read_policy" | "open_space" if is_set(&self.fails_lookups) => return failed(),
             "read_policy" => {
                 let count = self.lookups.fetch_add(1, Ordering::SeqCst) + 1;
                 self.max_lookups.fetch_max(count, Ordering::SeqCst);
