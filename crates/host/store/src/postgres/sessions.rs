@@ -3,8 +3,7 @@
 //! A session is abandoned when new connections lead to another server, when its server has become
 //! read-only, or when the server is not working on the request that this process waits for.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -35,7 +34,8 @@ pub(super) struct ServerSession {
     is_behind_pooler: bool,
     /// When the request in flight was sent.
     busy_since: Mutex<Option<Instant>>,
-    is_abandoned: AtomicBool,
+    /// Why the session was abandoned, if it was.
+    cause: OnceLock<&'static str>,
     abandoned: Notify,
 }
 
@@ -49,11 +49,11 @@ impl ServerSession {
     }
 
     pub(super) fn is_abandoned(&self) -> bool {
-        self.is_abandoned.load(Ordering::Relaxed)
+        self.cause.get().is_some()
     }
 
-    fn abandon(&self) {
-        self.is_abandoned.store(true, Ordering::Relaxed);
+    fn abandon(&self, cause: &'static str) {
+        self.cause.get_or_init(|| cause);
         self.abandoned.notify_one();
     }
 
@@ -66,7 +66,9 @@ impl ServerSession {
         *self.busy_since.lock() = Some(Instant::now());
         let (result, is_wait_cancelled) = tokio::select! {
             biased;
-            () = self.abandoned.notified() => return Err(unavailable(ABANDONED).into()),
+            () = self.abandoned.notified() => {
+                return Err(unavailable(self.cause.get().unwrap_or(&ABANDONED)).into());
+            }
             outcome = warnings::catch(request) => outcome,
         };
         *self.busy_since.lock() = None;
@@ -94,11 +96,11 @@ impl Sessions {
             pid: row.try_get(1).map_err(store_error)?,
             is_behind_pooler: row.try_get(2).map_err(store_error)?,
             busy_since: Mutex::default(),
-            is_abandoned: AtomicBool::new(false),
+            cause: OnceLock::new(),
             abandoned: Notify::new(),
         });
         self.0.lock().push(Arc::downgrade(&session));
-        self.abandon_if(|other| other.server != session.server);
+        self.abandon_if(ABANDONED, |other| other.server != session.server);
         Ok(session)
     }
 
@@ -136,11 +138,13 @@ impl Sessions {
             .await;
         let row = row.map_err(store_error)?;
         if row.try_get(0).map_err(store_error)? {
-            self.abandon_if(|session| session.server == server);
+            self.abandon_if(READ_ONLY, |session| session.server == server);
             return Err(unavailable(READ_ONLY));
         }
         let silent: Vec<i32> = row.try_get(1).map_err(store_error)?;
-        self.abandon_if(|session| silent.contains(&session.pid) && is_waiting(session));
+        self.abandon_if(ABANDONED, |session| {
+            silent.contains(&session.pid) && is_waiting(session)
+        });
         Ok(())
     }
 
@@ -150,10 +154,10 @@ impl Sessions {
         sessions.iter().filter_map(Weak::upgrade).collect()
     }
 
-    fn abandon_if(&self, condition: impl Fn(&ServerSession) -> bool) {
+    fn abandon_if(&self, cause: &'static str, condition: impl Fn(&ServerSession) -> bool) {
         let sessions = self.live().into_iter();
         sessions
             .filter(|it| condition(it))
-            .for_each(|it| it.abandon());
+            .for_each(|it| it.abandon(cause));
     }
 }
