@@ -38,9 +38,14 @@ impl Device {
         }
     }
 
+    /// Drops the connection. The next operation dials again.
+    pub fn disconnect(&mut self) {
+        self.connection = None;
+    }
+
     /// Disconnects and adopts the keys of `space`, as if they came through the account's registry.
     pub fn adopt_keys(&mut self, space: &Space) {
-        self.connection = None;
+        self.disconnect();
         let device = self.replica.device().clone();
         let old = std::mem::replace(&mut self.replica, replica(space, device.clone()));
         self.replica = Replica::new(

@@ -109,7 +109,7 @@ impl Team {
     }
 
     /// A guest joins, all devices write, the guest is removed, and the key changes.
-    async fn cycle(&mut self) {
+    pub async fn cycle(&mut self) {
         let Team {
             laptop,
             phone,
@@ -173,6 +173,9 @@ impl Team {
         for device in [&mut self.laptop, &mut self.phone] {
             device.sync(&[], &all).await;
             assert_eq!(device.versions(), all);
+            // Unlike a real device, an idle test device does not read its socket. If it left a file
+            // request unanswered, the host asks that connection for no file for five minutes.
+            device.disconnect();
         }
         for file in &self.files {
             until("the host stores a file", async || {
