@@ -8,6 +8,7 @@ mod noisy_neighbours;
 mod one_host;
 mod prometheus;
 mod self_healing;
+mod smoke;
 
 use std::collections::BTreeSet;
 
@@ -137,6 +138,17 @@ async fn random_faults_break_no_invariant() {
     for team in &mut teams {
         team.assert_removals_hold().await;
     }
+    until_restored(&audit).await;
+    for team in &mut teams {
+        Box::pin(team.assert_served()).await;
+    }
+    assert_readable(&mut receipts).await;
+    assert_eq!(audit.count("subscriptions").await, subscriptions);
+    cluster.assert_healthy();
+}
+
+/// Waits until every space has been restored from the bucket.
+async fn until_restored(audit: &Audit) {
     let unrestored = async || {
         audit
             .count("spaces WHERE restore_priority IS NOT NULL")
@@ -149,12 +161,6 @@ async fn random_faults_break_no_invariant() {
         .await;
     }
     log("restored");
-    for team in &mut teams {
-        Box::pin(team.assert_served()).await;
-    }
-    assert_readable(&mut receipts).await;
-    assert_eq!(audit.count("subscriptions").await, subscriptions);
-    cluster.assert_healthy();
 }
 
 /// Flushes every worker through one node's admin API, which answers 503 until they are done.
