@@ -259,7 +259,8 @@ struct ZeroCounter(u64);
 
 impl Write for ZeroCounter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        assert!(bytes.iter().all(|byte| *byte == 0));
+        // A slice comparison is fast without optimisation, unlike a loop over 2 GiB.
+        assert!(bytes == vec![0; bytes.len()]);
         self.0 += bytes.len() as u64;
         Ok(bytes.len())
     }
