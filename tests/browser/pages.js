@@ -1,4 +1,4 @@
-// Uses the public pages and the console in headless Chromium. The `api` crate's test
+// Uses the public pages and the console in headless Chromium. The `control-plane` crate's test
 // `the_pages_work_in_chromium` starts the host and runs this script, after `npm ci` in this folder.
 // Set SCREENSHOTS to a folder to save a picture of every page.
 import assert from 'node:assert/strict';

@@ -1,4 +1,4 @@
-//! The binary under the restrictions of a container. Tests that lack a privilege skip themselves.
+//! The binary under the restrictions of a container.
 #![cfg(target_os = "linux")]
 
 use std::fs;

@@ -110,7 +110,7 @@ mod tests {
     const INTRODUCTION: &str = "\
 # Metrics
 
-<!-- Generated. To update: UPDATE_REFERENCE=1 cargo test -p holdfast --lib metrics_reference -->
+<!-- Generated. To update: UPDATE_REFERENCE=1 cargo test -p server --lib metrics_reference -->
 
 Every process serves Prometheus metrics at `/metrics` on `metrics-listen`. No label identifies a
 tenant. See [Monitoring](../operations/monitoring.md) for dashboards and alerts.
