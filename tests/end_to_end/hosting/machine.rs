@@ -56,6 +56,7 @@ impl Machine {
     }
 
     fn with_clock(&self, mut command: Command) -> Command {
+        testkit::services::require("faketime");
         let library = Command::new("faketime")
             .args(["-m", "now", "printenv", "LD_PRELOAD"])
             .output();

@@ -11,6 +11,7 @@ impl Cgroup {
     /// Creates a cgroup (v1 or v2) in which the kernel kills a process that needs more than `bytes`.
     pub fn with_limit(bytes: u64) -> Cgroup {
         static CREATED: AtomicU32 = AtomicU32::new(0);
+        crate::services::require("root");
         let own = fs::read_to_string("/proc/self/cgroup").unwrap();
         let find = |marker| {
             own.lines()

@@ -65,7 +65,7 @@ pub struct Garage {
 /// # Panics
 /// Panics if Garage is not installed or fails to start.
 pub fn garage() -> &'static Garage {
-    services::require("Garage");
+    services::require("garage");
     SERVER.get_or_init(Garage::start)
 }
 
@@ -82,7 +82,7 @@ impl Garage {
         let found = Command::new("garage").arg("--version").output();
         assert!(
             found.is_ok_and(|output| output.status.success()),
-            "`garage` is not on PATH: install it (see CONTRIBUTING.md), or run `./test`, which skips it"
+            "`garage` is not on PATH: run `./test --install`, and run this test with `./test --only`"
         );
         let mut last_log = String::new();
         for _ in 0..START_ATTEMPTS {

@@ -21,7 +21,7 @@ pub fn binary() -> PathBuf {
     let binary = test.ancestors().nth(2).unwrap().join("holdfast");
     assert!(
         binary.is_file(),
-        "{} is missing: run `cargo build -p holdfast`, with `--release` for a benchmark",
+        "{} is missing: run `cargo test -p holdfast --no-run`, or `cargo build --release` for a benchmark",
         binary.display()
     );
     binary

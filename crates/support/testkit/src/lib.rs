@@ -4,7 +4,7 @@
 //! - Buckets: [`s3_server`] and [`garage_server`], and the wrappers [`flaky_bucket`] and
 //!   [`metered_bucket`].
 //! - Other processes: [`host_process`], [`postgres_server`], [`smtp_server`] and [`cluster`].
-//!   [`services`] keeps them out of the fast tier.
+//!   [`services`] checks that a test's group declares them.
 //! - Faults: [`strace`] for crashes, and [`small_disk`].
 //! - Payments: [`stripe_server`].
 //! - Network: [`wan_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid

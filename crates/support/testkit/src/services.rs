@@ -1,12 +1,17 @@
-//! Keeps external programs and root out of the fast test tier.
+//! Keeps each test to the external programs that its group declares.
 
-/// Called by a fixture before it uses `what`, which a contributor's machine may lack.
+/// Called by a fixture before it uses `program`, which is `root` or a name from `tests/groups.toml`.
 ///
 /// # Panics
-/// In the fast tier of `./test`, even if `what` is available.
-pub fn require(what: &str) {
+/// If `./test` runs the test in the fast tier, or in a group that does not list `program`. Whether the
+/// program is installed makes no difference.
+pub fn require(program: &str) {
+    let Ok(declared) = std::env::var("TEST_PROGRAMS") else {
+        return;
+    };
     assert!(
-        std::env::var_os("HOLDFAST_FAST_TESTS").is_none(),
-        "this test belongs in the full tier: mark it #[ignore = \"needs {what}\"]"
+        declared.split(' ').any(|name| name == program),
+        "this test needs {program}: mark it #[ignore], and put it in a group of \
+         tests/groups.toml that needs {program}"
     );
 }

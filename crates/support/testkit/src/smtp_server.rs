@@ -68,7 +68,7 @@ impl SmtpServer {
     /// # Panics
     /// If Mailpit is not installed or fails to start.
     pub fn start(security: Security) -> SmtpServer {
-        services::require("Mailpit");
+        services::require("mailpit");
         let mut log = String::new();
         for _ in 0..START_ATTEMPTS {
             let mut server = SmtpServer::spawn(security);

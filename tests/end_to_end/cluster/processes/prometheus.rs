@@ -230,6 +230,7 @@ impl Prometheus {
         let port = TcpSocket::new_v4().unwrap();
         port.set_reuseaddr(true).unwrap();
         port.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        testkit::services::require("prometheus");
         let version = std::process::Command::new("prometheus")
             .arg("--version")
             .output();

@@ -6,4 +6,5 @@
     reason = "test code"
 )]
 
+mod codegen;
 mod sessions;

@@ -276,7 +276,7 @@ fn data_dir(folder: &Path) -> PathBuf {
 
 /// Locates the directory of the Postgres binaries.
 fn find_bin_dir() -> PathBuf {
-    crate::services::require("Postgres");
+    crate::services::require("postgres");
     let configured = std::env::var_os(BIN_DIR_VAR).map(PathBuf::from);
     let folder = configured
         .or_else(newest_debian_bin_dir)

@@ -53,7 +53,7 @@ fn address(port: &TcpSocket) -> SocketAddr {
 impl Patroni {
     /// Starts everything, and waits until the primary has a synchronous standby.
     pub async fn start() -> Patroni {
-        crate::services::require("Patroni");
+        crate::services::require("patroni");
         let folder = TempDir::with_prefix("holdfast-patroni-").unwrap();
         chown_to_postgres(folder.path());
         let etcd_ports = [reserve_port(), reserve_port()];

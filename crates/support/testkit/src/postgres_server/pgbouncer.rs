@@ -16,7 +16,7 @@ impl PgBouncer {
     /// Starts PgBouncer with its defaults plus `settings`, which are lines such as
     /// `pool_mode = transaction`.
     pub fn start(server: &Server, settings: &str) -> PgBouncer {
-        crate::services::require("PgBouncer");
+        crate::services::require("pgbouncer");
         let port = free_port();
         let users = server.write_secret("users.txt", &format!("\"{LOGIN}\" \"s3cret\"\n"));
         let config = format!(

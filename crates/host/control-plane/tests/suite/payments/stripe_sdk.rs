@@ -11,7 +11,7 @@ use super::{Host, account, key};
 #[tokio::test]
 #[ignore = "needs Stripe's SDK"]
 async fn the_sdk_sends_the_same_requests_and_accepts_the_responses_and_webhooks() {
-    testkit::services::require("Stripe's SDK");
+    testkit::services::require("stripe");
     let host = Host::start().await;
     let stripe = &host.stripe;
     let once = stripe.complete_delayed(&host.checkout(account(), false).await);

@@ -133,7 +133,7 @@ async fn seed(port: &AdminPort) {
 #[tokio::test]
 #[ignore = "needs Chromium"]
 async fn the_pages_work_in_chromium() {
-    testkit::services::require("Chromium");
+    testkit::services::require("chromium");
     let port = AdminPort::start(with_free_tier(), || NOW).await;
     seed(&port).await;
     let site = Site {

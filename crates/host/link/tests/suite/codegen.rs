@@ -1,4 +1,4 @@
-//! Checks the committed gRPC code against the schema. It is committed so that an ordinary build
+//! Checks the committed gRPC code against the schema. It is committed so that a release build
 //! need not compile the generator.
 
 use std::fs;
@@ -7,7 +7,7 @@ const GENERATED: &str = "src/generated.rs";
 
 const HEADER: &str = "\
 //! Generated from `proto/link.proto`. To update:
-//! `UPDATE_REFERENCE=1 cargo test -p link --features codegen --test codegen`
+//! `UPDATE_REFERENCE=1 cargo test the_generated_code_is_current`
 
 ";
 
