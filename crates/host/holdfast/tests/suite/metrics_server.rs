@@ -74,7 +74,8 @@ async fn metrics_and_health_are_served_until_shutdown() {
 
     stop.send(()).unwrap();
     serving.await.unwrap().unwrap();
-    TcpStream::connect(address).await.unwrap_err();
+    // A process that another test is starting holds a copy of the listener until it calls `exec`.
+    testkit::eventually!(TcpStream::connect(address).await.is_err());
 }
 
 #[tokio::test]
