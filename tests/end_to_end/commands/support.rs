@@ -266,6 +266,27 @@ async fn repeating_an_erasure_spares_what_the_account_has_uploaded_since() {
     }
 }
 
+/// A space that nothing references any more is retained without a metadata backup.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repeating_an_erasure_spares_a_newer_copy_without_a_metadata_backup() {
+    let mut host = Fixture::start(&[]).await;
+    let ann = host.subscriber("ann").await;
+    back_up(&host.kit).await;
+    host.admin(&["erase", &ann.account, "--yes"]).await;
+    eventually_eq!(host.traces(&ann.identifiers()).await, NONE);
+
+    member(&ann.folder, &["write", "app.note", "\"later note\""]).await;
+    member(&ann.folder, &["host", "use", &host.kit.http_url()]).await;
+    host.kit.stop().await;
+    let metadata = format!("host/carried/{}.json", ann.space);
+    std::fs::remove_file(host.kit.bucket().join(metadata)).unwrap();
+
+    host.roll_back().await;
+    eventually_eq!(host.state(&ann.space).await["state"], "hosted");
+    let notes = ann.recovered_notes(&host.kit).await;
+    assert!(notes.contains("later note"), "{notes}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeating_an_erasure_keeps_what_the_erasure_kept() {
     let mut host = Fixture::start(&[]).await;

@@ -51,6 +51,10 @@ pub async fn delete_space(
         return Err(error.into());
     }
     let writers = Writers::read(store, bucket, space).await?;
+    // After a rollback, an erasure is repeated on old rows, while the bucket may have newer data.
+    if writers.is_hosted_again && store.restore_after_erasure(lease, space).await? {
+        return Ok(false);
+    }
     let own = &(&writers.own | &writers.deleted) | &writers.undecided;
     bucket.put_purge_marker(space, own.iter(), now).await?;
     // The metadata is normally deleted when hosting stops, but that process may have exited first.

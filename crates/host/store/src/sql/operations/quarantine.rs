@@ -5,15 +5,16 @@ use minca_record::content_id::ContentId;
 use minca_record::hash::sha256;
 use rows::StoredVersion;
 
-use super::hosting_state;
+use super::{hosting_state, outbox, tombstones};
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Read, Space};
-use crate::model::{Lease, QuarantineCursor, SegmentKey, SegmentRow};
+use crate::model::{ChangeKind, Lease, QuarantineCursor, SegmentKey, SegmentRow};
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row::Row;
+use crate::sql::transaction::Transaction;
 use crate::version_codec::decode_version;
 
 /// The length of the id prefix that determines a space's shard.
@@ -63,6 +64,11 @@ const RECREATE: Sql = Sql::PerDatabase {
             scrubbed_at, scrub_started_at, scrub_cursor, constitution
         FROM spaces WHERE space = $1",
 };
+
+/// `$2` is the tombstone's digest. The restored space is unclaimed until a subscription references it.
+const RAISE_TO_TOMBSTONE: &str = "UPDATE spaces
+    SET revision = (SELECT t.revision FROM tombstones t WHERE t.digest = $2), is_unclaimed = true
+    WHERE space = $1 AND revision < (SELECT t.revision FROM tombstones t WHERE t.digest = $2)";
 
 const CLEAR_REFERENCES: &str = "UPDATE spaces
     SET by_operator = false, is_unclaimed = false, is_carry_space = false, delete_at = NULL,
@@ -156,18 +162,29 @@ impl Store {
         let op = Operation::new("quarantine", "maintenance").with_kind(Space);
         self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            tx.execute(
-                MOVE_TO_QUARANTINE,
-                &[&number, &quarantine_id(space, number)],
-            )
-            .await?;
-            tx.execute(RECREATE, &[&number, space]).await?;
-            tx.execute(KEEP_REMOVED, &[&number, space]).await?;
-            tx.execute(KEEP_WRITERS, &[&number, space]).await?;
-            tx.execute(CLEAR_REFERENCES, &[&number]).await?;
-            // The space may have lost its last reference just before.
-            hosting_state::recompute_locked(&mut tx, &[*space]).await?;
+            move_to_quarantine(&mut tx, space, number).await?;
             tx.commit().await
+        })
+    }
+
+    /// Limits the deletion of a space to its rows, if those are older than its tombstone, and schedules
+    /// a restore of the space that was hosted after that tombstone. Returns whether it did.
+    pub fn restore_after_erasure<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("restore_after_erasure", "recovery").with_kind(Space);
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let digest = tombstones::digest(space);
+            let is_erased = tx.execute(RAISE_TO_TOMBSTONE, &[&number, &digest]).await? == 1;
+            if is_erased {
+                move_to_quarantine(&mut tx, space, number).await?;
+                outbox::enqueue(&mut tx, &[*space], ChangeKind::Reset).await?;
+            }
+            tx.commit().await?;
+            Ok(is_erased)
         })
     }
 
@@ -278,6 +295,21 @@ impl Store {
                 .await
         })
     }
+}
+
+async fn move_to_quarantine(
+    tx: &mut Transaction<'_>,
+    space: &ContentId,
+    number: i64,
+) -> StoreResult<()> {
+    let copy = quarantine_id(space, number);
+    tx.execute(MOVE_TO_QUARANTINE, &[&number, &copy]).await?;
+    tx.execute(RECREATE, &[&number, space]).await?;
+    tx.execute(KEEP_REMOVED, &[&number, space]).await?;
+    tx.execute(KEEP_WRITERS, &[&number, space]).await?;
+    tx.execute(CLEAR_REFERENCES, &[&number]).await?;
+    // The space may have lost its last reference just before.
+    hosting_state::recompute_locked(tx, &[*space]).await
 }
 
 /// The synthetic id of a quarantined row. It is in the space's shard and is not the hash of any
