@@ -3,7 +3,8 @@
 -- Unlike on Postgres, the row contains the constitution, and version numbers follow the last
 -- row of `versions`.
 CREATE TABLE spaces (
-    space                  INTEGER PRIMARY KEY,
+    -- A number is never reused, so a new space cannot inherit the rows of one whose own row was lost.
+    space                  INTEGER PRIMARY KEY AUTOINCREMENT,
     id                     BLOB    NOT NULL UNIQUE CHECK (length(id) = 32),
     shard                  INTEGER NOT NULL,
     is_hosted              INTEGER NOT NULL CHECK (is_hosted IN (0, 1)),
