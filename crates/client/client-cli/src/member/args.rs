@@ -8,6 +8,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 
+use super::program::default_space;
 use minca_client::folder::MemberFolder;
 use minca_client::folder::entry::{Purpose, SpaceEntry};
 use minca_client::replica::Replica;
@@ -34,7 +35,7 @@ impl SpaceSelector {
 
     pub(super) fn find(&self, folder: &MemberFolder) -> Result<SpaceEntry> {
         let mut spaces = folder.spaces()?;
-        match &self.space {
+        match self.space.as_ref().or(default_space()) {
             Some(prefix) => {
                 spaces.retain(|entry| entry.space.id().to_string().starts_with(prefix.as_str()));
             }
@@ -44,7 +45,8 @@ impl SpaceSelector {
         match (spaces.pop(), spaces.is_empty()) {
             (Some(entry), true) => Ok(entry),
             (None, _) if self.space.is_some() => bail!(
-                "no space matches that id or prefix: run `holdfast member spaces` to list them"
+                "no space matches that id or prefix: run `holdfast member spaces` to list them, or \
+                 select another account's data folder with --folder"
             ),
             (None, _) => bail!(
                 "this member has no spaces yet: run `holdfast member found <name>` or `holdfast \

@@ -17,7 +17,7 @@ mod unlock;
 pub use access::invites::{format_lifetime, parse_lifetime};
 pub use hints::{add_hint, take_messages};
 pub use output::{escape_control, format_error};
-pub use program::set_program;
+pub use program::{set_default_space, set_program};
 pub use unlock::FolderArgs;
 
 use anyhow::Result;

@@ -1,9 +1,10 @@
-//! Names the binary that mounted these commands in the advice that they print.
+//! The settings of the binary that mounts these commands: its name in advice, and its default space.
 
 use std::fmt;
 use std::sync::OnceLock;
 
 static PROGRAM: OnceLock<&'static str> = OnceLock::new();
+static DEFAULT_SPACE: OnceLock<String> = OnceLock::new();
 
 /// The prefix of every command.
 pub(super) const MEMBER: Advice = Advice("holdfast member");
@@ -12,6 +13,15 @@ pub(super) const MEMBER: Advice = Advice("holdfast member");
 /// `holdfast member`, and the caller adapts them.
 pub fn set_program(program: &'static str) {
     PROGRAM.get_or_init(|| program);
+}
+
+/// Selects the space of the commands that need one and have no `--space`. Only the first call has an effect.
+pub fn set_default_space(id: String) {
+    DEFAULT_SPACE.get_or_init(|| id);
+}
+
+pub(super) fn default_space() -> Option<&'static String> {
+    DEFAULT_SPACE.get()
 }
 
 /// Text that mentions `holdfast member`.

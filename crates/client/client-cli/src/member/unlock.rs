@@ -19,6 +19,7 @@ use minca_client::identity::randomness::SystemRandomness;
 const PASSPHRASE_VARIABLE: &str = "HOLDFAST_PASSPHRASE";
 const DEFAULT_NAME: &str = "My data";
 
+const RECOVERY_CODE_LABEL: &str = "Recovery code: ";
 const RECOVERY_CODE_WARNING: &str = "Write the recovery code down and keep it secret. It gives \
      full control of the account, and nothing else can restore access.";
 const NO_PASSPHRASE: Advice = Advice(
@@ -117,7 +118,7 @@ impl FolderArgs {
     }
 
     /// Unlocks and opens the selected account.
-    pub(super) fn open(&self) -> Result<MemberFolder> {
+    pub fn open(&self) -> Result<MemberFolder> {
         let data = self.data_folder()?;
         self.open_account(&data, &self.select(&data)?, None)
     }
@@ -370,7 +371,11 @@ pub(super) fn set_passphrase(
 }
 
 fn print_recovery_code(folder: &MemberFolder, out: Output<'_>) -> Result<()> {
-    writeln!(out, "Recovery code: {}", folder.account().recovery_code())?;
+    writeln!(
+        out,
+        "{RECOVERY_CODE_LABEL}{}",
+        folder.account().recovery_code()
+    )?;
     Ok(writeln!(out, "{RECOVERY_CODE_WARNING}")?)
 }
 
@@ -405,13 +410,14 @@ fn prompt(label: &str) -> Result<Option<Secret>> {
     Ok(Some(Secret::new(line)))
 }
 
-/// Reads the first line of a file.
+/// Reads the first line of a file, which may be the saved output of `recovery-code`.
 fn read_secret(path: &Path) -> Result<Secret> {
     let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
     let text = Secret::new(text);
-    Ok(Secret::new(
-        text.lines().next().unwrap_or_default().to_owned(),
-    ))
+    let line = text.lines().next().unwrap_or_default();
+    let code = line.strip_prefix(RECOVERY_CODE_LABEL);
+    let code = code.filter(|code| parse_printed_code(code).is_some());
+    Ok(Secret::new(code.unwrap_or(line).to_owned()))
 }
 
 /// Requires the printed form, because any passphrase of 26 letters also parses as a recovery code.

@@ -11,6 +11,7 @@ use minca_hosting::retention::{self, Cause};
 use minca_hosting::status::{OverSpace, QuotaNotice, StatedNotice, Status};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use minca_record::url::NodeUrl;
 
 use super::{Member, MemberError, Notice, Result};
@@ -196,6 +197,33 @@ impl Member {
             self.report_warnings(&origin, &status);
         }
         Ok(())
+    }
+
+    /// Whether the account's subscription at `node` has files that wait for room, and is not slowed.
+    pub(super) async fn is_out_of_room(&mut self, node: Did) -> bool {
+        let mut hosts = self.hosts().unwrap_or_default().into_iter();
+        let Some(host) = hosts.find(|host| host.host == node) else {
+            return false;
+        };
+        let client = HostClient::new(&host.url).with_timeout(TIMEOUT);
+        let Ok(response) = client
+            .subscription(node, host.subscription_key())
+            .status()
+            .await
+        else {
+            return false;
+        };
+        self.report_warnings(&host.url, &response.status);
+        let limits = Vec::from_iter(
+            response
+                .status
+                .allowances
+                .iter()
+                .flat_map(|it| it.warnings()),
+        );
+        let is_slowed =
+            |it: &LimitWarning| matches!(it, LimitWarning::Slowed(..) | LimitWarning::Retained);
+        limits.contains(&LimitWarning::FilesWaiting) && !limits.iter().any(is_slowed)
     }
 
     pub(super) fn report_warnings(&mut self, origin: &str, status: &Status) {

@@ -78,7 +78,7 @@ impl Member {
     }
 
     /// Writes the account's removal and delivers it, unless the account is not a member.
-    async fn resign(&self, entry: &mut SpaceEntry, replica: &mut Replica) -> Result<()> {
+    async fn resign(&mut self, entry: &mut SpaceEntry, replica: &mut Replica) -> Result<()> {
         let account = self.folder.account().did();
         let unconfirmed = |error| MemberError::DepartureUnconfirmed(Box::new(error));
         // Sync with every host first: the removal withdraws the account's versions that it has not

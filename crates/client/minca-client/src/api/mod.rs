@@ -32,10 +32,12 @@ pub use notice::Notice;
 pub use subscription::{HostInfo, Unsubscribe};
 pub use sync::{SyncOutcome, SyncStats, nodes_to_dial};
 
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
+use minca_record::files::FileId;
 use minca_record::url::NodeUrl;
 use tokio::sync::watch;
 
@@ -58,6 +60,8 @@ pub struct Member {
     /// The hosts' recent warnings, and when each became a notice.
     warnings: Vec<(HostNotice, Instant)>,
     uploaded: watch::Sender<(u64, u64)>,
+    /// Set if the caller manages the files of its spaces.
+    unawaited_files: Option<HashSet<FileId>>,
 }
 
 impl Member {
@@ -69,6 +73,7 @@ impl Member {
             notices: Vec::new(),
             warnings: Vec::new(),
             uploaded: watch::Sender::default(),
+            unawaited_files: None,
         }
     }
 
@@ -76,6 +81,12 @@ impl Member {
     pub fn with_timeout(mut self, timeout: Duration) -> Member {
         self.timeout = timeout;
         self
+    }
+
+    /// Declares that the caller knows which files it needs. A sync then does not look for files that this
+    /// device lacks, and does not wait for the host to store the `unawaited` ones. It still serves them.
+    pub fn manage_files(&mut self, unawaited: HashSet<FileId>) {
+        self.unawaited_files = Some(unawaited);
     }
 
     /// Returns the folder, which has the account and the list of spaces.

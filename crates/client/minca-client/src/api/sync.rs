@@ -27,6 +27,9 @@ const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// processes within seconds.
 const HOSTING_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// After this long without a request for a file, the sync asks the host whether it has room.
+const ROOM_CHECK_DELAY: Duration = Duration::from_secs(4);
+
 /// Whether a host is expected to know a space already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PassAge {
@@ -190,7 +193,10 @@ impl Member {
         let before = replica.store().len();
         let mut connection = self.pull(entry, node, replica, pass_age).await?;
         let (node, received) = (connection.node(), replica.store().len() - before);
-        let absent = replica.absent_files();
+        let absent = match self.unawaited_files {
+            None => replica.absent_files(),
+            Some(_) => Vec::new(),
+        };
         match connection
             .count_missing(replica, &absent, self.timeout)
             .await
@@ -305,7 +311,7 @@ impl Member {
     /// Uploads versions that were written after [`pull`](Member::pull) and the files that the host
     /// lacks, and disconnects.
     pub(super) async fn push(
-        &self,
+        &mut self,
         mut connection: Connection,
         replica: &mut Replica,
         written: &[Version],
@@ -315,21 +321,7 @@ impl Member {
                 connection.push(replica, version).await?;
             }
             connection.sync_until_level(replica, self.timeout).await?;
-            let node = connection.node();
-            // The host may have deleted a file that it confirmed earlier, so ask about all of them.
-            let files = replica.complete_files();
-            let unconfirmed = replica.unconfirmed_files(&node);
-            let total = unconfirmed.iter().map(|file| file.size).sum();
-            let report = |replica: &Replica| {
-                let sent = unconfirmed.iter().map(|file| {
-                    let chunks = replica.sync().chunks_served(&node, &file.id) as u64;
-                    file.size.min(chunks * CHUNK_SIZE)
-                });
-                self.uploaded.send_replace((sent.sum(), total));
-            };
-            connection
-                .serve_until_stored(replica, &files, self.timeout, report)
-                .await
+            self.upload_files(&mut connection, replica).await
         };
         if let Err(error) = pushed.await {
             let node = connection.node();
@@ -353,6 +345,42 @@ impl Member {
         }
         connection.close(replica).await;
         Ok(())
+    }
+
+    /// Serves files until the host has them, has requested none for the timeout, or has no room.
+    async fn upload_files(
+        &mut self,
+        connection: &mut Connection,
+        replica: &mut Replica,
+    ) -> Result<(), ConnectionError> {
+        let (node, progress) = (connection.node(), self.uploaded.clone());
+        // The host may have deleted a file that it confirmed earlier, so ask about all of them.
+        let (mut files, mut unconfirmed) =
+            (replica.complete_files(), replica.unconfirmed_files(&node));
+        if let Some(unawaited) = &self.unawaited_files {
+            files.retain(|file| !unawaited.contains(&file.id));
+            unconfirmed.retain(|file| !unawaited.contains(&file.id));
+        }
+        let total = unconfirmed.iter().map(|file| file.size).sum();
+        let report = |replica: &Replica| {
+            let sent = unconfirmed.iter().map(|file| {
+                let chunks = replica.sync().chunks_served(&node, &file.id) as u64;
+                file.size.min(chunks * CHUNK_SIZE)
+            });
+            progress.send_replace((sent.sum(), total));
+        };
+        let first_wait = ROOM_CHECK_DELAY.min(self.timeout);
+        match connection
+            .serve_until_stored(replica, &files, first_wait, report)
+            .await
+        {
+            Err(ConnectionError::TimedOut { .. })
+                if first_wait < self.timeout && !Box::pin(self.is_out_of_room(node)).await =>
+            {
+                (connection.serve_until_stored(replica, &files, self.timeout, report)).await
+            }
+            result => result,
+        }
     }
 
     /// Syncs an account space with a host, without local writes.

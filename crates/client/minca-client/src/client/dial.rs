@@ -21,7 +21,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
 
 use super::error::{DialError, code_and_reason};
-use super::stream::{self, SEND_BUFFER_BYTES, Stream};
+use super::stream::{self, Counted, SEND_BUFFER_BYTES};
 
 /// Timeout for connecting and upgrading, and for closing.
 const IO_TIMEOUT: Duration = Duration::from_millis(HELLO_TIMEOUT_MS);
@@ -30,7 +30,7 @@ const IO_TIMEOUT: Duration = Duration::from_millis(HELLO_TIMEOUT_MS);
 /// while no worker owns the space's shard.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(90);
 
-pub(super) type Socket = WebSocketStream<Box<dyn Stream>>;
+pub(super) type Socket = WebSocketStream<Counted>;
 
 /// The client's credentials and TLS settings for one connection attempt.
 #[derive(Clone, Debug)]
@@ -111,7 +111,8 @@ pub(super) async fn upgrade(
         .max_message_size(Some(max_message_bytes))
         .max_frame_size(Some(max_message_bytes));
     let (socket, _) =
-        tokio_tungstenite::client_async_with_config(request, stream, Some(config)).await?;
+        tokio_tungstenite::client_async_with_config(request, Counted::new(stream), Some(config))
+            .await?;
     Ok(socket)
 }
 

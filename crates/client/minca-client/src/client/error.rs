@@ -149,6 +149,9 @@ pub enum ConnectionError {
     /// Received data could not be written to disk.
     #[error(transparent)]
     Journal(#[from] JournalError),
+    /// The host has neither sent nor accepted a byte for this long, and has not answered a ping.
+    #[error("the connection is dead: the host has not answered for {} s", .0.as_secs())]
+    Silent(Duration),
     /// The host keeps requesting data without reading it.
     #[error("the host is not reading: more than {MAX_QUEUED_BYTES} bytes are queued")]
     SendQueueFull,

@@ -91,7 +91,10 @@ impl Connection {
         let is_stored =
             |replica: &Replica, file: &FileRef| replica.sync().peer_has_file(&node, &file.id);
         let mut intervals = POLL_INTERVALS.build();
-        for window in files.chunks(PROBE_WINDOW) {
+        // The largest files are the likeliest not to fit.
+        let mut by_size = files.to_vec();
+        by_size.sort_by_key(|file| file.size);
+        for window in by_size.chunks(PROBE_WINDOW) {
             let mut idle = Duration::ZERO;
             loop {
                 for file in window {
@@ -106,7 +109,12 @@ impl Connection {
                     on_progress(replica);
                     window.iter().all(|file| is_stored(replica, file))
                 };
-                match self.drive(replica, interval, is_done).await {
+                let result = self.drive(replica, interval, is_done).await;
+                // One file that the host refuses must not leave the others unconfirmed.
+                let stored =
+                    Vec::from_iter(window.iter().copied().filter(|it| is_stored(replica, it)));
+                replica.confirm_files(&stored, node)?;
+                match result {
                     Err(ConnectionError::TimedOut { .. }) if served(replica) > served_before => {
                         idle = Duration::ZERO;
                     }
@@ -122,7 +130,6 @@ impl Connection {
                     result => break result?,
                 }
             }
-            replica.confirm_files(window, node)?;
         }
         Ok(())
     }

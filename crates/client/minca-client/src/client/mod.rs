@@ -45,6 +45,11 @@ use sync_clock::{SyncClock, TICK_INTERVAL};
 /// While syncing, the hello is resent after this long without a message from the host.
 const HELLO_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The client pings a host that has been silent for this long, and gives up after the second period. Only the time
+/// that the client spends waiting counts, so long local work never looks like a dead connection.
+const PING_AFTER: Duration = Duration::from_secs(22);
+const MAX_SILENCE: Duration = Duration::from_secs(55);
+
 /// How long to wait for the host's close frame after sending ours (04 §4).
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -85,7 +90,7 @@ pub enum ConnectionEvent {
 /// An open connection to a host.
 ///
 /// The connection makes progress, including answering pings, only while one of its methods runs. A
-/// host closes a connection that is silent for about 40 s.
+/// host closes a connection that is silent for about 40 s, and the client ends one whose host is silent for 55 s.
 pub struct Connection {
     socket: Socket,
     node: Did,
@@ -95,6 +100,8 @@ pub struct Connection {
     opened_at: Instant,
     clock: SyncClock,
     last_received_at: Instant,
+    /// The time spent waiting since the last byte from the host.
+    silence: Duration,
     observer: Option<Observer>,
     /// The most recent failed file fetch.
     failed_fetch: Option<(FileId, TransferError)>,
@@ -130,6 +137,7 @@ impl Connection {
             opened_at: Instant::now(),
             clock: SyncClock::new(Instant::now()),
             last_received_at: Instant::now(),
+            silence: Duration::ZERO,
             observer: options.observer,
             failed_fetch: None,
         };
@@ -177,13 +185,32 @@ impl Connection {
                 continue;
             }
             let wake_at = deadline.min(next_tick);
-            match tokio::time::timeout_at(wake_at, self.next_message(replica)).await {
+            let received = self.socket.get_ref().received;
+            let next = tokio::time::timeout_at(wake_at, self.next_message(replica)).await;
+            if next.is_ok() || self.socket.get_ref().received > received {
+                self.silence = Duration::ZERO;
+            } else if let Err(error) = self.add_silence(wake_at - now) {
+                return Err(self.on_disconnect(replica, error));
+            }
+            match next {
                 Err(_) => {}
                 Ok(Ok(message)) => self.handle_message(message, replica)?,
                 Ok(Err(error)) => return Err(self.on_disconnect(replica, error)),
             }
         }
         Ok(())
+    }
+
+    fn add_silence(&mut self, waited: Duration) -> Result<(), ConnectionError> {
+        if self.silence < PING_AFTER && self.silence + waited >= PING_AFTER {
+            self.queue.push_front(Message::Ping(Default::default()));
+        }
+        self.silence += waited;
+        if self.silence < MAX_SILENCE {
+            Ok(())
+        } else {
+            Err(ConnectionError::Silent(MAX_SILENCE))
+        }
     }
 
     /// Drives the connection until the replica is level with the host and everything sent is
@@ -277,14 +304,24 @@ impl Connection {
 
     /// Writes all queued messages to the socket.
     async fn flush(&mut self, replica: &mut Replica) -> Result<(), ConnectionError> {
-        let flushed = poll_fn(|context| match self.poll_send_queued(context) {
-            Poll::Ready(Ok(())) => self.socket.poll_flush_unpin(context),
-            other => other,
-        });
-        match flushed.await {
-            Ok(()) => Ok(()),
-            Err(error) => Err(self.on_disconnect(replica, error.into())),
-        }
+        let error = loop {
+            let sent = self.socket.get_ref().sent;
+            let flushed = poll_fn(|context| match self.poll_send_queued(context) {
+                Poll::Ready(Ok(())) => self.socket.poll_flush_unpin(context),
+                other => other,
+            });
+            match tokio::time::timeout(TICK_INTERVAL, flushed).await {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(error)) => break error.into(),
+                Err(_) if self.socket.get_ref().sent > sent => self.silence = Duration::ZERO,
+                Err(_) => {
+                    if let Err(error) = self.add_silence(TICK_INTERVAL) {
+                        break error;
+                    }
+                }
+            }
+        };
+        Err(self.on_disconnect(replica, error))
     }
 
     /// Waits for the next message while also sending, because the connection would deadlock if both

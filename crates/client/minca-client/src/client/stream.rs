@@ -1,10 +1,12 @@
 //! Opens the byte stream to a host: TCP, with TLS if the URL's scheme requires it.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use rustls::pki_types::{CertificateDer, ServerName};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::http::Uri;
 
@@ -16,6 +18,58 @@ pub(super) const SEND_BUFFER_BYTES: u32 = 16 * 1024;
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+/// A stream that counts its bytes. They show that a connection is alive while a large message is incomplete.
+pub(crate) struct Counted {
+    inner: Box<dyn Stream>,
+    pub(super) received: u64,
+    pub(super) sent: u64,
+}
+
+impl Counted {
+    pub(super) fn new(inner: Box<dyn Stream>) -> Counted {
+        Counted {
+            inner,
+            received: 0,
+            sent: 0,
+        }
+    }
+}
+
+impl AsyncRead for Counted {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let result = Pin::new(&mut self.inner).poll_read(context, buffer);
+        self.received += (buffer.filled().len() - before) as u64;
+        result
+    }
+}
+
+impl AsyncWrite for Counted {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let result = Pin::new(&mut self.inner).poll_write(context, bytes);
+        result.map_ok(|count| {
+            self.sent += count as u64;
+            count
+        })
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(context)
+    }
+}
 
 /// Connects to the host of `uri`, using TLS for `wss` and `https`. `extra_roots` are trusted in
 /// addition to the system's CAs.
