@@ -176,7 +176,8 @@ impl Inbox {
 fn size(op: &Op) -> usize {
     let name = match &op.payload {
         Payload::Create { name, .. } | Payload::Move { name, .. } => name.len(),
-        Payload::Delete { .. } | Payload::SetContent { .. } => 0,
+        Payload::SetContent { replaces, .. } => size_of_val(&replaces[..]),
+        _ => 0,
     };
     size_of::<Pending>() + name + op.deps.len() * 4 * size_of::<OpId>()
 }

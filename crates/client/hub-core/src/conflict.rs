@@ -1,10 +1,8 @@
 //! Conflicts, which are derived from a version's ops (hub §1.5, §2.2–2.5).
 
-use std::collections::HashMap;
-
 use serde::{Deserialize, Serialize};
 
-use crate::fold::{Effect, Slot, Step};
+use crate::fold::{Effect, Slot, Step, placement_steps};
 use crate::{BlobId, History, InvalidOp, NodeId, Op, OpId, Payload};
 
 /// A conflict in a tree. Concurrent moves of a ref are in [`PublishedRef`](crate::PublishedRef).
@@ -15,9 +13,9 @@ pub struct Conflict {
     pub node: NodeId,
     /// The details.
     pub kind: ConflictKind,
-    /// Whether the conflict needs no more attention: both sides made the same change, or a later op
-    /// on the node has seen both. If the node is not live, any later op counts, except that a dropped
-    /// edit stays unsettled until its content is written to a file again.
+    /// Whether the conflict needs no more attention: both sides made the same change, or a
+    /// [`Payload::Resolve`] names it. A conflict that hides no content is also settled by a later move, edit
+    /// or delete of the node that has seen both sides.
     pub settled: bool,
 }
 
@@ -32,12 +30,14 @@ pub enum ConflictKind {
     SameNodeMove { winner: OpId, loser: OpId },
     /// The node was moved while an ancestor was deleted, and is live.
     Revived { delete: OpId, moved: OpId },
-    /// The file was edited concurrently.
+    /// The file does not show the edit `loser`, and no later edit was derived from it.
     Content {
         winner: OpId,
         loser: OpId,
         winner_blob: BlobId,
         loser_blob: BlobId,
+        /// The common ancestor for a three-way merge. `None` if the conflict is settled.
+        base_blob: Option<BlobId>,
     },
     /// An edit undid the delete of `restored`, which is the file or an ancestor.
     EditRevived {
@@ -54,6 +54,9 @@ pub enum ConflictKind {
         delete: OpId,
         blob: BlobId,
     },
+    /// The op `placed` put the node into a directory, which was deleted by an author who had not seen it
+    /// there. The specification deletes such a node without a conflict.
+    DeletedUnseen { placed: OpId, delete: OpId },
 }
 
 impl ConflictKind {
@@ -68,6 +71,7 @@ impl ConflictKind {
             Self::EditRevived { .. } => "edit-revived",
             Self::NameCollision { .. } => "name-collision",
             Self::EditNotRevived { .. } => "edit-not-revived",
+            Self::DeletedUnseen { .. } => "deleted-unseen",
         }
     }
 
@@ -81,12 +85,13 @@ impl ConflictKind {
             Self::Revived { delete, moved } => vec![moved, delete],
             Self::EditRevived { edit, delete, .. } => vec![edit, delete],
             Self::EditNotRevived { edit, delete, .. } => vec![delete, edit],
+            Self::DeletedUnseen { placed, delete } => vec![delete, placed],
             Self::NameCollision { .. } => Vec::new(),
         }
     }
 }
 
-/// Reports the ops that were skipped, or overwritten by a concurrent op.
+/// Reports the ops that were skipped, and the moves that a concurrent move has overwritten.
 pub(crate) fn report_losers(
     history: &History,
     steps: &[Step],
@@ -113,89 +118,64 @@ pub(crate) fn report_losers(
         }
     }
     for slot in slots.iter().skip(2) {
-        for (winner, loser) in overwritten(history, steps, Some(slot.placed)) {
-            conflicts.push((slot.id, ConflictKind::SameNodeMove { winner, loser }));
+        let is_move = |&at: &usize| matches!(steps[at].effect, Effect::Move { .. });
+        let moves = || placement_steps(steps, slot).take_while(is_move);
+        if moves().nth(1).is_none() {
+            continue;
         }
-        for (winner, loser) in overwritten(history, steps, slot.edited) {
-            if let Some(&Payload::SetContent { blob, .. }) = payload(history, loser) {
-                let kind = ConflictKind::Content {
-                    winner,
-                    loser,
-                    winner_blob: slot.blob,
-                    loser_blob: blob,
-                };
-                conflicts.push((slot.id, kind));
-            }
+        let heads = history.canonical(&Vec::from_iter(moves().map(|at| steps[at].op)));
+        if let Some((&winner, losers)) = heads.unwrap_or_default().split_last() {
+            let conflict = |&loser| (slot.id, ConflictKind::SameNodeMove { winner, loser });
+            conflicts.extend(losers.iter().map(conflict));
         }
     }
 }
 
-/// The winner and loser pairs among a node's moves or among its edits, given the last of them.
-fn overwritten(history: &History, steps: &[Step], last: Option<usize>) -> Vec<(OpId, OpId)> {
-    let previous = |&at: &usize| match steps[at].effect {
-        Effect::Move { old_placed, .. } => {
-            Some(old_placed).filter(|&at| !matches!(steps[at].effect, Effect::Create))
-        }
-        Effect::Edit { old_edited, .. } => old_edited,
-        _ => None,
-    };
-    if last.as_ref().and_then(previous).is_none() {
-        return Vec::new();
-    }
-    let ops = std::iter::successors(last, previous).map(|at| steps[at].op);
-    let heads = history.canonical(&Vec::from_iter(ops)).unwrap_or_default();
-    match heads.split_last() {
-        Some((&winner, losers)) => losers.iter().map(|&loser| (winner, loser)).collect(),
-        None => Vec::new(),
-    }
+/// The state of a conflict's node.
+#[derive(Clone, Copy)]
+pub(crate) enum Fate<'a> {
+    Live(&'a Slot),
+    /// Has the node's ancestor-or-self that is directly in the trash.
+    Deleted(&'a Slot),
+    Unknown,
 }
 
-/// For the content of each dropped edit, the last step that writes it to a file.
-pub(crate) fn rewrites(
-    history: &History,
-    steps: &[Step],
-    conflicts: &[(NodeId, ConflictKind)],
-) -> HashMap<BlobId, usize> {
-    let mut last = HashMap::new();
-    for (_, kind) in conflicts {
-        if let ConflictKind::EditNotRevived { blob, .. } = kind {
-            last.insert(*blob, 0);
-        }
-    }
-    if !last.is_empty() {
-        for (at, step) in steps.iter().enumerate() {
-            if let Some(Payload::SetContent { blob, .. }) = payload(history, step.op) {
-                last.entry(*blob).and_modify(|last| *last = at);
-            }
-        }
-    }
-    last
-}
-
-/// Computes [`Conflict::settled`]. `node` is the affected node if it is live.
+/// Whether the ops settle a conflict without a [`Payload::Resolve`]. Conflicts of content are decided by
+/// their [lineage](crate::lineage).
 pub(crate) fn is_settled(
     history: &History,
     steps: &[Step],
-    rewrites: &HashMap<BlobId, usize>,
-    node: Option<&Slot>,
+    fate: Fate<'_>,
     kind: &ConflictKind,
 ) -> bool {
     let ops = kind.ops();
     let has_seen = |at: usize| ops.iter().all(|&op| history.precedes(op, steps[at].op));
-    match (kind, node) {
-        (ConflictKind::NameCollision { .. }, _) => false,
-        (
-            &(ConflictKind::SameNodeMove { winner, loser }
-            | ConflictKind::Content { winner, loser, .. }),
-            _,
-        ) if payload(history, winner) == payload(history, loser) => true,
-        (ConflictKind::EditNotRevived { blob, .. }, _) => {
-            *blob == BlobId::EMPTY || rewrites.get(blob).copied().is_some_and(has_seen)
+    let is_removal = |op| {
+        let payload = payload(history, op);
+        matches!(
+            payload,
+            Some(Payload::Delete { .. } | Payload::Untrack { .. })
+        )
+    };
+    match (kind, fate) {
+        (&ConflictKind::SameNodeMove { winner, loser }, _)
+            if payload(history, winner) == payload(history, loser)
+                || (is_removal(winner) && is_removal(loser)) =>
+        {
+            true
         }
-        (ConflictKind::InvalidOp { .. }, _) | (_, None) => has_seen(steps.len() - 1),
-        // These disappear once they are resolved. A rename does not resolve concurrent edits.
-        (ConflictKind::SameNodeMove { .. } | ConflictKind::Content { .. }, Some(_)) => false,
-        (_, Some(slot)) => has_seen(slot.placed) || slot.edited.is_some_and(has_seen),
+        (ConflictKind::EditNotRevived { blob, .. }, _) => *blob == BlobId::EMPTY,
+        (ConflictKind::InvalidOp { .. }, _) | (_, Fate::Unknown) => has_seen(steps.len() - 1),
+        (
+            ConflictKind::NameCollision { .. }
+            | ConflictKind::Content { .. }
+            | ConflictKind::DeletedUnseen { .. },
+            _,
+        ) => false,
+        (_, Fate::Deleted(top)) => has_seen(top.placed),
+        // This conflict disappears with the node's next move.
+        (ConflictKind::SameNodeMove { .. }, Fate::Live(_)) => false,
+        (_, Fate::Live(slot)) => has_seen(slot.placed) || slot.edited.is_some_and(has_seen),
     }
 }
 

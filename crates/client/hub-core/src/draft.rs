@@ -3,7 +3,9 @@
 use std::collections::{HashMap, HashSet};
 
 use crate::op::{check_destination, next_counter};
-use crate::{BlobId, InvalidOp, Kind, NodeId, Op, OpId, Payload, ROOT, ReplicaId, TRASH, Tree};
+use crate::{
+    BlobId, Conflict, InvalidOp, Kind, NodeId, Op, OpId, Payload, ROOT, ReplicaId, TRASH, Tree,
+};
 
 /// The reason why a change was refused. The draft is left unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -18,7 +20,8 @@ pub enum DraftError {
 ///
 /// A node that an edit has revived is still deleted in the fold, and would disappear with that
 /// edit's file. A change in or to such a node is therefore preceded by a move that restores it
-/// explicitly, so one change can produce several ops.
+/// explicitly, so one change can produce several ops. A change to a node also applies to the nodes that are
+/// [merged](Tree::merged_nodes) with it.
 #[derive(Debug)]
 pub struct Draft<'a> {
     base: &'a Tree,
@@ -59,38 +62,82 @@ impl<'a> Draft<'a> {
     pub fn move_to(&mut self, node: NodeId, parent: NodeId, name: &str) -> Result<(), DraftError> {
         let (kind, old_parent) = self.target(node)?;
         check_destination(self.get(parent).map(|(kind, _)| kind), name)?;
-        let mut ancestors = std::iter::successors(Some(parent), |&at| Some(self.get(at)?.1));
+        let nodes = self.merged_nodes(node);
+        let ancestors = std::iter::successors(Some(parent), |&at| Some(self.get(at)?.1));
+        let mut ancestors = ancestors.take_while(|&at| !matches!(at, ROOT | TRASH));
         if kind == Kind::Directory
             && parent != old_parent
-            && ancestors.find(|&at| matches!(at, ROOT | TRASH) || at == node) == Some(node)
+            && ancestors.any(|at| nodes.contains(&at))
         {
             return Err(DraftError::Cycle);
         }
-        self.anchor(old_parent);
-        self.anchor(parent);
-        let name = name.to_owned();
-        self.push(Payload::Move { node, parent, name });
-        self.placed.insert(node, (kind, parent));
+        for node in nodes {
+            self.anchor(self.target(node)?.1);
+            self.anchor(parent);
+            let name = name.to_owned();
+            self.push(Payload::Move { node, parent, name });
+            self.placed.insert(node, (kind, parent));
+        }
         Ok(())
     }
 
     /// Deletes a node, and thereby its descendants.
     pub fn delete(&mut self, node: NodeId) -> Result<(), DraftError> {
-        let (kind, _) = self.target(node)?;
+        let mut nodes = self.merged_nodes(node).into_iter();
+        nodes.try_for_each(|node| self.remove(node, Payload::Delete { node }))
+    }
+
+    /// Removes a node and its descendants from the tree, but not from the devices that have them.
+    pub fn untrack(&mut self, node: NodeId) -> Result<(), DraftError> {
+        let mut nodes = self.merged_nodes(node).into_iter();
+        nodes.try_for_each(|node| self.remove(node, Payload::Untrack { node }))
+    }
+
+    /// Replaces the content that a file has in the base.
+    pub fn set_content(&mut self, node: NodeId, blob: BlobId) -> Result<(), DraftError> {
+        self.derive_content(node, blob, Vec::new())
+    }
+
+    /// Gives a file a content that was derived from `replaces`, which are contents of the file's earlier
+    /// edits. If they omit the current content, that content becomes the loser of a conflict.
+    pub fn derive_content(
+        &mut self,
+        node: NodeId,
+        blob: BlobId,
+        replaces: Vec<BlobId>,
+    ) -> Result<(), DraftError> {
+        self.check_file(node)?;
+        // Otherwise the equal files would reappear once this one differs from them.
+        for other in self.merged_nodes(node).into_iter().filter(|&it| it != node) {
+            self.remove(other, Payload::Delete { node: other })?;
+        }
         self.anchor(node);
-        self.push(Payload::Delete { node });
-        self.placed.insert(node, (kind, TRASH));
+        self.push(Payload::SetContent {
+            node,
+            blob,
+            replaces,
+        });
         Ok(())
     }
 
-    /// Replaces a file's content.
-    pub fn set_content(&mut self, node: NodeId, blob: BlobId) -> Result<(), DraftError> {
-        if self.target(node)?.0 != Kind::File {
-            return Err(InvalidOp::NotAFile.into());
-        }
-        self.anchor(node);
-        self.push(Payload::SetContent { node, blob });
+    /// Sets or clears a file's executable bit.
+    pub fn set_executable(&mut self, node: NodeId, executable: bool) -> Result<(), DraftError> {
+        self.check_file(node)?;
+        self.push(Payload::SetExecutable { node, executable });
         Ok(())
+    }
+
+    /// Settles a conflict as it stands. A name collision needs a move instead.
+    pub fn resolve(&mut self, conflict: &Conflict) {
+        if let Some(&loser) = conflict.kind.ops().last() {
+            let node = conflict.node;
+            self.push(Payload::Resolve { node, loser });
+        }
+    }
+
+    /// The version on which the draft builds.
+    pub fn base(&self) -> &'a Tree {
+        self.base
     }
 
     /// The ops so far.
@@ -116,6 +163,28 @@ impl<'a> Draft<'a> {
             ROOT | TRASH => Err(InvalidOp::ReservedNode),
             _ => self.get(node).ok_or(InvalidOp::UnknownNode),
         }
+    }
+
+    fn check_file(&self, node: NodeId) -> Result<(), InvalidOp> {
+        match self.target(node)?.0 {
+            Kind::File => Ok(()),
+            Kind::Directory => Err(InvalidOp::NotAFile),
+        }
+    }
+
+    /// Returns `node` and the nodes merged with it, except those that the draft has removed.
+    fn merged_nodes(&self, node: NodeId) -> Vec<NodeId> {
+        let mut nodes = self.base.merged_nodes(node);
+        nodes.retain(|&it| it == node || self.get(it).is_some_and(|(_, parent)| parent != TRASH));
+        nodes
+    }
+
+    fn remove(&mut self, node: NodeId, payload: Payload) -> Result<(), DraftError> {
+        let (kind, _) = self.target(node)?;
+        self.anchor(node);
+        self.push(payload);
+        self.placed.insert(node, (kind, TRASH));
+        Ok(())
     }
 
     /// Restores the edit-revived nodes among `node` and its ancestors with explicit moves.

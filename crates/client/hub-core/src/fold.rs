@@ -23,6 +23,7 @@ pub(crate) struct Slot {
     /// Shared, so that a delete does not copy a name of any length.
     pub(crate) name: Arc<str>,
     pub(crate) blob: BlobId,
+    pub(crate) executable: bool,
     /// The step that last set the parent.
     pub(crate) placed: usize,
     /// The step that last set the content.
@@ -42,6 +43,25 @@ pub(crate) fn slot_of(slots: &[Slot], id: NodeId) -> Option<usize> {
             found.ok().map(|at| TRASH_SLOT + 1 + at)
         }
     }
+}
+
+/// Returns the steps that set a file's content, last first.
+pub(crate) fn edit_steps<'a>(steps: &'a [Step], file: &Slot) -> impl Iterator<Item = usize> + 'a {
+    std::iter::successors(file.edited, |&at| match steps[at].effect {
+        Effect::Edit { old_edited, .. } => old_edited,
+        _ => None,
+    })
+}
+
+/// Returns the steps that set a node's parent, last first. Its creation ends the list.
+pub(crate) fn placement_steps<'a>(
+    steps: &'a [Step],
+    node: &Slot,
+) -> impl Iterator<Item = usize> + 'a {
+    std::iter::successors(Some(node.placed), |&at| match steps[at].effect {
+        Effect::Move { old_placed, .. } => Some(old_placed),
+        _ => None,
+    })
 }
 
 /// An op and its effect, with the replaced values that an undo needs.
@@ -72,6 +92,14 @@ pub(crate) enum Effect {
         slot: usize,
         old_blob: BlobId,
         old_edited: Option<usize>,
+    },
+    SetExecutable {
+        slot: usize,
+        old_executable: bool,
+    },
+    Resolve {
+        node: NodeId,
+        loser: OpId,
     },
 }
 
@@ -152,7 +180,7 @@ impl Fold {
     }
 
     fn apply(&mut self, op: &Op) -> Result<Effect, InvalidOp> {
-        if matches!(op.node(), ROOT | TRASH) {
+        if matches!(op.id, ROOT | TRASH) {
             return Err(InvalidOp::ReservedNode);
         }
         match &op.payload {
@@ -169,16 +197,21 @@ impl Fold {
                     None => self.place(slot, parent, name.as_str().into()),
                 })
             }
-            Payload::Delete { node } => {
+            Payload::Delete { node } | Payload::Untrack { node } => {
                 let slot = self.target(*node)?;
                 Ok(self.place(slot, TRASH_SLOT, self.slots[slot].name.clone()))
             }
-            Payload::SetContent { node, blob } => {
-                let slot = self.target(*node)?;
+            &Payload::Resolve { node, loser } => Ok(Effect::Resolve { node, loser }),
+            &Payload::SetExecutable { node, executable } => {
+                let slot = self.file(node)?;
+                Ok(Effect::SetExecutable {
+                    slot,
+                    old_executable: mem::replace(&mut self.slots[slot].executable, executable),
+                })
+            }
+            Payload::SetContent { node, blob, .. } => {
+                let slot = self.file(*node)?;
                 let file = &mut self.slots[slot];
-                if file.kind != Kind::File {
-                    return Err(InvalidOp::NotAFile);
-                }
                 Ok(Effect::Edit {
                     slot,
                     old_blob: mem::replace(&mut file.blob, *blob),
@@ -190,7 +223,11 @@ impl Fold {
 
     fn undo(&mut self, effect: Effect) {
         match effect {
-            Effect::Invalid(_) | Effect::Cycle { .. } => {}
+            Effect::Invalid(_) | Effect::Cycle { .. } | Effect::Resolve { .. } => {}
+            Effect::SetExecutable {
+                slot,
+                old_executable,
+            } => self.slots[slot].executable = old_executable,
             Effect::Create => {
                 if let Some(slot) = self.slots.pop() {
                     self.slots[slot.parent].children -= 1;
@@ -218,7 +255,18 @@ impl Fold {
     }
 
     fn target(&self, node: NodeId) -> Result<usize, InvalidOp> {
-        slot_of(&self.slots, node).ok_or(InvalidOp::UnknownNode)
+        match node {
+            ROOT | TRASH => Err(InvalidOp::ReservedNode),
+            _ => slot_of(&self.slots, node).ok_or(InvalidOp::UnknownNode),
+        }
+    }
+
+    fn file(&self, node: NodeId) -> Result<usize, InvalidOp> {
+        let slot = self.target(node)?;
+        match self.slots[slot].kind {
+            Kind::File => Ok(slot),
+            Kind::Directory => Err(InvalidOp::NotAFile),
+        }
     }
 
     fn destination(&self, parent: NodeId, name: &str) -> Result<usize, InvalidOp> {
@@ -250,6 +298,7 @@ impl Fold {
             parent,
             name: name.into(),
             blob: BlobId::EMPTY,
+            executable: false,
             placed: self.steps.len(),
             edited: None,
             children: 0,

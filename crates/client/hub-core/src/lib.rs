@@ -23,11 +23,13 @@
 mod buffer;
 mod conflict;
 mod draft;
+mod duplicates;
 mod fold;
 mod graph;
 mod history;
 mod id;
 mod labels;
+mod lineage;
 mod op;
 mod projection;
 mod revival;

@@ -36,8 +36,20 @@ pub enum Payload {
     },
     /// Moves a node to the trash, keeping its name.
     Delete { node: NodeId },
+    /// Like a delete, but devices keep their copies of the files, and no edit revives the node.
+    Untrack { node: NodeId },
     /// Replaces a file's content.
-    SetContent { node: NodeId, blob: BlobId },
+    SetContent {
+        node: NodeId,
+        blob: BlobId,
+        /// The contents from which the author derived `blob`: an outdated one, or several for a merge.
+        /// Empty if that is the file's content in the op's dependencies.
+        replaces: Vec<BlobId>,
+    },
+    /// Sets or clears a file's executable bit. The op with the greatest id wins, without a conflict.
+    SetExecutable { node: NodeId, executable: bool },
+    /// Settles the conflicts of `node` in which `loser` did not prevail. It does not change the tree.
+    Resolve { node: NodeId, loser: OpId },
 }
 
 /// One change to the tree (hub §2.1).
@@ -58,7 +70,10 @@ impl Op {
             Payload::Create { .. } => self.id,
             Payload::Move { node, .. }
             | Payload::Delete { node }
-            | Payload::SetContent { node, .. } => node,
+            | Payload::Untrack { node }
+            | Payload::SetContent { node, .. }
+            | Payload::SetExecutable { node, .. }
+            | Payload::Resolve { node, .. } => node,
         }
     }
 

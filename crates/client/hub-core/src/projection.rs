@@ -17,6 +17,7 @@ pub struct Entry {
     pub kind: Kind,
     /// [`BlobId::EMPTY`] for a directory.
     pub blob: BlobId,
+    pub executable: bool,
 }
 
 /// The live nodes by path. Paths are relative, like `a/b`, and the root has no entry.
@@ -24,6 +25,8 @@ pub struct Entry {
 pub struct Projection {
     entries: Vec<(String, Entry)>,
     too_long: Vec<NodeId>,
+    /// Sorted.
+    untracked: Vec<NodeId>,
 }
 
 /// The change of one node between two projections.
@@ -37,6 +40,7 @@ pub enum Change<'a> {
         path: &'a str,
         entry: Entry,
     },
+    /// The content or the executable bit differs.
     Modified {
         path: &'a str,
         entry: Entry,
@@ -63,9 +67,17 @@ impl<'a> Change<'a> {
 }
 
 impl Projection {
-    pub(crate) fn new(mut entries: Vec<(String, Entry)>, too_long: Vec<NodeId>) -> Self {
+    pub(crate) fn new(
+        mut entries: Vec<(String, Entry)>,
+        too_long: Vec<NodeId>,
+        untracked: Vec<NodeId>,
+    ) -> Self {
         entries.sort_by(|a, b| a.0.cmp(&b.0));
-        Self { entries, too_long }
+        Self {
+            entries,
+            too_long,
+            untracked,
+        }
     }
 
     /// The entry at `path`.
@@ -94,6 +106,11 @@ impl Projection {
         &self.too_long
     }
 
+    /// Whether the node has no path because it was untracked, so that a checkout must leave its file alone.
+    pub fn is_untracked(&self, node: NodeId) -> bool {
+        self.untracked.binary_search(&node).is_ok()
+    }
+
     /// The changes from this projection to `new`, sorted by path. A file that was both moved and
     /// modified has two changes.
     pub fn diff<'a>(&'a self, new: &'a Self) -> Vec<Change<'a>> {
@@ -103,18 +120,18 @@ impl Projection {
         let mut old: HashMap<_, _> = by_node.collect();
         let mut changes = Vec::new();
         for (path, &entry) in new.iter() {
-            let Some((from, Entry { blob: old_blob, .. })) = old.remove(&entry.node) else {
+            let Some((from, before)) = old.remove(&entry.node) else {
                 changes.push(Change::Added { path, entry });
                 continue;
             };
             if self.location(from) != new.location(path) {
                 changes.push(Change::Moved { from, path, entry });
             }
-            if old_blob != entry.blob {
+            if (before.blob, before.executable) != (entry.blob, entry.executable) {
                 changes.push(Change::Modified {
                     path,
                     entry,
-                    old_blob,
+                    old_blob: before.blob,
                 });
             }
         }
@@ -132,14 +149,25 @@ impl Projection {
     }
 }
 
-/// The first free name among `name~short`, `name~long`, `name~long.1`, `name~long.2` and so on.
-pub(crate) fn suffixed_name(name: &str, node: NodeId, is_taken: impl Fn(&str) -> bool) -> String {
-    let mut candidate = format!("{name}~{}", node.short());
+/// The first free name among `stem~short.ext`, `stem~long.ext`, `stem~long.1.ext` and so on. Only files
+/// have an extension.
+pub(crate) fn suffixed_name(
+    name: &str,
+    kind: Kind,
+    node: NodeId,
+    is_taken: impl Fn(&str) -> bool,
+) -> String {
+    let dot = name.rfind('.').filter(|&at| at > 0 && kind == Kind::File);
+    let stem = dot.map_or(name, |at| {
+        name[..at].strip_suffix(".tar").unwrap_or(&name[..at])
+    });
+    let extension = &name[stem.len()..];
+    let mut candidate = format!("{stem}~{}{extension}", node.short());
     let mut attempt = 0;
     while is_taken(&candidate) {
         candidate = match attempt {
-            0 => format!("{name}~{node}"),
-            _ => format!("{name}~{node}.{attempt}"),
+            0 => format!("{stem}~{node}{extension}"),
+            _ => format!("{stem}~{node}.{attempt}{extension}"),
         };
         attempt += 1;
     }

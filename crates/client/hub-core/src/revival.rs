@@ -1,10 +1,11 @@
-//! Nodes that survive a delete because of an edit (hub §2.3) or a concurrent move (hub §2.5).
+//! Deletes and their concurrent ops: nodes that survive because of an edit (hub §2.3) or a move (hub §2.5),
+//! and nodes that are deleted unseen.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
 
-use crate::fold::{Effect, ROOT_SLOT, Slot, Step, TRASH_SLOT};
-use crate::{ConflictKind, History, Kind, NodeId, Payload};
+use crate::fold::{Effect, ROOT_SLOT, Slot, Step, TRASH_SLOT, placement_steps};
+use crate::{ConflictKind, History, Kind, NodeId, OpId, Payload};
 
 /// For each node, the root or its ancestor-or-self that is directly in the trash (a union-find).
 struct Tops(Vec<usize>);
@@ -28,13 +29,13 @@ impl Tops {
 }
 
 /// Restores the deleted nodes that contain an edit that the delete had not seen, and reports the
-/// conflicts. Returns whether each slot is then live.
+/// conflicts. Returns, for each slot, the root or its ancestor-or-self that is then directly in the trash.
 pub(crate) fn revive_edited(
     history: &History,
     steps: &[Step],
     slots: &mut [Slot],
     conflicts: &mut Vec<(NodeId, ConflictKind)>,
-) -> Vec<bool> {
+) -> Vec<usize> {
     let mut tops = Tops::new(slots);
     let mut edits: Vec<_> = (steps.iter())
         .filter_map(|step| match step.effect {
@@ -56,7 +57,7 @@ pub(crate) fn revive_edited(
                 let (&delete, &Effect::Move { old_parent, .. }) = (delete, effect) else {
                     return false;
                 };
-                if history.precedes(edit, delete) {
+                if history.precedes(edit, delete) || is_untracked(history, steps, &slots[top]) {
                     return true;
                 }
                 if old_parent == TRASH_SLOT || tops.find(old_parent) == top {
@@ -82,8 +83,59 @@ pub(crate) fn revive_edited(
             conflicts.push((slots[file].id, kind));
         }
     }
-    let live = |slot| tops.find(slot) == ROOT_SLOT;
-    (0..slots.len()).map(live).collect()
+    (0..slots.len()).map(|slot| tops.find(slot)).collect()
+}
+
+/// Whether the last move of a node was a [`Payload::Untrack`].
+pub(crate) fn is_untracked(history: &History, steps: &[Step], node: &Slot) -> bool {
+    let op = steps.get(node.placed).and_then(|step| history.get(step.op));
+    op.is_some_and(|op| op.payload == Payload::Untrack { node: node.id })
+}
+
+/// Reports the top-most files and non-empty directories that were deleted with an ancestor, although no
+/// delete of that ancestor had seen them there. `tops` is the result of [`revive_edited`].
+pub(crate) fn report_unseen(
+    history: &History,
+    steps: &[Step],
+    slots: &[Slot],
+    tops: &[usize],
+    conflicts: &mut Vec<(NodeId, ConflictKind)>,
+) {
+    let mut children: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    for slot in (TRASH_SLOT + 1..slots.len()).filter(|&slot| tops[slot] != ROOT_SLOT) {
+        children.entry(slots[slot].parent).or_default().push(slot);
+    }
+    // Returns the old and the new parent of a move.
+    let parents = |at: usize| match steps[at].effect {
+        Effect::Move {
+            old_parent, parent, ..
+        } => Some((old_parent, parent)),
+        _ => None,
+    };
+    for &top in children.get(&TRASH_SLOT).into_iter().flatten() {
+        let is_delete = |&at: &usize| parents(at).is_some_and(|(_, to)| to == TRASH_SLOT);
+        let deletes = placement_steps(steps, &slots[top]).take_while(is_delete);
+        let deletes: Vec<OpId> = deletes.map(|at| steps[at].op).collect();
+        let Some(&delete) = deletes.first() else {
+            continue;
+        };
+        let is_kept = is_untracked(history, steps, &slots[top]);
+        let mut queue = children.get(&top).cloned().unwrap_or_default();
+        while let Some(slot) = queue.pop().filter(|_| !is_kept) {
+            // A rename leaves the node where it is, and so does a delete that an edit has undone.
+            let stays =
+                |&at: &usize| parents(at).is_some_and(|(from, to)| to == from || to == TRASH_SLOT);
+            let arrival = placement_steps(steps, &slots[slot]).find(|at| !stays(at));
+            let placed = arrival.map_or(slots[slot].id, |at| steps[at].op);
+            let below = children.get(&slot);
+            if deletes.iter().any(|&it| history.precedes(placed, it)) {
+                queue.extend(below.into_iter().flatten());
+            } else if slots[slot].kind == Kind::File || below.is_some() {
+                let kind = ConflictKind::DeletedUnseen { placed, delete };
+                conflicts.push((slots[slot].id, kind));
+            }
+        }
+    }
 }
 
 /// The parent of every node at every step.

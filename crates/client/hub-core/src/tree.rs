@@ -2,11 +2,13 @@
 
 use std::collections::{HashMap, HashSet};
 
+use crate::conflict::Fate;
+use crate::duplicates::Duplicates;
 use crate::fold::{Effect, ROOT_SLOT, Slot, Step, TRASH_SLOT, slot_of};
 use crate::projection::suffixed_name;
 use crate::{
-    BlobId, Conflict, ConflictKind, Entry, Frontier, History, Kind, MAX_PATH_BYTES, NodeId,
-    Projection, conflict, revival,
+    BlobId, Conflict, ConflictKind, Entry, Frontier, History, Kind, MAX_PATH_BYTES, NodeId, OpId,
+    Projection, conflict, lineage, revival,
 };
 
 /// A file or directory (hub §1.2).
@@ -20,6 +22,7 @@ pub struct Node<'a> {
     pub name: &'a str,
     /// [`BlobId::EMPTY`] for a directory.
     pub blob: BlobId,
+    pub executable: bool,
     /// Whether the node descends from the root rather than the trash.
     pub live: bool,
 }
@@ -30,8 +33,11 @@ pub struct Tree {
     version: Frontier,
     slots: Vec<Slot>,
     live: Vec<bool>,
-    /// The live slots except the root, sorted by parent, name and id.
-    siblings: Vec<usize>,
+    /// The shown slots except the root, each after its shown parent. Sorted by parent, name and id.
+    siblings: Vec<(usize, usize)>,
+    duplicates: Duplicates,
+    /// The nodes at or below a [`Payload::Untrack`](crate::Payload::Untrack), sorted.
+    untracked: Vec<NodeId>,
     /// The projected names of the nodes that lost a name collision.
     suffixed: HashMap<usize, String>,
     /// The last parent other than the trash of each node whose last move was a delete.
@@ -48,32 +54,65 @@ impl Tree {
     ) -> Self {
         let mut found = Vec::new();
         conflict::report_losers(history, steps, &slots, &mut found);
-        let live = revival::revive_edited(history, steps, &mut slots, &mut found);
+        let tops = revival::revive_edited(history, steps, &mut slots, &mut found);
+        let live = Vec::from_iter(tops.iter().map(|&top| top == ROOT_SLOT));
         revival::report_moved(history, steps, &slots, &live, &mut found);
+        revival::report_unseen(history, steps, &slots, &tops, &mut found);
+        let is_untracked = |&slot: &usize| {
+            tops[slot] > TRASH_SLOT && revival::is_untracked(history, steps, &slots[tops[slot]])
+        };
+        let untracked = (0..slots.len()).filter(is_untracked);
+        let untracked = untracked.map(|slot| slots[slot].id).collect();
 
-        let mut siblings: Vec<_> = (1..slots.len()).filter(|&slot| live[slot]).collect();
-        siblings.sort_by_key(|&slot| (slots[slot].parent, &slots[slot].name));
+        let mut all: Vec<_> = (1..slots.len()).filter(|&slot| live[slot]).collect();
+        all.sort_by_key(|&slot| (slots[slot].parent, &slots[slot].name));
+        let duplicates = Duplicates::find(history, steps, &slots, &all);
+        let shown = all.into_iter().filter(|&it| duplicates.shown(it) == it);
+        let mut siblings = Vec::from_iter(shown.map(|it| (duplicates.shown(slots[it].parent), it)));
+        if !duplicates.is_empty() {
+            siblings.sort_by_key(|&(parent, slot)| (parent, &slots[slot].name, slot));
+        }
         let suffixed = resolve_collisions(&slots, &siblings, &mut found);
 
-        let rewrites = conflict::rewrites(history, steps, &found);
-        let mut conflicts: Vec<_> = (found.into_iter())
-            .map(|(node, kind)| {
-                let slot = slot_of(&slots, node).filter(|&slot| live[slot]);
-                let slot = slot.map(|slot| &slots[slot]);
-                let settled = conflict::is_settled(history, steps, &rewrites, slot, &kind);
-                Conflict {
-                    node,
-                    kind,
-                    settled,
-                }
+        let resolved: HashSet<(NodeId, OpId)> = (steps.iter())
+            .filter_map(|step| match step.effect {
+                Effect::Resolve { node, loser } => Some((node, loser)),
+                _ => None,
             })
             .collect();
+        let mut conflicts = Vec::new();
+        for (node, kind) in found {
+            let fate = match slot_of(&slots, node) {
+                Some(slot) if live[slot] => Fate::Live(&slots[slot]),
+                Some(slot) => Fate::Deleted(&slots[tops[slot]]),
+                None => Fate::Unknown,
+            };
+            let settled = (kind.ops().last()).is_some_and(|&op| resolved.contains(&(node, op)))
+                || conflict::is_settled(history, steps, fate, &kind);
+            conflicts.push(Conflict {
+                node,
+                kind,
+                settled,
+            });
+        }
+        for file in &slots {
+            let is_resolved = |loser| resolved.contains(&(file.id, loser));
+            for (kind, settled) in lineage::content_conflicts(history, steps, file, is_resolved) {
+                conflicts.push(Conflict {
+                    node: file.id,
+                    kind,
+                    settled,
+                });
+            }
+        }
         conflicts.sort_by_key(|conflict| conflict.node);
         Self {
             version,
             slots,
             live,
             siblings,
+            duplicates,
+            untracked,
             suffixed,
             former_parents: former_parents(steps),
             conflicts,
@@ -98,6 +137,16 @@ impl Tree {
     /// All conflicts, including settled ones, sorted by node.
     pub fn conflicts(&self) -> &[Conflict] {
         &self.conflicts
+    }
+
+    /// The nodes that the tree shows as one with `id`: directories that were created with one name, or
+    /// equal files. The list starts with the node in the projection, and is just `id` for most nodes.
+    pub fn merged_nodes(&self, id: NodeId) -> Vec<NodeId> {
+        let slot = slot_of(&self.slots, id).filter(|_| !self.duplicates.is_empty());
+        match slot.map_or(&[][..], |slot| self.duplicates.group(slot)) {
+            [] => vec![id],
+            group => group.iter().map(|&slot| self.slots[slot].id).collect(),
+        }
     }
 
     /// The projected path of a live node. The root's path is empty.
@@ -130,11 +179,16 @@ impl Tree {
         let mut too_long = Vec::new();
         let mut directories = vec![(ROOT_SLOT, String::new())];
         while let Some((directory, prefix)) = directories.pop() {
-            let parent = |slot: &usize| self.slots[*slot].parent;
-            let first = self.siblings.partition_point(|s| parent(s) < directory);
+            let first = self.siblings.partition_point(|it| it.0 < directory);
             let children = self.siblings[first..].iter();
-            for &slot in children.take_while(|slot| parent(slot) == directory) {
-                let Slot { id, kind, blob, .. } = self.slots[slot];
+            for &(_, slot) in children.take_while(|it| it.0 == directory) {
+                let Slot {
+                    id,
+                    kind,
+                    blob,
+                    executable,
+                    ..
+                } = self.slots[slot];
                 let path = [&prefix, self.projected_name(slot)].concat();
                 if path.len() > MAX_PATH_BYTES {
                     too_long.push(id);
@@ -149,11 +203,12 @@ impl Tree {
                         node: id,
                         kind,
                         blob,
+                        executable,
                     },
                 ));
             }
         }
-        Projection::new(entries, too_long)
+        Projection::new(entries, too_long, self.untracked.clone())
     }
 
     /// Whether the node's last move was a delete, which an edit has undone.
@@ -171,13 +226,14 @@ impl Tree {
             parent: (at > TRASH_SLOT).then(|| self.slots[slot.parent].id),
             name: &slot.name,
             blob: slot.blob,
+            executable: slot.executable,
             live: self.live[at],
         }
     }
 
     fn projected_name(&self, slot: usize) -> &str {
         self.suffixed
-            .get(&slot)
+            .get(&self.duplicates.shown(slot))
             .map_or(&self.slots[slot].name, String::as_str)
     }
 }
@@ -206,15 +262,15 @@ fn former_parents(steps: &[Step]) -> HashMap<usize, usize> {
 /// Gives a suffix to each sibling that shares its name with an older one (hub §1.5).
 fn resolve_collisions(
     slots: &[Slot],
-    siblings: &[usize],
+    siblings: &[(usize, usize)],
     conflicts: &mut Vec<(NodeId, ConflictKind)>,
 ) -> HashMap<usize, String> {
     let mut suffixed = HashMap::new();
-    for children in siblings.chunk_by(|&a, &b| slots[a].parent == slots[b].parent) {
+    for children in siblings.chunk_by(|a, b| a.0 == b.0) {
         let mut losers = Vec::new();
-        for group in children.chunk_by(|&a, &b| slots[a].name == slots[b].name) {
-            let winner = slots[group[0]].id;
-            for &loser in &group[1..] {
+        for group in children.chunk_by(|a, b| slots[a.1].name == slots[b.1].name) {
+            let winner = slots[group[0].1].id;
+            for &(_, loser) in &group[1..] {
                 conflicts.push((slots[loser].id, ConflictKind::NameCollision { winner }));
                 losers.push(loser);
             }
@@ -222,8 +278,9 @@ fn resolve_collisions(
         losers.sort_unstable();
         let mut assigned = HashSet::new();
         for loser in losers {
-            let name = suffixed_name(&slots[loser].name, slots[loser].id, |name| {
-                let plain = children.binary_search_by_key(&name, |&slot| &slots[slot].name);
+            let Slot { id, kind, name, .. } = &slots[loser];
+            let name = suffixed_name(name, *kind, *id, |name| {
+                let plain = children.binary_search_by_key(&name, |it| &slots[it.1].name);
                 plain.is_ok() || assigned.contains(name)
             });
             assigned.insert(name.clone());

@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 
 use fixture::{Device, Host, noise, numbered_path, output};
 use minca_record::hex;
+use testkit::wan_proxy::WanProxy;
 
 /// Repetitions of the short measurements, whose median is reported.
 const RUNS: usize = 9;
@@ -197,6 +198,49 @@ async fn run(files: usize) -> usize {
     report.misses
 }
 
+/// Measures the bytes on the wire for a small change to a large file, and for a clone with a large history.
+/// Returns the number of missed targets.
+async fn transfers() -> usize {
+    let host = Host::start(&[]);
+    let proxy = WanProxy::start(host.address()).await;
+    let (alice, mut report) = (
+        host.init_through("alice", proxy.address()),
+        Report::default(),
+    );
+    // Deleted and current files are recorded together, so that they share packs.
+    for round in 0..10 {
+        alice.shell(&format!(
+            "mkdir -p kept old && for n in $(seq 55); do head -c 2000000 /dev/urandom > old/$n; done
+            for n in 1 12 23 34 45; do mv old/$n kept/{round}-$n && ln kept/{round}-$n old/$n; done
+            hub sync && rm -r old && hub sync --confirm-deletions"
+        ));
+    }
+    let megabytes = |action: &mut dyn FnMut()| {
+        let before = proxy.traffic();
+        action();
+        (proxy.traffic() - before).bytes() as f64 / 1e6
+    };
+    let bob = Device::new(host.path("bob"));
+    let invite = alice.invite();
+    let clone = megabytes(&mut || drop(bob.run(&["clone", &invite])));
+    alice.shell("head -c 100000000 /dev/urandom > mail && hub sync");
+    bob.sync();
+    let upload = megabytes(&mut || drop(alice.shell("echo line >> mail && hub sync")));
+    let download = megabytes(&mut || drop(bob.sync()));
+    bob.assert_tree(&alice.tree());
+    println!(
+        "\n100 MB of files with 1 GB of deleted ones, and then a line appended to a file of 100 MB"
+    );
+    report.value("clone, MB", clone, None, Some(150.0));
+    report.value(
+        "append and sync both, kB",
+        (upload + download) * 1e3,
+        None,
+        Some(1e3),
+    );
+    report.misses
+}
+
 fn main() -> ExitCode {
     // Cargo passes `--bench`.
     let arguments = std::env::args().skip(1).filter(|word| word != "--bench");
@@ -214,8 +258,9 @@ fn main() -> ExitCode {
          Times: medians of {RUNS} runs, except for the first record, the first sync and the clone.",
         String::from_utf8_lossy(&version).trim()
     );
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.enable_all().build().unwrap();
     let misses = counts.iter().map(|files| runtime.block_on(run(*files)));
-    ExitCode::from(u8::from(misses.sum::<usize>() > 0))
+    let misses = misses.sum::<usize>() + runtime.block_on(transfers());
+    ExitCode::from(u8::from(misses > 0))
 }

@@ -17,13 +17,13 @@ use crate::space::SpaceError;
 /// Shorter steps get no progress bar.
 const PROGRESS_DELAY: Duration = Duration::from_millis(300);
 
-const NOT_ADMITTED: &str = "This account was probably removed from the shared folder, or its invite \
+pub(crate) const NOT_ADMITTED: &str = "This account was probably removed from the shared folder, or its invite \
     has ended. The files and the history on this device remain readable, and `hub clone NEW_INVITE .` \
     rejoins. Otherwise the host does not store the space (see `hub member host status`), or \
     this device's clock is wrong";
 
 const READ_ONLY: &str = "To share changes, get an invite that is not view-only and run `hub clone \
-    INVITE .`. Edits stay on this device, but updates stop if an edited file also changes elsewhere; \
+    INVITE .`. Edits stay on this device, and an edited file receives no updates; \
     `hub checkout --force` discards edits to tracked files";
 
 const DAMAGED_UPLOAD: &str = "Changes that depend on it cannot reach other devices. Clone into a new \
@@ -174,6 +174,11 @@ pub(crate) fn short_id(version: &Frontier) -> String {
 /// Formats a number with a noun that has a regular plural.
 pub(crate) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// Formats a number of bytes with a decimal unit, as hosts state their quotas.
+pub(crate) fn format_size(bytes: u64) -> String {
+    indicatif::DecimalBytes(bytes).to_string()
 }
 
 /// Quotes untrusted text as one shell word that is safe to print.

@@ -144,10 +144,12 @@ fn change(random: &mut Random, draft: &mut Draft, expected: &mut Live) {
     let parent = random.pick(&Vec::from_iter(
         directories.map(|(id, _)| *id).chain([ROOT]),
     ));
+    // Equal names would merge nodes.
+    let name = format!("n{}", random.below(1 << 30));
     if expected.is_empty() || random.below(4) == 0 {
         let kind = random.pick(&[Kind::File, Kind::Directory]);
-        let node = draft.create(parent, "new", kind).unwrap();
-        expected.insert(node, (parent, "new".into(), kind, BlobId::EMPTY));
+        let node = draft.create(parent, &name, kind).unwrap();
+        expected.insert(node, (parent, name, kind, BlobId::EMPTY));
         return;
     }
     let node = random.pick(&Vec::from_iter(expected.keys().copied()));
@@ -163,11 +165,11 @@ fn change(random: &mut Random, draft: &mut Draft, expected: &mut Live) {
             expected.retain(|&other, _| !is_within(&before, other, node));
         }
         _ if is_within(&before, parent, node) => {
-            assert_eq!(draft.move_to(node, parent, "moved"), Err(DraftError::Cycle));
+            assert_eq!(draft.move_to(node, parent, &name), Err(DraftError::Cycle));
         }
         _ => {
-            draft.move_to(node, parent, "moved").unwrap();
-            (entry.0, entry.1) = (parent, "moved".into());
+            draft.move_to(node, parent, &name).unwrap();
+            (entry.0, entry.1) = (parent, name);
         }
     }
 }
@@ -175,6 +177,10 @@ fn change(random: &mut Random, draft: &mut Draft, expected: &mut Live) {
 properties! { 400;
     fn a_draft_changes_the_live_tree_exactly_as_asked(random) {
         let mut peer = random_peer(random);
+        let is_merged = |tree: &Tree, node: &NodeId| tree.merged_nodes(*node).len() > 1;
+        while let Some((node, (parent, ..))) = live(&peer.tree()).into_iter().find(|it| is_merged(&peer.tree(), &it.0)) {
+            peer.write(mv(node, parent, &node.to_string()));
+        }
         let mut expected = live(&peer.tree());
         for _ in 0..3 {
             peer.draft(|draft| (0..=random.below(3)).for_each(|_| change(random, draft, &mut expected)));

@@ -1,4 +1,4 @@
-//! A naive, independent implementation of hub §1.5 and §2, and its comparison with the crate.
+//! A naive, independent implementation of hub §1.5 and §2 with our departures, and its comparison with the crate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +22,7 @@ struct Record {
     parent: Option<NodeId>,
     name: String,
     blob: BlobId,
+    executable: bool,
 }
 
 type State = BTreeMap<NodeId, Record>;
@@ -52,10 +53,10 @@ fn invalid(state: &State, op: &Op) -> Option<InvalidOp> {
                     .then_some(InvalidOp::InvalidName),
             }
         }
-        Payload::SetContent { .. } => {
+        Payload::SetContent { .. } | Payload::SetExecutable { .. } => {
             (state[&node].kind != Kind::File).then_some(InvalidOp::NotAFile)
         }
-        Payload::Delete { .. } => None,
+        _ => None,
     }
 }
 
@@ -68,6 +69,7 @@ struct Model {
     /// The applied moves and deletes, with their nodes.
     moves: Vec<(OpId, NodeId)>,
     deletes: BTreeSet<OpId>,
+    first_names: BTreeMap<NodeId, String>,
     edits: Vec<(OpId, NodeId, BlobId)>,
     conflicts: Vec<(NodeId, ConflictKind)>,
     paths: BTreeMap<String, Entry>,
@@ -81,6 +83,7 @@ impl Model {
             parent: None,
             name: String::new(),
             blob: blob(""),
+            executable: false,
         };
         let state = [(ROOT, top.clone()), (TRASH, top)].into();
         let mut model = Self {
@@ -93,7 +96,8 @@ impl Model {
         while model.revive() {}
         model.find_lost_edits();
         model.find_revived();
-        model.project(ROOT, "");
+        model.find_deleted_unseen();
+        model.project(&[ROOT], "");
         model
     }
 
@@ -119,6 +123,7 @@ impl Model {
         }
         let (parent, name) = match op.payload.clone() {
             Payload::Create { kind, parent, name } => {
+                self.first_names.insert(node, name.clone());
                 self.state.insert(
                     node,
                     Record {
@@ -126,6 +131,7 @@ impl Model {
                         parent: Some(parent),
                         name,
                         blob: blob(""),
+                        executable: false,
                     },
                 );
                 return;
@@ -134,6 +140,10 @@ impl Model {
                 self.state.get_mut(&node).unwrap().blob = blob;
                 return self.edits.push((op.id, node, blob));
             }
+            Payload::SetExecutable { executable, .. } => {
+                return self.state.get_mut(&node).unwrap().executable = executable;
+            }
+            Payload::Untrack { .. } | Payload::Resolve { .. } => unreachable!("not generated"),
             Payload::Move { parent, name, .. } => (parent, name),
             Payload::Delete { .. } => (TRASH, self.state[&node].name.clone()),
         };
@@ -175,12 +185,9 @@ impl Model {
         }
         for &(loser, node, loser_blob) in &self.edits {
             let &(winner, _, winner_blob) = self.edits.iter().rfind(|e| e.1 == node).unwrap();
-            if winner != loser
-                && !self
-                    .edits
-                    .iter()
-                    .any(|e| e.1 == node && self.saw(e.0, loser))
-            {
+            let edits = || self.edits.iter().filter(|e| e.1 == node).map(|e| e.0);
+            let content_seen_by = |later| edits().rfind(|&earlier| self.saw(later, earlier));
+            if winner != loser && !edits().any(|later| content_seen_by(later) == Some(loser)) {
                 self.conflicts.push((
                     node,
                     ConflictKind::Content {
@@ -188,6 +195,7 @@ impl Model {
                         loser,
                         winner_blob,
                         loser_blob,
+                        base_blob: None,
                     },
                 ));
             }
@@ -254,25 +262,73 @@ impl Model {
         }
     }
 
-    fn project(&mut self, directory: NodeId, prefix: &str) {
-        let mut children = self.state.clone();
-        children.retain(|_, record| record.parent == Some(directory));
-        let mut taken: BTreeSet<_> = children
-            .values()
-            .map(|record| record.name.clone())
-            .collect();
-        for (
-            &node,
-            Record {
-                kind, name, blob, ..
-            },
-        ) in &children
-        {
-            let (&winner, _) = children
-                .iter()
-                .find(|(_, other)| other.name == *name)
-                .unwrap();
-            let mut name = name.clone();
+    fn find_deleted_unseen(&mut self) {
+        for &node in self.state.keys() {
+            let path = chain(&self.state, node);
+            let [below @ .., top, TRASH] = &path[..] else {
+                continue;
+            };
+            let moves = self.moves.iter().rev().filter(|m| m.1 == *top).map(|m| m.0);
+            let deletes = Vec::from_iter(moves.take_while(|op| self.deletes.contains(op)));
+            let arrival = |node: NodeId| {
+                let moves = self.moves.iter().rev().filter(|m| m.1 == node);
+                let mut moves = moves.filter(|m| !self.deletes.contains(&m.0));
+                let parent = self.state[&node].parent;
+                moves
+                    .find(|m| self.before[&m.0][&node].parent != parent)
+                    .map_or(node, |m| m.0)
+            };
+            let is_seen = |node: &NodeId| deletes.iter().any(|&it| self.saw(it, arrival(*node)));
+            let has_content = self.state[&node].kind == Kind::File
+                || self.state.values().any(|it| it.parent == Some(node));
+            if let (Some(&delete), [_, above @ ..]) = (deletes.first(), below)
+                && has_content
+                && !is_seen(&node)
+                && above.iter().all(is_seen)
+            {
+                let placed = arrival(node);
+                self.conflicts
+                    .push((node, ConflictKind::DeletedUnseen { placed, delete }));
+            }
+        }
+    }
+
+    /// Whether `shown` stands for its sibling `other`.
+    fn includes(&self, shown: NodeId, other: NodeId) -> bool {
+        let (a, b) = (&self.state[&shown], &self.state[&other]);
+        let had_content = !self.edits.iter().any(|e| e.1 == other)
+            || self.edits.iter().any(|e| (e.1, e.2) == (shown, b.blob));
+        (&a.name, a.kind) == (&b.name, b.kind)
+            && ((a.kind == Kind::File && a.blob == b.blob)
+                || (self.first_names[&shown] == self.first_names[&other] && had_content))
+    }
+
+    fn project(&mut self, directories: &[NodeId], prefix: &str) {
+        let mut groups: Vec<Vec<NodeId>> = Vec::new();
+        for (&node, record) in &self.state {
+            if !record.parent.is_some_and(|it| directories.contains(&it)) {
+                continue;
+            }
+            let is_related =
+                |it: &&mut Vec<_>| self.includes(it[0], node) || self.includes(node, it[0]);
+            match groups.iter_mut().find(is_related) {
+                Some(group) => group.insert(usize::from(self.includes(group[0], node)), node),
+                None => groups.push(vec![node]),
+            }
+        }
+        groups.sort();
+        let names = Vec::from_iter(groups.iter().map(|it| self.state[&it[0]].name.clone()));
+        let mut taken = BTreeSet::from_iter(names.clone());
+        for group in &groups {
+            let node = group[0];
+            let Record {
+                kind,
+                mut name,
+                blob,
+                executable,
+                ..
+            } = self.state[&node].clone();
+            let winner = groups[names.iter().position(|it| *it == name).unwrap()][0];
             if winner != node {
                 self.conflicts
                     .push((node, ConflictKind::NameCollision { winner }));
@@ -287,11 +343,12 @@ impl Model {
                 format!("{prefix}{name}"),
                 Entry {
                     node,
-                    kind: *kind,
-                    blob: *blob,
+                    kind,
+                    blob,
+                    executable,
                 },
             );
-            self.project(node, &format!("{prefix}{name}/"));
+            self.project(group, &format!("{prefix}{name}/"));
         }
     }
 }
@@ -310,6 +367,7 @@ fn assert_matches_model(history: &History, tree: &Tree) {
         parent: node.parent,
         name: node.name.into(),
         blob: node.blob,
+        executable: node.executable,
     };
     assert_eq!(
         State::from_iter(tree.nodes().map(|node| (node.id, record(node)))),
@@ -321,6 +379,12 @@ fn assert_matches_model(history: &History, tree: &Tree) {
     );
 
     let mut found = Vec::from_iter(tree.conflicts().iter().map(|c| (c.node, c.kind.clone())));
+    // The scenarios cover the choice of a merge base.
+    for (_, kind) in &mut found {
+        if let ConflictKind::Content { base_blob, .. } = kind {
+            *base_blob = None;
+        }
+    }
     let mut expected = model.conflicts;
     for conflicts in [&mut found, &mut expected] {
         conflicts.sort_by_key(|(node, kind)| (*node, kind.label(), kind.ops()));
@@ -379,6 +443,6 @@ fn random_histories_cover_every_kind_of_tree_conflict() {
     let conflicts = (0..150).flat_map(|seed| random_peer(&mut Random(seed)).conflicts());
     assert_eq!(
         BTreeSet::from_iter(conflicts.map(|(_, kind)| kind.label())).len(),
-        8
+        9
     );
 }

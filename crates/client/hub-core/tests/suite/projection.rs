@@ -7,7 +7,7 @@ use crate::support::*;
 #[test]
 fn a_suffix_yields_to_chosen_names() {
     let mut peer = Peer::new(0xab_0000_00cd);
-    peer.write(touch(ROOT, "n"));
+    peer.write(mkdir(ROOT, "n"));
     let loser = peer.write(touch(ROOT, "n"));
     let long = "n~2-0000000000000000000000ab000000cd";
     for name in [
@@ -26,13 +26,28 @@ fn a_suffix_yields_to_chosen_names() {
 fn losers_with_one_short_id_get_distinct_paths() {
     let mut peers = [1, 2, (1 << 32) + 2].map(Peer::new);
     for peer in &mut peers {
-        peer.write(touch(ROOT, "n"));
+        let file = peer.write(touch(ROOT, "n"));
+        peer.write(edit(file, &peer.id.to_string()));
     }
     sync_all(&mut peers);
     assert_eq!(
         peers[0].paths(),
         ["n", "n~1-00000000000000000000000100000002", "n~1-00000002"]
     );
+}
+
+#[test]
+fn a_suffix_keeps_the_extension_of_a_file() {
+    for (name, suffixed) in [
+        ("v1.2 notes.txt", "v1.2 notes~2-00000001.txt"),
+        ("all.tar.gz", "all~2-00000001.tar.gz"),
+        (".profile", ".profile~2-00000001"),
+    ] {
+        let mut peer = Peer::new(1);
+        peer.write(mkdir(ROOT, name));
+        let loser = peer.write(touch(ROOT, name));
+        assert_eq!(peer.tree().path(loser).unwrap(), suffixed);
+    }
 }
 
 #[test]

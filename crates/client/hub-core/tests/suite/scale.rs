@@ -68,6 +68,7 @@ fn collaborate(ops: &mut Vec<Op>, files: usize, rounds: usize, abandoned: usize)
             [(); 16].map(|()| Payload::SetContent {
                 node: random.pick(&nodes),
                 blob: BlobId::EMPTY,
+                replaces: Vec::new(),
             })
         });
         heads = changes.map(|changes| run(ops, &heads, changes)).to_vec();
@@ -126,17 +127,17 @@ fn an_edit_revives_a_deep_tree() {
 fn a_very_wide_history() {
     let (mut ops, width) = (Vec::new(), scaled(5_000));
     let file = run(&mut ops, &[], [touch(ROOT, "f")]);
-    let changes = || [touch(ROOT, "f"), mv(file, ROOT, "f"), edit(file, "1")];
+    let changes = || [mkdir(ROOT, "f"), mv(file, ROOT, "f"), edit(file, "1")];
     let tips = Vec::from_iter((0..width).map(|_| run(&mut ops, &[file], changes())));
     let (tree, projection) = load(ops.clone());
     assert_eq!(
         (tree.conflicts().len(), projection.len()),
-        (3 * width - 2, width + 1)
+        (2 * width - 1, 2)
     );
 
     let merge = run(&mut ops, &tips, changes());
     for tip in tips {
         run(&mut ops, &[merge, tip], [edit(file, "2")]);
     }
-    assert_eq!(load(ops).0.conflicts().len(), 2 * width);
+    assert_eq!(load(ops).0.conflicts().len(), 2 * width - 1);
 }

@@ -1,7 +1,8 @@
-//! The 16 rows of hub §2.7, and the cases of revival in hub §2.3 and §2.4.
+//! The 16 rows of hub §2.7, the cases of revival in hub §2.3 and §2.4, and our departures.
 
 use hub_core::ConflictKind::{
-    Content, Cycle, EditNotRevived, EditRevived, NameCollision, Revived, SameNodeMove,
+    Content, Cycle, DeletedUnseen, EditNotRevived, EditRevived, NameCollision, Revived,
+    SameNodeMove,
 };
 use hub_core::*;
 
@@ -31,6 +32,7 @@ fn lost(winner: (OpId, &str), loser: (OpId, &str)) -> ConflictKind {
         loser: loser.0,
         winner_blob: blob(winner.1),
         loser_blob: blob(loser.1),
+        base_blob: Some(BlobId::EMPTY),
     }
 }
 
@@ -67,7 +69,7 @@ fn row_03_a_rename_and_an_edit_are_independent() {
 #[test]
 fn row_04_the_later_of_two_equal_names_gets_a_suffix() {
     let (mut peers, [a, ..]) = start();
-    let [winner, loser] = race(&mut peers, [touch(a, "n"), touch(a, "n")]);
+    let [winner, loser] = race(&mut peers, [mkdir(a, "n"), touch(a, "n")]);
     expect(
         &peers,
         &["a", "a/n", "a/n~4-00000002", "a/x", "b"],
@@ -100,8 +102,8 @@ fn row_06_a_later_move_overrides_a_delete() {
 #[test]
 fn row_07_a_move_into_a_deleted_directory_is_deleted_with_it() {
     let (mut peers, [a, b, _]) = start();
-    race(&mut peers, [mv(a, b, "a"), rm(b)]);
-    expect(&peers, &[], &[]);
+    let [placed, delete] = race(&mut peers, [mv(a, b, "a"), rm(b)]);
+    expect(&peers, &[], &[(a, DeletedUnseen { placed, delete })]);
 }
 
 #[test]
@@ -138,12 +140,13 @@ fn row_10_three_moves_have_one_winner() {
 }
 
 #[test]
-fn row_11_a_move_into_the_trash_is_no_conflict() {
+fn row_11_a_move_into_a_deleted_directory_deletes() {
     let (mut peers, [_, b, x]) = start();
     race(&mut peers, [rm(b)]);
     peers[1].draft(|draft| draft.move_to(x, b, "x")).unwrap();
     sync_all(&mut peers);
-    expect(&peers, &["a"], &[]);
+    assert_eq!(peers[0].paths(), ["a"]);
+    assert_eq!(peers[0].unsettled(), ["deleted-unseen"]);
 }
 
 #[test]
@@ -270,9 +273,9 @@ fn an_edit_that_two_deletes_hide_is_reported() {
     assert_eq!(peers[0].tree().path(x), None);
     assert_eq!(peers[0].tree().last_path(x).unwrap(), "a/x");
 
-    let copy = peers[0].write(touch(ROOT, "copy"));
+    peers[0].write(touch(ROOT, "unrelated"));
     assert_eq!(peers[0].unsettled(), ["edit-not-revived"]);
-    peers[0].write(crate::support::edit(copy, "E"));
+    resolve_all(&mut peers[0]);
     assert!(peers[0].unsettled().is_empty());
 }
 
@@ -283,7 +286,6 @@ fn a_conflict_is_settled_by_a_later_op_on_its_node() {
         ([mv(a, b, "a"), mv(b, a, "b")], "cycle", mv(b, ROOT, "c")),
         ([rm(a), mv(x, b, "x")], "revived", edit(x, "E")),
         ([rm(x), edit(x, "B")], "edit-revived", edit(x, "E")),
-        ([edit(x, "A"), edit(x, "B")], "content", rm(x)),
     ];
     for (changes, label, remedy) in cases {
         let mut peers = peers.clone();
@@ -308,4 +310,157 @@ fn identical_changes_are_settled_and_a_rename_does_not_settle_edits() {
     race(&mut peers, [edit(x, "A"), edit(x, "B")]);
     race(&mut peers, [mv(x, b, "y")]);
     assert_eq!(peers[0].unsettled(), ["content"]);
+}
+
+fn resolve_all(peer: &mut Peer) {
+    let tree = peer.tree();
+    let open = tree.conflicts().iter().filter(|it| !it.settled);
+    peer.draft(|draft| open.for_each(|conflict| draft.resolve(conflict)));
+}
+
+/// The losing content and the merge base of each open conflict.
+fn divergences(peer: &Peer) -> Vec<[BlobId; 2]> {
+    let open = peer
+        .conflicts()
+        .into_iter()
+        .filter_map(|(_, kind)| match kind {
+            Content {
+                loser_blob,
+                base_blob,
+                ..
+            } => Some([loser_blob, base_blob?]),
+            _ => None,
+        });
+    open.collect()
+}
+
+fn derive(node: NodeId, content: &str, replaces: &[&str]) -> Payload {
+    Payload::SetContent {
+        node,
+        blob: blob(content),
+        replaces: replaces.iter().map(|it| blob(it)).collect(),
+    }
+}
+
+#[test]
+fn only_a_resolution_or_the_losing_content_itself_settles_concurrent_edits() {
+    let (mut peers, [.., x]) = start();
+    race(&mut peers, [edit(x, "base")]);
+    race(&mut peers, [edit(x, "A"), edit(x, "B")]);
+    for later in [edit(x, "B2"), rm(x), mv(x, ROOT, "x")] {
+        race(&mut peers, [later]);
+        assert_eq!(divergences(&peers[0]), [["A", "base"].map(blob)]);
+    }
+    resolve_all(&mut peers[0]);
+    peers[1].write(edit(x, "A"));
+    assert_eq!(
+        (divergences(&peers[0]), divergences(&peers[1])),
+        (vec![], vec![])
+    );
+}
+
+#[test]
+fn a_resolution_does_not_cover_an_edit_that_loses_later() {
+    let (mut peers, [.., x]) = start();
+    peers[0].write(edit(x, "A"));
+    peers[1].write(edit(x, "B"));
+    peers[2].write(edit(x, "C"));
+    pull(&mut peers, 0, 1);
+    resolve_all(&mut peers[0]);
+    sync_all(&mut peers);
+    assert_eq!(divergences(&peers[0]), [["B", ""].map(blob)]);
+}
+
+#[test]
+fn equal_concurrent_merges_are_the_base_of_the_next_merge() {
+    let (mut peers, [.., x]) = start();
+    race(&mut peers, [edit(x, "A"), edit(x, "B")]);
+    let merge = derive(x, "AB", &["B", "A"]);
+    let mut merged = peers.clone();
+    race(&mut merged, [merge.clone(), merge.clone()]);
+    assert!(merged[0].unsettled().is_empty());
+
+    for (peer, content) in peers.iter_mut().zip(["AB1", "AB2"]) {
+        peer.write(merge.clone());
+        peer.write(edit(x, content));
+    }
+    sync_all(&mut peers);
+    assert_eq!(divergences(&peers[0]), [["AB1", "AB"].map(blob)]);
+}
+
+#[test]
+fn a_return_to_an_earlier_content_is_an_edit_like_any_other() {
+    let (mut peers, [.., x]) = start();
+    race(&mut peers, [edit(x, "first")]);
+    race(&mut peers, [edit(x, "second")]);
+    race(&mut peers, [edit(x, "first"), edit(x, "third")]);
+    assert_eq!(divergences(&peers[0]), [["first", "second"].map(blob)]);
+}
+
+#[test]
+fn an_edit_of_an_outdated_content_does_not_supersede_the_current_one() {
+    let (mut peers, [.., x]) = start();
+    race(&mut peers, [edit(x, "old")]);
+    race(&mut peers, [edit(x, "unseen")]);
+    race(&mut peers, [derive(x, "mine", &["old"])]);
+    assert_eq!(divergences(&peers[0]), [["unseen", "old"].map(blob)]);
+}
+
+#[test]
+fn directories_created_with_one_name_merge_and_change_together() {
+    let mut peers = [1, 2, 3].map(Peer::new);
+    for (peer, name) in peers.iter_mut().zip(["a", "b"]) {
+        let year = peer.write(mkdir(ROOT, "2026"));
+        let month = peer.write(mkdir(year, "12"));
+        peer.write(touch(month, name));
+    }
+    sync_all(&mut peers);
+    expect(&peers, &["2026", "2026/12", "2026/12/a", "2026/12/b"], &[]);
+    let paths = peers[0].tree().projection();
+    let [year, month] = ["2026", "2026/12"].map(|path| paths.get(path).unwrap().node);
+    assert_eq!(
+        peers[0].draft(|it| it.move_to(year, id(2, 2), "y")),
+        Err(DraftError::Cycle)
+    );
+    peers[0].draft(|it| it.move_to(month, ROOT, "m")).unwrap();
+    expect(&peers, &["2026", "m", "m/a", "m/b"], &[]);
+    peers[0].draft(|it| it.delete(month)).unwrap();
+    expect(&peers, &["2026"], &[]);
+}
+
+#[test]
+fn a_directory_that_is_renamed_to_a_taken_name_does_not_merge() {
+    let (mut peers, [a, ..]) = start();
+    race(&mut peers, [mv(a, ROOT, "n"), mkdir(ROOT, "n")]);
+    assert_eq!(peers[0].unsettled(), ["name-collision"]);
+}
+
+#[test]
+fn equal_files_merge_even_if_one_of_them_was_edited_since() {
+    let mut peers = [1, 2, 3].map(Peer::new);
+    let files = peers.each_mut().map(|peer| {
+        let file = peer.write(touch(ROOT, "f"));
+        peer.write(edit(file, "same"));
+        file
+    });
+    peers[1].write(edit(files[1], "newer"));
+    sync_all(&mut peers);
+    expect(&peers, &["f"], &[]);
+    assert_eq!(
+        peers[0].tree().projection().get("f").unwrap().blob,
+        blob("newer")
+    );
+    peers[0].draft(|it| it.delete(files[1])).unwrap();
+    expect(&peers, &[], &[]);
+}
+
+#[test]
+fn no_edit_revives_an_untracked_node() {
+    let (mut peers, [a, _, x]) = start();
+    race(
+        &mut peers,
+        [Payload::Untrack { node: a }, edit(x, "E"), touch(a, "new")],
+    );
+    expect(&peers, &["b"], &[]);
+    assert!(peers[0].tree().projection().is_untracked(x));
 }

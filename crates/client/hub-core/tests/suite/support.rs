@@ -72,6 +72,7 @@ pub(crate) fn edit(node: NodeId, content: &str) -> Payload {
     Payload::SetContent {
         node,
         blob: blob(content),
+        replaces: Vec::new(),
     }
 }
 
@@ -134,7 +135,7 @@ impl Random {
         let (directory, file) = (self.pick(&directories), self.pick(&files));
         directories.push(ROOT);
         let (parent, name) = (self.pick(&directories), self.pick(&names));
-        match self.below(15) {
+        match self.below(16) {
             0 => mkdir(parent, name),
             1 => touch(parent, name),
             2..=4 => mv(directory, parent, name),
@@ -146,6 +147,10 @@ impl Random {
                 self.pick(&[ROOT, TRASH]),
                 name,
             ),
+            11 => Payload::SetExecutable {
+                node: file,
+                executable: self.below(2) == 0,
+            },
             _ => edit(file, self.pick(&["1", "2", "3"])),
         }
     }

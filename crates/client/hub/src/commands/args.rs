@@ -57,13 +57,18 @@ pub(super) enum Command {
         /// Subscribe to this host, such as `https://host.example`.
         #[arg(long, value_name = "URL")]
         host: Option<String>,
+        /// The folder's name in `hub folders`. Defaults to that of the directory.
+        #[arg(long)]
+        name: Option<String>,
     },
-    /// Download a shared folder into a new or empty directory.
+    /// List the account's folders.
+    Folders,
+    /// Download a shared folder. Files that the directory already has become part of the folder.
     Clone {
-        /// An invite from `hub invite`, or the id of one of the account's spaces.
-        #[arg(value_name = "INVITE|SPACE_ID", allow_hyphen_values = true)]
+        /// An invite from `hub invite`, or a name or an id from `hub folders`.
+        #[arg(value_name = "INVITE|NAME|SPACE_ID", allow_hyphen_values = true)]
         source: String,
-        /// Defaults to the current directory.
+        /// Defaults to the current directory, if that is empty.
         dir: Option<PathBuf>,
     },
     /// Sync, then print a link with which someone else can clone this folder.
@@ -86,6 +91,9 @@ pub(super) enum Command {
         /// Give up on a host that makes no progress for this many seconds.
         #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
         timeout: u64,
+        /// Record the deletion of most files, or of those that a changed mount hides.
+        #[arg(long)]
+        confirm_deletions: bool,
     },
     /// Sync continuously until interrupted.
     Watch,
@@ -100,6 +108,9 @@ pub(super) enum Command {
         /// Also create a checkpoint with this message.
         #[arg(short, long)]
         message: Option<String>,
+        /// Record the deletion of most files, or of those that a changed mount hides.
+        #[arg(long)]
+        confirm_deletions: bool,
     },
     /// Make the files match a version. Recording is paused until you return to head.
     Checkout {
@@ -116,7 +127,29 @@ pub(super) enum Command {
     /// Record changes, then move or rename a file or directory.
     Mv { from: PathBuf, to: PathBuf },
     /// Record changes, then delete a file or directory. Earlier versions keep it.
-    Rm { path: PathBuf },
+    Rm {
+        path: PathBuf,
+        /// Stop syncing the path, keep its files on every device, and add it to .hubignore.
+        #[arg(long)]
+        cached: bool,
+    },
+    /// Bring back deleted files or an earlier version, and record the result. Newer files are kept.
+    Restore {
+        /// A file or directory. Defaults to the whole folder.
+        path: Option<PathBuf>,
+        /// Without this, only deletions are undone.
+        #[arg(long, value_name = "VERSION")]
+        at: Option<String>,
+    },
+    /// Show the changed lines: unrecorded ones, those since a version, or those between two versions.
+    Diff {
+        /// Up to two versions, and then paths to which the output is limited.
+        #[arg(value_name = "VERSION|PATH")]
+        arguments: Vec<String>,
+        /// Paths that could be mistaken for versions.
+        #[arg(last = true)]
+        paths: Vec<PathBuf>,
+    },
     /// Record changes, then resolve any conflicts of a path by keeping it as it is.
     Resolve { path: PathBuf },
     /// List the paths of a version.
@@ -135,7 +168,7 @@ pub(super) enum Command {
         #[arg(long, value_name = "ID", conflicts_with_all = ["path", "at"])]
         blob: Option<String>,
     },
-    /// List the recorded versions, newest first.
+    /// List the recorded versions, newest first, with their authors and paths.
     Log {
         /// Only those that changed this file or directory.
         path: Option<PathBuf>,

@@ -1,12 +1,14 @@
-//! `record`, `commit`, `checkout`, `mkdir`, `touch`, `mv`, `rm` and `resolve`.
+//! `record`, `commit`, `checkout`, `mkdir`, `touch`, `mv`, `rm`, `resolve` and `restore`.
 
 use std::fmt;
+use std::path::Path;
 
 use anyhow::{Result, ensure};
 use serde::Serialize;
 
 use crate::console::{count, short};
-use crate::repository::{Change, Edit, Repository};
+use crate::repository::{Change, Edit, RecordOptions, Repository};
+use crate::worktree::{LocalChanges, Reason};
 
 /// Longer lists of changes are cut off, except in JSON.
 const MAX_LISTED: usize = 20;
@@ -16,6 +18,9 @@ pub(super) struct Recorded {
     version: String,
     changes: Vec<Change>,
     checkpoint: Option<String>,
+    /// The number of paths that cannot be recorded.
+    skipped: usize,
+    pub(super) problems: Vec<String>,
 }
 
 impl fmt::Display for Recorded {
@@ -31,6 +36,13 @@ impl fmt::Display for Recorded {
         if let more @ 1.. = self.changes.len().saturating_sub(MAX_LISTED) {
             writeln!(f, "  and {more} more")?;
         }
+        if self.skipped > 0 {
+            writeln!(
+                f,
+                "Skipped {}: see `hub status`.",
+                count(self.skipped, "path")
+            )?;
+        }
         match &self.checkpoint {
             Some(message) => writeln!(f, "Created the private checkpoint {message:?}."),
             None => Ok(()),
@@ -38,28 +50,63 @@ impl fmt::Display for Recorded {
     }
 }
 
-pub(super) fn record(repository: &mut Repository, message: Option<&str>) -> Result<Recorded> {
+pub(super) fn record(
+    repository: &mut Repository,
+    message: Option<&str>,
+    confirm_deletions: bool,
+) -> Result<Recorded> {
     ensure!(
         message != Some(""),
         "a checkpoint's message must not be empty"
     );
-    let changes = repository.record()?.changes;
+    let recording = repository.record(RecordOptions::new(confirm_deletions))?;
     if let Some(message) = message {
         repository.add_checkpoint(message)?;
     }
     Ok(Recorded {
         version: repository.index().base().id().to_string(),
-        changes,
         checkpoint: message.map(str::to_owned),
+        skipped: recording.skipped.len(),
+        problems: recording.problems(),
+        changes: recording.changes,
     })
 }
 
 pub(super) fn edit(repository: &mut Repository, edit: &Edit) -> Result<Recorded> {
-    Ok(Recorded {
-        changes: repository.edit(edit)?,
+    let changes = repository.edit(edit)?;
+    Ok(edited(repository, changes))
+}
+
+pub(super) async fn restore(
+    repository: &mut Repository,
+    path: &str,
+    version: Option<&str>,
+) -> Result<Recorded> {
+    let version = version.map(|name| repository.resolve(name)).transpose()?;
+    let changes = repository.restore(path, version).await?;
+    let mut report = edited(repository, changes);
+    report.problems.extend(not_downloaded(repository, path));
+    Ok(report)
+}
+
+fn edited(repository: &Repository, changes: Vec<Change>) -> Recorded {
+    Recorded {
+        changes,
         version: repository.index().base().id().to_string(),
         checkpoint: None,
-    })
+        skipped: 0,
+        problems: repository.checkout_problems(),
+    }
+}
+
+/// Names the first file at or below `scope` that still waits for its content.
+fn not_downloaded(repository: &Repository, scope: &str) -> Option<String> {
+    let mut paths = repository.index().unmaterialized();
+    let (path, reason) = paths
+        .find(|(path, it)| *it == Reason::NotDownloaded && Path::new(path).starts_with(scope))?;
+    Some(format!(
+        "{path:?} is not updated: {reason}. `hub status` lists all such files"
+    ))
 }
 
 #[derive(Serialize)]
@@ -67,6 +114,7 @@ pub(super) struct CheckedOut {
     version: String,
     pinned: bool,
     updated: usize,
+    pub(super) problems: Vec<String>,
 }
 
 impl fmt::Display for CheckedOut {
@@ -83,14 +131,29 @@ impl fmt::Display for CheckedOut {
     }
 }
 
-pub(super) fn checkout(
+pub(super) async fn checkout(
     repository: &mut Repository,
     version: Option<&str>,
     force: bool,
 ) -> Result<CheckedOut> {
     let version = version.map(|name| repository.resolve(name)).transpose()?;
+    let wanted = version
+        .clone()
+        .unwrap_or_else(|| repository.store().head().clone());
+    repository.download_or_warn(&wanted, force).await?;
+    let local_changes = if force {
+        LocalChanges::Discard
+    } else {
+        LocalChanges::Refuse
+    };
+    let updated = repository.checkout(version, local_changes)?;
     Ok(CheckedOut {
-        updated: repository.checkout(version, force)?,
+        updated,
+        problems: repository
+            .checkout_problems()
+            .into_iter()
+            .chain(not_downloaded(repository, ""))
+            .collect(),
         version: repository.index().base().id().to_string(),
         pinned: repository.index().is_pinned(),
     })

@@ -1,7 +1,7 @@
 //! `ls`, `cat`, `log` and `show`.
 
 use std::cmp::Reverse;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Seek, Write};
@@ -10,14 +10,17 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use client_cli::member::escape_control;
-use hub_core::{BlobId, Frontier, Kind, ReplicaId, Tree};
+use hub_core::{BlobId, Frontier, Kind, NodeId, Payload, ReplicaId, Tree};
 use serde::Serialize;
 
-use crate::console::{Console, count, short};
+use crate::console::{Console, short};
 use crate::repository::{Change, Repository};
 
 /// `cat` buffers larger content in a temporary file.
 const MAX_BUFFERED_BYTES: u64 = 32 << 20;
+
+/// `log` cuts off longer lists of changes, except in JSON.
+const MAX_LOGGED_CHANGES: usize = 10;
 
 /// Returns the state of a version argument, which defaults to the version that is checked out.
 fn tree_at(repository: &mut Repository, version: Option<&str>) -> Result<Arc<Tree>> {
@@ -103,7 +106,7 @@ impl Content {
     }
 }
 
-pub(super) fn cat(
+pub(super) async fn cat(
     repository: &mut Repository,
     path: Option<&Path>,
     version: Option<&str>,
@@ -121,6 +124,7 @@ pub(super) fn cat(
             }
         }
     };
+    repository.require(vec![blob]).await?;
     let (size, buffer) = if repository.store().blob_size(&blob) > Some(MAX_BUFFERED_BYTES) {
         let path = repository.location().state_path("output");
         let mut options = File::options();
@@ -148,9 +152,15 @@ pub(super) struct Log {
 struct LogEntry {
     version: String,
     author: Option<String>,
+    /// The name that the author has set with `hub member profile`.
+    name: Option<String>,
     time: Option<String>,
     ops: usize,
     withdrawn: bool,
+    /// Whether one of its changes is the losing side of an open conflict.
+    conflicted: bool,
+    /// The paths are those that the nodes had last.
+    changes: Vec<Change>,
     labels: Vec<String>,
 }
 
@@ -163,12 +173,31 @@ impl fmt::Display for Log {
                 let author = author
                     .get(author.len().saturating_sub(8)..)
                     .unwrap_or(author);
-                write!(f, "  {time:.19}Z  …{author}  {}", count(entry.ops, "op"))?;
+                let name = entry
+                    .name
+                    .as_ref()
+                    .map(|name| format!("{:.40} ", escape_control(name)));
+                write!(f, "  {time:.19}Z  {}…{author}", name.unwrap_or_default())?;
             }
             if entry.withdrawn {
                 write!(f, "  withdrawn")?;
             }
+            if entry.conflicted {
+                write!(f, "  lost an open conflict")?;
+            }
             writeln!(f, "{}", format_labels(&entry.labels))?;
+            entry
+                .changes
+                .iter()
+                .take(MAX_LOGGED_CHANGES)
+                .try_for_each(|it| writeln!(f, "    {it}"))?;
+            if let more @ 1.. = entry.changes.len().saturating_sub(MAX_LOGGED_CHANGES) {
+                writeln!(
+                    f,
+                    "    and {more} more: `hub show {}`",
+                    short(&entry.version)
+                )?;
+            }
         }
         Ok(())
     }
@@ -182,22 +211,30 @@ fn format_labels(labels: &[String]) -> String {
 }
 
 pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Log> {
-    let selected = path.map(|path| batches_at(repository, path)).transpose()?;
-    let mut labels = repository.label_names()?;
+    let tree = repository.tree(&repository.store().history().frontier())?;
+    let selected = path
+        .map(|path| nodes_at(repository, &tree, path))
+        .transpose()?;
+    let mut changes = changes_by_batch(repository, &tree, selected.as_ref());
+    let open = tree.conflicts().iter().filter(|conflict| !conflict.settled);
+    let losers: HashSet<_> = open
+        .filter_map(|it| Some(it.kind.ops().get(1)?.replica))
+        .collect();
+    let (mut labels, names) = (repository.label_names()?, repository.member_names());
     let mut entries = Vec::new();
     for batch in repository.store().batches() {
-        if selected
-            .as_ref()
-            .is_some_and(|ids| !ids.contains(&batch.replica()))
-        {
+        let Some(changes) = changes.remove(&batch.replica()) else {
             continue;
-        }
+        };
         let version = batch.frontier();
         let entry = LogEntry {
             version: version.id().to_string(),
             author: Some(batch.author().to_owned()),
             time: Some(batch.time().to_string()),
             ops: batch.op_count(),
+            name: names.get(batch.author()).cloned(),
+            conflicted: losers.contains(&batch.replica()),
+            changes,
             withdrawn: !batch.is_in_head(),
             labels: labels.remove(&version).unwrap_or_default(),
         };
@@ -216,10 +253,35 @@ pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Lo
     Ok(Log { entries })
 }
 
-/// Returns the batches that changed a node at or below `path`, including deleted nodes.
-fn batches_at(repository: &mut Repository, path: &Path) -> Result<HashSet<ReplicaId>> {
+/// Describes the ops on the `selected` nodes, or on all, with one change for each node and kind in a batch.
+fn changes_by_batch(
+    repository: &Repository,
+    tree: &Tree,
+    selected: Option<&HashSet<NodeId>>,
+) -> HashMap<ReplicaId, Vec<Change>> {
+    let (mut changes, mut listed) = (HashMap::<_, Vec<_>>::new(), HashSet::new());
+    let ops = repository.store().history().ops().iter();
+    for op in ops.filter(|op| selected.is_none_or(|nodes| nodes.contains(&op.node()))) {
+        let kind = match &op.payload {
+            _ if op.node().replica == op.id.replica => "added",
+            Payload::Move { .. } => "moved",
+            Payload::Delete { .. } => "deleted",
+            Payload::Untrack { .. } => "untracked",
+            Payload::Resolve { .. } => "resolved",
+            Payload::SetContent { replaces, .. } if replaces.len() > 1 => "merged",
+            _ => "modified",
+        };
+        if listed.insert((op.id.replica, op.node(), kind)) {
+            let change = Change::new(kind, tree.last_path(op.node()).unwrap_or_default());
+            changes.entry(op.id.replica).or_default().push(change);
+        }
+    }
+    changes
+}
+
+/// Returns the nodes at or below `path`, including deleted ones.
+fn nodes_at(repository: &Repository, tree: &Tree, path: &Path) -> Result<HashSet<NodeId>> {
     let path = repository.location().relative(path)?;
-    let tree = repository.tree(&repository.store().history().frontier())?;
     let is_inside = |other: String| Path::new(&other).starts_with(&path);
     let nodes = tree.nodes().map(|node| node.id);
     let nodes: HashSet<_> = nodes
@@ -227,9 +289,7 @@ fn batches_at(repository: &mut Repository, path: &Path) -> Result<HashSet<Replic
         .chain(repository.index().node_at(&path))
         .collect();
     ensure!(!nodes.is_empty(), "{path:?} has never been recorded");
-    let ops = repository.store().history().ops().iter();
-    let ops = ops.filter(|op| nodes.contains(&op.node()));
-    Ok(ops.map(|op| op.id.replica).collect())
+    Ok(nodes)
 }
 
 #[derive(Serialize)]

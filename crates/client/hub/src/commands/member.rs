@@ -8,11 +8,11 @@ use clap::Parser;
 use client_cli::member::{self, FolderArgs, MemberArgs};
 
 use super::Session;
-use crate::repository::Location;
+use crate::repository::{Location, state_from_environment};
 
 /// Manage the account: its members, keys, hosts and recovery.
 ///
-/// In a working directory, this uses that directory's account unless --folder is given.
+/// In a working directory, this uses that directory's account and space unless --folder is given.
 #[derive(Parser)]
 #[command(name = "hub member", bin_name = "hub member", no_binary_name = true)]
 struct MemberCli {
@@ -38,6 +38,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
     {
         // A damaged configuration is an error, because the default account may be another one.
         let config = location.config()?;
+        member::set_default_space(config.space);
         let account = (!args.adds_account()).then_some(config.account);
         args = args.or(FolderArgs::new(
             Some(config.folder),
@@ -47,4 +48,24 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         ));
     }
     member::run(args, &mut stdout()).await
+}
+
+/// Returns the flags that select the account: those given, or else those of the working directory.
+pub(super) fn account_flags(session: &Session<'_>) -> Result<FolderArgs> {
+    let flags = session.account;
+    let location = Location::discover().ok().filter(|_| flags.folder.is_none());
+    let config = location.map(|location| location.config()).transpose()?;
+    let (folder, state, account) = config.map_or_else(Default::default, |it| {
+        (Some(it.folder), it.state, Some(it.account))
+    });
+    Ok(FolderArgs::new(
+        flags.folder.clone().or(folder),
+        flags
+            .state
+            .clone()
+            .or(state)
+            .or_else(state_from_environment),
+        flags.account.clone().or(account),
+        flags.passphrase_file.clone(),
+    ))
 }

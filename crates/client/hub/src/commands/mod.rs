@@ -3,6 +3,8 @@
 
 mod args;
 mod changes;
+mod diff;
+mod folders;
 mod history;
 mod labels;
 mod member;
@@ -46,6 +48,13 @@ pub fn run(cli: &Cli) -> ExitCode {
     if error.downcast_ref::<io::Error>().map(io::Error::kind) == Some(ErrorKind::BrokenPipe) {
         return ExitCode::SUCCESS;
     }
+    if let Some(Incomplete(problems)) = error.downcast_ref() {
+        // The report has listed them, so JSON output remains one object.
+        problems
+            .lines()
+            .for_each(|it| session.console.notify(&format!("hub: {it}")));
+        return ExitCode::FAILURE;
+    }
     let message = session.console.explain(error);
     session.console.notify(&format!("hub: {message}"));
     if cli.json {
@@ -70,16 +79,37 @@ impl Session<'_> {
         &self,
         command: impl FnOnce(&mut Repository) -> Result<T>,
     ) -> Result<T> {
-        finish(Repository::open(&self.login()?).await?, command)
+        self.with_hosts(async |repository| command(repository))
+            .await
+    }
+
+    /// Like [`with_repository`](Session::with_repository), for a command that may download contents.
+    async fn with_hosts<T>(
+        &self,
+        command: impl AsyncFnOnce(&mut Repository) -> Result<T>,
+    ) -> Result<T> {
+        Box::pin(finish(Repository::open(&self.login()?).await?, command)).await
     }
 }
 
+/// Fails after a command's report has been printed, if the command left some paths behind.
+fn fail_for(problems: &[String]) -> Result<()> {
+    match problems {
+        [] => Ok(()),
+        _ => Err(Incomplete(problems.join("\n")).into()),
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Incomplete(String);
+
 /// Runs `command`, updates the caches even if it failed, and releases the lock.
-fn finish<T>(
+async fn finish<T>(
     mut repository: Repository,
-    command: impl FnOnce(&mut Repository) -> Result<T>,
+    command: impl AsyncFnOnce(&mut Repository) -> Result<T>,
 ) -> Result<T> {
-    let result = command(&mut repository);
+    let result = command(&mut repository).await;
     let saved = repository.save_caches();
     result.and_then(|result| saved.map(|_| result))
 }
@@ -87,9 +117,18 @@ fn finish<T>(
 async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
     let console = &session.console;
     let relative = |path: &Path| Location::discover()?.relative(path);
-    let edit = async |edit: Edit| {
-        let report = session.with_repository(|r| changes::edit(r, &edit)).await?;
-        anyhow::Ok(console.print(&report))
+    let finish_with = |report: changes::Recorded| {
+        console.print(&report).context("cannot write the output")?;
+        fail_for(&report.problems)
+    };
+    let edit =
+        async |edit: Edit| finish_with(session.with_repository(|r| changes::edit(r, &edit)).await?);
+    let record = async |message: Option<&str>, confirm: bool| {
+        finish_with(
+            session
+                .with_repository(|r| changes::record(r, message, confirm))
+                .await?,
+        )
     };
     // A macro, because each report has its own type.
     macro_rules! print_locked {
@@ -98,20 +137,29 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         };
     }
     let printed = match command {
-        Command::Init { dir, host } => {
-            let init = setup::init(session, dir.as_deref(), host.as_deref());
+        Command::Init { dir, host, name } => {
+            let init = setup::init(session, dir.as_deref(), host.as_deref(), name.as_deref());
             console.print(&Box::pin(init).await?)
         }
+        Command::Folders => console.print(&Box::pin(folders::list(session)).await?),
         Command::Clone { source, dir } => {
-            console.print(&setup::clone(session, source, dir.as_deref()).await?)
+            let report = Box::pin(setup::clone(session, source, dir.as_deref())).await?;
+            console.print(&report)?;
+            return fail_for(&report.problems);
         }
         Command::Invite {
             view,
             long,
             expires,
         } => console.print(&sync::invite(session, *view, *long, *expires).await?),
-        Command::Sync { host, timeout } => {
-            console.print(&sync::sync(session, host.as_deref(), *timeout).await?)
+        Command::Sync {
+            host,
+            timeout,
+            confirm_deletions,
+        } => {
+            let report = sync::sync(session, host.as_deref(), *timeout, *confirm_deletions).await?;
+            console.print(&report)?;
+            return fail_for(&report.problems);
         }
         Command::Member { arguments } => return member::run(session, arguments).await,
         Command::Completions { shell } => {
@@ -126,25 +174,50 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         Command::Reid { rescue, dry_run } => print_locked!(|r| sync::reid(r, *rescue, *dry_run)),
         Command::Status { ignored } => console.print(&status::status(session, *ignored).await?),
         Command::Warnings => print_locked!(status::warnings),
-        Command::Record { message } => print_locked!(|r| changes::record(r, message.as_deref())),
-        Command::Commit { message } => print_locked!(|r| changes::record(r, Some(message))),
+        Command::Record {
+            message,
+            confirm_deletions,
+        } => return record(message.as_deref(), *confirm_deletions).await,
+        Command::Commit { message } => return record(Some(message), false).await,
         Command::Checkout { version, force } => {
             let repository = Repository::open_and_repair(&session.login()?).await?;
-            let checkout = |r: &mut _| changes::checkout(r, version.as_deref(), *force);
-            console.print(&finish(repository, checkout)?)
+            let checkout = async |r: &mut _| changes::checkout(r, version.as_deref(), *force).await;
+            let report = Box::pin(finish(repository, checkout)).await?;
+            console.print(&report)?;
+            return fail_for(&report.problems);
         }
-        Command::Mkdir { path } => edit(Edit::MakeDirectory(relative(path)?)).await?,
-        Command::Touch { path } => edit(Edit::Touch(relative(path)?)).await?,
-        Command::Rm { path } => edit(Edit::Remove(relative(path)?)).await?,
-        Command::Resolve { path } => edit(Edit::Resolve(relative(path)?)).await?,
+        Command::Mkdir { path } => return edit(Edit::MakeDirectory(relative(path)?)).await,
+        Command::Touch { path } => return edit(Edit::Touch(relative(path)?)).await,
+        Command::Rm {
+            path,
+            cached: false,
+        } => return edit(Edit::Remove(relative(path)?)).await,
+        Command::Rm { path, cached: true } => return edit(Edit::Untrack(relative(path)?)).await,
+        Command::Resolve { path } => return edit(Edit::Resolve(relative(path)?)).await,
         Command::Mv { from, to } => {
             let (from, to) = (relative(from)?, relative(to)?);
-            edit(Edit::Move { from, to }).await?
+            return edit(Edit::Move { from, to }).await;
         }
+        Command::Restore { path, at } => {
+            let path = path
+                .as_deref()
+                .map(relative)
+                .transpose()?
+                .unwrap_or_default();
+            let restore = async |r: &mut _| changes::restore(r, &path, at.as_deref()).await;
+            return finish_with(session.with_hosts(restore).await?);
+        }
+        Command::Diff { arguments, paths } => console.print(
+            &session
+                .with_hosts(async |r| diff::diff(r, arguments, paths).await)
+                .await?,
+        ),
         Command::Ls { version } => print_locked!(|r| history::list(r, version.as_deref())),
         Command::Cat { path, at, blob } => {
-            let read = |r: &mut _| history::cat(r, path.as_deref(), at.as_deref(), blob.as_deref());
-            session.with_repository(read).await?.print(console)
+            let read = async |r: &mut _| {
+                history::cat(r, path.as_deref(), at.as_deref(), blob.as_deref()).await
+            };
+            session.with_hosts(read).await?.print(console)
         }
         Command::Log { path } => print_locked!(|r| history::log(r, path.as_deref())),
         Command::Show { version } => print_locked!(|r| history::show(r, version)),

@@ -5,19 +5,20 @@ use std::{fmt, fs};
 
 use anyhow::{Context, Result, bail, ensure};
 use client_cli::member::escape_control;
+use minca_client::MemberError;
 use minca_client::api::resolve_invite;
 use minca_client::space::Visibility;
 use minca_record::content_id::ContentId;
 use serde::Serialize;
 
 use super::Session;
-use super::sync::warn_if_waiting;
-use crate::console::{Console, short};
-use crate::repository::{Location, Login, Repository, SyncOptions};
+use super::sync::{list_conflicts, warn_if_waiting};
+use crate::console::{Console, count, short};
+use crate::repository::{ConflictReport, Location, Login, Repository, SyncOptions};
 use crate::worktree::STATE_DIRECTORY;
 
 /// The host can read a space's name, so all spaces have the same one.
-const SPACE_NAME: &str = "hub";
+pub(super) const SPACE_NAME: &str = "hub";
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -32,6 +33,10 @@ pub(super) struct Created {
     /// The hosts of a new space.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     hosts: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    conflicts: Vec<ConflictReport>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) problems: Vec<String>,
 }
 
 impl Created {
@@ -43,6 +48,8 @@ impl Created {
             recovery_code,
             version,
             hosts: Vec::new(),
+            conflicts: Vec::new(),
+            problems: Vec::new(),
         })
     }
 }
@@ -58,6 +65,7 @@ impl fmt::Display for Created {
         for host in &self.hosts {
             writeln!(f, "  host     {}", escape_control(host))?;
         }
+        list_conflicts(f, &self.conflicts)?;
         writeln!(
             f,
             "Run `hub sync` to record and exchange changes, or `hub watch` to keep doing so."
@@ -69,6 +77,7 @@ pub(super) async fn init(
     session: &Session<'_>,
     directory: Option<&Path>,
     host: Option<&str>,
+    name: Option<&str>,
 ) -> Result<Created> {
     let host = super::sync::fetch_host(host).await?;
     let location = Location::new(create_directory(directory)?);
@@ -85,6 +94,8 @@ pub(super) async fn init(
     })
     .await?;
     let mut repository = Repository::open(&login).await?;
+    let default_name = login.location().root().file_name().unwrap_or_default();
+    repository.set_name(name.unwrap_or(&default_name.to_string_lossy()))?;
     repository.save_caches()?;
     if let Some(origin) = host.as_ref().map(|host| host.origin.clone()) {
         let options = SyncOptions {
@@ -92,7 +103,7 @@ pub(super) async fn init(
             ..SyncOptions::default()
         };
         let failure;
-        (repository, failure) = repository.exchange(&options).await?;
+        (repository, failure) = repository.exchange_records(&options).await?;
         repository.save_caches()?;
         if let Some(failure) = failure {
             let context =
@@ -114,12 +125,20 @@ pub(super) async fn clone(
     // A bad invite must not leave a directory or an account behind.
     let (space, invite) = match ContentId::parse(source) {
         Ok(space) => (space, None),
-        Err(_) => {
-            let entry = Box::pin(resolve_invite(source, &[], &[])).await;
+        Err(_) => match Box::pin(resolve_invite(source, &[], &[])).await {
+            Ok(entry) => (entry.space.id(), Some(entry)),
+            Err(error @ MemberError::InvalidInvite(_)) => {
+                let named = Box::pin(folder_named(session, source)).await?;
+                (
+                    named.with_context(|| {
+                        format!("{error}. No folder in `hub folders` has that name either")
+                    })?,
+                    None,
+                )
+            }
             // `member`'s hint for a malformed invite does not apply here.
-            let entry = entry.map_err(|error| anyhow::anyhow!("{error}"))?;
-            (entry.space.id(), Some(entry))
-        }
+            Err(error) => bail!("{error}"),
+        },
     };
     let location = Location::new(create_directory(directory)?);
     let root = location.root();
@@ -129,8 +148,11 @@ pub(super) async fn clone(
             "{root:?} is the working directory of another space"
         ),
         None => ensure!(
-            fs::read_dir(root)?.all(|entry| entry.is_ok_and(|e| e.file_name() == STATE_DIRECTORY)),
-            "{root:?} is not empty: name a new directory, as in `hub clone INVITE DIR`"
+            directory.is_some()
+                || fs::read_dir(root)?
+                    .all(|it| it.is_ok_and(|it| it.file_name() == STATE_DIRECTORY)),
+            "{root:?} is not empty: name a new directory, as in `hub clone INVITE DIR`, or name `.` to \
+             add this directory's files to the folder"
         ),
     }
     warn_if_nested(&location, &session.console);
@@ -153,15 +175,46 @@ pub(super) async fn clone(
     .await?;
     let repository = Repository::open(&login).await?;
     let synced = Box::pin(repository.sync(&SyncOptions::default())).await;
-    let (_, synced) = synced.context("the clone is incomplete (finish it with `hub sync`)")?;
+    let (mut repository, synced) =
+        synced.context("the clone is incomplete (finish it with `hub sync`)")?;
     warn_if_waiting(&synced.summary, &session.console);
     if synced.summary.head.is_empty() && synced.summary.waiting.is_empty() {
+        if repository.name().is_none() {
+            session.console.warn("the folder has no history yet: nothing was synced, or the host is still restoring it");
+        }
+    } else if let added @ 1.. = synced.recording.changes.len() {
+        session.console.notify(&format!(
+            "Added {} from this directory to the folder.",
+            count(added, "path")
+        ));
+    }
+    if repository.account_hosts()?.is_empty() && !synced.hosts.is_empty() {
         session.console.warn(
-            "the folder has no history yet: nothing was synced, or the host is still restoring it",
+            "no host stores this account, so its recovery code cannot bring this folder back. Subscribe \
+             with `hub sync --host URL`, or ask for a new invite after losing this device",
         );
     }
     let version = synced.summary.target.version.id().to_string();
-    Created::new(&login, recovery_code, Some(version))
+    Ok(Created {
+        conflicts: synced.summary.conflicts().cloned().collect(),
+        problems: synced.problems,
+        ..Created::new(&login, recovery_code, Some(version))?
+    })
+}
+
+/// Returns the space of the account's folder with this name. Returns `None` if there is no account.
+async fn folder_named(session: &Session<'_>, name: &str) -> Result<Option<ContentId>> {
+    let folders = super::folders::list(session)
+        .await
+        .map(|it| it.folders)
+        .unwrap_or_default();
+    let mut named = folders.iter().filter(|it| it.name.as_deref() == Some(name));
+    let (first, second) = (named.next(), named.next());
+    ensure!(
+        second.is_none(),
+        "several folders are named {name:?}: use an id from `hub folders`"
+    );
+    Ok(first.map(|it| ContentId::parse(&it.space)).transpose()?)
 }
 
 fn warn_if_nested(location: &Location, console: &Console) {

@@ -8,7 +8,9 @@ use serde::Serialize;
 
 use super::Session;
 use crate::console::{count, short, short_id};
-use crate::repository::{Change, ConflictReport, Location, Repository, Summary};
+use crate::repository::{
+    Change, ConflictReport, Location, Repository, Summary, UnsentFile, watch_problems,
+};
 
 const MAX_WITHDRAWN_LISTED: usize = 10;
 
@@ -23,6 +25,10 @@ pub(super) struct Status {
     has_host: bool,
     changes: Vec<Change>,
     unsynced: usize,
+    /// The files whose contents no host has confirmed.
+    unsent: Vec<UnsentFile>,
+    removed: bool,
+    kept_directories: Vec<String>,
     waiting: usize,
     unmaterialized: Vec<PathProblem>,
     skipped: Vec<PathProblem>,
@@ -59,6 +65,7 @@ impl Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (version, head) = (short(&self.version), short(&self.head));
         match (self.pinned, self.behind) {
+            _ if self.removed => writeln!(f, "At {version}.")?,
             (true, _) => writeln!(
                 f,
                 "Pinned at {version}: `hub checkout` returns to head ({head})."
@@ -68,7 +75,7 @@ impl Display for Status {
         }
         if !self.has_host {
             writeln!(f, "There is no host: add one with `hub sync --host URL`.")?;
-        } else if self.unsynced > 0 {
+        } else if self.unsynced > 0 && !self.removed {
             writeln!(
                 f,
                 "{} not on the host yet: run `hub sync`.",
@@ -79,9 +86,19 @@ impl Display for Status {
             writeln!(f, "Nothing to record.")?;
         }
         section(f, "Unrecorded changes", &self.changes)?;
+        section(f, "Contents not on the host yet", &self.unsent)?;
         section(f, "Not written to disk", &self.unmaterialized)?;
+        section(
+            f,
+            "Deleted elsewhere, but kept for the files that hub does not sync",
+            &self.kept_directories,
+        )?;
         section(f, "Not tracked", &self.skipped)?;
-        section(f, "Tracked although ignored", &self.tracked_but_ignored)?;
+        section(
+            f,
+            "Tracked although ignored (`hub rm --cached PATH` stops that)",
+            &self.tracked_but_ignored,
+        )?;
         section(f, "Ignored", &self.ignored)?;
         if self.hidden_by_defaults > 0 && self.ignored.is_empty() {
             let files = count(self.hidden_by_defaults, "editor or system file");
@@ -130,6 +147,8 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
     };
     let scan = worktree.scan(&index)?;
     let mut warnings = [&summary.waiting[..], &summary.warnings[..]].concat();
+    warnings.extend(scan.mass_deletion(0).map(|it| it.to_string()));
+    warnings.extend(watch_problems(&location));
     if !matches!(worktree.interrupted_checkout(), Ok(None)) {
         let warning =
             "a checkout has not finished, and some changes may be its own: run `hub checkout`";
@@ -159,6 +178,9 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
         tracked_but_ignored: Vec::from_iter(scan.tracked_but_ignored().into_iter().map(Into::into)),
         conflicts: summary.conflicts().cloned().collect(),
         warnings,
+        removed: summary.is_shut_out,
+        kept_directories: index.kept_directories().to_vec(),
+        unsent: summary.unsent_files,
         space: summary.space,
     })
 }

@@ -13,21 +13,31 @@ use serde::Serialize;
 
 use super::Session;
 use crate::console::{Console, count, short};
-use crate::repository::{self, Event, Repository, Summary, SyncOptions};
+use crate::repository::{self, ConflictReport, Event, Repository, Summary, SyncOptions};
 
 /// The role that [`Member::found`] defines.
 const EDITOR: &str = "editor";
+
+const MAX_LISTED_CONFLICTS: usize = 5;
 
 #[derive(Serialize)]
 pub(super) struct SyncReport {
     version: String,
     recorded: usize,
+    /// The number of files that the recorded changes delete.
+    deleted: usize,
+    merged: usize,
     updated: usize,
+    /// The number of paths that are not recorded, or not updated.
+    skipped: usize,
     pinned: bool,
     rescued: usize,
     conflicts: usize,
     waiting: usize,
     hosts: Vec<String>,
+    #[serde(rename = "openConflicts")]
+    open_conflicts: Vec<ConflictReport>,
+    pub(super) problems: Vec<String>,
 }
 
 impl fmt::Display for SyncReport {
@@ -40,10 +50,24 @@ impl fmt::Display for SyncReport {
                 "Synced, but pinned at {version}: `hub checkout` returns to head."
             )?
         } else {
+            let (deleted, merged) = (
+                describe_deleted(self.deleted),
+                match self.merged {
+                    0 => String::new(),
+                    merged => format!(", merged {}", count(merged, "file")),
+                },
+            );
             writeln!(
                 f,
-                "Synced at {version}: recorded {recorded}, updated {updated}."
+                "Synced at {version}: recorded {recorded}{deleted}{merged}, updated {updated}."
             )?
+        }
+        if self.skipped > 0 {
+            writeln!(
+                f,
+                "Skipped {}: see `hub status`.",
+                count(self.skipped, "path")
+            )?;
         }
         if self.hosts.is_empty() {
             writeln!(
@@ -51,14 +75,36 @@ impl fmt::Display for SyncReport {
                 "No other device can sync yet: add a host with `hub sync --host URL`."
             )?;
         }
-        if self.conflicts > 0 {
-            writeln!(
-                f,
-                "{}: see `hub status`.",
-                count(self.conflicts, "open conflict")
-            )?;
-        }
-        Ok(())
+        list_conflicts(f, &self.open_conflicts)
+    }
+}
+
+fn describe_deleted(files: usize) -> String {
+    match files {
+        0 => String::new(),
+        _ => format!(" (deleting {})", count(files, "file")),
+    }
+}
+
+/// Writes the first conflicts with their commands.
+pub(super) fn list_conflicts(
+    f: &mut fmt::Formatter<'_>,
+    conflicts: &[ConflictReport],
+) -> fmt::Result {
+    if !conflicts.is_empty() {
+        writeln!(
+            f,
+            "{} (run the commands in the top directory):",
+            count(conflicts.len(), "open conflict")
+        )?;
+    }
+    conflicts
+        .iter()
+        .take(MAX_LISTED_CONFLICTS)
+        .try_for_each(|it| write!(f, "  {it}"))?;
+    match conflicts.len().saturating_sub(MAX_LISTED_CONFLICTS) {
+        0 => Ok(()),
+        more => writeln!(f, "  and {more} more: see `hub status`."),
     }
 }
 
@@ -82,18 +128,25 @@ pub(super) async fn sync(
     session: &Session<'_>,
     host: Option<&str>,
     timeout_seconds: u64,
+    confirm_deletions: bool,
 ) -> Result<SyncReport> {
     let login = session.login()?;
     let options = SyncOptions {
         host: fetch_host(host).await?,
         timeout: Duration::from_secs(timeout_seconds),
+        confirm_deletions,
     };
-    let (_, synced) = Box::pin(Repository::open(&login).await?.sync(&options)).await?;
+    let (repository, synced) = Box::pin(Repository::open(&login).await?.sync(&options)).await?;
     let summary = &synced.summary;
     warn_if_waiting(summary, &session.console);
     Ok(SyncReport {
         version: summary.target.version.id().to_string(),
-        recorded: synced.recorded,
+        recorded: synced.recording.changes.len(),
+        deleted: synced.recording.deleted_files,
+        merged: synced.merged,
+        skipped: synced.recording.skipped.len() + repository.index().unmaterialized().len(),
+        open_conflicts: summary.conflicts().cloned().collect(),
+        problems: synced.problems,
         updated: synced.updated,
         pinned: summary.target.pinned,
         rescued: synced.rescued,
@@ -111,6 +164,8 @@ struct EventReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     count: Option<usize>,
     message: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    conflicts: Vec<ConflictReport>,
 }
 
 impl From<Event> for EventReport {
@@ -120,6 +175,7 @@ impl From<Event> for EventReport {
             version: version.map(|version| version.id().to_string()),
             count,
             message: message.to_owned(),
+            conflicts: Vec::new(),
         };
         match event {
             Event::Ready => report("ready", None, None, "Watching; stop with Ctrl-C"),
@@ -128,19 +184,29 @@ impl From<Event> for EventReport {
                 let message = format!("Not connected, but still recording: {cause}");
                 report("disconnected", None, None, &message)
             }
-            Event::Recorded(version, changes) => {
-                let message = format!("Recorded {}", count(changes, "change"));
+            Event::Recorded(version, changes, deleted) => {
+                let message = format!(
+                    "Recorded {}{}",
+                    count(changes, "change"),
+                    describe_deleted(deleted)
+                );
                 report("recorded", Some(version), Some(changes), &message)
             }
             Event::Updated(version, files) => {
                 let message = format!("Updated {}", count(files, "file"));
                 report("updated", Some(version), Some(files), &message)
             }
-            Event::Conflicts(open) => {
+            Event::Conflicts(open, conflicts) => {
                 let message = format!("{}: see `hub status`", count(open, "open conflict"));
-                report("conflicts", None, Some(open), &message)
+                EventReport {
+                    conflicts,
+                    ..report("conflicts", None, Some(open), &message)
+                }
             }
             Event::Synced(version) => report("synced", Some(version), None, "Synced"),
+            Event::Problem(message) => {
+                report("problem", None, None, &format!("Warning: {message}"))
+            }
             Event::Error(cause) => report("error", None, None, &format!("Will retry: {cause}")),
         }
     }
@@ -150,9 +216,13 @@ impl fmt::Display for EventReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let message = escape_control(&self.message);
         match &self.version {
-            Some(version) => writeln!(f, "{message} ({})", short(version)),
-            None => writeln!(f, "{message}"),
+            Some(version) => writeln!(f, "{message} ({})", short(version))?,
+            None => writeln!(f, "{message}")?,
         }
+        self.conflicts
+            .iter()
+            .take(MAX_LISTED_CONFLICTS)
+            .try_for_each(|it| write!(f, "  {it}"))
     }
 }
 
@@ -190,6 +260,15 @@ pub(super) async fn invite(
         "an invite needs a host: add one with `hub sync --host URL`. On this device, `hub clone \
          {space} DIR` works without one"
     );
+    ensure!(
+        !view_only || repository.has_own_host()?,
+        "an invite can name only a host that this account subscribes to: add one with `hub sync --host \
+         URL`, or ask the folder's founder for an invite"
+    );
+    synced
+        .problems
+        .iter()
+        .for_each(|problem| console.warn(problem));
     let lifetime = expires.unwrap_or(DEFAULT_LINK_LIFETIME);
     let create = async |member: &mut Member| {
         if !long {
@@ -216,7 +295,7 @@ pub(super) async fn invite(
     let ((invite, is_link), mut failure) = (created?, None);
     if !is_link {
         // The invite works once the host has the record that opens it.
-        (repository, failure) = repository.exchange(&options).await?;
+        (repository, failure) = repository.exchange_records(&options).await?;
     }
     repository.save_caches()?;
     if let Some(failure) = failure {

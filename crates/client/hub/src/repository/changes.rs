@@ -1,20 +1,24 @@
-//! Recording, checkout and single edits. After each, the files follow the projection (hub §1.5).
+//! Recording and checkout. After each, the files follow the projection (hub §1.5).
 
-use std::fmt;
-use std::fs::{self, File};
+use std::fs::File;
+use std::time::Duration;
+use std::{fmt, io};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, ensure};
 use client_cli::member::escape_control;
 use clock::UnixTime;
-use hub_core::{BlobId, Draft, Frontier, Kind, NodeId, OpId, Projection, ROOT};
+use hub_core::{BlobId, Draft, Frontier, Kind};
 use minca_record::version::Version;
 use serde::Serialize;
 
+use super::Repository;
+use super::contents::DiskSpace;
 use super::sync::REMOVED;
-use super::{Repository, conflicts};
-use crate::console::{Progress, count, short_id};
-use crate::space::{BlobReader, check_writable};
-use crate::worktree::{self, BlobSource, BoxError, ChangeKind, SkipReason, Target};
+use crate::console::{Progress, short_id};
+use crate::space::{BlobReader, SpaceError, check_writable};
+use crate::worktree::{
+    self, BlobSource, ChangeKind, LocalChanges, MassDeletion, Reason, SkipReason, Skipped, Target,
+};
 
 /// A change to one path, as shown to the user.
 #[derive(Debug, Serialize)]
@@ -25,6 +29,17 @@ pub(crate) struct Change {
     from: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     blob: Option<String>,
+}
+
+impl Change {
+    pub(crate) fn new(kind: &'static str, path: String) -> Change {
+        Change {
+            kind,
+            path,
+            from: None,
+            blob: None,
+        }
+    }
 }
 
 impl From<worktree::Change> for Change {
@@ -63,7 +78,7 @@ impl From<hub_core::Change<'_>> for Change {
 
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:<9}", self.kind)?;
+        write!(f, "{:<8} ", self.kind)?;
         if let Some(from) = &self.from {
             write!(f, "{} -> ", escape_control(from))?;
         }
@@ -71,12 +86,55 @@ impl fmt::Display for Change {
     }
 }
 
+/// Decides from a path, a size in bytes and the time since the last write whether a file waits for a later record.
+pub(super) type Deferral<'a> = &'a mut dyn FnMut(&str, u64, Duration) -> bool;
+
+/// The options of recording the working directory.
+#[derive(Default)]
+pub(crate) struct RecordOptions<'a> {
+    /// Also record a mass deletion, and accept changed mounts.
+    confirm_deletions: bool,
+    /// See [`Scan::mass_deletion`](worktree::Scan::mass_deletion).
+    pub(super) recent_deletions: usize,
+    pub(super) deferral: Option<Deferral<'a>>,
+}
+
+impl RecordOptions<'_> {
+    pub(crate) fn new(confirm_deletions: bool) -> Self {
+        RecordOptions {
+            confirm_deletions,
+            ..RecordOptions::default()
+        }
+    }
+}
+
 /// The result of recording the working directory.
 #[derive(Default)]
 pub(crate) struct Recording {
     pub(crate) changes: Vec<Change>,
+    /// The number of files that `changes` delete, including those in deleted directories.
+    pub(crate) deleted_files: usize,
+    pub(crate) skipped: Vec<Skipped>,
+    /// The deletions that wait for a confirmation.
+    pub(crate) withheld: Option<MassDeletion>,
     /// The new records.
     pub(super) records: Vec<Version>,
+}
+
+impl Recording {
+    /// Returns a sentence for each reason why changes stay unrecorded until the user acts.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let failed = self
+            .skipped
+            .iter()
+            .filter(|it| it.reason == SkipReason::NoSpace);
+        let failed = failed.map(|it| format!("{:?} is not recorded: {}", it.path, it.reason));
+        self.withheld
+            .iter()
+            .map(ToString::to_string)
+            .chain(failed)
+            .collect()
+    }
 }
 
 /// Nothing was recorded, because this path is changing, for example during an editor's save (hub
@@ -85,40 +143,54 @@ pub(crate) struct Recording {
 #[error("nothing was recorded, because {0:?} is being saved or moved: try again in a few seconds")]
 pub(super) struct Unstable(String);
 
-/// A change that a command makes directly. Paths are relative to the root.
-pub(crate) enum Edit {
-    MakeDirectory(String),
-    Touch(String),
-    Move { from: String, to: String },
-    Remove(String),
-    Resolve(String),
-}
-
 impl Repository {
     /// Records the changes in the working directory.
-    pub(crate) fn record(&mut self) -> Result<Recording> {
+    pub(crate) fn record(&mut self, options: RecordOptions<'_>) -> Result<Recording> {
         self.resume_checkout()?;
         ensure!(!self.is_removed(), REMOVED);
         ensure!(
             !self.index.is_pinned(),
             "cannot record while pinned at {}: move any edited files aside, return to head with \
-             `hub checkout`, and move them back",
+             `hub checkout`, and move them back. `hub restore --at VERSION` then brings back old files",
             short_id(self.index.base())
         );
         let tree = self.base_tree()?;
         let worktree = self.login.location.worktree();
-        let scan = worktree.scan(&self.index)?;
+        let accepted = options.confirm_deletions.then(|| {
+            let mut index = self.index.clone();
+            index.accept_mounts(worktree.root());
+            index
+        });
+        let mut scan = worktree.scan(accepted.as_ref().unwrap_or(&self.index))?;
+        let withheld = scan.mass_deletion(options.recent_deletions);
+        let withheld = withheld.filter(|_| !options.confirm_deletions);
+        if withheld.is_some() {
+            scan.withhold_deletions();
+        }
+        if let Some(deferral) = options.deferral {
+            scan.defer(deferral);
+        }
+        let deleted_files = scan.deleted_files();
         let mut changes = scan.changes();
         if !changes.is_empty() {
             check_writable(&mut self.replica)?;
         }
         let mut batch = self.store.begin(&mut self.replica, tree.version())?;
+        batch.set_space_limit(self.disk_space().for_packs());
         let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
         let (mut progress, mut done) = (Progress::files("Recording"), 0);
-        let mut recorded = scan.record(&mut draft, |file, _| {
+        let mut recorded = scan.record(&mut draft, |file, size| {
             done += 1;
             progress.set(done, changes.len() as u64);
-            Ok(self.store.add_blob(&mut self.replica, &mut batch, file)?)
+            match self
+                .store
+                .add_blob(&mut self.replica, &mut batch, file, size)
+            {
+                Err(error) if error.is_disk_full() => {
+                    Err(io::Error::from(io::ErrorKind::StorageFull).into())
+                }
+                added => Ok(added?),
+            }
         })?;
         let ops = draft.finish();
         drop((scan, tree, progress));
@@ -127,34 +199,45 @@ impl Repository {
                 self.replica.remove_unreferenced_files()?;
                 return Err(Unstable(skipped.path.clone()).into());
             }
-            if let SkipReason::Unreadable(_) | SkipReason::Unstable = skipped.reason {
-                let warning = format!("did not record {:?}: {}", skipped.path, skipped.reason);
-                self.login.console.warn(warning);
+            if let SkipReason::Unreadable(_) | SkipReason::Unstable | SkipReason::NoSpace =
+                skipped.reason
+            {
                 changes.retain(|change| change.path != skipped.path);
             }
         }
+        let mut recording = Recording {
+            skipped: recorded.skipped,
+            withheld,
+            ..Recording::default()
+        };
         if ops.is_empty() {
             if recorded.index != self.index {
                 worktree.save_index(&recorded.index)?;
                 self.index = recorded.index;
             }
-            return Ok(Recording::default());
+            return Ok(recording);
         }
         let provisional = batch.provisional_id();
         let batch = self.store.seal(&mut self.replica, batch, ops)?;
         (recorded.index).replace_replica(provisional, batch.replica_id());
         worktree.prepare_index(&recorded.index)?;
-        let records = (self.store).commit(&mut self.replica, batch, UnixTime::now())?;
+        recording.records = (self.store).commit(&mut self.replica, batch, UnixTime::now())?;
         worktree.promote_index(&recorded.index)?;
         self.index = recorded.index;
         // The ops may have changed the suffixes of colliding names.
-        self.apply(&self.target(), false)?;
-        let changes = changes.into_iter().map(Change::from).collect();
-        Ok(Recording { changes, records })
+        self.apply(&self.target(), LocalChanges::Keep)?;
+        recording.changes = changes.into_iter().map(Change::from).collect();
+        recording.deleted_files = deleted_files;
+        Ok(recording)
     }
 
-    /// Makes the files show `version`, or head. Returns the number of files written or removed.
-    pub(crate) fn checkout(&mut self, version: Option<Frontier>, force: bool) -> Result<usize> {
+    /// Makes the files show `version`, or head, as far as their contents are downloaded. Returns the number of
+    /// files written, moved or removed.
+    pub(crate) fn checkout(
+        &mut self,
+        version: Option<Frontier>,
+        local_changes: LocalChanges,
+    ) -> Result<usize> {
         let resumed = self.resume_checkout()?;
         self.check_base()?;
         // Head lacks a removed account's last changes.
@@ -169,7 +252,7 @@ impl Repository {
             // Only a label keeps withdrawn changes readable when the caches are rebuilt.
             self.add_checkpoint("before changes were withdrawn")?;
         }
-        let updated = self.apply(&Target { version, pinned }, force)?;
+        let updated = self.apply(&Target { version, pinned }, local_changes)?;
         if is_shrinking {
             self.login.console.warn(format!(
                 "some changes were withdrawn (see `hub warnings`), so the files no longer show \
@@ -178,78 +261,6 @@ impl Repository {
             ));
         }
         Ok(resumed + updated)
-    }
-
-    /// Records the working directory, so that `edit` cannot lose anything, and then the edit.
-    pub(crate) fn edit(&mut self, edit: &Edit) -> Result<Vec<Change>> {
-        let mut changes = self.record()?.changes;
-        let tree = self.base_tree()?;
-        let before = tree.projection();
-        let batch = self.store.begin(&mut self.replica, tree.version())?;
-        let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
-        let existing = |path: &str| match before.get(path) {
-            Some(entry) => Ok(entry.node),
-            None => bail!("{path:?} is not a tracked file or directory"),
-        };
-        let mut rename = None;
-        match edit {
-            Edit::Touch(path) if path.is_empty() || before.get(path).is_some() => {}
-            Edit::Touch(path) => {
-                let (parent, name) = self.free_place(&before, path)?;
-                draft.create(parent, name, Kind::File)?;
-            }
-            Edit::MakeDirectory(path) => {
-                let (parent, name) = self.free_place(&before, path)?;
-                draft.create(parent, name, Kind::Directory)?;
-            }
-            Edit::Move { from, to } => {
-                let node = existing(from)?;
-                let to = match directory_at(&before, to) {
-                    Some(_) if to.is_empty() => split(from).1.to_owned(),
-                    Some(_) => format!("{to}/{}", split(from).1),
-                    None => to.clone(),
-                };
-                let (parent, name) = self.free_place(&before, &to)?;
-                draft.move_to(node, parent, name)?;
-                rename = Some((from, to));
-            }
-            Edit::Remove(path) => draft.delete(existing(path)?)?,
-            Edit::Resolve(path) => conflicts::settle(&tree, path, &mut draft)?,
-        }
-        let ops = draft.finish();
-        let Some(counter) = ops.last().map(|op| op.id.counter) else {
-            return Ok(changes);
-        };
-        let batch = self.store.seal(&mut self.replica, batch, ops)?;
-        let version = OpId::new(counter, batch.replica_id()).into();
-        (self.store).commit(&mut self.replica, batch, UnixTime::now())?;
-        let after = self.tree(&version)?.projection();
-        if let Some((from, to)) = rename.filter(|(from, _)| after.get(from).is_none()) {
-            // Unlike the checkout, which takes over if this fails, it keeps modes and ignored files.
-            let root = self.location().root();
-            let _ = fs::rename(root.join(from), root.join(to));
-        }
-        let pinned = false;
-        self.apply(&Target { version, pinned }, false)
-            .context("the change was recorded, but not applied to the files")?;
-        changes.extend(before.diff(&after).into_iter().map(Change::from));
-        Ok(changes)
-    }
-
-    /// Returns the parent and the name for a new node at `path`.
-    fn free_place<'a>(&self, paths: &Projection, path: &'a str) -> Result<(NodeId, &'a str)> {
-        let (parent, name) = split(path);
-        let node = directory_at(paths, parent);
-        let node = node.with_context(|| format!("{parent:?} is not a tracked directory"))?;
-        let on_disk = fs::symlink_metadata(self.location().root().join(path));
-        ensure!(
-            paths.get(path).is_none() && on_disk.is_err(),
-            "{path:?} already exists"
-        );
-        if let Some(reason) = self.location().worktree().unusable(path) {
-            bail!("cannot create {path:?}: {reason}");
-        }
-        Ok((node, name))
     }
 
     /// Returns the version that the files show.
@@ -263,50 +274,69 @@ impl Repository {
     /// Completes an interrupted checkout.
     pub(super) fn resume_checkout(&mut self) -> Result<usize> {
         let target = self.location().worktree().interrupted_checkout()?;
-        target.map_or(Ok(0), |target| self.apply(&target, false))
+        target.map_or(Ok(0), |target| self.apply(&target, LocalChanges::Keep))
     }
 
-    fn apply(&mut self, target: &Target, force: bool) -> Result<usize> {
+    pub(super) fn apply(&mut self, target: &Target, local_changes: LocalChanges) -> Result<usize> {
         let projection = self.tree(&target.version)?.projection();
         let mut blobs = Blobs {
+            space: self.disk_space(),
+            size_of: &|blob| self.store.blob_size(blob).unwrap_or_default(),
             reader: self.store.reader(&mut self.replica),
             progress: Progress::files("Checking out"),
         };
         let worktree = self.login.location.worktree();
-        let checkout = worktree.checkout(&self.index, target, &projection, force, &mut blobs)?;
+        let checkout =
+            worktree.checkout(&self.index, target, &projection, local_changes, &mut blobs)?;
         drop(blobs);
         let console = &self.login.console;
         for path in &checkout.set_aside {
             console.warn(format!("kept an unrecorded edit as {path:?}"));
         }
-        let missing = checkout.index.unmaterialized().len();
-        if missing > self.index.unmaterialized().len() {
-            let paths = count(missing, "path");
-            console.warn(format!("{paths} could not be written: see `hub status`"));
+        let kept = checkout.index.kept_directories();
+        for path in kept
+            .iter()
+            .filter(|it| !self.index.kept_directories().contains(it))
+        {
+            if !kept.iter().any(|other| other == split(path).0) {
+                console.warn(format!("kept the deleted directory {path:?}, because it has files that hub does not sync"));
+            }
         }
         self.index = checkout.index;
-        Ok(checkout.written + checkout.removed)
+        Ok(checkout.written + checkout.moved + checkout.removed)
     }
 }
 
 struct Blobs<'a> {
+    space: DiskSpace,
+    size_of: &'a dyn Fn(&BlobId) -> u64,
     reader: BlobReader<'a>,
     progress: Progress,
 }
 
 impl BlobSource for Blobs<'_> {
-    fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), BoxError> {
-        Ok(self.reader.read(&blob, file).map(drop)?)
+    fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), Reason> {
+        self.reader
+            .read(&blob, file)
+            .map(drop)
+            .map_err(|error| match error {
+                SpaceError::NotDownloaded => {
+                    let size = (self.size_of)(&blob);
+                    // The download was not attempted in that case.
+                    if self.space.take(size, size) {
+                        Reason::NotDownloaded
+                    } else {
+                        Reason::NoSpace
+                    }
+                }
+                SpaceError::Io(error) => error.into(),
+                _ => Reason::InvalidContent,
+            })
     }
 
     fn progress(&mut self, done: usize, total: usize) {
         self.progress.set(done as u64, total as u64);
     }
-}
-
-pub(super) fn directory_at(paths: &Projection, path: &str) -> Option<NodeId> {
-    let entry = paths.get(path).filter(|e| e.kind == Kind::Directory);
-    entry.map(|e| e.node).or(path.is_empty().then_some(ROOT))
 }
 
 /// Splits a path into its parent, which is empty for the root, and its name.

@@ -5,11 +5,12 @@ use std::fmt;
 use client_cli::member::escape_control;
 use hub_core::{
     BlobId, Conflict, ConflictKind, Draft, DraftError, History, Kind, Node, OpId, Payload,
-    Projection, PublishedRef, TRASH, Tree,
+    Projection, PublishedRef, Tree,
 };
 use serde::{Deserialize, Serialize};
 
-use super::changes::{directory_at, split};
+use super::changes::split;
+use super::edits::directory_at;
 use crate::console::{shell_word, short_id};
 use crate::worktree::{Index, Worktree};
 
@@ -35,6 +36,13 @@ fn step(description: &str, command: String) -> Step {
     Step {
         description: description.to_owned(),
         command,
+    }
+}
+
+impl ConflictReport {
+    /// Whether both have the same kind and path. The commands of one conflict change with the file.
+    pub(super) fn is_like(&self, other: &ConflictReport) -> bool {
+        (&self.kind, &self.path) == (&other.kind, &other.path)
     }
 }
 
@@ -105,22 +113,16 @@ pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<(), D
         })
         .partition(|conflict| live_node(tree, conflict).is_some());
     for conflict in if live.is_empty() { deleted } else { live } {
-        let live = live_node(tree, conflict).and_then(|node| Some((node, node.parent?)));
-        match (&conflict.kind, live) {
-            // A file in the trash has no visible effect.
-            (&ConflictKind::EditNotRevived { blob, .. }, _) => {
-                let file = draft.create(TRASH, "settled", Kind::File)?;
-                draft.set_content(file, blob)?;
+        match (
+            &conflict.kind,
+            live_node(tree, conflict).and_then(|node| node.parent),
+        ) {
+            // The projected name makes the suffix permanent.
+            (ConflictKind::NameCollision { .. }, Some(parent)) => {
+                let projected = tree.path(conflict.node).unwrap_or_default();
+                draft.move_to(conflict.node, parent, split(&projected).1)?;
             }
-            (_, None) => _ = draft.create(TRASH, "settled", Kind::File)?,
-            (ConflictKind::Content { .. }, Some((node, _))) => {
-                draft.set_content(node.id, node.blob)?
-            }
-            // The projected name makes a collision suffix permanent.
-            (_, Some((node, parent))) => {
-                let projected = tree.path(node.id).unwrap_or_default();
-                draft.move_to(node.id, parent, split(&projected).1)?;
-            }
+            _ => draft.resolve(conflict),
         }
     }
     Ok(())
@@ -157,6 +159,8 @@ impl Describer<'_> {
         };
         let mut resolve = vec![step("keep it as it is", keep)];
         let remove = step("delete it", format!("hub rm {word}"));
+        let restore = (!is_live && !path.contains('\0'))
+            .then(|| step("restore it", format!("hub restore {word}")));
         let show_op = |op: OpId| format!("hub show {}", short_id(&op.into()));
         let sides = ["current side", "other side"].into_iter();
         let mut show: Vec<_> = (sides.zip(conflict.kind.ops()))
@@ -165,14 +169,13 @@ impl Describer<'_> {
         let cat = |blob: BlobId| format!("hub cat --blob {blob}");
         let take = |blob| {
             // The first record saves any edit that the redirection would overwrite.
-            let command = format!("hub record && {} > {word} && hub record", cat(blob));
+            // The first `cat` downloads the content, so that a failure leaves the file alone.
+            let command = format!(
+                "hub record && {0} > /dev/null && {0} > {word} && hub record",
+                cat(blob)
+            );
             // A redirection would follow a symlink that blocks the path.
-            let on_disk = self.worktree.root().join(&path).symlink_metadata();
-            let is_safe = if is_live {
-                self.index.node_at(&path) == Some(conflict.node)
-            } else {
-                self.is_free(&path) && on_disk.is_err()
-            };
+            let is_safe = self.index.node_at(&path) == Some(conflict.node);
             is_safe.then(|| step("take the other side", command))
         };
         let description = match conflict.kind {
@@ -185,8 +188,8 @@ impl Describer<'_> {
                     step("current side", cat(winner_blob)),
                     step("other side", cat(loser_blob)),
                 ];
-                resolve.extend(take(loser_blob));
-                "edited concurrently; recording any new edit also resolves this"
+                resolve.extend(if is_live { take(loser_blob) } else { restore });
+                "edited concurrently, and the edits could not be merged. Combine them in the file, then resolve this"
             }
             ConflictKind::NameCollision { winner } => {
                 let other = self.tree.path(winner).unwrap_or_default();
@@ -210,21 +213,26 @@ impl Describer<'_> {
                 "moved here while it was moved or deleted elsewhere"
             }
             ConflictKind::SameNodeMove { .. } => {
-                let node = self.tree.node(conflict.node);
-                let file = node.filter(|node| node.kind == Kind::File);
-                resolve.extend(file.and_then(|file| take(file.blob)));
+                resolve.extend(restore);
                 "deleted while it was moved elsewhere"
             }
             ConflictKind::Revived { .. } | ConflictKind::EditRevived { .. } => {
-                resolve.extend(is_live.then_some(remove));
+                resolve.extend(restore.or(is_live.then_some(remove)));
                 "deleted elsewhere, but kept because it was edited or moved concurrently"
             }
             ConflictKind::EditNotRevived { blob, .. } => {
                 show.push(step("edited content", cat(blob)));
-                resolve.extend(take(blob));
+                resolve.extend(restore);
                 "deleted while it was edited elsewhere"
             }
-            ConflictKind::Cycle { .. } => "not moved, because it would have ended up inside itself",
+            ConflictKind::DeletedUnseen { .. } => {
+                resolve.extend(restore);
+                "put into a directory that was deleted elsewhere at the same time"
+            }
+            ConflictKind::Cycle { .. } => {
+                resolve.extend(restore);
+                "not moved, because it would have ended up inside itself"
+            }
             ConflictKind::InvalidOp { .. } => "an invalid change was ignored",
         };
         ConflictReport {

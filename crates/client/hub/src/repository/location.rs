@@ -28,7 +28,7 @@ pub(crate) struct Config {
     pub(crate) state: Option<PathBuf>,
     /// The account's DID.
     pub(crate) account: String,
-    space: String,
+    pub(crate) space: String,
 }
 
 /// The root of a working directory.
@@ -173,8 +173,7 @@ impl Login {
         let folder = folder.or_else(DataFolder::default_path);
         let account = args.account.clone().or_else(|| Some(old.clone()?.account));
         let state = args.state.clone().or_else(|| old.clone()?.state);
-        let variable = env::var_os("HOLDFAST_MEMBER_STATE").filter(|value| !value.is_empty());
-        let state = state.or(variable.map(PathBuf::from));
+        let state = state.or_else(state_from_environment);
         let mut config = Config {
             folder: normalize(&folder.context("cannot find the home directory: set --folder")?)?,
             state: optional_path(state.as_deref())?,
@@ -227,6 +226,10 @@ impl Login {
         &self.location
     }
 
+    pub(super) fn data_folder(&self) -> &Path {
+        &self.config.folder
+    }
+
     pub(crate) fn account(&self) -> &str {
         &self.config.account
     }
@@ -256,6 +259,13 @@ impl Login {
         }
         Ok(())
     }
+}
+
+/// Returns the state directory that `HOLDFAST_MEMBER_STATE` names.
+pub(crate) fn state_from_environment() -> Option<PathBuf> {
+    env::var_os("HOLDFAST_MEMBER_STATE")
+        .filter(|value| !value.is_empty())
+        .map(PathBuf::from)
 }
 
 /// Also makes the console's hints refer to this account.

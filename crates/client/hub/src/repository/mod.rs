@@ -7,19 +7,25 @@
 //! snapshot, summary   caches, which are rebuilt when damaged
 //! state/              this working directory's device key, journal and file cache
 //! queue, lock, watch  lock files
+//! watch-problems      what a running `watch` cannot do
 //! tmp/                files being staged
 //! ```
 
 mod changes;
 mod conflicts;
+mod contents;
+mod edits;
 mod labels;
 mod location;
 mod lock;
+mod merge;
 mod monitor;
+mod restore;
 mod summary;
 mod sync;
 mod watch;
 
+use std::collections::{HashMap, HashSet};
 use std::io::Write;
 use std::sync::Arc;
 
@@ -29,15 +35,19 @@ use hub_core::{BlobId, Fold, Frontier, OpId, Tree};
 use minca_client::Member;
 use minca_client::replica::Replica;
 use minca_record::content_id::ContentId;
+use minca_record::files::FileId;
 
-pub(crate) use changes::{Change, Edit};
+pub(crate) use changes::{Change, RecordOptions, Recording};
 pub(crate) use conflicts::ConflictReport;
-pub(crate) use location::{Location, Login};
+pub(crate) use contents::UnsentFile;
+pub(crate) use edits::Edit;
+pub(crate) use location::{Location, Login, state_from_environment};
+pub(crate) use merge::{MAX_TEXT_BYTES, is_comparable};
 pub(crate) use summary::Summary;
 pub(crate) use sync::SyncOptions;
-pub(crate) use watch::{Event, watch};
+pub(crate) use watch::{Event, watch, watch_problems};
 
-use crate::space::{Store, Warning};
+use crate::space::{Store, Warning, folder_name, set_folder_name};
 use crate::worktree::{self, Index, Target};
 use lock::Lock;
 
@@ -49,6 +59,11 @@ pub(crate) struct Repository {
     trees: TreeCache,
     /// The summary as last loaded or computed.
     summary: Option<Summary>,
+    /// The packs that the host stopped fetching, usually for lack of room.
+    refused: HashSet<FileId>,
+    /// Whether the host refused to admit this account at the last exchange that reached it.
+    is_denied: bool,
+    unmergeable: HashSet<merge::Divergence>,
     // Dropped in this order, so that the lock is released last.
     replica: Replica,
     member: Member,
@@ -115,11 +130,11 @@ impl Repository {
     async fn open_without_index(login: &Login) -> Result<Repository> {
         let lock = Lock::acquire(login).await?;
         let mut member = login.member()?;
-        let mut replica = member.replica(login.space()?)?;
+        let replica = member.replica(login.space()?)?;
         login.save_config()?;
         let (location, summary) = (&login.location, Summary::load(&login.location));
         let retained = retained_ops(location, summary.as_ref());
-        let store = Store::open(location.state_path("snapshot"), &mut replica, &retained)?;
+        let store = Store::open(location.state_path("snapshot"), &replica, &retained)?;
         if store.warnings().contains(&Warning::SnapshotIgnored) {
             login.console.warn(Warning::SnapshotIgnored);
         }
@@ -131,6 +146,9 @@ impl Repository {
                 fold: Fold::new(),
                 last: None,
             },
+            refused: summary.iter().flat_map(Summary::refused_packs).collect(),
+            is_denied: summary.as_ref().is_some_and(|it| it.is_shut_out),
+            unmergeable: HashSet::new(),
             summary,
             replica,
             member,
@@ -194,6 +212,24 @@ impl Repository {
 
     pub(crate) fn read_blob(&mut self, blob: &BlobId, out: &mut dyn Write) -> Result<u64> {
         Ok(self.store.reader(&mut self.replica).read(blob, out)?)
+    }
+
+    /// Returns the folder's name, which its founder wrote before any change.
+    pub(crate) fn name(&self) -> Option<String> {
+        folder_name(&self.replica)
+    }
+
+    /// Names the folder for all members.
+    pub(crate) fn set_name(&mut self, name: &str) -> Result<()> {
+        Ok(set_folder_name(&mut self.replica, name)?)
+    }
+
+    /// Returns the names that members have given themselves, by account. They are untrusted and not unique.
+    pub(crate) fn member_names(&self) -> HashMap<String, String> {
+        let profiles = self.replica.profiles().into_iter();
+        profiles
+            .map(|(account, it)| (account.to_string(), it.name))
+            .collect()
     }
 
     fn print_notices(&mut self) {

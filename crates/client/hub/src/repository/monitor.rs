@@ -1,13 +1,13 @@
 //! Turns file system events into the moments at which `watch` scans the working directory.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use notify::{Config, Event, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher};
+use notify::{Config, ErrorKind, Event, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher};
 
 use super::{Login, Repository};
 
@@ -20,9 +20,19 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// More queued paths than this cause a scan without checking each of them.
 const MAX_PATHS: usize = 4096;
 
+/// A smaller file is recorded without delay.
+const MIN_DEFERRED_BYTES: u64 = 256 << 10;
+/// A larger one must be unchanged for this long or, if it keeps changing, for a time that grows with its size.
+const FIRST_QUIET_PERIOD: Duration = Duration::from_secs(1);
+const BYTES_PER_QUIET_SECOND: u64 = 1 << 20;
+const MAX_QUIET_PERIOD: Duration = Duration::from_secs(30);
+/// A file that never rests, such as a log, is recorded at this interval.
+const MAX_DEFERRAL: Duration = Duration::from_secs(300);
+
 pub(super) struct Monitor {
-    /// `None` if events are unavailable.
-    watcher: Option<RecommendedWatcher>,
+    _watcher: Option<RecommendedWatcher>,
+    /// The reason why events are unavailable for some or all directories.
+    failure: Arc<OnceLock<String>>,
     paths: Receiver<PathBuf>,
     has_lost_events: Arc<AtomicBool>,
     /// The times of the first and the last change since the last scan.
@@ -30,7 +40,8 @@ pub(super) struct Monitor {
     not_before: Instant,
     /// The number of times that the pending scan was postponed.
     deferrals: u32,
-    scanned_at: Instant,
+    /// The time of the next scan that needs no event.
+    rescan_at: Instant,
 }
 
 impl Monitor {
@@ -39,7 +50,18 @@ impl Monitor {
         let (sender, paths) = sync_channel(MAX_PATHS);
         let has_lost_events = Arc::new(AtomicBool::new(false));
         let (lost, own) = (has_lost_events.clone(), login.location.state_directory());
+        let failure = Arc::new(OnceLock::new());
+        let later_failure = failure.clone();
         let handler = move |event: notify::Result<Event>| {
+            if let Err(
+                error @ notify::Error {
+                    kind: ErrorKind::MaxFilesWatch,
+                    ..
+                },
+            ) = &event
+            {
+                later_failure.get_or_init(|| error.to_string());
+            }
             let is_queued = event.is_ok_and(|event| {
                 let needs_rescan = event.need_rescan();
                 let mut paths = event.paths.into_iter();
@@ -57,19 +79,18 @@ impl Monitor {
             Ok(watcher)
         });
         if let Err(error) = &watcher {
-            (login.console).warn(format!(
-                "polling for changes, because events failed: {error}"
-            ));
+            failure.get_or_init(|| error.to_string());
         }
         let now = Instant::now();
         Monitor {
-            watcher: watcher.ok(),
+            _watcher: watcher.ok(),
+            failure,
             paths,
             has_lost_events,
             pending: Some((now, now)),
             not_before: now,
             deferrals: 0,
-            scanned_at: now,
+            rescan_at: now,
         }
     }
 
@@ -82,12 +103,8 @@ impl Monitor {
             .filter_map(|path| path.strip_prefix(worktree.root()).ok()?.to_str())
             .filter(|path| !path.is_empty())
             .collect();
-        let interval = match self.watcher {
-            Some(_) => RESCAN_INTERVAL,
-            None => POLL_INTERVAL,
-        };
         if self.has_lost_events.swap(false, Ordering::Relaxed)
-            || (self.pending.is_none() && self.scanned_at.elapsed() >= interval)
+            || (self.pending.is_none() && Instant::now() >= self.rescan_at)
             || (!paths.is_empty()
                 && (self.pending.is_some() || !worktree.matches_index(&repository.index, &paths)))
         {
@@ -116,9 +133,113 @@ impl Monitor {
         self.not_before = Instant::now() + delay.clamp(4 * DEBOUNCE, RESCAN_INTERVAL);
     }
 
-    pub(super) fn scanned(&mut self) {
+    /// Notes a completed scan. If it `has_deferred` files, another one follows soon.
+    pub(super) fn scanned(&mut self, has_deferred: bool) {
         self.deferrals = 0;
         self.pending = None;
-        self.scanned_at = Instant::now();
+        let interval = match self.failure.get() {
+            _ if has_deferred => FIRST_QUIET_PERIOD,
+            Some(_) => POLL_INTERVAL,
+            None => RESCAN_INTERVAL,
+        };
+        self.rescan_at = Instant::now() + interval;
+    }
+
+    /// Explains why changes are noticed late, if they are.
+    pub(super) fn problem(&self) -> Option<String> {
+        let cause = self.failure.get()?;
+        Some(format!(
+            "scanning every {} s for changes, because events failed: {cause}",
+            POLL_INTERVAL.as_secs()
+        ))
+    }
+}
+
+/// Decides how long a large file must stay unchanged before it is recorded. Every recorded stage of a growing file
+/// stays in the history.
+#[derive(Default)]
+pub(super) struct Patience {
+    files: HashMap<String, ChangingFile>,
+}
+
+struct ChangingFile {
+    written_at: Instant,
+    /// Whether more than one write was seen.
+    is_repeated: bool,
+    waiting_since: Option<Instant>,
+}
+
+impl Patience {
+    /// Returns whether a changed file of `size` bytes, last written `age` before `now`, waits for a later scan.
+    pub(super) fn is_deferred(
+        &mut self,
+        path: &str,
+        size: u64,
+        age: Duration,
+        now: Instant,
+    ) -> bool {
+        let Some(written_at) = now
+            .checked_sub(age)
+            .filter(|_| size >= MIN_DEFERRED_BYTES && age < MAX_QUIET_PERIOD)
+        else {
+            self.files.remove(path);
+            return false;
+        };
+        let new = ChangingFile {
+            written_at,
+            is_repeated: false,
+            waiting_since: None,
+        };
+        let file = self.files.entry(path.to_owned()).or_insert(new);
+        file.is_repeated |= written_at > file.written_at + DEBOUNCE;
+        file.written_at = written_at;
+        let quiet_period = if file.is_repeated {
+            Duration::from_secs(size / BYTES_PER_QUIET_SECOND).max(2 * FIRST_QUIET_PERIOD)
+        } else {
+            FIRST_QUIET_PERIOD
+        };
+        let is_deferred =
+            age < quiet_period && now - *file.waiting_since.get_or_insert(now) < MAX_DEFERRAL;
+        file.waiting_since.take_if(|_| !is_deferred);
+        is_deferred
+    }
+
+    /// Forgets the files that have come to rest.
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.files
+            .retain(|_, file| now - file.written_at < MAX_QUIET_PERIOD);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the seconds at which a file is recorded that is written at each of `writes`, with a scan every second.
+    fn records(size: u64, writes: impl Iterator<Item = u64>) -> Vec<u64> {
+        let (writes, start) = (Vec::from_iter(writes), Instant::now());
+        let (mut patience, mut changed_at, mut records) = (Patience::default(), None, Vec::new());
+        for second in 0..1000 {
+            changed_at = writes.contains(&second).then_some(second).or(changed_at);
+            let now = start + Duration::from_secs(second);
+            patience.expire(now);
+            let age = |at| Duration::from_secs(second - at);
+            if changed_at
+                .take_if(|at| !patience.is_deferred("file", size, age(*at), now))
+                .is_some()
+            {
+                records.push(second);
+            }
+        }
+        records
+    }
+
+    #[test]
+    fn a_file_waits_in_proportion_to_its_size_while_it_keeps_changing() {
+        assert_eq!(records(1000, 0..3), [0, 1, 2]);
+        assert_eq!(records(1 << 30, [0, 100].into_iter()), [1, 101]);
+        assert_eq!(records(4 << 20, 0..20), [23]);
+        assert_eq!(records(20 << 20, (0..100).step_by(10)), [1, 110]);
+        assert_eq!(records(1 << 30, 0..400), [300, 429]);
     }
 }

@@ -1,10 +1,14 @@
 //! The summary: a cache that lets `status` run without the lock and without unlocking the account.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use hub_core::Frontier;
+use minca_record::files::FileId;
 use serde::{Deserialize, Serialize};
 
-use super::{ConflictReport, Location, Repository, conflicts};
+use super::{ConflictReport, Location, Repository, UnsentFile, conflicts};
+use crate::console::NOT_ADMITTED;
 use crate::fs::{read_state, write_state};
 use crate::space::Warning;
 use crate::worktree::Target;
@@ -24,6 +28,10 @@ pub(crate) struct Summary {
     pub(crate) has_host: bool,
     /// The number of this device's records that no host has confirmed.
     pub(crate) unsynced: usize,
+    pub(crate) unsent_files: Vec<UnsentFile>,
+    refused_packs: BTreeSet<[u8; 32]>,
+    /// Whether the account was removed, or the host does not admit it.
+    pub(crate) is_shut_out: bool,
     /// A sentence for each change that cannot be applied yet.
     pub(crate) waiting: Vec<String>,
     pub(crate) warnings: Vec<String>,
@@ -39,6 +47,10 @@ impl Summary {
     /// Returns `None` if the file is missing or damaged.
     pub(crate) fn load(location: &Location) -> Option<Summary> {
         read_state(&location.state_path(FILE), FORMAT).ok()?
+    }
+
+    pub(super) fn refused_packs(&self) -> impl Iterator<Item = FileId> {
+        self.refused_packs.iter().copied().map(FileId::from_bytes)
     }
 
     pub(crate) fn conflicts(&self) -> impl Iterator<Item = &ConflictReport> {
@@ -100,6 +112,8 @@ impl Repository {
         }
         if self.is_removed() {
             warnings.push(super::sync::REMOVED.to_owned());
+        } else if self.is_denied {
+            warnings.push(format!("the host refused the last sync. {NOT_ADMITTED}"));
         }
         let has_host = !self.nodes()?.is_empty() || !self.account_hosts()?.is_empty();
         Ok(Summary {
@@ -108,6 +122,13 @@ impl Repository {
             head,
             has_host,
             unsynced: usize::from(has_host) * self.replica.unconfirmed_writes().len(),
+            unsent_files: if has_host {
+                self.unsent_files()?
+            } else {
+                Vec::new()
+            },
+            refused_packs: self.refused.iter().map(|it| *it.as_bytes()).collect(),
+            is_shut_out: self.is_removed() || self.is_denied,
             waiting: Vec::from_iter(self.store.waiting().iter().map(ToString::to_string)),
             warnings,
             tree_conflicts,

@@ -1,5 +1,6 @@
 //! Exchanges records and packs with the hosts, and repairs the effects of copied devices.
 
+use std::collections::HashSet;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -9,16 +10,19 @@ use clock::UnixTime;
 use minca_client::api::{HostInfo, Notice, SyncOutcome, nodes_to_dial};
 use minca_client::client::Connection;
 use minca_client::{Member, MemberError};
+use minca_record::files::FileId;
 use minca_record::version::Version;
 
-use super::{Repository, Summary};
+use super::contents::describe_unsent;
+use super::{RecordOptions, Recording, Repository, Summary};
 use crate::console::{Progress, count};
+use crate::worktree::{IGNORE_FILE, LocalChanges, Reason};
 
 pub(super) const REMOVED: &str = "this account was removed from the shared folder, so it no longer \
     syncs. The files and the history on this device remain readable";
 
-/// A rescue or a record needs another exchange, and one can follow from the other.
-const MAX_ROUNDS: usize = 4;
+/// A rescue, a record or a merge needs another exchange, and one can follow from another.
+const MAX_ROUNDS: usize = 5;
 
 /// The options of an exchange with the hosts.
 #[derive(Clone)]
@@ -27,6 +31,8 @@ pub(crate) struct SyncOptions {
     pub(crate) host: Option<HostInfo>,
     /// The time after which a host that makes no progress is given up.
     pub(crate) timeout: Duration,
+    /// Also record a mass deletion.
+    pub(crate) confirm_deletions: bool,
 }
 
 impl Default for SyncOptions {
@@ -34,38 +40,50 @@ impl Default for SyncOptions {
         SyncOptions {
             host: None,
             timeout: Duration::from_secs(60),
+            confirm_deletions: false,
         }
     }
 }
 
-/// The result of a successful sync.
+/// The result of a sync that reached the hosts.
+#[derive(Default)]
 pub(crate) struct Synced {
-    /// The number of local changes.
-    pub(crate) recorded: usize,
-    /// The number of files written or removed.
+    pub(crate) recording: Recording,
+    /// The number of files written, moved or removed.
     pub(crate) updated: usize,
+    /// The number of files whose concurrent edits this device merged.
+    pub(crate) merged: usize,
     /// The number of this device's withdrawn batches that returned to head.
     pub(crate) rescued: usize,
+    /// A sentence for each failure that affects only some paths.
+    pub(crate) problems: Vec<String>,
     pub(crate) hosts: Vec<String>,
     pub(crate) summary: Summary,
 }
 
 impl Repository {
-    /// Exchanges with the hosts, records, uploads the result and checks out head. A pinned tree only
+    /// Exchanges with the hosts, records, checks out head and uploads the result. A pinned tree only
     /// exchanges. Each step runs even if an earlier one failed.
     pub(crate) async fn sync(mut self, options: &SyncOptions) -> Result<(Repository, Synced)> {
-        let mut options = options.clone();
-        let (mut recorded, mut rescued, mut failure) = (Ok(0), 0, None);
+        let (mut options, mut synced) = (options.clone(), Synced::default());
+        let (mut recorded, mut updated, mut failure) = (Ok(()), Ok(()), None);
+        // Uploads come last, so that a refused one delays nothing else.
+        let mut unawaited = self.store.unsent_packs(&self.replica);
         for round in 0..MAX_ROUNDS {
             // Exchange first, so that nothing is encrypted with a key that a removed member has.
-            (self, failure) = Box::pin(self.exchange(&options)).await?;
+            (self, failure) = Box::pin(self.exchange(&options, unawaited.clone())).await?;
             options.host.take_if(|_| failure.is_none());
+            if failure
+                .take_if(|it| matches!(it.downcast_ref(), Some(MemberError::FilesNotStored)))
+                .is_some()
+            {
+                self.note_refused_packs();
+            }
             // Keeps `status` current. The last save reports any error.
             self.save_caches().ok();
-            failure = failure.or(Box::pin(self.download(options.timeout)).await.err());
             let known = self.replica.store().len();
             match self.repair() {
-                Ok((batches, _)) => rescued += batches,
+                Ok((batches, _)) => synced.rescued += batches,
                 Err(error) => failure = failure.or(Some(error)),
             }
             if recorded.is_err() {
@@ -73,66 +91,114 @@ impl Repository {
                 self.load_index()?;
             }
             if round == 0 || recorded.is_err() {
-                recorded = self.record_unless_pinned();
+                recorded = self
+                    .record_unless_pinned(&options)
+                    .map(|it| synced.recording = it);
                 self.save_caches().ok();
             }
-            if self.replica.store().len() == known {
+            // A removed account's checkout would undo its own last changes.
+            let is_behind = round == 0 || self.index.base() != self.store.head();
+            if is_behind && !self.index.is_pinned() && !self.is_removed() {
+                let head = self.store.head().clone();
+                let missing = self.missing_contents(&head)?;
+                failure = failure.or(Box::pin(self.download(missing, options.timeout))
+                    .await
+                    .err());
+                updated = self.merge().and_then(|(merged, _)| {
+                    synced.merged += merged;
+                    synced.updated += self.checkout(None, LocalChanges::Keep)?;
+                    Ok(())
+                });
+            }
+            failure = failure.or(self.repack().err());
+            let dispensable = self.dispensable_packs()?;
+            let must_upload = round == 0 && !unawaited.is_subset(&dispensable);
+            if self.replica.store().len() == known && !must_upload {
                 break;
             }
+            unawaited = dispensable;
         }
+        let summary = self.save_caches();
         if self.is_removed() {
-            // A checkout would undo the account's own last changes.
-            self.save_caches()?;
             return Err(anyhow!(REMOVED));
         }
-        let updated = if self.index.is_pinned() {
-            Ok(0)
-        } else {
-            self.checkout(None, false)
-        };
-        let summary = self.save_caches();
-        let warn = |error| self.login.console.warn(self.login.console.explain(error));
+        synced.problems = [synced.recording.problems(), self.checkout_problems()].concat();
+        let console = &self.login.console;
+        let warn = |error| console.warn(console.explain(error));
+        if failure.is_some() || recorded.is_err() || updated.is_err() {
+            synced.problems.iter().for_each(|it| console.warn(it));
+        }
         if let Some(failure) = failure {
-            let context = match recorded {
-                Ok(1..) => "local changes are recorded, but the sync with the host failed",
-                _ => "the sync with the host failed",
+            let context = match synced.recording.changes.len() {
+                0 => "the sync with the host failed",
+                _ => "local changes are recorded, but the sync with the host failed",
             };
             recorded.and(updated).map_err(warn).ok();
             return Err(failure.context(context));
         }
-        let (recorded, updated) = match (recorded, updated) {
-            (Err(error), Err(blocked)) => {
-                warn(blocked.context("the files were not updated"));
-                return Err(error);
-            }
-            (recorded, updated) => (recorded?, updated?),
-        };
+        if let Err(error) = recorded {
+            self.describe_outdated(|it| it == Reason::Unrecorded)
+                .iter()
+                .for_each(|it| console.warn(it));
+            updated
+                .map_err(|it| warn(it.context("the files were not updated")))
+                .ok();
+            return Err(error);
+        }
+        updated?;
         self.replica.sync_mirrors()?;
-        let synced = Synced {
-            recorded,
-            updated,
-            rescued,
-            hosts: self.nodes()?,
-            summary: summary?,
-        };
+        (synced.hosts, synced.summary) = (self.nodes()?, summary?);
+        synced
+            .problems
+            .extend(describe_unsent(&synced.summary.unsent_files));
         Ok((self, synced))
     }
 
-    fn record_unless_pinned(&mut self) -> Result<usize> {
+    fn record_unless_pinned(&mut self, options: &SyncOptions) -> Result<Recording> {
         self.resume_checkout()?;
         if self.index.is_pinned() {
-            Ok(0)
-        } else {
-            Ok(self.record()?.changes.len())
+            return Ok(Recording::default());
         }
+        self.adopt_files()?;
+        self.record(RecordOptions::new(options.confirm_deletions))
     }
 
-    /// Syncs the account and the space's records, and uploads packs. Also returns a host's failure.
+    /// Before the first record of a clone, matches the files that the directory already has with those of head.
+    /// Equal files then need neither an upload nor a download, and head's ignore rules apply to the others.
+    pub(super) fn adopt_files(&mut self) -> Result<()> {
+        let root = self.location().root().to_owned();
+        if !self.index.base().is_empty()
+            || self.store.head().is_empty()
+            || root.read_dir()?.count() == 1
+        {
+            return Ok(());
+        }
+        self.checkout(None, LocalChanges::Keep)?;
+        if self
+            .index
+            .unmaterialized()
+            .any(|it| it == (IGNORE_FILE, Reason::Unrecorded))
+        {
+            // Files with this prefix also supply rules, so those of both sides apply.
+            let aside = format!("{IGNORE_FILE}~{}", UnixTime::now().seconds());
+            std::fs::rename(root.join(IGNORE_FILE), root.join(&aside))?;
+            (self.login.console).warn(format!(
+                "kept this directory's own ignore rules as {aside:?}, where they still apply"
+            ));
+            self.checkout(None, LocalChanges::Keep)?;
+        }
+        Ok(())
+    }
+
+    /// Syncs the account and the space's records, and waits until the hosts have all packs but the `unawaited` ones.
+    /// Also returns a host's failure.
     pub(crate) async fn exchange(
-        self,
+        mut self,
         options: &SyncOptions,
+        unawaited: HashSet<FileId>,
     ) -> Result<(Repository, Option<Error>)> {
         let space = self.login.space()?;
+        self.member.manage_files(unawaited);
         let call = async |member: &mut Member| {
             let mut uploaded = member.upload_progress();
             let mut progress = Progress::bytes("Uploading");
@@ -158,6 +224,12 @@ impl Repository {
             result => result.err().filter(|_| outcome.space == space),
         };
         let error = outcomes.map_or_else(Some, |all| all.into_iter().find_map(host_error));
+        match &error {
+            Some(error) => {
+                repository.is_denied |= error.is_admission_denied() || error.is_former_member()
+            }
+            None => repository.is_denied = false,
+        }
         let is_incomplete = repository.member.notices().iter().any(Notice::is_failure);
         // An unreachable host also fails the account's own sync.
         let cause = error.as_ref().map(ToString::to_string);
@@ -168,6 +240,15 @@ impl Repository {
         }
         let incomplete = || is_incomplete.then(|| anyhow!("see the messages above"));
         Ok((repository, error.map(Error::from).or_else(incomplete)))
+    }
+
+    /// Like [`exchange`](Repository::exchange), without waiting for new packs.
+    pub(crate) async fn exchange_records(
+        self,
+        options: &SyncOptions,
+    ) -> Result<(Repository, Option<Error>)> {
+        let unawaited = self.store.unsent_packs(&self.replica);
+        Box::pin(self.exchange(options, unawaited)).await
     }
 
     /// Closes the replica during `call`, because [`Member`] opens its own.
@@ -181,37 +262,8 @@ impl Repository {
         self.member = self.member.with_timeout(timeout);
         let result = call(&mut self.member).await;
         self.replica = self.member.replica(space)?;
-        self.store.refresh(&mut self.replica)?;
+        self.store.refresh(&self.replica)?;
         Ok((self, result))
-    }
-
-    /// Downloads the missing packs that any host has.
-    async fn download(&mut self, timeout: Duration) -> Result<()> {
-        let mut result = Ok(());
-        for node in self.nodes()? {
-            if self.store.missing_packs(&mut self.replica).is_empty() {
-                break;
-            }
-            result = async {
-                let mut connection = self.connect(&node).await?;
-                let fetched = self.fetch_packs(&mut connection, timeout).await;
-                connection.close(&mut self.replica).await;
-                fetched
-            }
-            .await;
-        }
-        result
-    }
-
-    pub(super) async fn fetch_packs(
-        &mut self,
-        connection: &mut Connection,
-        timeout: Duration,
-    ) -> Result<()> {
-        let mut progress = Progress::bytes("Downloading");
-        let report = |done, total| progress.set(done, total);
-        let fetch = (self.store).fetch_packs(connection, &mut self.replica, timeout, report);
-        Ok(fetch.await.map(drop)?)
     }
 
     pub(super) async fn connect(&mut self, node: &str) -> Result<Connection, MemberError> {
@@ -223,6 +275,16 @@ impl Repository {
     pub(super) fn nodes(&self) -> Result<Vec<String>> {
         let entry = self.member.folder().space(self.replica.space().id())?;
         Ok(nodes_to_dial(&entry, &self.replica))
+    }
+
+    /// Returns whether an invite from this device can name a host. Hosts that another invite named are not passed on.
+    pub(crate) fn has_own_host(&self) -> Result<bool> {
+        Ok(!self
+            .member
+            .folder()
+            .space(self.replica.space().id())?
+            .nodes
+            .is_empty())
     }
 
     /// Returns the URLs of the account's hosts. A new space gets them with its first sync.

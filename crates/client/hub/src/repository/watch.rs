@@ -3,12 +3,13 @@
 //! A session holds the repository. It is cancelled at an `await` when another command wants the lock
 //! or a signal arrives, and ends on any local error, so that the next one starts from the disk.
 
+use std::collections::{BTreeMap, HashSet};
 use std::convert::Infallible;
 use std::mem::replace;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use hub_core::Frontier;
+use hub_core::{BlobId, Frontier};
 use minca_client::MemberError;
 use minca_client::client::reconnect::{
     DisconnectReason, ReconnectBackoff, requires_smaller_messages,
@@ -20,12 +21,13 @@ use minca_record::version::Version;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::changes::Unstable;
+use super::contents::describe_unsent;
 use super::lock::Lock;
-use super::monitor::Monitor;
+use super::monitor::{Monitor, Patience};
 use super::sync::REMOVED;
-use super::{Login, Repository, SyncOptions};
+use super::{ConflictReport, Location, Login, RecordOptions, Repository, SyncOptions};
 use crate::space::SpaceError;
-use crate::worktree;
+use crate::worktree::{LocalChanges, Reason, SkipReason};
 
 /// The interval at which timers and file system events are checked.
 const TICK: Duration = Duration::from_millis(25);
@@ -43,6 +45,13 @@ const EXCHANGE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval at which a space without a host is checked for one.
 const NO_HOST_INTERVAL: Duration = Duration::from_secs(5);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// A checkout waits for this many attempts to download its contents, which take about 2 s.
+const AWAITED_DOWNLOADS: u32 = 8;
+/// An upload of which the host has requested nothing for this long counts as refused.
+const REFUSAL_DELAY: Duration = Duration::from_secs(10);
+/// Deletions that follow each other within this time count as one for the guard against mass deletion.
+const DELETION_WINDOW: Duration = Duration::from_secs(30);
+const PROBLEMS_FILE: &str = "watch-problems";
 const PINNED: &str = "not recording while pinned: return to head with `hub checkout`";
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
@@ -52,21 +61,44 @@ pub(crate) enum Event {
     Ready,
     Connected,
     Disconnected(String),
-    /// This many changes were recorded.
-    Recorded(Frontier, usize),
+    /// This many changes were recorded, which delete this many files.
+    Recorded(Frontier, usize, usize),
     /// This many files were written or removed.
     Updated(Frontier, usize),
-    /// The number of open conflicts has risen to this.
-    Conflicts(usize),
+    /// The number of open conflicts, and those that are new.
+    Conflicts(usize, Vec<ConflictReport>),
     /// The host has all records and packs.
     Synced(Frontier),
     Error(String),
+    /// Some changes are held back until the user acts.
+    Problem(String),
+}
+
+/// The parts of the work of `watch` that can fail on their own.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Task {
+    Monitor,
+    Record,
+    Connect,
+    Upload,
+    Update,
+}
+
+/// Returns what a running `watch` cannot do at present.
+pub(crate) fn watch_problems(location: &Location) -> Vec<String> {
+    let text = std::fs::read_to_string(location.state_path(PROBLEMS_FILE)).unwrap_or_default();
+    let is_running = || matches!(Lock::try_acquire(&location.state_path("watch")), Ok(None));
+    if text.is_empty() || !is_running() {
+        return Vec::new();
+    }
+    text.lines().map(str::to_owned).collect()
 }
 
 /// Syncs until SIGINT or SIGTERM.
 pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
     let _only_watcher = Lock::try_acquire(&login.location.state_path("watch"))?
         .context("`hub watch` is already running in this directory")?;
+    crate::fs::remove(&login.location.state_path(PROBLEMS_FILE))?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let now = Instant::now();
@@ -78,13 +110,20 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
         repairing: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
         recording: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
         updating: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
+        retrying: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
         download: Retry::new(Duration::from_millis(50), Duration::from_secs(5)),
         upload: Retry::new(Duration::from_millis(250), Duration::from_secs(2)),
         backoff: ReconnectBackoff::default(),
         connect_at: now,
         exchange_at: now,
         failed_connects: 0,
-        conflicts: 0,
+        patience: Patience::default(),
+        recent_deletions: (0, now),
+        is_withholding: false,
+        missing: Vec::new(),
+        has_new_contents: false,
+        problems: BTreeMap::new(),
+        conflicts: Vec::new(),
         is_ready: false,
         has_exchanged: false,
         is_connected: None,
@@ -106,6 +145,8 @@ struct Watcher<'a> {
     repairing: Retry,
     recording: Retry,
     updating: Retry,
+    /// Spaces out the checkouts that only retry outdated paths.
+    retrying: Retry,
     download: Retry,
     upload: Retry,
     backoff: ReconnectBackoff,
@@ -113,7 +154,17 @@ struct Watcher<'a> {
     exchange_at: Instant,
     /// Selects the next host to try.
     failed_connects: usize,
-    conflicts: usize,
+    patience: Patience,
+    /// The number of files whose deletion was recorded lately, and the time of the last deletion.
+    recent_deletions: (usize, Instant),
+    /// Whether a mass deletion waits for its confirmation.
+    is_withholding: bool,
+    /// The contents to download.
+    missing: Vec<BlobId>,
+    /// Whether contents have arrived since the last checkout.
+    has_new_contents: bool,
+    problems: BTreeMap<Task, Vec<String>>,
+    conflicts: Vec<ConflictReport>,
     is_ready: bool,
     /// Recording waits for the first attempt to exchange, which may bring a new space key.
     has_exchanged: bool,
@@ -127,6 +178,8 @@ struct Link {
     connection: Connection,
     last_hello: Instant,
     is_synced: bool,
+    /// The number of chunks uploaded, and when the host last asked for one or received a record.
+    upload_progress: (usize, Instant),
 }
 
 impl Watcher<'_> {
@@ -166,8 +219,8 @@ impl Watcher<'_> {
             let state = |r: &Repository| (r.replica.store().len(), r.store.waiting().len());
             let is_changed = known != Some(state(&repository));
             if is_changed {
-                repository.store.refresh(&mut repository.replica)?;
-                self.download.reset();
+                repository.store.refresh(&repository.replica)?;
+                self.find_missing(&mut repository)?;
             }
             // These two steps may need the host, so a failure must not prevent connecting.
             if (is_changed || self.repairing.has_failed()) && self.repairing.start() {
@@ -185,16 +238,24 @@ impl Watcher<'_> {
             // Both would resume too, and end the session before it can download a missing pack.
             if !self.resuming.has_failed() {
                 records.extend(self.record(&mut repository)?);
-                self.update(&mut repository)?;
+                records.extend(self.update(&mut repository, link.is_some())?);
             }
+            self.set_problems(Task::Monitor, Vec::from_iter(self.monitor.problem()));
             if !records.is_empty() {
+                records.extend(repository.repack()?);
                 repository.replica.sync_mirrors()?;
             }
             if is_changed || base != repository.target() {
-                let open = repository.save_caches()?.conflicts().count();
-                if open > replace(&mut self.conflicts, open) {
-                    (self.report)(Event::Conflicts(open));
+                let open = Vec::from_iter(repository.save_caches()?.conflicts().cloned());
+                let new = Vec::from_iter(
+                    open.iter()
+                        .filter(|it| !self.conflicts.iter().any(|old| old.is_like(it)))
+                        .cloned(),
+                );
+                if !new.is_empty() {
+                    (self.report)(Event::Conflicts(open.len(), new));
                 }
+                self.conflicts = open;
             }
             known = Some(state(&repository));
 
@@ -229,7 +290,7 @@ impl Watcher<'_> {
             if !written.is_empty() {
                 // A new key also needs a new pass, and a fork proof changes the verdicts.
                 self.exchange_at = Instant::now();
-                repository.store.refresh(&mut repository.replica)?;
+                repository.store.refresh(&repository.replica)?;
                 records.extend(written);
             }
         }
@@ -248,8 +309,21 @@ impl Watcher<'_> {
         if !self.recording.start() {
             return Ok(Vec::new());
         }
-        let started = Instant::now();
-        let recording = match repository.record() {
+        let (started, mut has_deferred) = (Instant::now(), false);
+        self.patience.expire(started);
+        if self.recent_deletions.1.elapsed() > DELETION_WINDOW && !self.is_withholding {
+            self.recent_deletions.0 = 0;
+        }
+        let mut deferral = |path: &str, size, age| {
+            let is_deferred = self.patience.is_deferred(path, size, age, Instant::now());
+            has_deferred |= is_deferred;
+            is_deferred
+        };
+        let mut options = RecordOptions::default();
+        options.recent_deletions = self.recent_deletions.0;
+        options.deferral = Some(&mut deferral);
+        repository.adopt_files()?;
+        let recording = match repository.record(options) {
             Err(error) if error.is::<Unstable>() => None,
             // A viewer stays connected, to receive updates.
             Err(error) if matches!(error.downcast_ref(), Some(SpaceError::ReadOnly)) => {
@@ -263,55 +337,104 @@ impl Watcher<'_> {
             self.monitor.defer(started.elapsed());
             return Ok(Vec::new());
         };
-        self.monitor.scanned();
+        self.monitor.scanned(has_deferred);
+        let lasting = recording.skipped.iter().filter(|it| {
+            matches!(
+                it.reason,
+                SkipReason::Unreadable(_) | SkipReason::MountChanged | SkipReason::UnusableRules
+            )
+        });
+        let lasting = lasting.map(|it| format!("{:?} is not recorded: {}", it.path, it.reason));
+        self.set_problems(
+            Task::Record,
+            recording.problems().into_iter().chain(lasting).collect(),
+        );
+        self.is_withholding = recording.withheld.is_some();
+        if recording.deleted_files > 0 {
+            self.recent_deletions = (
+                self.recent_deletions.0 + recording.deleted_files,
+                Instant::now(),
+            );
+        }
         if !recording.records.is_empty() {
             self.last_error = None;
             let version = repository.index.base().clone();
-            (self.report)(Event::Recorded(version, recording.changes.len()));
+            (self.report)(Event::Recorded(
+                version,
+                recording.changes.len(),
+                recording.deleted_files,
+            ));
         }
         Ok(recording.records)
     }
 
-    /// Checks out head, once local changes have been recorded or have failed to be.
-    fn update(&mut self, repository: &mut Repository) -> Result<()> {
+    /// Updates the list of contents to download.
+    fn find_missing(&mut self, repository: &mut Repository) -> Result<()> {
+        let version = if repository.index.is_pinned() {
+            repository.index.base().clone()
+        } else {
+            repository.store.head().clone()
+        };
+        let old = replace(&mut self.missing, repository.missing_contents(&version)?);
+        let old = HashSet::<_>::from_iter(old);
+        if !self.missing.iter().all(|blob| old.contains(blob)) {
+            self.download.reset();
+        }
+        Ok(())
+    }
+
+    /// Merges and checks out head, once local changes have been recorded or have failed to be. Also retries the
+    /// paths that an earlier checkout left outdated. Returns the records of the merge.
+    fn update(&mut self, repository: &mut Repository, is_online: bool) -> Result<Vec<Version>> {
         let index = &repository.index;
+        let is_behind = index.base() != repository.store.head() || self.has_new_contents;
+        let is_outdated = || {
+            index
+                .unmaterialized()
+                .any(|(_, reason)| reason.is_temporary())
+        };
+        let is_recording = self
+            .monitor
+            .pending_time()
+            .is_some_and(|time| time < MAX_RECORD_WAIT);
         if index.is_pinned()
-            || index.base() == repository.store.head()
-            || (self
-                .monitor
-                .pending_time()
-                .is_some_and(|time| time < MAX_RECORD_WAIT)
-                && !self.recording.has_failed())
+            || (is_recording && !self.recording.has_failed())
+            || (is_online && !self.missing.is_empty() && self.download.attempts < AWAITED_DOWNLOADS)
+            || !(is_behind || (self.retrying.is_due() && is_outdated()))
             || repository.is_removed()
             || !self.updating.start()
         {
-            return Ok(());
+            return Ok(Vec::new());
         }
-        let updated = repository.checkout(None, false);
-        let cause = updated
-            .as_ref()
-            .err()
-            .and_then(|error| error.downcast_ref());
-        if let Some(worktree::Error::UnrecordedChanges(_)) = cause
-            && self.updating.attempts == 1
+        let (_, records) = repository.merge()?;
+        let updated = repository.checkout(None, LocalChanges::Keep)?;
+        self.updating.reset();
+        self.has_new_contents = false;
+        if is_behind || updated > 0 {
+            self.retrying.reset();
+            self.last_error.take_if(|_| !self.recording.has_failed());
+            (self.report)(Event::Updated(repository.index.base().clone(), updated));
+        }
+        self.retrying.start();
+        if repository
+            .index
+            .unmaterialized()
+            .any(|(_, reason)| reason == Reason::Unrecorded)
         {
             // The event of this edit has probably not arrived yet.
             self.monitor.request_scan();
-            self.updating.next_at = Instant::now();
-            return Ok(());
         }
-        let updated = updated?;
-        self.updating.reset();
-        self.last_error.take_if(|_| !self.recording.has_failed());
-        (self.report)(Event::Updated(repository.index.base().clone(), updated));
-        Ok(())
+        // Space may have been freed, or a damaged copy removed.
+        self.find_missing(repository)?;
+        self.set_problems(Task::Update, repository.checkout_problems());
+        Ok(records)
     }
 
     /// Syncs the account if that is due, and connects to a host if there is one.
     async fn connect(&mut self, mut repository: Repository) -> Result<(Repository, Option<Link>)> {
         let mut failure = None;
         if Instant::now() >= self.exchange_at {
-            let exchanged = repository.exchange(&SyncOptions::default()).await;
+            let exchanged = repository.exchange_records(&SyncOptions::default()).await;
             self.has_exchanged = true;
             (repository, failure) = exchanged?;
             if failure.is_none() {
@@ -340,6 +463,7 @@ impl Watcher<'_> {
             return Ok((repository, None));
         };
         if self.is_connected.replace(true) != Some(true) {
+            self.store_problems(Task::Connect, Vec::new());
             (self.report)(Event::Connected);
         }
         self.download.reset();
@@ -347,6 +471,7 @@ impl Watcher<'_> {
             connection,
             last_hello: Instant::now(),
             is_synced: false,
+            upload_progress: (0, Instant::now()),
         };
         Ok((repository, Some(link)))
     }
@@ -362,11 +487,16 @@ impl Watcher<'_> {
         }
         self.connect_at = Instant::now() + self.backoff.next_delay(reason);
         if self.is_connected.replace(false) != Some(false) {
-            (self.report)(Event::Disconnected(if repository.is_removed() {
+            let cause = if repository.is_removed() {
                 REMOVED.to_owned()
             } else {
                 self.login.console.explain(error.into())
-            }));
+            };
+            self.store_problems(
+                Task::Connect,
+                vec![format!("not connected, so head may be outdated: {cause}")],
+            );
+            (self.report)(Event::Disconnected(cause));
         }
     }
 
@@ -380,31 +510,25 @@ impl Watcher<'_> {
         let (node, connection) = (link.connection.node(), &mut link.connection);
         for record in records {
             connection.push(&mut repository.replica, record).await?;
-            link.is_synced = false;
+            (link.is_synced, link.upload_progress.1) = (false, Instant::now());
         }
-        if self.download.start()
-            && !repository
+        if !self.missing.is_empty() && self.download.start() {
+            let before = self.missing.len();
+            repository
+                .fetch(connection, &self.missing, FETCH_TIMEOUT)
+                .await?;
+            let left = repository
                 .store
-                .missing_packs(&mut repository.replica)
-                .is_empty()
-        {
-            return repository.fetch_packs(connection, FETCH_TIMEOUT).await;
-        }
-        let replica = &mut repository.replica;
-        let is_level = replica.sync().status(&node) == SyncStatus::Level;
-        if is_level && !link.is_synced && self.upload.start() {
-            let packs = replica.unconfirmed_files(&node);
-            let stored = connection.serve_until_stored(replica, &packs, FETCH_TIMEOUT, |_| {});
-            if let Ok(stored) = tokio::time::timeout(CONFIRM_WAIT, stored).await {
-                stored?;
-                link.is_synced = true;
-                self.upload.reset();
-                self.backoff.reset();
-                repository.save_caches()?;
-                (self.report)(Event::Synced(repository.store.head().clone()));
-            }
+                .missing_blobs(&mut repository.replica, self.missing.drain(..))?;
+            self.missing.extend(left.iter().map(|blob| blob.id));
+            self.has_new_contents |= self.missing.len() < before;
             return Ok(());
         }
+        let is_level = repository.replica.sync().status(&node) == SyncStatus::Level;
+        if is_level && !link.is_synced && self.upload.start() {
+            return self.upload(link, repository).await;
+        }
+        let replica = &mut repository.replica;
         let interval = if is_level {
             HELLO_INTERVAL
         } else {
@@ -420,6 +544,70 @@ impl Watcher<'_> {
             Err(ConnectionError::TimedOut { .. }) => Ok(()),
             result => Ok(result?),
         }
+    }
+
+    /// Waits briefly for the host to confirm the packs, and reports the files that it does not take.
+    async fn upload(&mut self, link: &mut Link, repository: &mut Repository) -> Result<()> {
+        let (node, dispensable) = (link.connection.node(), repository.dispensable_packs()?);
+        let replica = &mut repository.replica;
+        let mut packs = replica.unconfirmed_files(&node);
+        packs.retain(|pack| !dispensable.contains(&pack.id));
+        let stored = (link.connection).serve_until_stored(replica, &packs, FETCH_TIMEOUT, |_| {});
+        if let Ok(stored) = tokio::time::timeout(CONFIRM_WAIT, stored).await {
+            stored?;
+            link.is_synced = true;
+            self.upload.reset();
+            self.backoff.reset();
+            self.set_problems(Task::Upload, Vec::new());
+            repository.save_caches()?;
+            (self.report)(Event::Synced(repository.store.head().clone()));
+            return Ok(());
+        }
+        let served = packs
+            .iter()
+            .map(|it| replica.sync().chunks_served(&node, &it.id))
+            .sum();
+        let (last_served, since) = &mut link.upload_progress;
+        if replace(last_served, served) != served {
+            *since = Instant::now();
+        } else if since.elapsed() >= REFUSAL_DELAY {
+            *since = Instant::now();
+            repository.note_refused_packs();
+            for record in repository.repack()? {
+                link.connection
+                    .push(&mut repository.replica, &record)
+                    .await?;
+            }
+            let unsent = repository.save_caches()?.unsent_files;
+            self.set_problems(Task::Upload, Vec::from_iter(describe_unsent(&unsent)));
+        }
+        Ok(())
+    }
+
+    /// Replaces the problems of a task, and reports the new ones.
+    fn set_problems(&mut self, task: Task, problems: Vec<String>) {
+        let old = self.store_problems(task, problems.clone());
+        let new = problems.into_iter().filter(|it| !old.contains(it));
+        new.map(Event::Problem).for_each(self.report);
+    }
+
+    /// Replaces the problems of a task for `status`, and returns the previous ones.
+    fn store_problems(&mut self, task: Task, problems: Vec<String>) -> Vec<String> {
+        let old = self.problems.insert(task, problems).unwrap_or_default();
+        // `status` finds the problems of the other tasks itself.
+        if old != self.problems[&task] && matches!(task, Task::Monitor | Task::Connect) {
+            let lines = [Task::Monitor, Task::Connect]
+                .into_iter()
+                .filter_map(|it| self.problems.get(&it));
+            let text = String::from_iter(lines.flatten().map(|it| format!("`hub watch`: {it}\n")));
+            // The problem is also printed, so a full disk loses nothing here.
+            crate::fs::write_atomic(
+                &self.login.location.state_path(PROBLEMS_FILE),
+                text.as_bytes(),
+            )
+            .ok();
+        }
+        old
     }
 
     /// Reports an error, unless it repeats the last one.
@@ -470,7 +658,7 @@ impl Retry {
 
     /// Returns whether an attempt is due, and counts it.
     fn start(&mut self) -> bool {
-        let is_due = Instant::now() >= self.next_at;
+        let is_due = self.is_due();
         if is_due {
             let delay = self
                 .min_delay
@@ -479,6 +667,10 @@ impl Retry {
             self.attempts = self.attempts.saturating_add(1);
         }
         is_due
+    }
+
+    fn is_due(&self) -> bool {
+        Instant::now() >= self.next_at
     }
 
     fn has_failed(&self) -> bool {

@@ -19,11 +19,14 @@ pub enum SpaceError {
     /// No applied batch has the blob.
     #[error("the content {0} is not in this repository")]
     UnknownBlob(BlobId),
+    /// This device lacks a part of the blob.
+    #[error("the content has not been downloaded, and no host that was reached has it")]
+    NotDownloaded,
     /// A blob cannot be decoded or does not match its id.
     #[error("stored content does not match its hash")]
     InvalidBlob,
     /// The local copy of a pack is unreadable. It has been removed, unless it may be the only copy.
-    #[error("the local copy of the pack {0} is damaged; run `hub sync` to download it again")]
+    #[error("the local copy of the pack {0} is damaged; repeat the command to download it again")]
     DamagedPack(FileId),
     /// The base of a new batch has an op that the history lacks.
     #[error(transparent)]
@@ -52,6 +55,15 @@ pub enum SpaceError {
     /// Reading or writing content failed.
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+impl SpaceError {
+    /// Returns whether the cause is a full disk, or a disk quota.
+    pub fn is_disk_full(&self) -> bool {
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        matches!(self, SpaceError::Io(error) | SpaceError::File(FileError::Io(error))
+            if matches!(error.kind(), StorageFull | QuotaExceeded))
+    }
 }
 
 impl From<WriteError> for SpaceError {
@@ -94,7 +106,7 @@ pub enum Defect {
     /// A pack is not in the `files` of the batch's records, so no host would store it.
     #[error("its content is not attached")]
     UnattachedPack,
-    /// A blob has an invalid location, size, encoding or hash.
+    /// A blob has an invalid location or size.
     #[error("its content is invalid")]
     InvalidBlob,
 }
@@ -164,8 +176,6 @@ pub enum Missing {
     Part,
     /// A batch that it depends on.
     Dependency,
-    /// One of its packs.
-    Pack,
 }
 
 impl fmt::Display for Waiting {
@@ -174,7 +184,6 @@ impl fmt::Display for Waiting {
             Missing::Key => "its decryption key",
             Missing::Part => "its remaining records",
             Missing::Dependency => "an earlier change",
-            Missing::Pack => "its file contents",
         };
         let Waiting { record, author, .. } = self;
         write!(

@@ -1,78 +1,151 @@
-//! Downloads the packs of waiting batches from a host.
+//! Downloads the parts of packs that hold the wanted blobs.
 
-use std::collections::BTreeSet;
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io;
+use std::ops::Range;
 use std::time::Duration;
 
+use hub_core::BlobId;
 use minca_client::client::{Connection, ConnectionError, FetchError};
 use minca_client::replica::Replica;
 use minca_client::sync::TransferError;
 use minca_record::files::{CHUNK_SIZE, FileRef};
 
-use super::pack::PackFile;
-use super::{Changes, SpaceError, Store};
+use super::pack::Block;
+use super::{SpaceError, Store};
+
+/// A blob that this device cannot read yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MissingBlob {
+    /// The blob.
+    pub id: BlobId,
+    /// The size of its content, in bytes.
+    pub size: u64,
+    /// The stored size of the blocks that this device lacks, in bytes.
+    pub missing_bytes: u64,
+}
 
 impl Store {
-    /// Refreshes the store, downloads the [missing packs](Store::missing_packs) and applies their
-    /// batches. `on_progress` receives the completed and the total number of bytes.
-    ///
-    /// A pack that the host lacks is skipped, and its batch keeps [waiting](Store::waiting).
+    /// Returns those of `blobs` that must be downloaded, smallest first.
     ///
     /// # Errors
-    /// [`SpaceError::Fetch`] if the connection fails or no data arrives for `timeout`, or the errors
-    /// of [`refresh`](Store::refresh). The next call resumes the download.
-    pub async fn fetch_packs(
-        &mut self,
-        connection: &mut Connection,
+    /// [`SpaceError::Io`].
+    pub fn missing_blobs(
+        &self,
         replica: &mut Replica,
-        timeout: Duration,
-        mut on_progress: impl FnMut(u64, u64),
-    ) -> Result<Changes, SpaceError> {
-        let before = self.refresh(replica)?;
-        let packs = self.missing_packs(replica);
-        if packs.is_empty() {
-            return Ok(before);
-        }
-        let (mut done, total) = (0, packs.iter().map(|pack| pack.size).sum());
-        for pack in packs {
-            let report = |bytes| on_progress(done + bytes, total);
-            match fetch_pack(connection, replica, pack, timeout, report).await {
-                Ok(()) => {}
-                // An author can cause either, the latter by stating a wrong size.
-                Err(FetchError::Transfer(TransferError::Missing | TransferError::Corrupt)) => {}
-                Err(error) => return Err(error.into()),
+        blobs: impl IntoIterator<Item = BlobId>,
+    ) -> Result<Vec<MissingBlob>, SpaceError> {
+        let (index, mut reader) = (&self.state.index, self.reader(replica));
+        let (mut missing, mut has_chunk) = (Vec::new(), HashMap::new());
+        for id in blobs {
+            let mut missing_bytes = 0;
+            for block in index.locations(&id).flatten() {
+                let Some(file) = index.file(block) else {
+                    continue;
+                };
+                let mut is_local = true;
+                for chunk in file.chunks_of(block) {
+                    is_local &= match has_chunk.entry((file, chunk)) {
+                        Entry::Occupied(known) => *known.get(),
+                        Entry::Vacant(new) => *new.insert(file.has_chunk(reader.replica, chunk)?),
+                    };
+                }
+                missing_bytes += u64::from(!is_local) * u64::from(block.stored_length);
             }
-            done += pack.size;
-            on_progress(done, total);
+            // Of several locations, only a read tells whether the local one is genuine.
+            let has_several = index.locations(&id).nth(1).is_some();
+            if missing_bytes > 0 && !(has_several && reader.intact_location(&id).is_ok()) {
+                let size = self.blob_size(&id).unwrap_or_default();
+                missing.push(MissingBlob {
+                    id,
+                    size,
+                    missing_bytes: missing_bytes.min(size),
+                });
+            }
         }
-        let after = self.refresh(replica)?;
-        Ok(Changes {
-            head_changed: before.head_changed || after.head_changed,
-            head_shrank: before.head_shrank || after.head_shrank,
-        })
+        missing.sort_by_key(|blob| (blob.size, blob.id));
+        missing.dedup();
+        Ok(missing)
     }
 
-    /// Returns the packs that waiting batches need, and those that were removed as damaged.
-    pub fn missing_packs(&self, replica: &mut Replica) -> Vec<FileRef> {
-        let applied = self.state.batches.values().flat_map(|batch| &batch.packs);
-        let mut missing: BTreeSet<_> = applied.map(PackFile::reference).collect();
-        // Reading the pack reports an I/O error.
-        let files = replica.sync_mut().files_mut();
-        missing.retain(|pack| matches!(files.ensure_local(&pack.id), Ok(false)));
-        let pending = self
-            .pending
-            .values()
-            .flat_map(|batch| &batch.manifest.packs);
-        let absent = pending.filter(|pack| matches!(pack.is_local(replica), Ok(false)));
-        missing.extend(absent.map(PackFile::reference));
-        missing.into_iter().collect()
+    /// Downloads blobs. One that the host lacks is skipped. `on_progress` receives the completed and
+    /// the total number of bytes.
+    ///
+    /// # Errors
+    /// [`SpaceError::Fetch`] if the connection or the disk fails, or no data arrives for `timeout`. The
+    /// next call resumes the download.
+    pub async fn fetch_blobs(
+        &self,
+        connection: &mut Connection,
+        replica: &mut Replica,
+        blobs: &[BlobId],
+        timeout: Duration,
+        mut on_progress: impl FnMut(u64, u64),
+    ) -> Result<(), SpaceError> {
+        let (index, mut blobs) = (&self.state.index, blobs.to_vec());
+        for attempt in 0.. {
+            let locations = blobs
+                .iter()
+                .filter_map(|id| index.locations(id).nth(attempt));
+            let ranges = self.missing_ranges(replica, locations.flatten())?;
+            let size = |chunks: &Range<u32>| chunks.len() as u64 * CHUNK_SIZE;
+            let (mut done, total) = (0, ranges.iter().map(|(_, chunks)| size(chunks)).sum());
+            for (pack, chunks) in ranges {
+                let report = |bytes| on_progress(done + bytes, total);
+                match fetch_chunks(connection, replica, pack, &chunks, timeout, report).await {
+                    // An author can cause either, the latter by stating a wrong size.
+                    Err(FetchError::Transfer(TransferError::Missing | TransferError::Corrupt)) => {}
+                    result => result?,
+                }
+                done += size(&chunks);
+            }
+            blobs.retain(|id| index.locations(id).nth(attempt + 1).is_some());
+            blobs = Vec::from_iter(self.missing_blobs(replica, blobs)?.iter().map(|it| it.id));
+            if blobs.is_empty() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the chunks to fetch for `blocks`, those of the smallest pack first.
+    fn missing_ranges<'a>(
+        &self,
+        replica: &mut Replica,
+        blocks: impl Iterator<Item = &'a Block>,
+    ) -> io::Result<Vec<(FileRef, Range<u32>)>> {
+        let mut wanted: BTreeMap<_, (_, BTreeSet<u32>)> = BTreeMap::new();
+        for (file, block) in blocks.filter_map(|it| Some((self.state.index.file(it)?, it))) {
+            let FileRef { id, size } = file.reference();
+            let (_, chunks) = wanted.entry((size, id)).or_insert((file, BTreeSet::new()));
+            chunks.extend(file.chunks_of(block));
+        }
+        let mut ranges = Vec::new();
+        for ((size, _), (file, chunks)) in wanted {
+            let count = size.div_ceil(CHUNK_SIZE) as u32;
+            // A complete pack is also kept in the data folder, and can be uploaded to a host that lost it.
+            if chunks.len() as u32 > count / 4 * 3 && count >= 4 {
+                ranges.push((file.reference(), 0..count));
+                continue;
+            }
+            let mut missing = Vec::new();
+            for chunk in chunks {
+                missing.extend((!file.has_chunk(replica, chunk)?).then_some(chunk));
+            }
+            let runs = missing.chunk_by(|a, b| a + 1 == *b);
+            ranges.extend(runs.map(|run| (file.reference(), run[0]..run[0] + run.len() as u32)));
+        }
+        Ok(ranges)
     }
 }
 
-/// Fetches one pack, for as long as each period of `timeout` brings a new chunk.
-async fn fetch_pack(
+/// Fetches chunks of one pack, for as long as each period of `timeout` brings a new chunk.
+async fn fetch_chunks(
     connection: &mut Connection,
     replica: &mut Replica,
     pack: FileRef,
+    chunks: &Range<u32>,
     timeout: Duration,
     mut on_progress: impl FnMut(u64),
 ) -> Result<(), FetchError> {
@@ -85,7 +158,7 @@ async fn fetch_pack(
                 on_progress(pack.size.min(fetched(replica) * CHUNK_SIZE));
             }
         };
-        let fetch = connection.fetch_file(replica, pack, None, timeout, report);
+        let fetch = connection.fetch_file(replica, pack, Some(chunks.clone()), timeout, report);
         match fetch.await {
             Err(FetchError::Connection(ConnectionError::TimedOut { .. }))
                 if fetched(replica) > before => {}

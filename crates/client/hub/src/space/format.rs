@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::Defect;
-use super::pack::{Block, MAX_BLOCK_SIZE, PackFile};
+use super::pack::{Block, MAX_BLOCK_SIZE, MIN_BLOCK_SIZE, PackFile};
 
 /// The collection of all of hub's records.
 pub(super) const COLLECTION: &str = "hub.batch";
@@ -153,7 +153,7 @@ pub(super) struct Manifest {
     pub(super) replicas: Vec<ReplicaId>,
     pub(super) ops: Vec<CompactOp>,
     pub(super) packs: Vec<PackFile>,
-    /// Every blob that `ops` refer to. The inline pack has the index `packs.len()`.
+    /// Every blob that `ops` write, or that the batch stores again. The inline pack has the index `packs.len()`.
     pub(super) blobs: Vec<(BlobId, Vec<Block>)>,
     pub(super) label: Option<Label>,
 }
@@ -186,8 +186,12 @@ pub(super) enum CompactOp {
     /// The node, parent and name.
     Move(CompactId, CompactId, String),
     Delete(CompactId),
-    /// The node and an index into [`Manifest::blobs`].
-    SetContent(CompactId, u32),
+    /// The node, an index into [`Manifest::blobs`], and the replaced contents.
+    SetContent(CompactId, u32, Vec<BlobId>),
+    Untrack(CompactId),
+    SetExecutable(CompactId, bool),
+    /// The node and the losing op.
+    Resolve(CompactId, CompactId),
 }
 
 impl Manifest {
@@ -203,9 +207,16 @@ impl Manifest {
                 CompactOp::Move(compact(node), compact(parent), name.clone())
             }
             Payload::Delete { node } => CompactOp::Delete(compact(node)),
-            Payload::SetContent { node, blob } => {
-                CompactOp::SetContent(compact(node), blobs.intern(*blob))
+            Payload::SetContent {
+                node,
+                blob,
+                replaces,
+            } => CompactOp::SetContent(compact(node), blobs.intern(*blob), replaces.clone()),
+            Payload::Untrack { node } => CompactOp::Untrack(compact(node)),
+            Payload::SetExecutable { node, executable } => {
+                CompactOp::SetExecutable(compact(node), *executable)
             }
+            Payload::Resolve { node, loser } => CompactOp::Resolve(compact(node), compact(loser)),
         });
         self.ops = ops.collect();
         self.replicas = replicas.values;
@@ -249,9 +260,21 @@ impl Manifest {
                 CompactOp::Delete(node) => Payload::Delete {
                     node: expand(node)?,
                 },
-                CompactOp::SetContent(node, blob) => Payload::SetContent {
+                CompactOp::SetContent(node, blob, replaces) => Payload::SetContent {
                     node: expand(node)?,
                     blob: self.blobs.get(*blob as usize).ok_or(Defect::Malformed)?.0,
+                    replaces: replaces.clone(),
+                },
+                CompactOp::Untrack(node) => Payload::Untrack {
+                    node: expand(node)?,
+                },
+                CompactOp::SetExecutable(node, executable) => Payload::SetExecutable {
+                    node: expand(node)?,
+                    executable: *executable,
+                },
+                CompactOp::Resolve(node, loser) => Payload::Resolve {
+                    node: expand(node)?,
+                    loser: expand(loser)?,
                 },
             };
             let counter = self.first_counter.checked_add(offset as u64);
@@ -268,25 +291,21 @@ impl Manifest {
         Ok(ops)
     }
 
-    /// Checks that the blocks lie within their packs and total no more than those. Otherwise a small
-    /// record could repeat one block until verifying it takes hours.
+    /// Checks the sizes of the blocks, and that they lie within their packs.
     pub(super) fn check_blocks(&self, inline_length: usize) -> Result<(), Defect> {
         // Tiny blocks that alternate between chunks would each cost a decryption.
         let mut leading = (self.blobs.iter()).flat_map(|(_, blocks)| blocks.iter().rev().skip(1));
-        if leading.any(|block| block.length as usize != MAX_BLOCK_SIZE) {
+        if leading.any(|block| (block.length as usize) < MIN_BLOCK_SIZE) {
             return Err(Defect::InvalidBlob);
         }
         let capacities = self.packs.iter().map(PackFile::capacity);
         let capacities: Vec<u64> = capacities.chain([inline_length as u64]).collect();
-        let mut used = vec![0; capacities.len()];
         for block in self.blobs.iter().flat_map(|(_, blocks)| blocks) {
             let (pack, stored) = (block.pack as usize, u64::from(block.stored_length));
             let capacity = *capacities.get(pack).ok_or(Defect::InvalidBlob)?;
-            used[pack] += stored;
             if !(1..=block.length).contains(&block.stored_length)
                 || block.length as usize > MAX_BLOCK_SIZE
                 || u64::from(block.offset) + stored > capacity
-                || used[pack] > capacity
             {
                 return Err(Defect::InvalidBlob);
             }

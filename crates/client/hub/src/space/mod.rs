@@ -2,15 +2,19 @@
 //!
 //! Every change is a *batch* of one or more retained records, of which only the first versions are
 //! read. A batch lists the batches that it depends on, and attaches every pack that its blobs are
-//! in. [`Store`] decodes them into a state that does not depend on their order of arrival.
+//! in. [`Store`] decodes them into a state that does not depend on their order of arrival. A batch
+//! applies without its packs, which are downloaded only when a content is needed.
 
 mod error;
 mod fetch;
 mod format;
+mod name;
 mod pack;
+mod packer;
 mod receive;
 mod rescue;
 mod snapshot;
+mod upload;
 mod write;
 
 #[cfg(test)]
@@ -26,13 +30,15 @@ use minca_client::replica::{Replica, Write};
 use serde::{Deserialize, Serialize};
 
 pub use error::{Defect, Missing, SpaceError, Waiting, Warning};
+pub use fetch::MissingBlob;
 pub use format::{RecordId, checkpoint_author};
+pub use name::{folder_name, set_folder_name};
 pub use pack::BlobReader;
 pub use rescue::{Cause, RescuePlan};
 pub use write::{BatchWriter, SealedBatch};
 
 use format::Label;
-use pack::{BlobIndex, PackFile};
+use pack::{BlobIndex, ChunkCache, PackFile};
 
 /// The decoded contents of a space. Every method must be given the same replica.
 pub struct Store {
@@ -45,7 +51,7 @@ pub struct Store {
     retained: Vec<ReplicaId>,
     state: State,
     history: History,
-    /// Decoded batches that wait for a dependency or a pack.
+    /// Decoded batches that wait for a dependency.
     pending: BTreeMap<RecordId, receive::Candidate>,
     head: Frontier,
     labels: Labels,
@@ -65,8 +71,6 @@ struct State {
     parts: HashSet<RecordId>,
     /// An applied or else a skipped batch for each replica id. Batches that share one are identical.
     by_replica: HashMap<ReplicaId, RecordId>,
-    /// The batches whose blobs have been verified. A rebuild does not verify them again.
-    verified: HashSet<RecordId>,
     index: BlobIndex,
     /// The access changes and the number of keys, on which the verdicts are based.
     access: (Vec<RecordId>, usize),
@@ -206,20 +210,19 @@ impl Store {
         self.waiting.clone()
     }
 
-    /// Returns whether the blob can be read, and used in a batch without adding it again.
-    pub fn has_blob(&self, id: &BlobId) -> bool {
-        *id == BlobId::EMPTY || self.state.index.blobs.contains_key(id)
-    }
-
-    /// Returns a blob's size in bytes.
+    /// Returns the size in bytes that a batch states for a blob, or `None` if no batch has the blob.
     pub fn blob_size(&self, id: &BlobId) -> Option<u64> {
-        let blocks = self.state.index.blobs.get(id).into_iter().flatten();
-        let size = blocks.map(|block| u64::from(block.length)).sum();
-        self.has_blob(id).then_some(size)
+        let blocks = self.state.index.locations(id).next();
+        let size = blocks.map(|blocks| blocks.iter().map(|it| u64::from(it.length)).sum());
+        size.or((*id == BlobId::EMPTY).then_some(0))
     }
 
     /// Returns a reader of blobs.
     pub fn reader<'a>(&'a self, replica: &'a mut Replica) -> BlobReader<'a> {
-        BlobReader::new(&self.state.index, replica)
+        BlobReader {
+            index: &self.state.index,
+            replica,
+            cache: ChunkCache::default(),
+        }
     }
 }

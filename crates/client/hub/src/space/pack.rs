@@ -1,15 +1,19 @@
-//! Blob storage. A blob is a list of individually compressed blocks, and a pack is a concatenation
-//! of blocks, stored as a Minca file or inline in a record.
+//! Blob storage, and reading. A blob is a list of individually compressed blocks, and a pack is a
+//! concatenation of blocks, stored as a Minca file or inline in a record.
+//!
+//! A batch only claims where its blobs are. A blob can therefore have several locations, and every read
+//! verifies the blob's hash.
 
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
+use std::ops::Range;
 
 use hub_core::BlobId;
 use minca_client::replica::Replica;
-use minca_client::storage::files::{OpenError, SealedFile, content_length};
+use minca_client::storage::files::{OpenError, SealedFile, chunks_for_range, content_length};
 use minca_record::content_id::ContentId;
 use minca_record::files::{FileId, FileKey, FileRef, RECORD_CONTENT_SIZE, file_refs};
-use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -17,20 +21,12 @@ use sha2::{Digest, Sha256};
 use super::SpaceError;
 use super::format::{Record, RecordId};
 
-/// The uncompressed size of every block but a blob's last, which may be smaller.
-pub(super) const MAX_BLOCK_SIZE: usize = 1 << 20;
+/// The limits on the uncompressed size of a block. A blob's last block may be smaller.
+pub(super) const MIN_BLOCK_SIZE: usize = 32 << 10;
+pub(super) const MAX_BLOCK_SIZE: usize = 256 << 10;
 
 /// The number of decrypted chunks, of 256 KiB each, that a reader caches.
 const CACHED_CHUNKS: usize = 256;
-
-/// The fastest deflate level.
-const COMPRESSION_LEVEL: u8 = 1;
-
-/// Smaller blocks are stored raw, because they would barely shrink.
-const MIN_COMPRESSED_SIZE: usize = 64;
-
-/// The size of the sample that decides whether a large block is worth compressing.
-const SAMPLE_SIZE: usize = 8 << 10;
 
 /// A pack that is stored as a Minca file, with its decryption key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -43,6 +39,15 @@ pub(super) struct PackFile {
 }
 
 impl PackFile {
+    pub(super) fn new(file: &SealedFile) -> PackFile {
+        PackFile {
+            id: *file.reference.id.as_bytes(),
+            size: file.reference.size,
+            key: file.key.key,
+            salt: file.key.salt,
+        }
+    }
+
     pub(super) fn reference(&self) -> FileRef {
         FileRef {
             id: FileId::from_bytes(self.id),
@@ -55,16 +60,29 @@ impl PackFile {
         content_length(self.size)
     }
 
-    /// Returns whether the replica has the complete file, with the stated size.
-    pub(super) fn is_local(&self, replica: &mut Replica) -> Result<bool, SpaceError> {
+    /// Returns the chunks that hold a block of this pack.
+    pub(super) fn chunks_of(&self, block: &Block) -> Range<u32> {
+        let start = u64::from(block.offset);
+        chunks_for_range(self.size, &(start..start + u64::from(block.stored_length)))
+    }
+
+    /// Returns whether the replica has a chunk of a file with the stated size.
+    pub(super) fn has_chunk(&self, replica: &mut Replica, index: u32) -> io::Result<bool> {
         let (files, id) = (replica.sync_mut().files_mut(), self.reference().id);
-        Ok(files.ensure_local(&id)?
-            && files
-                .chunk_list(&id)?
-                .is_some_and(|list| list.size() == self.size))
+        Ok(files.has_chunk(&id, index)?
+            && (files.chunk_list(&id)?).is_some_and(|list| list.size() == self.size))
+    }
+
+    /// Returns whether a host has confirmed that it stores the pack.
+    pub(super) fn is_confirmed(&self, replica: &Replica) -> bool {
+        let confirmation = ContentId::from_digest(self.id);
+        replica.store().stored_by(&confirmation).next().is_some()
     }
 
     fn decrypt(&self, replica: &mut Replica, index: u32) -> Result<Vec<u8>, SpaceError> {
+        if !self.has_chunk(replica, index)? {
+            return Err(SpaceError::NotDownloaded);
+        }
         let file = SealedFile {
             reference: self.reference(),
             key: FileKey {
@@ -96,11 +114,9 @@ impl PackFile {
     /// A pack that this device has yet to upload is kept, because no other copy may exist.
     fn discard_damaged(&self, replica: &mut Replica) -> io::Result<SpaceError> {
         let (store, file) = (replica.store(), self.reference());
-        let confirmation = ContentId::from_digest(self.id);
-        let is_confirmed = store.stored_by(&confirmation).next().is_some();
         let is_own = (store.versions())
             .any(|version| store.is_own(&version.id()) && file_refs(version).contains(&file));
-        if is_confirmed || !is_own {
+        if self.is_confirmed(replica) || !is_own {
             replica.sync_mut().files_mut().remove(&file.id)?;
         }
         Ok(SpaceError::DamagedPack(file.id))
@@ -122,87 +138,118 @@ pub(super) struct Block {
     pub(super) offset: u32,
     pub(super) stored_length: u32,
     pub(super) length: u32,
+    /// A short hash that finds blocks which may be equal, or 0 if this is a blob's only block.
+    pub(super) fingerprint: u64,
 }
 
-/// The locations of all verified blobs.
+/// The locations that the applied batches state for their blobs.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct BlobIndex {
-    pub(super) packs: Vec<Pack>,
-    pub(super) blobs: HashMap<BlobId, Vec<Block>>,
+    packs: Vec<Pack>,
+    blobs: HashMap<BlobId, Vec<Block>>,
+    /// The later locations of the blobs that have several, oldest first.
+    alternatives: HashMap<BlobId, Vec<Vec<Block>>>,
 }
 
 impl BlobIndex {
-    /// Returns whether the blob is indexed with exactly these blocks, which refer to `packs`.
-    pub(super) fn has_location(&self, id: &BlobId, packs: &[Pack], blocks: &[Block]) -> bool {
-        let resolve = |packs: &[Pack], block: &Block| {
-            let pack = packs.get(block.pack as usize).copied();
-            (pack, block.offset, block.stored_length, block.length)
-        };
-        self.blobs.get(id).is_some_and(|known| {
-            let known = known.iter().map(|block| resolve(&self.packs, block));
-            known.eq(blocks.iter().map(|block| resolve(packs, block)))
-        })
+    /// Returns the pack of an indexed block.
+    pub(super) fn pack(&self, block: &Block) -> Pack {
+        self.packs[block.pack as usize]
     }
 
-    /// Adds blobs whose blocks refer to `packs`. Known blobs keep their location.
+    /// Returns the pack of an indexed block, unless that is inline.
+    pub(super) fn file(&self, block: &Block) -> Option<PackFile> {
+        match self.pack(block) {
+            Pack::File(file) => Some(file),
+            Pack::Inline(_) => None,
+        }
+    }
+
+    /// Returns the locations of a blob, newest first.
+    pub(super) fn locations(&self, id: &BlobId) -> impl Iterator<Item = &[Block]> + use<'_> {
+        let alternatives = self.alternatives.get(id).into_iter().flatten().rev();
+        alternatives.chain(self.blobs.get(id)).map(Vec::as_slice)
+    }
+
+    /// Returns the blocks of all locations, with repetitions.
+    pub(super) fn blocks(&self) -> impl Iterator<Item = &Block> {
+        let alternatives = self.alternatives.values().flatten();
+        self.blobs.values().chain(alternatives).flatten()
+    }
+
+    /// Adds blobs whose blocks refer to `packs`.
     pub(super) fn extend(&mut self, packs: Vec<Pack>, blobs: Vec<(BlobId, Vec<Block>)>) {
         let first = self.packs.len() as u32;
         self.packs.extend(packs);
         for (id, mut blocks) in blobs {
             blocks.iter_mut().for_each(|block| block.pack += first);
-            self.blobs.entry(id).or_insert(blocks);
+            let place = |it: &Block| (self.pack(it), it.offset, it.stored_length, it.length);
+            let is_same = |known: &[Block]| known.iter().map(place).eq(blocks.iter().map(place));
+            if self.locations(&id).any(is_same) {
+                continue;
+            }
+            match self.blobs.entry(id) {
+                Entry::Vacant(first) => _ = first.insert(blocks),
+                Entry::Occupied(_) => self.alternatives.entry(id).or_default().push(blocks),
+            }
         }
     }
 }
 
-/// Reads blobs, with a bounded cache of decrypted chunks. Reuse one reader for many blobs.
-pub struct BlobReader<'a> {
-    index: &'a BlobIndex,
-    pub(super) replica: &'a mut Replica,
+/// The most recently decrypted chunks.
+#[derive(Default)]
+pub(super) struct ChunkCache {
     chunks: HashMap<(Pack, u32), Vec<u8>>,
     /// The keys of `chunks`, oldest first.
     eviction_order: VecDeque<(Pack, u32)>,
 }
 
-impl<'a> BlobReader<'a> {
-    pub(super) fn new(index: &'a BlobIndex, replica: &'a mut Replica) -> BlobReader<'a> {
-        BlobReader {
-            index,
-            replica,
-            chunks: HashMap::new(),
-            eviction_order: VecDeque::new(),
-        }
-    }
+/// Reads blobs, with a bounded cache of decrypted chunks. Reuse one reader for many blobs.
+pub struct BlobReader<'a> {
+    pub(super) index: &'a BlobIndex,
+    pub(super) replica: &'a mut Replica,
+    pub(super) cache: ChunkCache,
+}
 
+impl<'a> BlobReader<'a> {
     /// Writes a blob to `out`, verifies its hash and returns its size in bytes.
     ///
     /// # Errors
-    /// [`SpaceError`]. The caller must discard any output.
+    /// [`SpaceError::NotDownloaded`] or another [`SpaceError`]. The caller must discard any output.
     pub fn read(&mut self, id: &BlobId, out: &mut dyn Write) -> Result<u64, SpaceError> {
         let index = self.index;
-        match index.blobs.get(id) {
-            Some(blocks) => self.read_blocks(id, &index.packs, blocks, out),
-            None if *id == BlobId::EMPTY => Ok(0),
-            None => Err(SpaceError::UnknownBlob(*id)),
-        }
+        let mut locations = index.locations(id);
+        let blocks = match (locations.next(), locations.next()) {
+            _ if *id == BlobId::EMPTY => return Ok(0),
+            (Some(only), None) => only,
+            _ => self.intact_location(id)?,
+        };
+        self.read_blocks(id, blocks, out)
     }
 
-    pub(super) fn read_blocks(
+    /// Returns the newest location of a blob that this device has, after verifying it.
+    pub(super) fn intact_location(&mut self, id: &BlobId) -> Result<&'a [Block], SpaceError> {
+        let mut failure = SpaceError::UnknownBlob(*id);
+        for blocks in self.index.locations(id) {
+            match self.read_blocks(id, blocks, &mut io::sink()) {
+                Ok(_) => return Ok(blocks),
+                // Another location may still arrive.
+                Err(_) if matches!(failure, SpaceError::NotDownloaded) => {}
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    fn read_blocks(
         &mut self,
         id: &BlobId,
-        packs: &[Pack],
         blocks: &[Block],
         out: &mut dyn Write,
     ) -> Result<u64, SpaceError> {
         let (mut hasher, mut size) = (Sha256::new(), 0);
         for block in blocks {
-            let mut bytes = self.read_stored(packs, block)?;
-            let length = block.length as usize;
-            if block.stored_length != block.length {
-                let inflated = decompress_to_vec_with_limit(&bytes, length).ok();
-                let inflated = inflated.filter(|bytes| bytes.len() == length);
-                bytes = inflated.ok_or(SpaceError::InvalidBlob)?;
-            }
+            let bytes = self.read_block(block)?;
             hasher.update(&bytes);
             out.write_all(&bytes)?;
             size += u64::from(block.length);
@@ -214,14 +261,20 @@ impl<'a> BlobReader<'a> {
         }
     }
 
+    /// Returns the content of an indexed block.
+    pub(super) fn read_block(&mut self, block: &Block) -> Result<Vec<u8>, SpaceError> {
+        let (stored, length) = (self.read_stored(block)?, block.length as usize);
+        if block.stored_length == block.length {
+            return Ok(stored);
+        }
+        let inflated = decompress_to_vec_with_limit(&stored, length).ok();
+        let inflated = inflated.filter(|bytes| bytes.len() == length);
+        inflated.ok_or(SpaceError::InvalidBlob)
+    }
+
     /// Returns a block as it is stored.
-    pub(super) fn read_stored(
-        &mut self,
-        packs: &[Pack],
-        block: &Block,
-    ) -> Result<Vec<u8>, SpaceError> {
-        let pack = packs.get(block.pack as usize);
-        let pack = *pack.ok_or(SpaceError::InvalidBlob)?;
+    fn read_stored(&mut self, block: &Block) -> Result<Vec<u8>, SpaceError> {
+        let pack = self.index.pack(block);
         let length = block.stored_length as usize;
         let mut bytes = Vec::with_capacity(length);
         while bytes.len() < length {
@@ -236,8 +289,8 @@ impl<'a> BlobReader<'a> {
     }
 
     fn chunk(&mut self, pack: Pack, index: u32) -> Result<&[u8], SpaceError> {
-        let key = (pack, index);
-        if !self.chunks.contains_key(&key) {
+        let (key, cache) = ((pack, index), &mut self.cache);
+        if !cache.chunks.contains_key(&key) {
             let chunk = match pack {
                 Pack::File(file) => file.decrypt(self.replica, index)?,
                 // An inline pack is smaller than a chunk.
@@ -246,116 +299,14 @@ impl<'a> BlobReader<'a> {
                     record.ok_or(SpaceError::InvalidBlob)?.inline
                 }
             };
-            if self.chunks.len() == CACHED_CHUNKS
-                && let Some(oldest) = self.eviction_order.pop_front()
+            if cache.chunks.len() == CACHED_CHUNKS
+                && let Some(oldest) = cache.eviction_order.pop_front()
             {
-                self.chunks.remove(&oldest);
+                cache.chunks.remove(&oldest);
             }
-            self.eviction_order.push_back(key);
-            self.chunks.insert(key, chunk);
+            cache.eviction_order.push_back(key);
+            cache.chunks.insert(key, chunk);
         }
-        Ok(&self.chunks[&key])
+        Ok(&cache.chunks[&key])
     }
-}
-
-/// Appends blocks to packs. A block's `pack` is an index into `files`, or their count for `buffer`.
-pub(super) struct PackWriter {
-    pack_size: usize,
-    pub(super) files: Vec<PackFile>,
-    pub(super) buffer: Vec<u8>,
-}
-
-impl PackWriter {
-    pub(super) fn new(pack_size: usize) -> PackWriter {
-        PackWriter {
-            pack_size,
-            files: Vec::new(),
-            buffer: Vec::new(),
-        }
-    }
-
-    /// Appends a blob. Returns no blocks if `is_known` accepts its id.
-    pub(super) fn add_blob(
-        &mut self,
-        replica: &mut Replica,
-        content: &mut dyn Read,
-        is_known: impl Fn(&BlobId) -> bool,
-    ) -> Result<(BlobId, Option<Vec<Block>>), SpaceError> {
-        let (files_before, length_before) = (self.files.len(), self.buffer.len());
-        let (mut hasher, mut blocks) = (Sha256::new(), Vec::new());
-        let mut bytes = Vec::with_capacity(SAMPLE_SIZE);
-        loop {
-            bytes.clear();
-            let mut limited = (&mut *content).take(MAX_BLOCK_SIZE as u64);
-            limited.read_to_end(&mut bytes)?;
-            hasher.update(&bytes);
-            if bytes.len() < MAX_BLOCK_SIZE {
-                break;
-            }
-            blocks.push(self.add_block(replica, &bytes)?);
-        }
-        let id = BlobId::from_bytes(hasher.finalize().into());
-        if is_known(&id) {
-            // Files that are already written stay unused, and the replica removes them later.
-            let is_same_pack = self.files.len() == files_before;
-            self.buffer
-                .truncate(if is_same_pack { length_before } else { 0 });
-            return Ok((id, None));
-        }
-        if !bytes.is_empty() {
-            blocks.push(self.add_block(replica, &bytes)?);
-        }
-        Ok((id, Some(blocks)))
-    }
-
-    fn add_block(&mut self, replica: &mut Replica, bytes: &[u8]) -> Result<Block, SpaceError> {
-        let compressed = compress(bytes);
-        let stored = compressed.as_deref().unwrap_or(bytes);
-        self.add_stored(replica, stored, bytes.len() as u32)
-    }
-
-    /// Appends a block that is already in its stored form.
-    pub(super) fn add_stored(
-        &mut self,
-        replica: &mut Replica,
-        stored: &[u8],
-        length: u32,
-    ) -> Result<Block, SpaceError> {
-        if !self.buffer.is_empty() && self.buffer.len() + stored.len() > self.pack_size {
-            self.flush(replica)?;
-        }
-        let block = Block {
-            pack: self.files.len() as u32,
-            offset: self.buffer.len() as u32,
-            stored_length: stored.len() as u32,
-            length,
-        };
-        self.buffer.extend_from_slice(stored);
-        Ok(block)
-    }
-
-    /// Stores the buffer as a file.
-    pub(super) fn flush(&mut self, replica: &mut Replica) -> Result<(), SpaceError> {
-        let file = replica.add_file(&mut self.buffer.as_slice())?;
-        self.files.push(PackFile {
-            id: *file.reference.id.as_bytes(),
-            size: file.reference.size,
-            key: file.key.key,
-            salt: file.key.salt,
-        });
-        self.buffer.clear();
-        Ok(())
-    }
-}
-
-/// Deflates `bytes`, unless that would save less than 1/32 of them.
-fn compress(bytes: &[u8]) -> Option<Vec<u8>> {
-    if bytes.len() < MIN_COMPRESSED_SIZE {
-        return None;
-    }
-    if bytes.len() > 8 * SAMPLE_SIZE {
-        compress(&bytes[bytes.len() / 2..][..SAMPLE_SIZE])?;
-    }
-    let compressed = compress_to_vec(bytes, COMPRESSION_LEVEL);
-    (compressed.len() < bytes.len() - bytes.len() / 32).then_some(compressed)
 }

@@ -4,7 +4,6 @@
 //! A withdrawn batch is applied only if it is needed, so removing a member ends the load it causes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::io;
 
 use hub_core::{History, Labels, Op, OpId, ReplicaId};
 use minca_access::history::Verdict;
@@ -17,18 +16,17 @@ use super::format::{
     COLLECTION, Label, Manifest, Record, checkpoint_author, decode, derive_replica_id,
     provisional_id,
 };
-use super::pack::{BlobIndex, BlobReader, Pack};
+use super::pack::{BlobIndex, Pack};
 use super::{Batch, Changes, Defect, Missing, RecordId, SpaceError, Store, Waiting, Warning};
 
-/// Rough costs in units of replaying one op. They only decide when a snapshot is due.
+/// The rough cost of a record, in units of replaying one op. It only decides when a snapshot is due.
 const WORK_PER_RECORD: u64 = 32;
-const VERIFIED_BYTES_PER_WORK: u64 = 512;
 
-/// A complete batch that has passed the checks that need no other batch and no pack.
+/// A complete batch that has passed the checks that need no other batch.
 pub(super) struct Candidate {
     replica: ReplicaId,
     parts: Vec<RecordId>,
-    pub(super) manifest: Manifest,
+    manifest: Manifest,
     ops: Vec<Op>,
     is_standing: bool,
 }
@@ -37,11 +35,11 @@ pub(super) struct Candidate {
 type Blocked = BTreeMap<RecordId, Missing>;
 
 impl Store {
-    /// Applies the records and packs that have arrived, and updates head, labels and warnings.
+    /// Applies the records that have arrived, and updates head, labels and warnings. Needs no packs.
     ///
     /// # Errors
-    /// [`SpaceError::Io`] if a pack cannot be read. Invalid records only cause warnings.
-    pub fn refresh(&mut self, replica: &mut Replica) -> Result<Changes, SpaceError> {
+    /// [`SpaceError::InvalidBatch`] if the history refuses a checked op. Invalid records only cause warnings.
+    pub fn refresh(&mut self, replica: &Replica) -> Result<Changes, SpaceError> {
         self.recheck_verdicts(replica);
         let mut blocked = Blocked::new();
         self.decode_new_records(replica, &mut blocked);
@@ -168,7 +166,7 @@ impl Store {
     /// Settles the pending batches in dependency order, as far as possible.
     fn apply_pending(
         &mut self,
-        replica: &mut Replica,
+        replica: &Replica,
         blocked: &mut Blocked,
     ) -> Result<(), SpaceError> {
         // Each batch is queued with the number of its dependencies that are known to be settled.
@@ -182,21 +180,12 @@ impl Store {
                 blocked.insert(id, Missing::Dependency);
                 continue;
             }
-            let result = match self.check_deps(&candidate.manifest) {
-                Ok(()) => self.verify_blobs(replica, id),
-                Err(defect) => Err(defect.into()),
-            };
-            match result {
-                Ok(true) => self.apply(replica, id)?,
-                Ok(false) => {
-                    blocked.insert(id, Missing::Pack);
-                    continue;
-                }
-                Err(SpaceError::InvalidBatch(defect)) => {
+            match self.check_deps(&candidate.manifest) {
+                Ok(()) => self.apply(replica, id)?,
+                Err(defect) => {
                     self.pending.remove(&id);
                     self.exclude(id, defect);
                 }
-                Err(error) => return Err(error),
             }
             blocked.remove(&id);
             queue.extend(dependents.remove(&id).into_iter().flatten());
@@ -221,47 +210,14 @@ impl Store {
         }
     }
 
-    /// Verifies the blobs of a pending batch. Returns `false` if a pack is missing.
-    fn verify_blobs(&mut self, replica: &mut Replica, id: RecordId) -> Result<bool, SpaceError> {
-        // This device hashed its own blobs when it wrote them.
-        if replica.store().is_own(&id.version()) || self.state.verified.contains(&id) {
-            return Ok(true);
-        }
-        let manifest = &self.pending[&id].manifest;
-        for pack in &manifest.packs {
-            if !pack.is_local(replica)? {
-                return Ok(false);
-            }
-        }
-        let packs = packs_of(id, manifest);
-        let mut blobs: Vec<_> = manifest.blobs.iter().collect();
-        blobs.retain(|(blob, blocks)| !self.state.index.has_location(blob, &packs, blocks));
-        blobs.sort_by_key(|(_, blocks)| blocks.first().map(|block| (block.pack, block.offset)));
-        let mut reader = BlobReader::new(&self.state.index, replica);
-        let result = blobs.iter().try_for_each(|(blob, blocks)| {
-            let read = reader.read_blocks(blob, &packs, blocks, &mut io::sink());
-            read.map(drop)
-        });
-        let blocks = blobs.iter().flat_map(|(_, blocks)| blocks);
-        let size: u64 = blocks.map(|block| u64::from(block.length)).sum();
-        self.add_unsaved_work(size / VERIFIED_BYTES_PER_WORK);
-        match result {
-            Ok(()) => {
-                self.state.verified.insert(id);
-                Ok(true)
-            }
-            Err(SpaceError::InvalidBlob) => Err(Defect::InvalidBlob.into()),
-            Err(SpaceError::DamagedPack(_)) => Ok(false),
-            Err(error) => Err(error),
-        }
-    }
-
     fn apply(&mut self, replica: &Replica, id: RecordId) -> Result<(), Defect> {
         let Some(candidate) = self.pending.remove(&id) else {
             return Ok(());
         };
         let Candidate { manifest, ops, .. } = candidate;
         let (packs, version) = (packs_of(id, &manifest), replica.store().get(&id.version()));
+        let blocks = manifest.blobs.iter().map(|(_, blocks)| blocks.len() as u64);
+        self.add_unsaved_work(blocks.sum());
         self.state.index.extend(packs, manifest.blobs);
         let batch = Batch {
             id,
@@ -447,7 +403,7 @@ pub(super) fn signed_with_own_key(replica: &Replica) -> impl Fn(RecordId) -> boo
     }
 }
 
-fn is_standing(replica: &Replica, id: RecordId) -> bool {
+pub(super) fn is_standing(replica: &Replica, id: RecordId) -> bool {
     let (gatekeeper, store) = (replica.gatekeeper(), replica.store());
     let version = store.get(&id.version());
     version.is_some_and(|version| gatekeeper.verdict(version, store) == Verdict::Stands)

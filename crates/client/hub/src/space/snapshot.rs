@@ -1,4 +1,4 @@
-//! Opens a [`Store`] from its snapshot, a cache that saves decoding and verifying (hub A.2.3).
+//! Opens a [`Store`] from its snapshot, a cache that saves decoding (hub A.2.3).
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ impl Store {
     /// The errors of [`refresh`](Store::refresh).
     pub fn open(
         snapshot_path: PathBuf,
-        replica: &mut Replica,
+        replica: &Replica,
         retained: &[OpId],
     ) -> Result<Store, SpaceError> {
         let loaded = match read_state(&snapshot_path, FORMAT) {

@@ -20,7 +20,7 @@ use miniz_oxide::deflate::compress_to_vec;
 use tempfile::TempDir;
 
 use super::format::{COLLECTION, CompactOp, Manifest, Record, encode};
-use super::pack::{Block, PackWriter};
+use super::pack::{Block, MAX_BLOCK_SIZE};
 use super::write::{Limits, to_write};
 use super::*;
 
@@ -50,9 +50,9 @@ struct Peer {
 }
 
 impl Peer {
-    fn new(mut replica: Replica) -> Peer {
+    fn new(replica: Replica) -> Peer {
         let directory = tempfile::tempdir().unwrap();
-        let store = Store::open(directory.path().join("snapshot"), &mut replica, &[]).unwrap();
+        let store = Store::open(directory.path().join("snapshot"), &replica, &[]).unwrap();
         Peer {
             replica,
             store,
@@ -135,7 +135,7 @@ impl Peer {
     }
 
     fn refresh(&mut self) -> Changes {
-        self.store.refresh(&mut self.replica).unwrap()
+        self.store.refresh(&self.replica).unwrap()
     }
 
     fn save(&mut self) {
@@ -149,7 +149,7 @@ impl Peer {
 
     fn reopen_retaining(&mut self, ops: &[OpId]) {
         let path = self.directory.path().join("snapshot");
-        self.store = Store::open(path, &mut self.replica, ops).unwrap();
+        self.store = Store::open(path, &self.replica, ops).unwrap();
     }
 
     /// Creates files on head.
@@ -163,7 +163,10 @@ impl Peer {
         let tree = store.history().tree(base).unwrap();
         let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
         for &(name, mut content) in files {
-            let blob = store.add_blob(replica, &mut batch, &mut content).unwrap();
+            let size = content.len() as u64;
+            let blob = store
+                .add_blob(replica, &mut batch, &mut content, size)
+                .unwrap();
             let node = draft.create(ROOT, name, Kind::File).unwrap();
             draft.set_content(node, blob).unwrap();
         }
@@ -181,7 +184,7 @@ impl Peer {
         let mut reader = self.store.reader(&mut self.replica);
         let mut files = BTreeMap::new();
         for op in history.closure(self.store.head()).unwrap() {
-            if let hub_core::Payload::SetContent { node, blob } = &op.payload {
+            if let hub_core::Payload::SetContent { node, blob, .. } = &op.payload {
                 let mut content = Vec::new();
                 let size = reader.read(blob, &mut content).unwrap();
                 assert_eq!(self.store.blob_size(blob), Some(size));
@@ -202,6 +205,26 @@ impl Peer {
     fn missing(&self) -> Vec<Missing> {
         let waiting = self.store.waiting();
         waiting.iter().map(|waiting| waiting.missing).collect()
+    }
+
+    /// Returns the number of head's contents that this device must download.
+    fn missing_blobs(&mut self) -> usize {
+        let tree = self.store.history().tree(self.store.head()).unwrap();
+        let blobs = tree.nodes().map(|node| node.blob);
+        self.store
+            .missing_blobs(&mut self.replica, blobs)
+            .unwrap()
+            .len()
+    }
+
+    fn read(&mut self, content: &[u8]) -> Result<u64, SpaceError> {
+        self.store
+            .reader(&mut self.replica)
+            .read(&BlobId::of(content), &mut io::sink())
+    }
+
+    fn add_pack(&mut self, mut content: &[u8]) -> PackFile {
+        PackFile::new(&self.replica.add_file(&mut content).unwrap())
     }
 
     /// Returns everything that must not depend on the order of arrival or on the snapshot.
@@ -247,6 +270,7 @@ fn block(offset: u32, stored_length: usize, length: usize) -> Block {
         offset,
         stored_length: stored_length as u32,
         length: length as u32,
+        fingerprint: 0,
     }
 }
 
@@ -294,15 +318,17 @@ fn a_batch_beyond_every_limit_applies_only_when_complete() {
     b.refresh();
     assert_eq!(b.missing(), [Missing::Part]);
     b.receive(&parts[0]);
-    b.refresh();
-    let packs = b.store.missing_packs(&mut b.replica);
-    assert_eq!(packs.len(), file_count(&versions));
-    packs[1..].iter().for_each(|pack| b.copy_pack(&mut a, pack));
-    assert_eq!(b.refresh(), Changes::default());
-    assert_eq!(b.missing(), [Missing::Pack]);
-    assert_eq!(b.store.missing_packs(&mut b.replica), packs[..1]);
-    b.copy_pack(&mut a, &packs[0]);
     assert!(b.refresh().head_changed);
+    assert_eq!(
+        b.missing_blobs(),
+        files.len() - 1 - usize::from(b.read(&files["text"]).is_ok())
+    );
+    assert!(matches!(
+        b.read(&files["pack 200"]),
+        Err(SpaceError::NotDownloaded)
+    ));
+    b.pull_packs(&mut a);
+    assert_eq!(b.missing_blobs(), 0);
     assert_eq!(b.summary(), a.summary());
     assert_eq!(b.store.history().ops(), a.store.history().ops());
     assert_eq!(b.store.batches().next().unwrap().author(), a.account());
@@ -352,7 +378,9 @@ fn a_duplicate_or_unreadable_large_blob_leaves_the_batch_intact() {
     a.record(&[("1", &large), ("2", b"x"), ("3", &large), ("4", b"y")]);
     let mut batch = a.store.begin(&mut a.replica, a.store.head()).unwrap();
     let mut content = large.as_slice().chain(Broken);
-    let result = a.store.add_blob(&mut a.replica, &mut batch, &mut content);
+    let result = a
+        .store
+        .add_blob(&mut a.replica, &mut batch, &mut content, 3 << 20);
     assert!(matches!(result, Err(SpaceError::Io(_))));
     b.pull(&mut a);
     let contents: Vec<_> = b.files().into_values().collect();
@@ -429,7 +457,7 @@ fn removal_shrinks_head_except_for_dependencies_whose_packs_are_adopted() {
     assert_eq!(editor.store.warnings(), warnings);
 
     founder.pull(&mut editor);
-    assert!(founder.names().is_empty() && founder.missing().contains(&Missing::Pack));
+    assert_eq!(founder.missing_blobs(), 1);
     let mut adopt = || editor.store.adopt(&mut editor.replica, now()).unwrap();
     assert_eq!((adopt().len(), adopt().len()), (1, 0));
     founder.pull(&mut editor);
@@ -458,26 +486,15 @@ fn a_damaged_local_pack_is_fetched_again_without_blaming_its_author() {
         let path = directory.join(packs[0].id.to_string());
         fs::write(path, noise(2, packs[0].size as usize)).unwrap();
     };
-    b.pull_packs(&mut a);
-    damage();
-    b.pull_versions(&a);
-    assert_eq!(b.store.warnings(), []);
-    assert_eq!(b.store.missing_packs(&mut b.replica), packs);
     b.pull(&mut a);
-    assert!(b.summary() == a.summary());
-
-    b.save();
     damage();
-    let blob = BlobId::of(&noise(1, 40_000));
-    for _ in 0..2 {
-        let result = b.store.reader(&mut b.replica).read(&blob, &mut io::sink());
-        assert!(matches!(result, Err(SpaceError::DamagedPack(_))));
-        assert_eq!(b.store.missing_packs(&mut b.replica), packs);
-        b.reopen();
-        assert_eq!(b.store.head(), a.store.head());
-    }
+    assert!(matches!(
+        b.read(&noise(1, 40_000)),
+        Err(SpaceError::DamagedPack(_))
+    ));
+    assert_eq!((b.store.warnings(), b.missing_blobs()), (vec![], 1));
     b.pull(&mut a);
-    assert!(b.summary() == a.summary() && b.store.missing_packs(&mut b.replica).is_empty());
+    assert!(b.summary() == a.summary() && b.missing_blobs() == 0);
 }
 
 #[test]
@@ -503,11 +520,12 @@ fn a_withdrawn_batch_is_loaded_only_while_it_is_needed() {
     editor.pull(&mut removed);
     editor.save();
     founder.pull_versions(&removed);
-    assert_eq!(founder.store.missing_packs(&mut founder.replica).len(), 1);
+    assert_eq!(founder.missing_blobs(), 1);
     founder.write(access::remove(&removed.account(), Object::new()));
     founder.refresh();
-    assert_eq!(founder.store.missing_packs(&mut founder.replica), []);
+    assert_eq!(founder.missing_blobs(), 0);
     founder.pull(&mut removed);
+    founder.reopen();
     assert!(founder.store.history().ops().is_empty());
 
     // The snapshot has the batches at first, and lacks them later.
@@ -552,21 +570,70 @@ fn a_published_label_keeps_its_withdrawn_target_in_head() {
 }
 
 #[test]
-fn a_blob_is_verified_once_per_location() {
-    let [mut a, mut b] = Peer::group();
-    let content = noise(1, 200_000);
-    let [first, second] = [0, 1].map(|_| {
-        a.record(&[("a", &content)]);
-        b.pull(&mut a);
-        std::mem::take(&mut b.store.unsaved_work)
-    });
-    assert!(5 * second < first, "{first} {second}");
+fn a_false_location_is_never_read_and_never_replaces_a_content() {
+    let [mut honest, mut hostile, mut third] = Peer::group();
+    let (pack, zeros) = (hostile.add_pack(b"else"), vec![0; MAX_BLOCK_SIZE + 1]);
+    let mut wrong_key = encode(&hostile.add_pack(b"kept")).unwrap();
+    *wrong_key.last_mut().unwrap() ^= 1;
+    let in_pack = |pack, content| Manifest {
+        packs: vec![pack],
+        ..with_blob(content, vec![block(0, 4, 4)])
+    };
+    let bomb = compress_to_vec(&zeros, 6);
+    let claims: [(&[u8], Manifest, &[u8]); 5] = [
+        (b"lies", with_blob(b"lies", vec![block(0, 4, 4)]), b"data"),
+        (b"data", with_blob(b"data", vec![block(0, 4, 5)]), b"data"),
+        (b"true", in_pack(pack, b"true"), b""),
+        (
+            b"kept",
+            in_pack(format::decode(&wrong_key).unwrap(), b"kept"),
+            b"",
+        ),
+        (
+            &zeros,
+            with_blob(&zeros, vec![block(0, bomb.len(), MAX_BLOCK_SIZE)]),
+            &bomb,
+        ),
+    ];
+    for (content, manifest, inline) in &claims {
+        hostile.forge(0, manifest, inline);
+        honest.pull(&mut hostile);
+        assert!(matches!(honest.read(content), Err(SpaceError::InvalidBlob)));
+        honest.record(&[("genuine", content)]);
+        // The genuine location is used whether it arrives before or after a false one.
+        third.pull(&mut honest);
+        hostile.forge(1, &with_blob(content, vec![block(1, 2, 2)]), b"fake");
+        third.pull(&mut hostile);
+        assert_eq!(third.read(content).unwrap(), content.len() as u64);
+    }
+}
 
-    let elsewhere = a.forge(0, &with_blob(&content, vec![block(0, 4, 4)]), b"data");
+#[test]
+fn an_edit_of_a_large_content_stores_only_the_blocks_around_it() {
+    let [mut a, mut b] = Peer::group();
+    let old = noise(1, 3 << 20);
+    let packs = file_refs(&a.record(&[("old", &old)])[0]);
     b.pull(&mut a);
-    assert_eq!(
-        b.defects(),
-        [(elsewhere.id().into(), Defect::InvalidBlob)].into()
+    let new = [&old[..1 << 20], b"inserted", &old[1 << 20..]].concat();
+    let mut added = file_refs(&b.record(&[("new", &new)])[0]);
+    added.retain(|pack| !packs.contains(pack));
+    assert!(
+        matches!(added[..], [pack] if pack.size < 5 * MAX_BLOCK_SIZE as u64),
+        "{added:?}"
+    );
+    a.pull(&mut b);
+    assert!(a.files()["new"] == new);
+
+    let [mut other] = Peer::group();
+    other.record(&[("old", &old)]);
+    let sizes = |peer: &Peer| {
+        let mut locations = peer.store.state.index.locations(&BlobId::of(&old));
+        Vec::from_iter(locations.next().unwrap().iter().map(|block| block.length))
+    };
+    assert_ne!(
+        sizes(&a),
+        sizes(&other),
+        "each space has its own boundaries"
     );
 }
 
@@ -613,7 +680,7 @@ fn a_copied_device_rescues_both_branches_and_their_labels() {
     founder.pull_versions(&copy);
     founder.replica.maintain(now()).unwrap();
 
-    for (peer, count) in [(&mut original, 1), (&mut copy, 2)] {
+    for peer in [&mut original, &mut copy] {
         assert!(peer.pull(&mut founder).head_shrank);
         assert!(
             peer.store
@@ -623,7 +690,7 @@ fn a_copied_device_rescues_both_branches_and_their_labels() {
         );
         let plan = peer.store.rescue_plan(&peer.replica).only_forks();
         assert!(plan.needs_new_key);
-        assert_eq!(plan.batches.len(), count);
+        assert_eq!(plan.batches.len(), 3);
         peer.replica.rotate_device_key().unwrap();
         peer.store.rescue(&mut peer.replica, &plan, now()).unwrap();
         let plan = peer.store.rescue_plan(&peer.replica);
@@ -727,22 +794,12 @@ fn hostile_batches_are_excluded_without_blocking_others() {
         label: Some(Label::Checkpoint(checkpoint(&head))),
         ..Manifest::default()
     };
-    let repeated_block = Manifest {
-        blobs: vec![(BlobId::of(b"data"), vec![block(0, 4, 4)]); 2],
-        ..mkdir("d")
-    };
-    let zeros = vec![0; (1 << 20) + 1];
+    let zeros = vec![0; MAX_BLOCK_SIZE + 1];
     let bomb = compress_to_vec(&zeros, 6);
-    let mut packs = PackWriter::new(100);
-    packs.buffer = b"data".to_vec();
-    packs.flush(&mut hostile.replica).unwrap();
-    let in_pack = |pack, content: &[u8]| Manifest {
-        packs: vec![pack],
-        ..with_blob(content, vec![block(0, 4, 4)])
+    let in_pack = Manifest {
+        packs: vec![hostile.add_pack(b"data")],
+        ..with_blob(b"data", vec![block(0, 4, 4)])
     };
-    let mut wrong_key = encode(&packs.files[0]).unwrap();
-    *wrong_key.last_mut().unwrap() ^= 1;
-    let wrong_key = format::decode(&wrong_key).unwrap();
 
     let invalid_ops = [
         (on_head(vec![good_id], 1), Defect::LamportViolation),
@@ -750,15 +807,15 @@ fn hostile_batches_are_excluded_without_blocking_others() {
         (on_head(Vec::new(), 3), Defect::UndeclaredDependency),
         (unknown_base, Defect::UndeclaredDependency),
         (with_op(CompactOp::Delete((1, 9))), Defect::Malformed),
-        (with_op(CompactOp::SetContent((0, 0), 0)), Defect::Malformed),
+        (
+            with_op(CompactOp::SetContent((0, 0), 0, Vec::new())),
+            Defect::Malformed,
+        ),
         (undeclared_label, Defect::UndeclaredDependency),
         (foreign_move, Defect::ForeignReplicaId),
     ];
-    let invalid_blobs: [(Manifest, &[u8]); 10] = [
-        (with_blob(b"else", vec![block(0, 4, 4)]), b"data"),
+    let invalid_blobs: [(Manifest, &[u8]); 4] = [
         (with_blob(b"data", vec![block(u32::MAX, 4, 4)]), b"data"),
-        (with_blob(b"data", vec![block(0, 4, 5)]), b"data"),
-        (repeated_block, b"data"),
         (
             with_blob(b"data", vec![block(0, 2, 2), block(2, 2, 2)]),
             b"data",
@@ -768,12 +825,6 @@ fn hostile_batches_are_excluded_without_blocking_others() {
             with_blob(&zeros, vec![block(0, bomb.len(), zeros.len())]),
             &bomb,
         ),
-        (
-            with_blob(&zeros, vec![block(0, bomb.len(), 1 << 20)]),
-            &bomb,
-        ),
-        (in_pack(packs.files[0], b"else"), b""),
-        (in_pack(wrong_key, b"data"), b""),
     ];
     let mut expected: BTreeMap<RecordId, Defect> = BTreeMap::new();
     let cases = (invalid_ops.map(|(manifest, defect)| (manifest, &b""[..], defect))).into_iter();
@@ -796,7 +847,7 @@ fn hostile_batches_are_excluded_without_blocking_others() {
         retain: false,
         ..unattached(valid(100))
     };
-    let in_pack = last_record(101, &in_pack(packs.files[0], b"data"), b"");
+    let in_pack = last_record(101, &in_pack, b"");
     for (write, defect) in [
         (raw(Object::new().into()), Defect::Malformed),
         (raw(base64url::encode(&[1, 2]).into()), Defect::Malformed),
@@ -828,32 +879,16 @@ fn hostile_batches_are_excluded_without_blocking_others() {
 }
 
 #[test]
-fn reusing_overlapping_blobs_keeps_a_batch_valid() {
-    let [mut honest, mut hostile] = Peer::group();
-    let mut packs = PackWriter::new(100);
-    packs.buffer = b"abcde".to_vec();
-    packs.flush(&mut hostile.replica).unwrap();
-    for (offset, content) in [(0, b"abcd"), (1, b"bcde")] {
-        let manifest = Manifest {
-            packs: packs.files.clone(),
-            ..with_blob(content, vec![block(offset, 4, 4)])
-        };
-        hostile.forge(offset as u8, &manifest, b"");
-    }
-    honest.pull(&mut hostile);
-    assert!(honest.store.has_blob(&BlobId::of(b"bcde")));
-    honest.record(&[("1", b"abcd"), ("2", b"bcde")]);
-    assert_eq!(honest.names(), ["1", "2"]);
-}
-
-#[test]
 fn the_snapshot_is_saved_when_due_and_ignored_when_unusable() {
     let [mut a, mut b] = Peer::group();
     let path = b.directory.path().join("snapshot");
     a.record(&[("small", b"s")]);
     b.pull(&mut a);
     assert!(!b.store.save_snapshot().unwrap());
-    a.record(&[("large", &vec![0; 3 << 20]), ("packed", &noise(1, 40_000))]);
+    let names = Vec::from_iter((0..2100).map(|number| number.to_string()));
+    a.record(&Vec::from_iter(
+        names.iter().map(|name| (&**name, name.as_bytes())),
+    ));
     b.pull(&mut a);
     assert!(b.store.save_snapshot().unwrap() && !b.store.save_snapshot().unwrap());
     b.reopen();
@@ -861,7 +896,7 @@ fn the_snapshot_is_saved_when_due_and_ignored_when_unusable() {
     assert!(b.summary() == a.summary());
 
     // A replica without the snapshot's records.
-    let store = Store::open(path.clone(), &mut a.new_device().replica, &[]).unwrap();
+    let store = Store::open(path.clone(), &a.new_device().replica, &[]).unwrap();
     assert_eq!(store.warnings(), [Warning::SnapshotIgnored]);
     assert_eq!(store.batches().count(), 0);
 

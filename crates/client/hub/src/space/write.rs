@@ -1,6 +1,5 @@
 //! Writes batches of ops and publishes labels.
 
-use std::collections::HashMap;
 use std::io::Read;
 
 use clock::UnixTime;
@@ -13,10 +12,10 @@ use minca_record::files::MAX_FILES;
 use minca_record::version::Version;
 
 use super::format::{
-    COLLECTION, INLINE_LIMIT, Interner, Label, Manifest, Record, derive_replica_id, encode,
-    provisional_id,
+    COLLECTION, Label, Manifest, Record, derive_replica_id, encode, provisional_id,
 };
-use super::pack::{Block, Pack, PackFile, PackWriter};
+use super::pack::{ChunkCache, PackFile};
+use super::packer::Packer;
 use super::{Batch, Defect, RecordId, SpaceError, Store};
 
 /// The sizes at which a writer splits its output, in bytes. Readers do not depend on them.
@@ -42,8 +41,8 @@ pub struct BatchWriter {
     salt: [u8; 16],
     base: Frontier,
     counter_floor: u64,
-    packs: PackWriter,
-    blobs: HashMap<BlobId, Vec<Block>>,
+    pub(super) packer: Packer,
+    cache: ChunkCache,
 }
 
 impl BatchWriter {
@@ -57,23 +56,21 @@ impl BatchWriter {
         self.counter_floor
     }
 
-    fn seal(self, manifest: Manifest) -> Result<SealedBatch, Defect> {
-        let data = encode(&manifest)?;
-        Ok(SealedBatch {
-            replica: derive_replica_id(self.provisional_id(), &data, &self.packs.buffer),
-            writer: self,
-            data,
-            packs: manifest.packs,
-        })
+    /// Limits the disk space of the batch's packs. [`Store::add_blob`] refuses a large content that
+    /// would exceed it.
+    pub fn set_space_limit(&mut self, bytes: u64) {
+        self.packer.max_stored_bytes = bytes;
     }
 }
 
 /// A batch whose contents are final, and which is ready to be [committed](Store::commit).
 pub struct SealedBatch {
     replica: ReplicaId,
-    writer: BatchWriter,
+    signer: Did,
+    salt: [u8; 16],
     /// The encoded manifest.
     data: Vec<u8>,
+    inline: Vec<u8>,
     packs: Vec<PackFile>,
 }
 
@@ -95,12 +92,13 @@ impl Store {
             signer: replica.device().did(),
             salt: random_bytes(replica.randomness())?,
             counter_floor: self.history.max_counter(),
-            packs: PackWriter::new(self.limits.pack_size),
-            blobs: HashMap::new(),
+            packer: Packer::new(replica, self.limits.pack_size),
+            cache: ChunkCache::default(),
         })
     }
 
-    /// Adds a blob of any size, unless the store or the batch has it, and returns its id.
+    /// Adds a content of any size, and returns its id. `size` is its expected size in bytes. Blocks that
+    /// this device already has are not stored again.
     ///
     /// # Errors
     /// [`SpaceError::Io`] or [`SpaceError::File`]. The batch remains usable.
@@ -109,23 +107,26 @@ impl Store {
         replica: &mut Replica,
         batch: &mut BatchWriter,
         content: &mut dyn Read,
+        size: u64,
     ) -> Result<BlobId, SpaceError> {
-        let is_known = |id: &BlobId| self.has_blob(id) || batch.blobs.contains_key(id);
-        let (id, blocks) = batch.packs.add_blob(replica, content, is_known)?;
-        batch.blobs.extend(blocks.map(|blocks| (id, blocks)));
-        Ok(id)
+        let mut reader = self.reader(replica);
+        std::mem::swap(&mut reader.cache, &mut batch.cache);
+        let added = batch.packer.add(&mut reader, content, size);
+        batch.cache = reader.cache;
+        added
     }
 
     /// Completes a batch, which determines its replica id.
     ///
     /// `ops` must come from one [`Draft`](hub_core::Draft) with the batch's base and provisional id.
+    /// Each content that they write must have been added, or be downloaded.
     ///
     /// # Errors
     /// [`SpaceError::InvalidBatch`] for other ops or none, or an error of reading or storing blobs.
     pub fn seal(
         &self,
         replica: &mut Replica,
-        mut batch: BatchWriter,
+        batch: BatchWriter,
         ops: Vec<Op>,
     ) -> Result<SealedBatch, SpaceError> {
         let first = ops.first().ok_or(Defect::Malformed)?;
@@ -136,13 +137,37 @@ impl Store {
             ..Manifest::default()
         };
         let blobs = manifest.set_ops(&ops);
-        self.locate_blobs(replica, &mut batch, &blobs, &mut manifest)?;
         // The format cannot express other ids or dependencies.
+        manifest.blobs = Vec::from_iter(blobs.iter().map(|id| (*id, Vec::new())));
         if manifest.decode_ops(batch.provisional_id())? != ops {
             return Err(Defect::Malformed.into());
         }
         drop(ops);
-        Ok(batch.seal(manifest)?)
+        self.seal_manifest(replica, batch, manifest)
+    }
+
+    /// Stores the contents that `manifest` lists, and replaces their entries by their locations.
+    fn seal_manifest(
+        &self,
+        replica: &mut Replica,
+        mut batch: BatchWriter,
+        mut manifest: Manifest,
+    ) -> Result<SealedBatch, SpaceError> {
+        let blobs = Vec::from_iter(manifest.blobs.drain(..).map(|(id, _)| id));
+        let (provisional, mut reader) = (batch.provisional_id(), self.reader(replica));
+        for id in &blobs {
+            batch.packer.add_known(&mut reader, id)?;
+        }
+        let inline = batch.packer.finish(replica, &blobs, &mut manifest)?;
+        let data = encode(&manifest)?;
+        Ok(SealedBatch {
+            replica: derive_replica_id(provisional, &data, &inline),
+            signer: batch.signer,
+            salt: batch.salt,
+            data,
+            inline,
+            packs: manifest.packs,
+        })
     }
 
     /// Publishes a checkpoint and returns its records, or none if it is already published.
@@ -200,72 +225,6 @@ impl Store {
         ids.iter().map(batch).collect()
     }
 
-    /// Sets a manifest's `blobs` and `packs`, and leaves the inline pack in the writer's buffer.
-    ///
-    /// A known blob keeps its location, and its pack is attached again. The blob therefore stays
-    /// available even if the batch that first stored it is withdrawn.
-    fn locate_blobs(
-        &self,
-        replica: &mut Replica,
-        batch: &mut BatchWriter,
-        blobs: &[BlobId],
-        manifest: &mut Manifest,
-    ) -> Result<(), SpaceError> {
-        let index = &self.state.index;
-        let mut used: HashMap<PackFile, u64> = HashMap::new();
-        // Blobs of different batches may overlap, which receivers reject beyond a pack's size.
-        let mut can_share = |block: &Block| match index.packs[block.pack as usize] {
-            Pack::Inline(_) => false,
-            Pack::File(file) => {
-                let used = used.entry(file).or_default();
-                *used += u64::from(block.stored_length);
-                *used <= file.capacity()
-            }
-        };
-        let (mut copied, mut reader) = (Vec::new(), self.reader(replica));
-        for id in blobs {
-            if *id == BlobId::EMPTY {
-                batch.blobs.insert(*id, Vec::new());
-            } else if !batch.blobs.contains_key(id) {
-                let blocks = index.blobs.get(id).ok_or(SpaceError::UnknownBlob(*id))?;
-                if blocks.iter().all(&mut can_share) {
-                    continue;
-                }
-                for block in blocks {
-                    let stored = reader.read_stored(&index.packs, block)?;
-                    copied.push((batch.packs).add_stored(reader.replica, &stored, block.length)?);
-                }
-                batch.blobs.insert(*id, std::mem::take(&mut copied));
-            }
-        }
-        if batch.packs.buffer.len() >= INLINE_LIMIT {
-            batch.packs.flush(replica)?;
-        }
-
-        let mut files = Interner::default();
-        for id in blobs {
-            let (mut blocks, is_new) = match batch.blobs.remove(id) {
-                Some(blocks) => (blocks, true),
-                None => (index.blobs[id].clone(), false),
-            };
-            for block in &mut blocks {
-                let pack = block.pack as usize;
-                let file = match index.packs.get(pack) {
-                    Some(Pack::File(file)) if !is_new => Some(file),
-                    _ => batch.packs.files.get(pack),
-                };
-                block.pack = file.map_or(u32::MAX, |file| files.intern(*file));
-            }
-            manifest.blobs.push((*id, blocks));
-        }
-        // The index of the inline pack is known only now.
-        for block in manifest.blobs.iter_mut().flat_map(|(_, blocks)| blocks) {
-            block.pack = block.pack.min(files.values.len() as u32);
-        }
-        manifest.packs = files.values;
-        Ok(())
-    }
-
     /// Seals and commits a batch without ops.
     pub(super) fn write_batch(
         &mut self,
@@ -274,7 +233,8 @@ impl Store {
         manifest: Manifest,
         now: UnixTime,
     ) -> Result<Vec<Version>, SpaceError> {
-        self.commit(replica, batch.seal(manifest)?, now)
+        let batch = self.seal_manifest(replica, batch, manifest)?;
+        self.commit(replica, batch, now)
     }
 
     /// Writes a batch durably as the fewest records that fit, applies it and returns the records.
@@ -287,10 +247,10 @@ impl Store {
         batch: SealedBatch,
         now: UnixTime,
     ) -> Result<Vec<Version>, SpaceError> {
-        if replica.device().did() != batch.writer.signer {
+        if replica.device().did() != batch.signer {
             return Err(WriteError::DeviceKeyReused.into());
         }
-        let (data, inline) = (batch.data, batch.writer.packs.buffer);
+        let (data, inline) = (batch.data, batch.inline);
         let mut chunks = data.chunks(self.limits.record_size);
         let mut packs = batch.packs.chunks(MAX_FILES);
         // The last record also holds the inline pack and the ids of the others.
@@ -301,7 +261,7 @@ impl Store {
             let is_last = number == parts;
             let ids = || versions.iter().map(|part| part.id().into()).collect();
             let record = Record {
-                salt: batch.writer.salt,
+                salt: batch.salt,
                 parts: is_last.then(ids),
                 data: chunks.next().unwrap_or_default().to_vec(),
                 inline: if is_last { inline.clone() } else { Vec::new() },

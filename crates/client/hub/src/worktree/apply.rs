@@ -1,55 +1,58 @@
-//! Applies a checkout plan.
+//! Applies a checkout plan. A step that fails leaves its path as it was, and affects no other path.
 //!
 //! The order makes it crash-safe: stage all contents, flush, write the marker, change the tree by atomic renames,
 //! flush, save the index, remove the marker.
 
-use std::collections::{HashMap, HashSet};
-use std::fs::{self, DirBuilder, File};
+use std::collections::{BTreeMap, HashMap};
+use std::fs::{self, DirBuilder, File, Metadata, Permissions};
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::fd::AsFd;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::time::SystemTime;
 
-use hub_core::BlobId;
+use hub_core::{BlobId, NodeId};
 use rustix::fs::{
-    Access, AtFlags, Mode, OFlags, RenameFlags, accessat, chmodat, fsync, mkdirat, openat,
-    renameat, renameat_with, statat, unlinkat,
+    AtFlags, Mode, OFlags, RenameFlags, fsync, mkdirat, openat, renameat, renameat_with, unlinkat,
 };
 use rustix::io::Errno;
 
-use super::directory::{Cursor, MAX_FSYNCS, flush_file_system, is_absent, is_bad_name};
+use super::directory::{Cursor, MAX_FSYNCS, READ, flush_file_system, is_absent, rename_new};
 use super::index::Entry;
-use super::names::{COPY_NAME, MAX_NAME, join, split};
+use super::names::{COPY_NAME, MAX_NAME, ancestors, join, split};
 use super::plan::{Occupant, Plan, Step};
 use super::stat::Stat;
-use super::{
-    BlobSource, BoxError, Checkout, Error, INDEX, Index, MARKER, MARKER_FORMAT, Reason, Worktree,
-};
+use super::{BlobSource, Checkout, Error, INDEX, Index, MARKER, Reason, Worktree};
 
 const STAGING: &str = "tmp/checkout";
+/// The name in the staging directory of the file that was removed last.
+const REMOVED: &str = "removed";
 const CREATE: OFlags = OFlags::WRONLY
     .union(OFlags::CREATE)
     .union(OFlags::EXCL)
     .union(OFlags::CLOEXEC);
 
-/// Applies `plan` to a tree whose saved index is `old`. Tests interrupt it through `between_steps`.
+/// Applies `plan` to a tree whose saved index is `saved`. `before_change` runs before each change of the tree or the
+/// index, and must write the marker before the first change of the tree. Its argument tells which it is.
 pub(super) fn apply(
     worktree: &Worktree,
-    old: &Index,
+    saved: &Index,
     plan: Plan,
     blobs: &mut impl BlobSource,
-    between_steps: &mut dyn FnMut() -> Result<(), Error>,
+    before_change: &mut dyn FnMut(bool) -> Result<(), Error>,
 ) -> Result<Checkout, Error> {
     let Plan {
         index,
-        steps,
+        mut steps,
         resumed,
+        old,
+        mut outdated,
+        modes,
     } = plan;
-    let marker = worktree.state_path(MARKER);
     let mut checkout = Checkout {
         index,
         written: 0,
         removed: 0,
+        moved: 0,
         set_aside: Vec::new(),
     };
     if resumed || !steps.is_empty() {
@@ -58,27 +61,49 @@ pub(super) fn apply(
             cursor: Cursor::new(worktree.root()).map_err(Error::io("."))?,
             staging: &staging.directory,
             checkout: &mut checkout,
+            modes,
             failed: HashMap::new(),
             flush_all: resumed || steps.len() > MAX_FSYNCS,
         };
-        applier.check_access(&steps)?;
-        applier.stage(&steps, blobs)?;
-        between_steps()?;
-        crate::fs::write_state(&marker, MARKER_FORMAT, &applier.checkout.index.target)?;
+        applier.stage(&mut steps, blobs)?;
         for step in &steps {
-            between_steps()?;
-            applier.run(step)?;
+            before_change(true)?;
+            if let Err(reason) = applier.run(step) {
+                let path = step.path(&applier.checkout.index).to_owned();
+                applier.failed.entry(path).or_insert(reason);
+            }
         }
         applier.flush(&steps).map_err(Error::io("."))?;
-        applier.finish_index();
+        outdated.extend(applier.remove_failed_entries());
     }
-    between_steps()?;
-    if checkout.index != *old || !worktree.state_path(INDEX).exists() {
+    keep_old_entries(&mut checkout, &old, &outdated);
+    before_change(false)?;
+    if checkout.index != *saved || !worktree.state_path(INDEX).exists() {
         worktree.save_index(&checkout.index)?;
     }
-    between_steps()?;
-    crate::fs::remove(&marker)?;
+    before_change(false)?;
+    crate::fs::remove(&worktree.state_path(MARKER))?;
     Ok(checkout)
+}
+
+/// Adds the old entries of the `outdated` paths to the new index, with those of their directories.
+fn keep_old_entries(checkout: &mut Checkout, old: &Index, outdated: &[String]) {
+    let index = &mut checkout.index;
+    let mut kept = BTreeMap::new();
+    for path in outdated.iter().filter(|path| old.node_at(path).is_some()) {
+        for path in ancestors(path).take_while(|path| index.node_at(path).is_none()) {
+            let position = old.find(path, false).or_else(|| old.find(path, true));
+            kept.extend(position.map(|at| (path, old.entries[at].clone())));
+        }
+    }
+    index.kept.retain(|path| !kept.contains_key(path.as_str()));
+    index.kept.sort();
+    if !kept.is_empty() {
+        index.entries.extend(kept.into_values());
+        index.entries.sort_by(|a, b| a.path.cmp(&b.path));
+    }
+    index.unmaterialized.sort_by(|a, b| a.0.cmp(&b.0));
+    index.unmaterialized.dedup_by(|a, b| a.0 == b.0);
 }
 
 /// A private directory of files to be renamed into the tree, named by their entries' positions.
@@ -115,133 +140,197 @@ struct Applier<'a> {
     cursor: Cursor,
     staging: &'a File,
     checkout: &'a mut Checkout,
-    /// The paths that turned out to be occupied or not allowed.
+    modes: HashMap<NodeId, u32>,
+    /// The paths whose steps failed.
     failed: HashMap<String, Reason>,
     flush_all: bool,
 }
 
 impl Applier<'_> {
-    /// Fails before the marker exists, so that a read-only directory does not also block recording.
-    fn check_access(&mut self, steps: &[Step]) -> Result<(), Error> {
-        let mut checked = HashSet::new();
-        for path in steps.iter().map(|step| step.path(&self.checkout.index)) {
-            if checked.insert(split(path).0)
-                && let Ok((directory, _)) = self.cursor.parent(path)
-            {
-                accessat(directory, ".", Access::WRITE_OK, AtFlags::empty())
-                    .map_err(Error::unwritable(path))?;
+    /// Writes the new contents to the staging directory, and drops the steps for which that fails.
+    fn stage(&mut self, steps: &mut Vec<Step>, blobs: &mut impl BlobSource) -> Result<(), Error> {
+        let total = steps
+            .iter()
+            .filter(|step| matches!(step, Step::Write { .. }))
+            .count();
+        let mut done = 0;
+        steps.retain(|step| {
+            let &Step::Write { entry, .. } = step else {
+                return true;
+            };
+            done += 1;
+            blobs.progress(done, total);
+            let result = self.stage_file(entry, blobs);
+            if let Err(reason) = result {
+                // The other files may need the space.
+                unlinkat(self.staging, entry.to_string(), AtFlags::empty()).ok();
+                self.failed
+                    .insert(step.path(&self.checkout.index).to_owned(), reason);
+            }
+            result.is_ok()
+        });
+        if !steps.is_empty() {
+            self.flush(&[]).map_err(Error::io(".hub/tmp"))?;
+        }
+        Ok(())
+    }
+
+    fn stage_file(&mut self, position: usize, blobs: &mut impl BlobSource) -> Result<(), Reason> {
+        let entry = &mut self.checkout.index.entries[position];
+        let mode = match self.modes.get(&entry.node) {
+            Some(&mode) => with_executable(mode, entry.executable),
+            None => with_executable(0o666, entry.executable),
+        };
+        let mode = Mode::from_raw_mode(mode as _);
+        let mut file = File::from(openat(self.staging, position.to_string(), CREATE, mode)?);
+        if let Some(blob) = entry.blob.filter(|&blob| blob != BlobId::EMPTY) {
+            blobs.write_blob(blob, &mut file)?;
+        }
+        if !self.flush_all {
+            file.sync_all()?;
+        }
+        entry.stat = Stat::of(&file.metadata()?);
+        Ok(())
+    }
+
+    fn run(&mut self, step: &Step) -> Result<(), Reason> {
+        match step {
+            Step::RemoveFile(old) => {
+                if let Some(stat) = self.verify(old)? {
+                    self.remove_file(&old.path, stat)?;
+                    self.checkout.removed += 1;
+                }
+            }
+            Step::RemoveDirectory(path) => match self.unlink(path, AtFlags::REMOVEDIR) {
+                Err(Errno::NOTEMPTY | Errno::EXIST | Errno::BUSY) => {
+                    self.checkout.index.kept.push(path.clone())
+                }
+                result => result?,
+            },
+            Step::SetAside(path) => self.set_aside(path)?,
+            Step::MakeDirectory(position) => {
+                self.make_directory(*position)?;
+                self.cache_stat(*position);
+            }
+            Step::SetMode(position) => {
+                let entry = &mut self.checkout.index.entries[*position];
+                let file = self.cursor.open(&entry.path)?;
+                let mode = with_executable(file.metadata()?.mode(), entry.executable);
+                // A file system without permissions refuses, as does a file of another user.
+                file.set_permissions(Permissions::from_mode(mode)).ok();
+                entry.stat = Stat::of(&file.metadata()?).untrusted();
+                self.checkout.written += 1;
+            }
+            Step::Write { entry, replaces } => {
+                self.write(*entry, replaces.as_ref())?;
+                self.cache_stat(*entry);
+                self.checkout.written += 1;
             }
         }
         Ok(())
     }
 
-    fn stage(&mut self, steps: &[Step], blobs: &mut impl BlobSource) -> Result<(), Error> {
-        let files: Vec<_> = steps
-            .iter()
-            .filter_map(|step| match step {
-                Step::Write { entry, .. } => Some(*entry),
-                _ => None,
-            })
-            .collect();
-        for (done, &position) in files.iter().enumerate() {
-            let entry = &mut self.checkout.index.entries[position];
-            let mut write = || -> Result<Stat, BoxError> {
-                let mut file = File::from(openat(
-                    self.staging,
-                    position.to_string(),
-                    CREATE,
-                    Mode::from(0o666),
-                )?);
-                if let Some(blob) = entry.blob.filter(|&blob| blob != BlobId::EMPTY) {
-                    blobs.write_blob(blob, &mut file)?;
-                }
-                if !self.flush_all {
-                    file.sync_all()?;
-                }
-                Ok(Stat::of(&file.metadata()?))
-            };
-            entry.stat = write().map_err(|source| Error::Blob {
-                path: entry.path.clone(),
-                source,
-            })?;
-            blobs.progress(done + 1, files.len());
+    /// Moves a staged file into the tree. It gets the permissions of the file that it replaces.
+    fn write(&mut self, position: usize, replaces: Option<&Entry>) -> Result<(), Reason> {
+        let entry = &self.checkout.index.entries[position];
+        let (path, name) = (entry.path.clone(), position.to_string());
+        let old = replaces.and_then(|old| {
+            self.cursor
+                .metadata(&old.path)
+                .ok()
+                .filter(Metadata::is_file)
+        });
+        let executable = replaces
+            .is_some_and(|old| old.executable != entry.executable)
+            .then_some(entry.executable);
+        let staging = self.staging;
+        let open_staged = || {
+            openat(
+                staging,
+                &name,
+                OFlags::RDONLY | OFlags::CLOEXEC,
+                Mode::empty(),
+            )
+            .map(File::from)
+        };
+        let mut staged = old.as_ref().map(|_| open_staged()).transpose()?;
+        if let Some((staged, old)) = staged.as_ref().zip(old.as_ref()) {
+            inherit_permissions(staged, old, executable)?;
+            self.checkout.index.entries[position].stat = Stat::of(&staged.metadata()?);
         }
-        self.flush(&[]).map_err(Error::io(".hub/tmp"))
+        let replaced = replaces.map_or(Ok(None), |old| self.verify(old))?;
+        let (directory, final_name) = self.cursor.parent(&path)?;
+        let renamed = match replaced {
+            Some(_) => renameat_with(staging, &name, directory, final_name, RenameFlags::EXCHANGE),
+            None => rename_new(staging.as_fd(), &name, directory, final_name),
+        };
+        match renamed {
+            Ok(()) if replaced.is_some_and(|stat| !is_staged_as(staging, &name, stat)) => {
+                renameat_with(staging, &name, directory, final_name, RenameFlags::EXCHANGE)?;
+                return Err(Reason::Unrecorded);
+            }
+            // Some file systems cannot exchange files.
+            Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) if replaced.is_some() => {
+                return Ok(renameat(staging, &name, directory, final_name)?);
+            }
+            Err(Errno::XDEV) => {}
+            result => return Ok(result?),
+        }
+        // The destination is below a mount point, so the file is copied under a temporary name.
+        let mut staged = staged.take().map_or_else(open_staged, Ok)?;
+        let directory = rustix::io::fcntl_dupfd_cloexec(directory, 0)?;
+        unlinkat(&directory, COPY_NAME, AtFlags::empty()).ok();
+        let mut copy_file = || {
+            let mut copy = File::from(openat(&directory, COPY_NAME, CREATE, Mode::from(0o600))?);
+            io::copy(&mut staged, &mut copy)?;
+            inherit_permissions(&copy, &staged.metadata()?, None).ok();
+            copy.sync_all()?;
+            // Copying takes time, so the old file is checked again.
+            match replaces.map_or(Ok(None), |old| self.verify(old))? {
+                Some(_) => renameat(&directory, COPY_NAME, &directory, final_name)?,
+                None => rename_new(directory.as_fd(), COPY_NAME, directory.as_fd(), final_name)?,
+            }
+            Ok(fsync(&directory)?)
+        };
+        copy_file().inspect_err(|_| _ = unlinkat(&directory, COPY_NAME, AtFlags::empty()))
     }
 
-    fn run(&mut self, step: &Step) -> Result<(), Error> {
-        match step {
-            Step::RemoveFile(old) => {
-                if self.protect(old)?.is_some() {
-                    self.unlink(&old.path, AtFlags::empty())
-                        .map_err(Error::unwritable(&old.path))?;
-                    self.checkout.removed += 1;
-                }
-                Ok(())
-            }
-            Step::RemoveDirectory(path) => match self.unlink(path, AtFlags::REMOVEDIR) {
-                Err(Errno::NOTEMPTY | Errno::EXIST | Errno::BUSY) => {
-                    self.checkout.index.kept.push(path.clone());
-                    Ok(())
-                }
-                result => result.map_err(Error::unwritable(path)),
-            },
-            Step::SetAside(path) => self.set_aside(path),
-            Step::MakeDirectory(entry) => {
-                let result = self.make_directory(*entry);
-                self.finish_entry(*entry, result)
-            }
-            Step::Write { entry, replaces } => {
-                let protect = |applier: &mut Self| {
-                    replaces
-                        .as_ref()
-                        .map_or(Ok(None), |old| applier.protect(old))
-                };
-                let mode = protect(self)?;
-                let mut result = self.place(*entry, mode, false);
-                if result == Err(Errno::XDEV) {
-                    // The destination is below a mount point. Copying takes time, so check the old file again.
-                    result = self.copy(*entry, mode);
-                    if result.is_ok() {
-                        let mode = protect(self)?;
-                        result = self.place(*entry, mode, true);
-                    }
-                }
-                self.checkout.written += usize::from(result.is_ok());
-                self.finish_entry(*entry, result)
-            }
-        }
-    }
-
-    /// Returns the mode of a tracked file that is safe to destroy, and sets aside one that has changed.
-    fn protect(&mut self, old: &Entry) -> Result<Option<u32>, Error> {
+    /// Returns the stat of a tracked file that has its recorded content, or `None` if no file is there.
+    fn verify(&mut self, old: &Entry) -> Result<Option<Stat>, Reason> {
         match Occupant::of(&mut self.cursor, &old.path, Some(old))? {
-            Occupant::File { stat, blob, mode }
-                if Some(blob) == old.blob && self.is_unchanged(&old.path, stat) =>
-            {
-                Ok(Some(mode))
-            }
-            Occupant::File { .. } => self.set_aside(&old.path).map(|()| None),
+            Occupant::File { stat, blob } if Some(blob) == old.blob => Ok(Some(stat)),
+            // The user has changed or moved the file since the plan was made.
+            Occupant::File { .. } | Occupant::Missing => Err(Reason::Unrecorded),
             _ => Ok(None),
         }
     }
 
-    /// Detects a write while the file was being hashed.
-    fn is_unchanged(&mut self, path: &str, stat: Stat) -> bool {
-        let metadata = self.cursor.open(path).and_then(|file| file.metadata());
-        metadata.is_ok_and(|metadata| Stat::of(&metadata).untrusted() == stat.untrusted())
+    /// Removes a file that had `stat`. It is moved out of the tree first, so that a last write can be noticed.
+    fn remove_file(&mut self, path: &str, stat: Stat) -> Result<(), Reason> {
+        let (directory, name) = self.cursor.parent(path)?;
+        match renameat(directory, name, self.staging, REMOVED) {
+            Ok(()) if is_staged_as(self.staging, REMOVED, stat) => Ok(()),
+            Ok(()) => {
+                rename_new(self.staging.as_fd(), REMOVED, directory, name)?;
+                Err(Reason::Unrecorded)
+            }
+            Err(Errno::XDEV | Errno::NOSPC | Errno::DQUOT) => {
+                Ok(self.unlink(path, AtFlags::empty())?)
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
-    fn set_aside(&mut self, path: &str) -> Result<(), Error> {
-        let (directory, name) = self.cursor.parent(path).map_err(Error::io(path))?;
+    fn set_aside(&mut self, path: &str) -> Result<(), Reason> {
+        let (parent, name) = split(path);
         let stem = &name[..name.floor_char_boundary(MAX_NAME - 32)];
         for attempt in 1u64.. {
-            let aside = format!("{stem}.unrecorded-{attempt}");
-            match rename_new(directory, name, directory, &aside) {
+            let aside = join(parent, &format!("{stem}.unrecorded-{attempt}"));
+            match self.cursor.rename(path, &aside) {
                 Err(Errno::EXIST) => continue,
                 Err(Errno::NOENT) => {}
-                Err(error) => return Err(Error::unwritable(path)(error)),
-                Ok(()) => self.checkout.set_aside.push(join(split(path).0, &aside)),
+                Err(error) => return Err(error.into()),
+                Ok(()) => self.checkout.set_aside.push(aside),
             }
             break;
         }
@@ -260,9 +349,10 @@ impl Applier<'_> {
     }
 
     fn make_directory(&mut self, position: usize) -> Result<(), Errno> {
-        let path = &self.checkout.index.entries[position].path;
+        let Entry { path, node, .. } = &self.checkout.index.entries[position];
+        let mode = self.modes.get(node).map_or(0o777, |&mode| mode);
         let (directory, name) = self.cursor.parent(path)?;
-        match mkdirat(directory, name, Mode::from(0o777)) {
+        match mkdirat(directory, name, Mode::from_raw_mode(mode as _)) {
             Err(Errno::EXIST)
                 if self
                     .cursor
@@ -275,101 +365,32 @@ impl Applier<'_> {
         }
     }
 
-    /// Moves a staged file, or its copy, into the tree. It replaces a file only if given that file's mode.
-    fn place(
-        &mut self,
-        position: usize,
-        replaced_mode: Option<u32>,
-        copied: bool,
-    ) -> Result<(), Errno> {
-        let (directory, name) = self
-            .cursor
-            .parent(&self.checkout.index.entries[position].path)?;
-        let staged = position.to_string();
-        let (source, source_name) = if copied {
-            (directory, COPY_NAME)
-        } else {
-            (self.staging.as_fd(), &*staged)
+    /// Caches the stat of a path that was just created.
+    fn cache_stat(&mut self, position: usize) {
+        let (entry, time) = (
+            &mut self.checkout.index.entries[position],
+            SystemTime::now(),
+        );
+        entry.stat = match self.cursor.metadata(&entry.path) {
+            Ok(metadata) if entry.is_directory() => Stat::of(&metadata),
+            Ok(metadata) => entry.stat.renamed(Stat::of(&metadata), time),
+            Err(_) => entry.stat.untrusted(),
         };
-        match replaced_mode {
-            Some(_) => {
-                chmodat(
-                    self.staging,
-                    &staged,
-                    permissions(replaced_mode),
-                    AtFlags::empty(),
-                )?;
-                renameat(source, source_name, directory, name)?;
-            }
-            None => rename_new(source, source_name, directory, name)?,
-        }
-        if copied { fsync(directory) } else { Ok(()) }
     }
 
-    /// Copies a staged file to its destination directory, under a temporary name.
-    fn copy(&mut self, position: usize, replaced_mode: Option<u32>) -> Result<(), Errno> {
-        let (directory, _) = self
-            .cursor
-            .parent(&self.checkout.index.entries[position].path)?;
-        unlinkat(directory, COPY_NAME, AtFlags::empty()).ok();
-        let flags = OFlags::RDONLY | OFlags::CLOEXEC;
-        let mut source = File::from(openat(
-            self.staging,
-            position.to_string(),
-            flags,
-            Mode::empty(),
-        )?);
-        let mut copy = File::from(openat(
-            directory,
-            COPY_NAME,
-            CREATE,
-            permissions(replaced_mode),
-        )?);
-        io::copy(&mut source, &mut copy)
-            .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
-        fsync(&copy)
-    }
-
-    /// Caches the stat of a created path, or notes why it could not be created.
-    fn finish_entry(&mut self, position: usize, result: Result<(), Errno>) -> Result<(), Error> {
-        let entry = &mut self.checkout.index.entries[position];
-        let reason = match result {
-            Ok(()) => {
-                let time = SystemTime::now();
-                entry.stat = match self
-                    .cursor
-                    .open(&entry.path)
-                    .and_then(|file| file.metadata())
-                {
-                    Ok(metadata) if entry.is_directory() => Stat::of(&metadata),
-                    Ok(metadata) => entry.stat.renamed(Stat::of(&metadata), time),
-                    Err(_) => entry.stat.untrusted(),
-                };
-                return Ok(());
-            }
-            Err(error) if is_bad_name(error) => Reason::ReservedName,
-            Err(error) if is_absent(error) || error == Errno::EXIST => Reason::Obstructed,
-            Err(error) => return Err(Error::unwritable(&entry.path)(error)),
-        };
-        self.failed.insert(entry.path.clone(), reason);
-        Ok(())
-    }
-
-    fn finish_index(&mut self) {
-        let index = &mut self.checkout.index;
+    /// Makes the failed paths and the entries below them unmaterialized. Returns those paths.
+    fn remove_failed_entries(&mut self) -> Vec<String> {
+        let (index, failed) = (&mut self.checkout.index, &mut self.failed);
         index.entries.retain(|entry| {
-            let failure = self
-                .failed
-                .get(&entry.path)
-                .or_else(|| self.failed.get(split(&entry.path).0))
+            let failure = failed
+                .get(split(&entry.path).0)
+                .or_else(|| failed.get(&entry.path))
                 .copied();
-            if let Some(reason) = failure {
-                self.failed.insert(entry.path.clone(), reason);
-                index.unmaterialized.push((entry.path.clone(), reason));
-            }
+            failed.extend(failure.map(|reason| (entry.path.clone(), reason)));
             failure.is_none()
         });
-        index.kept.sort();
+        index.unmaterialized.extend(failed.clone());
+        failed.keys().cloned().collect()
     }
 
     /// Makes the directory changes of `steps` durable or, with `flush_all`, everything.
@@ -385,26 +406,33 @@ impl Applier<'_> {
     }
 }
 
-fn permissions(replaced_mode: Option<u32>) -> Mode {
-    Mode::from_raw_mode(replaced_mode.map_or(0o666, |mode| mode & 0o777) as _)
+/// Whether a file that has just left the tree still has the `stat` with which it was verified.
+fn is_staged_as(staging: &File, name: &str, stat: Stat) -> bool {
+    let metadata = openat(staging, name, READ, Mode::empty())
+        .map(File::from)
+        .ok()
+        .and_then(|it| it.metadata().ok());
+    metadata.is_some_and(|it| Stat::of(&it).untrusted() == stat.untrusted())
 }
 
-/// Renames without replacing anything.
-fn rename_new(
-    from: BorrowedFd<'_>,
-    from_name: &str,
-    to: BorrowedFd<'_>,
-    to_name: &str,
-) -> Result<(), Errno> {
-    match renameat_with(from, from_name, to, to_name, RenameFlags::NOREPLACE) {
-        // Some file systems, such as NFS, lack the flag.
-        Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => {
-            match statat(to, to_name, AtFlags::SYMLINK_NOFOLLOW) {
-                Ok(_) => Err(Errno::EXIST),
-                Err(Errno::NOENT) => renameat(from, from_name, to, to_name),
-                Err(error) => Err(error),
-            }
-        }
-        result => result,
+/// Lets everyone who may read a file execute it, or nobody.
+fn with_executable(mode: u32, executable: bool) -> u32 {
+    mode & 0o666 | if executable { (mode & 0o444) >> 2 } else { 0 }
+}
+
+/// Gives `file` the owner, group and permissions of `old`, and the executable bit if one is given.
+fn inherit_permissions(file: &File, old: &Metadata, executable: Option<bool>) -> io::Result<()> {
+    let mut mode = executable.map_or(old.mode() & 0o777, |it| with_executable(old.mode(), it));
+    let new = file.metadata()?;
+    if (new.uid(), new.gid()) != (old.uid(), old.gid())
+        && fchown(file, Some(old.uid()), Some(old.gid())).is_err()
+        && fchown(file, None, Some(old.gid())).is_err()
+    {
+        // The group's permissions would apply to other users than before.
+        mode &= !0o070 | (mode & 0o007) << 3;
     }
+    if new.mode() & 0o777 != mode {
+        file.set_permissions(Permissions::from_mode(mode))?;
+    }
+    Ok(())
 }

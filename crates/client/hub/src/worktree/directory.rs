@@ -1,12 +1,14 @@
 //! Access to the tree through directory descriptors, so that no symlink is ever followed.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use durable_fs::Directory;
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, openat, statat};
+use rustix::fs::{
+    AtFlags, FileType, Mode, OFlags, RenameFlags, openat, renameat, renameat_with, statat,
+};
 use rustix::io::Errno;
 
 use super::names::split;
@@ -14,13 +16,14 @@ use super::names::split;
 /// Up to this many paths are flushed individually, because `syncfs` also waits for other programs' writes.
 pub(super) const MAX_FSYNCS: usize = 16;
 /// `NONBLOCK` keeps a FIFO from blocking the open.
-const READ: OFlags = OFlags::RDONLY
+pub(super) const READ: OFlags = OFlags::RDONLY
     .union(OFlags::NOFOLLOW)
     .union(OFlags::NONBLOCK)
     .union(OFlags::CLOEXEC);
 
 /// Resolves paths below a root one name at a time, and keeps the last directory open.
 pub(super) struct Cursor {
+    root_path: PathBuf,
     root: Directory,
     current: Option<(String, Directory)>,
 }
@@ -28,6 +31,7 @@ pub(super) struct Cursor {
 impl Cursor {
     pub(super) fn new(root: &Path) -> io::Result<Self> {
         Ok(Self {
+            root_path: root.to_owned(),
             root: Directory::open(root)?,
             current: None,
         })
@@ -64,6 +68,23 @@ impl Cursor {
         }
     }
 
+    /// The metadata of the file at `path`, without following a symlink or needing permission to read it.
+    pub(super) fn metadata(&mut self, path: &str) -> io::Result<Metadata> {
+        self.parent(path)?;
+        std::fs::symlink_metadata(self.root_path.join(path))
+    }
+
+    /// Renames without replacing anything.
+    pub(super) fn rename(&mut self, from: &str, to: &str) -> Result<(), Errno> {
+        let (source, from_name) = self.parent(from)?;
+        let source = rustix::io::fcntl_dupfd_cloexec(source, 0)?;
+        let (destination, to_name) = self.parent(to)?;
+        let result = rename_new(source.as_fd(), from_name, destination, to_name);
+        // The open directory may no longer have its path.
+        self.current = None;
+        result
+    }
+
     /// Opens a file or directory for reading.
     pub(super) fn open(&mut self, path: &str) -> io::Result<File> {
         let (parent, name) = self.parent(path)?;
@@ -97,8 +118,16 @@ pub(super) fn flush_file_system(file: impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a directory is on another device than its parent.
+/// Whether a directory is the root of a mount, including a bind mount, or is on another device than its parent.
 pub(super) fn is_mount_point(path: &Path) -> bool {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{CWD, StatxAttributes, StatxFlags, statx};
+        let status = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
+        if status.is_ok_and(|it| it.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)) {
+            return true;
+        }
+    }
     let device = |path: &Path| rustix::fs::lstat(path).map(|stat| stat.st_dev);
     matches!((device(path), device(&path.join(".."))), (Ok(own), Ok(parent)) if own != parent)
 }
@@ -121,4 +150,24 @@ pub(super) fn is_absent(error: Errno) -> bool {
 /// Whether the error means that this file system does not allow the name.
 pub(super) fn is_bad_name(error: Errno) -> bool {
     matches!(error, Errno::NAMETOOLONG | Errno::ILSEQ | Errno::INVAL)
+}
+
+/// Renames without replacing anything.
+pub(super) fn rename_new(
+    from: BorrowedFd<'_>,
+    from_name: &str,
+    to: BorrowedFd<'_>,
+    to_name: &str,
+) -> Result<(), Errno> {
+    match renameat_with(from, from_name, to, to_name, RenameFlags::NOREPLACE) {
+        // Some file systems, such as NFS, lack the flag.
+        Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => {
+            match statat(to, to_name, AtFlags::SYMLINK_NOFOLLOW) {
+                Ok(_) => Err(Errno::EXIST),
+                Err(Errno::NOENT) => renameat(from, from_name, to, to_name),
+                Err(error) => Err(error),
+            }
+        }
+        result => result,
+    }
 }

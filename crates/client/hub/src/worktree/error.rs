@@ -2,8 +2,6 @@
 
 use std::io;
 
-use rustix::io::Errno;
-
 use crate::fs::StateError;
 
 /// An error from a caller's callback.
@@ -28,19 +26,6 @@ pub enum Error {
         /// The cause.
         source: io::Error,
     },
-    /// A checkout cannot create, replace or remove a path.
-    #[error(
-        "cannot change {path:?}; make it and its directory writable or free some space, then run `hub checkout`"
-    )]
-    Unwritable {
-        /// The path in the working tree.
-        path: String,
-        /// The cause.
-        source: io::Error,
-    },
-    /// A checkout would change the contents of a directory that is no longer a mount point.
-    #[error("{0:?} is no longer a mount point; mount it again, or rename or remove it")]
-    Unmounted(String),
     /// A checkout would lose unrecorded changes at these paths.
     #[error(
         "unrecorded changes to {} would be overwritten or removed; record them or, while pinned, move the files aside. `hub checkout --force` discards edits to tracked files",
@@ -61,14 +46,6 @@ pub enum Error {
         /// The cause.
         source: BoxError,
     },
-    /// The blob source failed during a checkout.
-    #[error("cannot check out {path:?}, so no file was changed")]
-    Blob {
-        /// The file being staged.
-        path: String,
-        /// The cause, such as a missing blob or a full disk.
-        source: BoxError,
-    },
     /// The draft rejected an op.
     #[error(
         "cannot record {path:?}, because the index does not match its version; remove .hub/index and run `hub checkout`"
@@ -84,13 +61,6 @@ pub enum Error {
 impl Error {
     pub(super) fn io<E: Into<io::Error>>(path: &str) -> impl FnOnce(E) -> Self {
         move |source| Self::Io {
-            path: path.to_owned(),
-            source: source.into(),
-        }
-    }
-
-    pub(super) fn unwritable(path: &str) -> impl FnOnce(Errno) -> Self {
-        move |source| Self::Unwritable {
             path: path.to_owned(),
             source: source.into(),
         }

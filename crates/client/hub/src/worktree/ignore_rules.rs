@@ -14,8 +14,9 @@ use super::Index;
 use super::directory::open_regular;
 use super::names::{ancestors, join, split};
 
-pub(super) const FILE_NAME: &str = ".hubignore";
-const DEFAULTS: [&str; 12] = [
+/// The name of the file, in the root, that has the ignore rules.
+pub const FILE_NAME: &str = ".hubignore";
+const DEFAULTS: [&str; 14] = [
     "*.swp",
     "*.swo",
     "*.swn",
@@ -27,6 +28,9 @@ const DEFAULTS: [&str; 12] = [
     ".DS_Store",
     "Thumbs.db",
     "desktop.ini",
+    // Downloads in progress. Not in hub §1.6.
+    "*.part",
+    "*.crdownload",
     // Not in hub §1.6. The name is reserved; this keeps it out of the skipped paths in `status`.
     ".git",
 ];
@@ -63,9 +67,10 @@ impl<'a> IgnoreRules<'a> {
         let edited = bytes.as_ref().is_some_and(|bytes| {
             !bytes.is_empty() && index.blob_at(FILE_NAME) != Some(BlobId::of(bytes))
         });
+        let text = bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         Self {
             root,
-            patterns: bytes.and_then(|bytes| patterns(&String::from_utf8_lossy(&bytes))),
+            patterns: text.and_then(|text| patterns(&(text + &colliding_rules(root)))),
             withheld: if edited { &[] } else { &index.withheld },
         }
     }
@@ -133,6 +138,30 @@ pub(super) fn is_being_saved(root: &Path, path: &str) -> bool {
             .into_iter()
             .flat_map(metadata)
             .any(|copy| copy.ctime().abs_diff(now) <= MAX_SAVE_SECONDS)
+}
+
+/// The rules in the files that lost a name collision with `.hubignore`, without their exceptions.
+fn colliding_rules(root: &Path) -> String {
+    let prefix = format!("{FILE_NAME}~");
+    let names = fs::read_dir(root)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|it| it.file_name());
+    let mut rules = String::new();
+    // The name without a suffix is an editor's backup.
+    for name in names.filter(|it| {
+        it.len() > prefix.len() && it.as_encoded_bytes().starts_with(prefix.as_bytes())
+    }) {
+        let bytes = read(&root.join(name), MAX_RULES).unwrap_or_default();
+        let text = String::from_utf8_lossy(&bytes);
+        rules.extend(
+            text.lines()
+                .filter(|it| !it.starts_with('!'))
+                .flat_map(|it| ["\n", it]),
+        );
+    }
+    rules
 }
 
 fn patterns(text: &str) -> Option<Gitignore> {

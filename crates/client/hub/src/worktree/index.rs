@@ -1,18 +1,22 @@
 //! The index: the version that the tree shows, and the node and cached metadata of each path on disk.
 
-use std::fmt;
 use std::ops::Range;
 use std::path::Path;
+use std::{fmt, io};
 
 use hub_core::{BlobId, Frontier, NodeId, ReplicaId};
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::Target;
-use super::directory::is_mount_point;
+use super::directory::{is_absent, is_bad_name, is_mount_point};
 use super::names::join;
 use super::stat::Stat;
 
-/// Why a path of the base version is not on disk.
+pub(super) const MOUNT_CHANGED: &str = "a file system was mounted or unmounted here; undo that, or accept \
+    what is there now with `hub sync --confirm-deletions`";
+
+/// Why the disk differs from the base version at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
     /// It differs only in case from another path, on a case-insensitive file system.
@@ -25,6 +29,51 @@ pub enum Reason {
     Obstructed,
     /// It was missing when the index was rebuilt.
     Missing,
+    /// The checkout would have overwritten or removed an unrecorded change.
+    Unrecorded,
+    /// This device does not have the content yet.
+    NotDownloaded,
+    /// The stored content is damaged, or is not what its author claimed.
+    InvalidContent,
+    /// The content does not fit on the disk.
+    NoSpace,
+    /// The operating system refused the change, with this error number.
+    Unwritable(i32),
+    /// It is at or below a directory whose mount has changed.
+    MountChanged,
+}
+
+impl Reason {
+    /// Whether the update of the path failed, as opposed to waiting or being impossible on this device.
+    pub fn is_failure(self) -> bool {
+        use Reason::{InvalidContent, MountChanged, NoSpace, Unwritable};
+        matches!(
+            self,
+            InvalidContent | NoSpace | Unwritable(_) | MountChanged
+        )
+    }
+
+    /// Whether a later checkout may succeed without a change of the path's name.
+    pub fn is_temporary(self) -> bool {
+        !matches!(self, Self::CaseClash | Self::ReservedName | Self::TooLong)
+    }
+}
+
+impl From<Errno> for Reason {
+    fn from(error: Errno) -> Self {
+        match error {
+            Errno::NOSPC | Errno::DQUOT => Self::NoSpace,
+            _ if is_bad_name(error) => Self::ReservedName,
+            _ if is_absent(error) || error == Errno::EXIST => Self::Obstructed,
+            _ => Self::Unwritable(error.raw_os_error()),
+        }
+    }
+}
+
+impl From<io::Error> for Reason {
+    fn from(error: io::Error) -> Self {
+        Errno::from_io_error(&error).unwrap_or(Errno::IO).into()
+    }
 }
 
 impl fmt::Display for Reason {
@@ -37,6 +86,19 @@ impl fmt::Display for Reason {
             Self::TooLong => "the path is too long or too deep",
             Self::Obstructed => "an ignored or untracked file is in the way; move it",
             Self::Missing => "missing when the index was rebuilt; the next checkout restores it",
+            Self::Unrecorded => "not updated, because it has an unrecorded change",
+            Self::NotDownloaded => {
+                "its content has not arrived; the device that changed it may be offline or over its quota"
+            }
+            Self::InvalidContent => {
+                "its stored content is damaged or invalid; sync again, or `hub restore` an earlier version"
+            }
+            Self::NoSpace => "there is not enough disk space for it; free some space",
+            &Self::Unwritable(number) => {
+                let cause = io::Error::from_raw_os_error(number).kind();
+                return write!(formatter, "cannot be changed ({cause}); make it and its directory writable");
+            }
+            Self::MountChanged => MOUNT_CHANGED,
         })
     }
 }
@@ -48,6 +110,8 @@ pub(super) struct Entry {
     pub(super) node: NodeId,
     /// `None` for a directory.
     pub(super) blob: Option<BlobId>,
+    /// The synced bit. It differs from that in `stat` on a file system without permissions.
+    pub(super) executable: bool,
     pub(super) stat: Stat,
 }
 
@@ -55,9 +119,17 @@ impl Entry {
     pub(super) fn is_directory(&self) -> bool {
         self.blob.is_none()
     }
+
+    /// Whether both have the same content and executable bit.
+    pub(super) fn shows_same(&self, other: &Entry) -> bool {
+        (self.blob, self.executable) == (other.blob, other.executable)
+    }
 }
 
 /// The state of the tree at its last record or checkout. The default is an empty tree at the empty version.
+///
+/// The entries describe the disk. They differ from the base version at the unmaterialized paths, where an entry may be
+/// absent, or have an outdated content, an outdated place or a deleted node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Index {
     pub(super) target: Target,
@@ -84,8 +156,8 @@ impl Index {
         self.target.pinned
     }
 
-    /// The paths of the base version that are not on disk. They are never recorded as deleted, and every checkout
-    /// retries them.
+    /// The paths at which the disk does not show the base version. The difference is never recorded as a change, and
+    /// every checkout retries them.
     pub fn unmaterialized(&self) -> impl ExactSizeIterator<Item = (&str, Reason)> {
         self.unmaterialized
             .iter()
@@ -105,8 +177,28 @@ impl Index {
             .find_map(|is_directory| Some(self.entries[self.find(path, is_directory)?].node))
     }
 
-    pub(super) fn blob_at(&self, path: &str) -> Option<BlobId> {
+    /// The content that the file at `path` had when it was recorded or written.
+    pub fn blob_at(&self, path: &str) -> Option<BlobId> {
         self.entries[self.find(path, false)?].blob
+    }
+
+    /// The nodes and contents of the files on disk.
+    pub fn files(&self) -> impl Iterator<Item = (NodeId, BlobId)> {
+        (self.entries.iter()).filter_map(|entry| Some((entry.node, entry.blob?)))
+    }
+
+    /// Accepts the present mounts, so that the next scan reports the files that they hide as deleted.
+    pub fn accept_mounts(&mut self, root: &Path) {
+        self.mounts.clear();
+        for entry in self.entries.iter_mut().filter(|it| it.is_directory()) {
+            let path = root.join(&entry.path);
+            if is_mount_point(&path) {
+                entry.stat = path
+                    .symlink_metadata()
+                    .map_or(entry.stat, |it| Stat::of(&it));
+                self.mounts.push(entry.path.clone());
+            }
+        }
     }
 
     /// Replaces the replica id that a record was drafted with by the one that it is committed with.
@@ -161,23 +253,18 @@ impl Index {
         })
     }
 
-    /// Whether `path` was a mount point and no longer is, so that its contents are hidden rather than deleted.
-    pub(super) fn is_unmounted(&self, root: &Path, path: &str) -> bool {
-        self.mounts.iter().any(|mount| mount == path)
-            && root.join(path).is_dir()
-            && !is_mount_point(&root.join(path))
-    }
-
-    pub(super) fn contents_below(
+    /// Whether a mount or an unmount has replaced the tracked directory `entry`, so that its contents are hidden
+    /// rather than deleted. The directory that is at `path` now has `stat`.
+    pub(super) fn is_mount_changed(
         &self,
-        directory: &str,
-    ) -> impl Iterator<Item = (&str, Option<BlobId>)> {
-        self.entries.iter().filter_map(move |entry| {
-            Some((
-                entry.path.strip_prefix(directory)?.strip_prefix('/')?,
-                entry.blob,
-            ))
-        })
+        root: &Path,
+        entry: &Entry,
+        path: &str,
+        stat: &Stat,
+    ) -> bool {
+        entry.stat.identity != stat.identity
+            && !self.range_below(&entry.path).is_empty()
+            && (self.mounts.contains(&entry.path) || is_mount_point(&root.join(path)))
     }
 
     pub(super) fn is_kept(&self, path: &str) -> bool {

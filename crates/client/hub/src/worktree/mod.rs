@@ -4,16 +4,13 @@
 //! [`Worktree::load_index`] and [`Worktree::scan`] only read.
 //!
 //! Known limits:
-//! - A write through a descriptor that was opened before a checkout replaced the file, or between the last `stat` and
-//!   the rename, is lost.
-//! - One unwritable directory fails the whole checkout.
-//! - Deleting a directory also deletes its unmaterialized children. They remain in the history.
+//! - A write through a descriptor that was opened before a checkout replaced the file is lost.
+//! - Deleting a directory also deletes the children whose names this device cannot hold. They remain in the history.
 //! - If a checkout changes paths below a directory that a symlink has replaced, they become unmaterialized, and
 //!   moving the directory back records it as new.
-//! - Rebuilding the index, or renaming a parent directory, releases paths that only lost ignore rules had matched.
+//! - Rebuilding the index, or renaming a parent directory here, releases paths that only lost ignore rules had matched.
 //! - A symlink that replaces a directory during a scan can expose names outside the tree, but no contents.
-//! - A bind mount of the same file system is not recognized as a mount point, and a large record flushes only the
-//!   root's file system.
+//! - A large record flushes only the root's file system.
 
 mod apply;
 mod directory;
@@ -21,6 +18,7 @@ mod error;
 mod ignore_rules;
 mod index;
 mod matching;
+mod moves;
 mod names;
 mod parallel;
 mod plan;
@@ -39,11 +37,13 @@ use serde::{Deserialize, Serialize};
 
 use self::directory::Cursor;
 pub use self::error::{BoxError, Error};
+pub use self::ignore_rules::FILE_NAME as IGNORE_FILE;
 use self::ignore_rules::IgnoreRules;
 pub use self::index::{Index, Reason};
-use self::plan::Occupant;
+use self::moves::Moved;
+use self::plan::{Occupant, Plan};
 pub use self::record::Recorded;
-pub use self::scan::{Blocked, Change, ChangeKind, Scan};
+pub use self::scan::{Blocked, Change, ChangeKind, MassDeletion, Scan};
 pub use self::walk::{Ignored, SkipReason, Skipped};
 use crate::fs::{self, StateError};
 
@@ -68,10 +68,21 @@ pub struct Target {
     pub pinned: bool,
 }
 
+/// How a checkout treats the unrecorded changes that it would overwrite or remove.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LocalChanges {
+    /// Their paths stay as they are, and become unmaterialized.
+    Keep,
+    /// Nothing changes, and the error is [`Error::UnrecordedChanges`].
+    Refuse,
+    /// All changes to tracked paths are discarded. New files are kept, and set aside if they are in the way.
+    Discard,
+}
+
 /// Supplies file contents to a checkout.
 pub trait BlobSource {
     /// Writes a blob to `file` and verifies its hash. Never called for the empty blob.
-    fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), BoxError>;
+    fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), Reason>;
 
     /// Reports that `done` of `total` files have been read.
     fn progress(&mut self, _done: usize, _total: usize) {}
@@ -86,6 +97,8 @@ pub struct Checkout {
     pub written: usize,
     /// The number of files removed.
     pub removed: usize,
+    /// The number of files and directories renamed.
+    pub moved: usize,
     /// The new paths of files that were renamed because they changed just before being replaced or removed.
     pub set_aside: Vec<String>,
 }
@@ -203,11 +216,18 @@ impl Worktree {
                 };
             };
             match Occupant::of(&mut cursor, path, Some(entry)) {
-                Ok(Occupant::File { blob, .. }) => entry.blob == Some(blob),
+                Ok(Occupant::File { blob, stat }) => {
+                    entry.blob == Some(blob) && stat.executable == entry.stat.executable
+                }
                 Ok(Occupant::Directory(stat)) => stat == entry.stat,
                 _ => false,
             }
         })
+    }
+
+    /// Whether the ignore rules match `path` or one of its directories.
+    pub fn ignores(&self, index: &Index, path: &str, is_directory: bool) -> bool {
+        IgnoreRules::load(&self.root, index).ignores(path, is_directory)
     }
 
     /// Why this tree cannot hold `path`. Only its last name is checked.
@@ -227,23 +247,67 @@ impl Worktree {
 
     /// Makes the tree show `projection`, which is that of `target`, and saves the new index.
     ///
-    /// Unrelated unrecorded changes are kept. If others would be overwritten or removed, nothing changes and the error
-    /// is [`Error::UnrecordedChanges`]; after an interrupted checkout they are set aside instead. `force` discards the
-    /// changes to tracked paths, and keeps new files, setting aside those that are in the way.
-    /// Ignored files, symlinks and special files are never touched: a path
-    /// that one of them occupies stays unmaterialized until a later checkout finds it free.
-    ///
-    /// Contents are staged in `.hub` first, so an unreadable blob leaves the tree unchanged.
+    /// Unrelated unrecorded changes are kept. After an interrupted checkout, those that are in the way are set aside.
+    /// Ignored files, symlinks and special files are never changed, but they move with their directory. A path that
+    /// cannot be updated stays as it is, and is [unmaterialized](Index::unmaterialized) until a later checkout succeeds.
     pub fn checkout(
         &self,
         index: &Index,
         target: &Target,
         projection: &Projection,
-        force: bool,
+        local_changes: LocalChanges,
         blobs: &mut impl BlobSource,
     ) -> Result<Checkout, Error> {
-        let plan = plan::Plan::new(self, index, target, projection, force, self.folds_case())?;
-        apply::apply(self, index, plan, blobs, &mut || Ok(()))
+        let wanted = plan::wanted_index(&self.root, target, projection, self.folds_case());
+        self.update(
+            index,
+            &wanted,
+            projection,
+            local_changes,
+            blobs,
+            &mut || Ok(()),
+        )
+    }
+
+    /// Makes the tree show `wanted`. Tests interrupt it through `between_steps`.
+    fn update(
+        &self,
+        index: &Index,
+        wanted: &Index,
+        projection: &Projection,
+        local_changes: LocalChanges,
+        blobs: &mut impl BlobSource,
+        between_steps: &mut dyn FnMut() -> Result<(), Error>,
+    ) -> Result<Checkout, Error> {
+        let interrupted = self.interrupted_checkout()?;
+        let is_resumed = interrupted.is_some();
+        if interrupted.is_some_and(|marker| marker.version != wanted.target.version) {
+            return Err(Error::CheckoutInterrupted);
+        }
+        if local_changes == LocalChanges::Refuse && !is_resumed {
+            let unmoved = Moved::none(index, projection);
+            let refused = Plan::new(self, unmoved, wanted, local_changes, false)?.refused();
+            if !refused.is_empty() {
+                return Err(Error::UnrecordedChanges(refused));
+            }
+        }
+        let mut has_marker = is_resumed;
+        let mut before_change = |changes_tree: bool| {
+            if changes_tree && !std::mem::replace(&mut has_marker, true) {
+                between_steps()?;
+                fs::write_state(&self.state_path(MARKER), MARKER_FORMAT, &wanted.target)?;
+            }
+            between_steps()
+        };
+        let moved = Moved::none(index, projection)
+            .apply(self, wanted, is_resumed, &mut || before_change(true))?;
+        let renames = moved.count;
+        let plan = Plan::new(self, moved, wanted, local_changes, is_resumed)?;
+        let checkout = apply::apply(self, index, plan, blobs, &mut before_change)?;
+        Ok(Checkout {
+            moved: renames,
+            ..checkout
+        })
     }
 
     fn folds_case(&self) -> bool {

@@ -1,23 +1,25 @@
-//! Plans a checkout from the index, the disk and the target, without changing anything.
+//! Plans the second phase of a checkout from the index, the disk and the target, without changing anything.
 //!
 //! Only the paths that differ between the index and the target are examined. A file that already has its target
 //! content is adopted, so planning again after an interruption yields the remaining steps.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::io;
 use std::path::Path;
 use std::time::SystemTime;
 
-use hub_core::{BlobId, Kind, Projection, ROOT};
+use hub_core::{BlobId, Kind, NodeId, Projection};
 use rustix::fs::FileType;
 
 use super::directory::Cursor;
 use super::ignore_rules::{FILE_NAME, IgnoreRules};
 use super::index::Entry;
+use super::moves::Moved;
 use super::names::{self, ancestors, fold_case, split};
 use super::scan::{self, Content};
 use super::stat::{self, Identity, Stat};
 use super::walk::walk;
-use super::{Error, Index, Reason, Target, Worktree};
+use super::{Error, Index, LocalChanges, Reason, Target, Worktree};
 
 /// One change to the tree. A number is a position in the new index's entries.
 pub(super) enum Step {
@@ -25,6 +27,8 @@ pub(super) enum Step {
     RemoveDirectory(String),
     SetAside(String),
     MakeDirectory(usize),
+    /// Gives a file the executable bit of its entry.
+    SetMode(usize),
     Write {
         entry: usize,
         replaces: Option<Entry>,
@@ -38,7 +42,9 @@ impl Step {
             Self::RemoveFile(Entry { path, .. })
             | Self::RemoveDirectory(path)
             | Self::SetAside(path) => path,
-            Self::MakeDirectory(entry) | Self::Write { entry, .. } => &index.entries[*entry].path,
+            Self::MakeDirectory(entry) | Self::SetMode(entry) | Self::Write { entry, .. } => {
+                &index.entries[*entry].path
+            }
         }
     }
 }
@@ -49,75 +55,86 @@ pub(super) struct Plan {
     /// Removals, children first; then additions, parents first.
     pub(super) steps: Vec<Step>,
     pub(super) resumed: bool,
+    /// The index before the steps, from which a path that is not updated keeps its entry.
+    pub(super) old: Index,
+    /// The paths that keep their old entries, if they have any.
+    pub(super) outdated: Vec<String>,
+    /// See [`Moved::modes`].
+    pub(super) modes: HashMap<NodeId, u32>,
 }
 
 impl Plan {
+    /// Plans the steps from `moved` to `wanted`, the result of [`wanted_index`].
     pub(super) fn new(
         worktree: &Worktree,
-        index: &Index,
-        target: &Target,
-        projection: &Projection,
-        force: bool,
-        folds_case: bool,
+        moved: Moved,
+        wanted: &Index,
+        local_changes: LocalChanges,
+        resumed: bool,
     ) -> Result<Self, Error> {
-        let root = worktree.root();
-        let interrupted = worktree.interrupted_checkout()?;
-        if interrupted
-            .as_ref()
-            .is_some_and(|marker| marker.version != target.version)
-        {
-            return Err(Error::CheckoutInterrupted);
-        }
+        let (root, index) = (worktree.root(), &moved.index);
+        let force = local_changes == LocalChanges::Discard;
         let forced = force.then(|| index_of_disk(worktree, index)).transpose()?;
-        let wanted = wanted_index(root, target, projection, folds_case);
-        // Changes below an unmounted directory would be reverted by the first record after it is mounted again.
-        for mount in index
-            .mounts
-            .iter()
-            .filter(|mount| index.is_unmounted(root, mount))
-        {
-            if !index.contents_below(mount).eq(wanted.contents_below(mount)) {
-                return Err(Error::Unmounted(mount.clone()));
-            }
-        }
         let mut withheld = index.withheld.clone();
         if wanted.blob_at(FILE_NAME) != index.blob_at(FILE_NAME) {
             withheld.extend(walk(root, index)?.withheld);
             withheld.sort();
             withheld.dedup();
         }
+        let is_obstructed = |(_, reason): &(&str, Reason)| *reason == Reason::Obstructed;
         let mut planner = Planner {
             old: forced.as_ref().unwrap_or(index),
             cursor: Cursor::new(root).map_err(Error::io("."))?,
             rules: IgnoreRules::load(root, index),
-            obstructed: index.unmaterialized().map(|(path, _)| path).collect(),
+            obstructed: index
+                .unmaterialized()
+                .filter(is_obstructed)
+                .map(|(path, _)| path)
+                .collect(),
+            blocked: &moved.blocked,
             removed: HashSet::new(),
-            refused: Vec::new(),
-            force,
+            local_changes,
             plan: Self {
                 index: Index {
-                    target: target.clone(),
+                    target: wanted.target.clone(),
+                    unmaterialized: wanted.unmaterialized.clone(),
                     withheld,
                     mounts: index.mounts.clone(),
                     ..Index::default()
                 },
                 steps: Vec::new(),
-                resumed: interrupted.is_some(),
+                resumed,
+                old: Index::default(),
+                outdated: Vec::new(),
+                modes: moved.modes,
             },
         };
-        planner.plan_removals(&wanted)?;
-        planner.plan_additions(&wanted)?;
-        if planner.refused.is_empty() {
-            return Ok(planner.plan);
-        }
-        planner.refused.sort();
-        planner.refused.dedup();
-        Err(Error::UnrecordedChanges(planner.refused))
+        planner.plan_removals(wanted);
+        planner.plan_additions(wanted);
+        let mut plan = planner.plan;
+        plan.old = moved.index;
+        Ok(plan)
+    }
+
+    /// The paths at which an unrecorded change prevents the update, sorted.
+    pub(super) fn refused(&self) -> Vec<String> {
+        let refused = self
+            .index
+            .unmaterialized()
+            .filter(|(_, reason)| *reason == Reason::Unrecorded);
+        Vec::from_iter(BTreeSet::from_iter(
+            refused.map(|(path, _)| path.to_owned()),
+        ))
     }
 }
 
 /// The index of a projection, without stats, and without the paths that this file system cannot hold.
-fn wanted_index(root: &Path, target: &Target, projection: &Projection, folds_case: bool) -> Index {
+pub(super) fn wanted_index(
+    root: &Path,
+    target: &Target,
+    projection: &Projection,
+    folds_case: bool,
+) -> Index {
     let mut spellings: HashMap<String, usize> = HashMap::new();
     for (path, _) in projection.iter().filter(|_| folds_case) {
         *spellings.entry(fold_case(path)).or_default() += 1;
@@ -141,6 +158,7 @@ fn wanted_index(root: &Path, target: &Target, projection: &Projection, folds_cas
                 path: path.to_owned(),
                 node: projected.node,
                 blob: (projected.kind == Kind::File).then_some(projected.blob),
+                executable: projected.executable,
                 stat: Stat::default(),
             });
         }
@@ -153,9 +171,9 @@ fn index_of_disk(worktree: &Worktree, index: &Index) -> Result<Index, Error> {
     let scan = worktree.scan(index)?;
     let mut entries = Vec::new();
     for (position, item) in scan.listing.items.iter().enumerate() {
-        if item.tracked.is_none() {
+        let Some(tracked) = item.tracked else {
             continue;
-        }
+        };
         let blob = match scan.contents[position] {
             Content::Same => scan.entry(position).and_then(|entry| entry.blob),
             _ => Some(scan::hash(worktree, item).map_err(Error::io(&item.path))?),
@@ -163,8 +181,9 @@ fn index_of_disk(worktree: &Worktree, index: &Index) -> Result<Index, Error> {
         let stat = item.stat.cached_at(scan.started);
         entries.push(Entry {
             path: item.path.clone(),
-            node: ROOT,
+            node: index.entries[tracked].node,
             blob,
+            executable: stat.executable,
             stat,
         });
     }
@@ -206,7 +225,6 @@ pub(super) enum Occupant {
     File {
         stat: Stat,
         blob: BlobId,
-        mode: u32,
     },
     /// A symlink or special file.
     Other,
@@ -214,19 +232,15 @@ pub(super) enum Occupant {
 
 impl Occupant {
     /// Examines `path`. A file is hashed unless it has the stat of `entry`.
-    pub(super) fn of(
-        cursor: &mut Cursor,
-        path: &str,
-        entry: Option<&Entry>,
-    ) -> Result<Self, Error> {
-        match cursor.file_type(path).map_err(Error::io(path))? {
+    pub(super) fn of(cursor: &mut Cursor, path: &str, entry: Option<&Entry>) -> io::Result<Self> {
+        match cursor.file_type(path)? {
             None => return Ok(Self::Missing),
             Some(FileType::RegularFile | FileType::Directory) => {}
             Some(_) => return Ok(Self::Other),
         }
         let time = SystemTime::now();
-        let file = cursor.open(path).map_err(Error::io(path))?;
-        let metadata = file.metadata().map_err(Error::io(path))?;
+        let file = cursor.open(path)?;
+        let metadata = file.metadata()?;
         let stat = Stat::of(&metadata);
         if !metadata.is_file() {
             return Ok(if metadata.is_dir() {
@@ -240,13 +254,11 @@ impl Occupant {
             .and_then(|entry| entry.blob)
         {
             Some(blob) => blob,
-            None => stat::hash(&file).map_err(Error::io(path))?,
+            None => stat::hash(&file)?,
         };
-        let mode = std::os::unix::fs::MetadataExt::mode(&metadata);
         Ok(Self::File {
             stat: stat.cached_at(time),
             blob,
-            mode,
         })
     }
 }
@@ -255,24 +267,24 @@ enum Action {
     Keep(Stat),
     Create,
     Replace(Entry),
-    Skip,
+    Skip(Reason),
 }
 
 struct Planner<'a> {
     old: &'a Index,
     cursor: Cursor,
     rules: IgnoreRules<'a>,
-    /// The paths that the last checkout left unmaterialized.
+    /// The paths that the last checkout found obstructed.
     obstructed: HashSet<&'a str>,
+    blocked: &'a HashMap<String, Reason>,
     /// The files to be removed. By inode, because a case-insensitive file system also finds them under other names.
     removed: HashSet<Identity>,
-    refused: Vec<String>,
-    force: bool,
+    local_changes: LocalChanges,
     plan: Plan,
 }
 
 impl Planner<'_> {
-    fn plan_removals(&mut self, wanted: &Index) -> Result<(), Error> {
+    fn plan_removals(&mut self, wanted: &Index) {
         let old = self.old;
         let removed = old.paired_with(wanted).filter(|(_, new)| new.is_none());
         let kept = old
@@ -285,35 +297,39 @@ impl Planner<'_> {
             .collect();
         unwanted.sort_by_key(|(path, _)| *path);
         for (path, file) in unwanted.into_iter().rev() {
-            match (Occupant::of(&mut self.cursor, path, file)?, file) {
-                (Occupant::Directory(stat), None) => {
+            if let Some(reason) = self.blocked(path) {
+                self.skip(path, reason);
+                continue;
+            }
+            match (Occupant::of(&mut self.cursor, path, file), file) {
+                (Ok(Occupant::Directory(stat)), None) => {
                     self.removed.insert(stat.identity);
                     self.plan.steps.push(Step::RemoveDirectory(path.clone()));
                 }
-                (Occupant::File { stat, blob, .. }, Some(entry)) => {
+                (Ok(Occupant::File { stat, blob }), Some(entry)) => {
                     self.removed.insert(stat.identity);
                     if entry.blob == Some(blob) {
-                        self.plan.steps.push(Step::RemoveFile(Entry {
-                            stat,
-                            ..entry.clone()
-                        }));
-                    } else {
-                        self.conflict(path);
+                        let entry = entry.clone();
+                        self.plan
+                            .steps
+                            .push(Step::RemoveFile(Entry { stat, ..entry }));
+                    } else if !self.set_aside(path) {
+                        self.skip(path, Reason::Unrecorded);
                     }
                 }
+                (Err(error), _) => self.skip(path, error.into()),
                 _ => {}
             }
         }
-        Ok(())
     }
 
-    fn plan_additions(&mut self, wanted: &Index) -> Result<(), Error> {
+    fn plan_additions(&mut self, wanted: &Index) {
         let old = self.old;
         // The directories above a changed path are examined too, since they may have been deleted or replaced.
         let mut changed = HashSet::new();
         for (entry, _) in wanted
             .paired_with(old)
-            .filter(|(entry, old)| old.is_none_or(|old| old.blob != entry.blob))
+            .filter(|(entry, old)| old.is_none_or(|old| !old.shows_same(entry)))
         {
             for path in ancestors(&entry.path) {
                 if !changed.insert(path) {
@@ -321,26 +337,38 @@ impl Planner<'_> {
                 }
             }
         }
-        self.plan
-            .index
-            .unmaterialized
-            .clone_from(&wanted.unmaterialized);
         self.plan.index.entries.reserve(wanted.entries.len());
-        let (mut created, mut skipped) = (HashSet::new(), HashSet::new());
+        let (mut created, mut skipped) = (HashSet::new(), HashMap::new());
         for (entry, tracked) in wanted.paired_with(old) {
             let (path, parent) = (entry.path.as_str(), split(&entry.path).0);
-            let action = match tracked {
-                _ if skipped.contains(parent) => Action::Skip,
-                Some(old) if !changed.contains(path) && !self.was_removed(entry) => {
+            let is_current =
+                tracked.is_some_and(|old| old.node == entry.node && old.shows_same(entry));
+            let action = match (
+                tracked,
+                skipped.get(parent).copied().or_else(|| self.blocked(path)),
+            ) {
+                (Some(old), Some(_)) if is_current => Action::Keep(old.stat),
+                (_, Some(reason)) => Action::Skip(reason),
+                (Some(old), _) if !changed.contains(path) && !self.was_removed(entry) => {
                     Action::Keep(old.stat)
                 }
                 _ if created.contains(parent) => Action::Create,
-                old => self.action(entry, old)?,
+                (old, _) => self.action(entry, old),
             };
             let position = self.plan.index.entries.len();
             let mut entry = entry.clone();
             match action {
-                Action::Keep(stat) => entry.stat = stat,
+                Action::Keep(stat) => {
+                    // The stat of a tracked file keeps an unrecorded change of its executable bit visible.
+                    entry.stat = tracked
+                        .filter(|old| old.stat.executable != stat.executable)
+                        .map_or(stat, |old| old.stat);
+                    if tracked.map_or(entry.executable && !stat.executable, |old| {
+                        old.executable != entry.executable
+                    }) {
+                        self.plan.steps.push(Step::SetMode(position));
+                    }
+                }
                 Action::Create if entry.is_directory() => {
                     created.insert(path);
                     self.plan.steps.push(Step::MakeDirectory(position));
@@ -353,18 +381,28 @@ impl Planner<'_> {
                     entry: position,
                     replaces: Some(old),
                 }),
-                Action::Skip => {
-                    skipped.insert(path);
-                    self.plan
-                        .index
-                        .unmaterialized
-                        .push((entry.path, Reason::Obstructed));
+                Action::Skip(reason) => {
+                    skipped.insert(path, reason);
+                    self.skip(path, reason);
                     continue;
                 }
             }
             self.plan.index.entries.push(entry);
         }
-        Ok(())
+    }
+
+    fn blocked(&self, path: &str) -> Option<Reason> {
+        let mut paths = ancestors(path).take_while(|_| !self.blocked.is_empty());
+        paths.find_map(|path| self.blocked.get(path).copied())
+    }
+
+    /// Leaves `path` as it is on disk and in the index.
+    fn skip(&mut self, path: &str, reason: Reason) {
+        self.plan.outdated.push(path.to_owned());
+        self.plan
+            .index
+            .unmaterialized
+            .push((path.to_owned(), reason));
     }
 
     /// Whether an interrupted checkout may have removed `entry`. A forced one also rewrites unchanged entries.
@@ -377,43 +415,49 @@ impl Planner<'_> {
     }
 
     /// Decides how to put `entry` on disk. `old` is the tracked entry of the same path and kind.
-    fn action(&mut self, entry: &Entry, old: Option<&Entry>) -> Result<Action, Error> {
-        let path = entry.path.as_str();
+    fn action(&mut self, entry: &Entry, old: Option<&Entry>) -> Action {
+        let (path, obstructed) = (entry.path.as_str(), Action::Skip(Reason::Obstructed));
         let (stat, blob) = match Occupant::of(&mut self.cursor, path, old) {
-            Ok(Occupant::Missing) => return Ok(Action::Create),
-            Ok(Occupant::Other) => return Ok(Action::Skip),
+            // The user may have moved it, and writing it again would duplicate it.
+            Ok(Occupant::Missing)
+                if old.is_some()
+                    && self.local_changes == LocalChanges::Keep
+                    && !self.plan.resumed =>
+            {
+                return Action::Skip(Reason::Unrecorded);
+            }
+            Ok(Occupant::Missing) => return Action::Create,
+            Ok(Occupant::Other) => return obstructed,
             Ok(Occupant::Directory(stat)) => (stat, None),
-            Ok(Occupant::File { stat, blob, .. }) => (stat, Some(blob)),
-            Err(_) if old.is_none() && self.rules.ignores(path, false) => return Ok(Action::Skip),
-            Err(error) => return Err(error),
+            Ok(Occupant::File { stat, blob }) => (stat, Some(blob)),
+            Err(_) if old.is_none() && self.rules.ignores(path, false) => return obstructed,
+            Err(error) => return Action::Skip(error.into()),
         };
-        Ok(
-            match old.filter(|old| old.is_directory() == blob.is_none()) {
-                None if self.removed.contains(&stat.identity) => Action::Create,
-                _ if blob == entry.blob => Action::Keep(stat),
-                Some(old) if blob == old.blob => Action::Replace(Entry {
-                    stat,
-                    ..old.clone()
-                }),
-                None if (!self.force && self.obstructed.contains(path))
-                    || self.rules.ignores(path, blob.is_none()) =>
-                {
-                    Action::Skip
-                }
-                _ => {
-                    self.conflict(path);
-                    Action::Create
-                }
-            },
-        )
+        match old.filter(|old| old.is_directory() == blob.is_none()) {
+            None if self.removed.contains(&stat.identity) => Action::Create,
+            _ if blob == entry.blob => Action::Keep(stat),
+            Some(old) if blob == old.blob => Action::Replace(Entry {
+                stat,
+                ..old.clone()
+            }),
+            None if (self.local_changes != LocalChanges::Discard
+                && self.obstructed.contains(path))
+                || self.rules.ignores(path, blob.is_none()) =>
+            {
+                obstructed
+            }
+            _ if self.set_aside(path) => Action::Create,
+            _ => Action::Skip(Reason::Unrecorded),
+        }
     }
 
-    /// Handles unrecorded work at `path`. A forced or interrupted checkout must finish, so it never refuses.
-    fn conflict(&mut self, path: &str) {
-        if self.force || self.plan.resumed {
-            self.plan.steps.push(Step::SetAside(path.to_owned()));
-        } else {
-            self.refused.push(path.to_owned());
-        }
+    /// Moves unrecorded work at `path` out of the way, if the checkout is forced. An interrupted one does too, because
+    /// it cannot tell which content the user has edited.
+    fn set_aside(&mut self, path: &str) -> bool {
+        let is_allowed = self.local_changes == LocalChanges::Discard || self.plan.resumed;
+        self.plan
+            .steps
+            .extend(is_allowed.then(|| Step::SetAside(path.to_owned())));
+        is_allowed
     }
 }

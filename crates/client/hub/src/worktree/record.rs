@@ -1,13 +1,15 @@
 //! Turns a scan into ops and the next index.
 
+use std::collections::HashSet;
 use std::fs::File;
+use std::io;
 use std::time::SystemTime;
 
-use hub_core::{BlobId, Draft, DraftError, Kind, ROOT};
+use hub_core::{BlobId, Draft, DraftError, Kind, NodeId, ROOT, Tree};
 
 use super::directory::{Cursor, is_mount_point};
 use super::index::Entry;
-use super::names::split;
+use super::names::{ancestors, split};
 use super::scan::Content;
 use super::stat::Stat;
 use super::{BoxError, Error, Index, Scan, SkipReason, Skipped, Target};
@@ -27,7 +29,8 @@ impl Scan<'_> {
     /// Adds the changes to `draft`, whose base must be the index's.
     ///
     /// `store` gets each new or modified file that is not empty, once and in path order, with its size in bytes. It
-    /// reads the file to its end, stores the content and returns its id.
+    /// reads the file to its end, stores the content and returns its id. If it fails with
+    /// [`io::ErrorKind::StorageFull`], only that file is skipped.
     ///
     /// If a deletion or rename is still in progress, nothing is recorded and its path is [`SkipReason::Unstable`].
     pub fn record(
@@ -60,6 +63,7 @@ impl Scan<'_> {
         let mut entries = Vec::with_capacity(items.len());
 
         // Each directory is in its final place before anything moves into it, so no move forms a cycle.
+        let recreated = self.recreated_items(draft.base());
         let mut order: Vec<_> = (0..items.len()).collect();
         order.sort_unstable_by_key(|&item| &items[item].path);
         for position in order {
@@ -70,7 +74,7 @@ impl Scan<'_> {
                     old.and_then(|old| old.blob),
                     item.stat.cached_at(self.started),
                 )),
-                Content::Unreadable => previous,
+                Content::Skipped => previous,
                 Content::Different => match read(&mut cursor, &item.path, &mut store)? {
                     Ok((blob, stat)) => Some((Some(blob), stat)),
                     Err(reason) => {
@@ -87,45 +91,26 @@ impl Scan<'_> {
             };
 
             let parent = item.parent.map_or(ROOT, |parent| nodes[parent]);
-            let name = split(&item.path).1;
-            let node = match self.matching.entry_of[position] {
-                Some(entry) => {
-                    let node = self.index.entries[entry].node;
-                    if self.matching.is_moved(self.index, items, position, entry) {
-                        draft
-                            .move_to(node, parent, name)
-                            .map_err(rejected(&item.path))?;
-                    }
-                    node
-                }
-                None => {
-                    let kind = if item.is_directory {
-                        Kind::Directory
-                    } else {
-                        Kind::File
-                    };
-                    draft
-                        .create(parent, name, kind)
-                        .map_err(rejected(&item.path))?
-                }
+            let is_mode_known = old.is_some() && !self.is_mode_changed(position);
+            let executable = match old {
+                Some(old) if is_mode_known => old.executable,
+                _ => item.stat.executable,
             };
-            if let Some(blob) = blob
-                && blob != old.and_then(|old| old.blob).unwrap_or(BlobId::EMPTY)
-            {
-                draft
-                    .set_content(node, blob)
-                    .map_err(rejected(&item.path))?;
-            }
+            let old = old.filter(|_| !recreated.contains(&position));
+            let node = (self.place(draft, position, old, parent))
+                .and_then(|node| write_file(draft, node, old, blob, executable).map(|()| node))
+                .map_err(rejected(&item.path))?;
             nodes[position] = node;
             entries.push(Entry {
                 path: item.path.clone(),
                 node,
                 blob,
+                executable,
                 stat,
             });
         }
         // Deletions come last, after anything has moved out of the deleted directories.
-        for entry in &self.deleted {
+        for entry in self.deletions() {
             draft.delete(entry.node).map_err(rejected(&entry.path))?;
         }
 
@@ -136,12 +121,15 @@ impl Scan<'_> {
         let mounted = items
             .iter()
             .filter(|item| item.is_directory && is_mount_point(&root.join(&item.path)));
-        let unmounted = skipped
-            .iter()
-            .filter(|skipped| skipped.reason == SkipReason::Unmounted);
+        let unseen: HashSet<_> = self.unseen.iter().map(|entry| entry.node).collect();
+        let hidden = (self.index.mounts.iter()).filter_map(|mount| {
+            let node = self.index.node_at(mount).filter(|it| unseen.contains(it))?;
+            Some(&self.unseen.iter().find(|entry| entry.node == node)?.path)
+        });
         let mounts = mounted
-            .map(|item| item.path.clone())
-            .chain(unmounted.map(|skipped| skipped.path.clone()))
+            .map(|item| &item.path)
+            .chain(hidden)
+            .cloned()
             .collect();
         entries.extend_from_slice(&self.unseen);
         entries.sort_by(|a, b| a.path.cmp(&b.path));
@@ -163,6 +151,104 @@ impl Scan<'_> {
         };
         Ok(Recorded { index, skipped })
     }
+
+    /// Creates or moves the node of an item, if necessary. `old` is the entry whose node the item keeps.
+    fn place(
+        &self,
+        draft: &mut Draft<'_>,
+        position: usize,
+        old: Option<&Entry>,
+        parent: NodeId,
+    ) -> Result<NodeId, DraftError> {
+        let item = &self.listing.items[position];
+        let name = split(&item.path).1;
+        match old {
+            Some(old) if self.is_moved(position) => {
+                draft.move_to(old.node, parent, name).map(|()| old.node)
+            }
+            Some(old) => Ok(old.node),
+            None if item.is_directory => draft.create(parent, name, Kind::Directory),
+            None => draft.create(parent, name, Kind::File),
+        }
+    }
+
+    fn is_moved(&self, item: usize) -> bool {
+        let entry = self.matching.entry_of[item];
+        entry.is_some_and(|entry| {
+            self.matching
+                .is_moved(self.index, &self.listing.items, item, entry)
+        })
+    }
+
+    /// The items that need new nodes, because a checkout could not remove them after their nodes were deleted, and the
+    /// user has changed them or something below them. Ops on the deleted nodes would have no visible effect.
+    fn recreated_items(&self, base: &Tree) -> HashSet<usize> {
+        let (mut recreated, mut has_new_child) = (HashSet::new(), HashSet::new());
+        let items = self.listing.items.iter().enumerate().rev();
+        for (position, item) in items.take_while(|_| !self.index.unmaterialized.is_empty()) {
+            let is_placed = match self.entry(position) {
+                None => true,
+                Some(old) if base.node(old.node).is_some_and(|node| node.live) => {
+                    self.is_moved(position)
+                }
+                Some(_) => {
+                    (self.is_moved(position)
+                        || self.contents[position] == Content::Different
+                        || has_new_child.contains(&position))
+                        && recreated.insert(position)
+                }
+            };
+            has_new_child.extend(item.parent.filter(|_| is_placed));
+        }
+        recreated
+    }
+
+    /// The entries whose nodes are to be deleted. The user has not seen the changes that are pending at unmaterialized
+    /// paths, so those nodes and their directories remain.
+    fn deletions(&self) -> Vec<&Entry> {
+        let pending = self
+            .index
+            .unmaterialized()
+            .filter(|(_, reason)| reason.is_temporary());
+        let pending: HashSet<_> = pending.flat_map(|(path, _)| ancestors(path)).collect();
+        let spared: HashSet<_> = (self.deleted.iter().map(|entry| entry.path.as_str()))
+            .filter(|path| pending.contains(path))
+            .collect();
+        let below_spared = self
+            .missing_entries()
+            .take_while(|_| !spared.is_empty())
+            .filter(|entry| {
+                let parent = split(&entry.path).0;
+                pending.contains(parent) && ancestors(parent).any(|path| spared.contains(path))
+            });
+        let all = self.deleted.iter().copied().chain(below_spared);
+        all.filter(|entry| !pending.contains(entry.path.as_str()))
+            .collect()
+    }
+}
+
+/// Records the content and the executable bit of a file, where they differ from `old`.
+fn write_file(
+    draft: &mut Draft<'_>,
+    node: NodeId,
+    old: Option<&Entry>,
+    blob: Option<BlobId>,
+    executable: bool,
+) -> Result<(), DraftError> {
+    let Some(blob) = blob else { return Ok(()) };
+    let seen = old.and_then(|old| old.blob).unwrap_or(BlobId::EMPTY);
+    if blob != seen {
+        // The edit of an outdated file does not supersede the content that never reached the disk.
+        let is_outdated = draft
+            .base()
+            .node(node)
+            .is_some_and(|node| node.blob != seen);
+        draft.derive_content(node, blob, Vec::from_iter(is_outdated.then_some(seen)))?;
+    }
+    if executable != old.is_some_and(|old| old.executable) {
+        draft.set_executable(node, executable)?;
+    }
+    Ok(())
 }
 
 /// Passes a file to `store`. The inner error affects only this file.
@@ -186,10 +272,19 @@ fn read(
     } else {
         store(&mut file, stat.size)
     };
-    let blob = stored.map_err(|source| Error::Store {
-        path: path.to_owned(),
-        source,
-    })?;
+    let is_full = |error: &io::Error| error.kind() == io::ErrorKind::StorageFull;
+    let blob = match stored {
+        Ok(blob) => blob,
+        Err(error) if error.downcast_ref().is_some_and(is_full) => {
+            return Ok(Err(SkipReason::NoSpace));
+        }
+        Err(source) => {
+            return Err(Error::Store {
+                path: path.to_owned(),
+                source,
+            });
+        }
+    };
     if Stat::of(&file.metadata().map_err(Error::io(path))?) != stat {
         return Ok(Err(SkipReason::Unstable));
     }

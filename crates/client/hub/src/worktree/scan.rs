@@ -1,18 +1,21 @@
 //! Compares the tree with the index.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::io;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
+use std::{fmt, io};
 
-use hub_core::BlobId;
+use hub_core::{BlobId, NodeId};
 
 use super::directory::open_regular;
 use super::ignore_rules::is_being_saved;
 use super::index::Entry;
 use super::matching::Matching;
-use super::names::{fold_case, join, split};
+use super::names::{ancestors, fold_case, join, split};
 use super::walk::{Ignored, Item, Listing, SkipReason, Skipped, walk};
 use super::{Error, Index, Reason, Worktree, parallel, stat};
+
+/// Fewer deleted files than this never need a confirmation.
+const MIN_MASS_DELETION: usize = 10;
 
 /// An unrecorded change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +35,7 @@ pub enum ChangeKind {
     Deleted,
     /// The path is new.
     Added,
-    /// The file's content changed.
+    /// The file's content or executable bit changed.
     Modified,
     /// The directory or name changed.
     Renamed {
@@ -58,7 +61,28 @@ pub(super) enum Content {
     Same,
     /// Modified or new.
     Different,
-    Unreadable,
+    /// Unreadable or deferred, so the last recorded state is kept.
+    Skipped,
+}
+
+/// Deletions that may be an accident, and are recorded only once the user confirms them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MassDeletion {
+    /// The number of deleted files.
+    pub deleted: usize,
+    /// The number of tracked files, including the deleted ones.
+    pub total: usize,
+}
+
+impl fmt::Display for MassDeletion {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            formatter,
+            "the deletion of {} of {} files is not recorded yet. `hub sync --confirm-deletions` deletes them on \
+             every device, and `hub restore .` brings them back here",
+            self.deleted, self.total
+        )
+    }
 }
 
 /// The differences between the tree and an index.
@@ -74,6 +98,8 @@ pub struct Scan<'a> {
     pub(super) deleted: Vec<&'a Entry>,
     /// Entries that may still exist at or below skipped paths, at their current paths.
     pub(super) unseen: Vec<Entry>,
+    /// Whether missing entries count as unseen instead of deleted.
+    withholds_deletions: bool,
 }
 
 impl<'a> Scan<'a> {
@@ -90,6 +116,7 @@ impl<'a> Scan<'a> {
             contents: Vec::new(),
             deleted: Vec::new(),
             unseen: Vec::new(),
+            withholds_deletions: false,
         };
         scan.compare_contents();
         scan.classify_missing_entries();
@@ -101,8 +128,10 @@ impl<'a> Scan<'a> {
     pub fn changes(&self) -> Vec<Change> {
         let items = &self.listing.items;
         let present = items.iter().enumerate().filter_map(|(position, item)| {
-            let modified = self.contents[position] == Content::Different;
+            let modified =
+                self.contents[position] == Content::Different || self.is_mode_changed(position);
             let kind = match self.matching.entry_of[position] {
+                None if self.contents[position] == Content::Skipped => return None,
                 None => ChangeKind::Added,
                 Some(entry) if self.matching.is_moved(self.index, items, position, entry) => {
                     let from = self.index.entries[entry].path.clone();
@@ -125,6 +154,82 @@ impl<'a> Scan<'a> {
         let mut changes: Vec<_> = present.chain(deleted).collect();
         changes.sort();
         changes
+    }
+
+    /// The number of deleted files, including those in deleted directories.
+    pub fn deleted_files(&self) -> usize {
+        let files = self.missing_entries().filter(|entry| !entry.is_directory());
+        files.count() - self.unseen.iter().filter(|it| !it.is_directory()).count()
+    }
+
+    /// Whether most files are deleted, or a mount point is. `recent` is the number of files whose deletion was
+    /// recorded just before, and probably belongs to the same command.
+    pub fn mass_deletion(&self, recent: usize) -> Option<MassDeletion> {
+        let (deleted, total) = (self.deleted_files(), self.index.files().count());
+        let is_most =
+            deleted + recent >= MIN_MASS_DELETION && 2 * (deleted + recent) > total + recent;
+        let has_mount = |entry: &&Entry| {
+            (self.index.mounts.iter()).any(|mount| ancestors(mount).any(|path| path == entry.path))
+        };
+        (deleted > 0 && (is_most || self.deleted.iter().any(has_mount)))
+            .then_some(MassDeletion { deleted, total })
+    }
+
+    /// Leaves all deletions unrecorded.
+    pub fn withhold_deletions(&mut self) {
+        self.withholds_deletions = true;
+        self.deleted.clear();
+        self.unseen.clear();
+        self.classify_missing_entries();
+    }
+
+    /// Leaves the new and modified files unrecorded for which `is_deferred` holds. It receives the path, the size in
+    /// bytes and the time since the last write.
+    pub fn defer(&mut self, mut is_deferred: impl FnMut(&str, u64, Duration) -> bool) {
+        for (item, content) in self.listing.items.iter().zip(&mut self.contents) {
+            if *content == Content::Different
+                && is_deferred(&item.path, item.stat.size, item.stat.age())
+            {
+                *content = Content::Skipped;
+            }
+        }
+    }
+
+    /// The index without the entries at or below `path` that are gone from the disk. A checkout writes them again.
+    pub fn index_without_deleted(&self, path: &str) -> Index {
+        let unseen: HashSet<_> = self.unseen.iter().map(|entry| entry.node).collect();
+        let is_inside =
+            |entry: &&Entry| path.is_empty() || ancestors(&entry.path).any(|at| at == path);
+        let missing = self.missing_entries().filter(is_inside);
+        let gone: HashSet<_> = missing
+            .map(|it| it.node)
+            .filter(|it| !unseen.contains(it))
+            .collect();
+        let mut index = self.index.clone();
+        let removed = index
+            .entries
+            .extract_if(.., |entry| gone.contains(&entry.node));
+        (index.unmaterialized).extend(removed.map(|entry| (entry.path, Reason::Missing)));
+        index
+    }
+
+    /// The files on disk that are tracked or would be recorded, each with its node unless it is new, and with its
+    /// content unless that has changed.
+    pub fn files(&self) -> impl Iterator<Item = (&str, Option<NodeId>, Option<BlobId>)> {
+        let items = self.listing.items.iter().enumerate();
+        let present = items
+            .filter(|(_, item)| !item.is_directory)
+            .map(|(position, item)| {
+                let entry = self.entry(position);
+                let same = entry.filter(|_| self.contents[position] != Content::Different);
+                (
+                    item.path.as_str(),
+                    entry.map(|it| it.node),
+                    same.and_then(|it| it.blob),
+                )
+            });
+        let unseen = self.unseen.iter().filter(|entry| !entry.is_directory());
+        present.chain(unseen.map(|entry| (entry.path.as_str(), Some(entry.node), entry.blob)))
     }
 
     /// The untracked ignored paths, sorted.
@@ -197,7 +302,11 @@ impl<'a> Scan<'a> {
             .iter()
             .filter(|(path, _)| is_being_saved(self.worktree.root(), path));
         let mut paths: BTreeSet<_> = saving.map(|&(path, _)| path.clone()).collect();
-        let changes = Scan::new(self.worktree, self.index)?.changes();
+        let mut second = Scan::new(self.worktree, self.index)?;
+        if self.withholds_deletions {
+            second.withhold_deletions();
+        }
+        let changes = second.changes();
         paths.extend(
             first
                 .symmetric_difference(&departures(&changes))
@@ -209,6 +318,20 @@ impl<'a> Scan<'a> {
     /// The entry that is paired with an item.
     pub(super) fn entry(&self, item: usize) -> Option<&'a Entry> {
         self.matching.entry_of[item].map(|entry| &self.index.entries[entry])
+    }
+
+    /// Whether the executable bit of a tracked file has changed on disk, and differs from the recorded one.
+    pub(super) fn is_mode_changed(&self, item: usize) -> bool {
+        let executable = self.listing.items[item].stat.executable;
+        self.contents[item] != Content::Skipped
+            && (self.entry(item))
+                .is_some_and(|old| ![old.stat.executable, old.executable].contains(&executable))
+    }
+
+    /// The entries that no item is paired with.
+    pub(super) fn missing_entries(&self) -> impl Iterator<Item = &'a Entry> {
+        let entries = self.index.entries.iter().zip(&self.matching.item_of);
+        entries.filter_map(|(entry, item)| item.is_none().then_some(entry))
     }
 
     fn compare_contents(&mut self) {
@@ -236,7 +359,7 @@ impl<'a> Scan<'a> {
                     let path = self.listing.items[item].path.clone();
                     self.listing
                         .skip(path, SkipReason::Unreadable(error.kind()));
-                    Content::Unreadable
+                    Content::Skipped
                 }
             };
         }
@@ -266,7 +389,9 @@ impl<'a> Scan<'a> {
             };
             let path = match (parent_on_disk, unseen_directories.get(parent)) {
                 (Some(parent), _)
-                    if skipped.contains(parent) || skipped.contains(&*join(parent, name)) =>
+                    if self.withholds_deletions
+                        || skipped.contains(parent)
+                        || skipped.contains(&*join(parent, name)) =>
                 {
                     join(parent, name)
                 }

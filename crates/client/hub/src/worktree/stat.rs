@@ -3,7 +3,7 @@
 use std::fs::{File, Metadata};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hub_core::BlobId;
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,8 @@ pub(super) struct Identity {
 pub(super) struct Stat {
     pub(super) identity: Identity,
     pub(super) size: u64,
+    /// Whether the owner may execute it.
+    pub(super) executable: bool,
     mtime: i64,
     /// `None` in an untrusted stat, which therefore never equals that of a file on disk.
     ctime: Option<i64>,
@@ -44,6 +46,7 @@ impl Stat {
         Self {
             identity,
             size: metadata.len(),
+            executable: metadata.mode() & 0o100 != 0,
             mtime: time(metadata.mtime(), metadata.mtime_nsec()),
             ctime: Some(time(metadata.ctime(), metadata.ctime_nsec())),
         }
@@ -62,6 +65,12 @@ impl Stat {
         let racy = nanoseconds(time).saturating_sub(tick) <= self.mtime
             && self.mtime <= nanoseconds(SystemTime::now()).saturating_add(tick);
         if racy { self.untrusted() } else { self }
+    }
+
+    /// The time since the last write. A time in the future counts as long ago.
+    pub(super) fn age(&self) -> Duration {
+        let age = nanoseconds(SystemTime::now()).saturating_sub(self.mtime);
+        Duration::from_nanos(age.try_into().unwrap_or(u64::MAX))
     }
 
     pub(super) fn untrusted(self) -> Self {

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::{fmt, io};
 
 use super::ignore_rules::{FILE_NAME, IgnoreRules, MAX_RULES, Rule};
+use super::index::MOUNT_CHANGED;
 use super::names::{self, join};
 use super::stat::{Identity, Stat};
 use super::{Error, Index, Reason, STATE_DIRECTORY, parallel};
@@ -44,8 +45,10 @@ pub enum SkipReason {
     Unreadable(io::ErrorKind),
     /// It changed while being read. Its last recorded state is kept.
     Unstable,
-    /// It was a mount point and no longer is. Its last recorded state is kept.
-    Unmounted,
+    /// A file system was mounted or unmounted there. Its last recorded state is kept.
+    MountChanged,
+    /// The disk has no space for a copy of it. Its last recorded state is kept.
+    NoSpace,
     /// It is `.hubignore` and cannot be used, so all untracked paths are ignored.
     UnusableRules,
 }
@@ -59,8 +62,8 @@ impl fmt::Display for SkipReason {
             Self::Unusable(reason) => write!(formatter, "{reason}"),
             Self::Unreadable(kind) => write!(formatter, "unreadable: {kind}"),
             Self::Unstable => formatter.write_str("changed while being read; record again"),
-            Self::Unmounted => formatter
-                .write_str("no longer a mount point; mount it again, or rename or remove it"),
+            Self::MountChanged => formatter.write_str(MOUNT_CHANGED),
+            Self::NoSpace => write!(formatter, "{}", Reason::NoSpace),
             Self::UnusableRules => write!(
                 formatter,
                 "unreadable, too complex or over {MAX_RULES} bytes; all new files are ignored until it is corrected"
@@ -231,10 +234,15 @@ impl Walker<'_> {
             listing.skip(path, SkipReason::Symlink);
         } else if !is_directory && !file_type.is_file() {
             listing.skip(path, SkipReason::SpecialFile);
-        } else if is_directory && self.index.is_unmounted(self.root, &path) {
-            listing.skip(path, SkipReason::Unmounted);
         } else {
             let stat = Stat::of(&child.metadata()?);
+            let directory = is_directory.then(|| tracked.or_else(was_tracked)).flatten();
+            if directory.is_some_and(|at| {
+                (self.index).is_mount_changed(self.root, &self.index.entries[at], &path, &stat)
+            }) {
+                listing.skip(path, SkipReason::MountChanged);
+                return Ok(());
+            }
             listing.items.push(Item {
                 path,
                 is_directory,

@@ -35,7 +35,13 @@ fn force_discards_edits_but_no_new_or_ignored_file() {
     };
     let (index, projection) = (tree.index(), tree.projection(&target.version));
     tree.worktree
-        .checkout(&index, &target, &projection, true, &mut tree.blobs)
+        .checkout(
+            &index,
+            &target,
+            &projection,
+            LocalChanges::Discard,
+            &mut tree.blobs,
+        )
         .unwrap();
     assert_eq!(
         tree.disk(),
@@ -122,37 +128,46 @@ fn changes_after_planning_are_not_lost_and_symlinks_are_not_followed() {
     let outside = Fixture::new("x=1 y=2");
     let mut tree = Fixture::new("replaced=1 removed=2 d/x=1 d/y=2");
     let version = tree.version("replaced=3 new=4 d/x=5 d/z=6 e/z=7");
-    let plan = tree.plan(&version, false).unwrap();
-    tree.write("replaced=a removed=b new=c removed.unrecorded-1=d");
-    tree.remove("d");
-    for link in ["d", "e"] {
-        symlink(outside.path(""), tree.path(link)).unwrap();
-    }
-    assert_eq!(
-        tree.apply(plan).unwrap().set_aside,
-        ["removed.unrecorded-2", "replaced.unrecorded-1"]
-    );
-    assert_eq!(
-        tree.disk(),
-        files(
-            "replaced=3 new=c replaced.unrecorded-1=a removed.unrecorded-1=d removed.unrecorded-2=b"
-        )
-    );
+    let mut root = Some(tree.path(""));
+    let mut race = || {
+        if let Some(root) = root.take() {
+            for (path, content) in files("replaced=a removed=b new=c") {
+                fs::write(root.join(path), content.unwrap()).unwrap();
+            }
+            fs::remove_dir_all(root.join("d")).unwrap();
+            for link in ["d", "e"] {
+                symlink(outside.path(""), root.join(link)).unwrap();
+            }
+        }
+        Ok(())
+    };
+    tree.update(&version, LocalChanges::Keep, &mut race)
+        .unwrap();
+    assert_eq!(tree.disk(), files("replaced=a removed=b new=c"));
+    assert_eq!(tree.status(), "+new *removed *replaced");
     assert_eq!(outside.disk(), files("x=1 y=2"));
 }
 
 #[test]
-fn an_unreadable_blob_changes_nothing_and_a_retry_keeps_the_mode() {
+fn a_missing_content_holds_back_only_its_path_and_an_update_keeps_the_mode() {
     let mut tree = Fixture::new("a=1 b=2");
-    fs::set_permissions(tree.path("a"), fs::Permissions::from_mode(0o750)).unwrap();
+    fs::set_permissions(tree.path("a"), fs::Permissions::from_mode(0o640)).unwrap();
     let version = tree.version("a=3 c=4");
     tree.blobs.0.remove(&BlobId::of(b"4"));
-    assert!(matches!(tree.checkout(&version), Err(Error::Blob { path, .. }) if path == "c"));
-    assert_eq!((tree.disk(), tree.record()), (files("a=1 b=2"), vec![]));
-    tree.blobs.add("4");
     let checkout = tree.checkout(&version).unwrap();
-    assert_eq!((checkout.written, checkout.removed), (2, 1));
-    assert_eq!(fs::metadata(tree.path("a")).unwrap().mode() & 0o777, 0o750);
+    assert_eq!((checkout.written, checkout.removed), (1, 1));
+    assert_eq!((tree.disk(), tree.record()), (files("a=3"), vec![]));
+    assert_eq!(
+        tree.unmaterialized(),
+        [("c".to_owned(), Reason::NotDownloaded)]
+    );
+    tree.blobs.add("4");
+    tree.checkout(&version).unwrap();
+    assert_eq!(
+        (tree.disk(), tree.unmaterialized()),
+        (files("a=3 c=4"), vec![])
+    );
+    assert_eq!(fs::metadata(tree.path("a")).unwrap().mode() & 0o777, 0o640);
 }
 
 #[test]
@@ -161,7 +176,7 @@ fn a_checkout_resumes_from_every_step_and_keeps_edits_made_in_between() {
     for point in 0.. {
         let mut tree = Fixture::new("a=1 file=1 directory/s/x=1 gone=1");
         let version = tree.version(target);
-        if !tree.interrupt(tree.plan(&version, false).unwrap(), point) {
+        if !tree.interrupt(&version, LocalChanges::Refuse, point) {
             assert!(point > 12);
             break;
         }
@@ -213,7 +228,7 @@ fn an_interrupted_forced_checkout_resumes_without_force_and_only_to_its_target()
             tree.remove(path);
         }
         tree.write("b/ d=file");
-        if !tree.interrupt(tree.plan(&version, true).unwrap(), point) {
+        if !tree.interrupt(&version, LocalChanges::Discard, point) {
             assert!(point > 6);
             break;
         }
@@ -225,4 +240,66 @@ fn an_interrupted_forced_checkout_resumes_without_force_and_only_to_its_target()
         let expected = "a=1 b=2 d/x=3 b.unrecorded-1/ d.unrecorded-1=file";
         assert_eq!(tree.disk(), files(expected));
     }
+}
+
+#[test]
+fn changes_to_an_outdated_path_do_not_undo_what_never_reached_the_disk() {
+    let mut tree = Fixture::new("d/edited=1 d/removed=2 e/pending=3 e/other=4");
+    let nodes = ["d/edited", "d/removed", "e/pending"].map(|path| tree.node(path));
+    let version = tree.remote(|draft, _| {
+        nodes
+            .into_iter()
+            .for_each(|it| draft.set_content(it, BlobId::of(b"new")).unwrap())
+    });
+    tree.receive(&version);
+    assert_eq!(tree.status(), "");
+    tree.write("d/edited=mine");
+    tree.remove("d/removed");
+    tree.remove("e");
+    tree.record();
+    tree.blobs.add("new");
+    tree.receive(&tree.index().base().clone());
+    assert_eq!(
+        tree.disk(),
+        files("d/edited=mine d/removed=new e/pending=new")
+    );
+    let head = tree.history.tree(tree.index().base()).unwrap();
+    assert!(matches!(head.conflicts(), [it] if it.node == nodes[0] && !it.settled));
+}
+
+#[test]
+fn an_unrecorded_edit_holds_back_only_its_path_and_survives_a_deletion() {
+    let mut tree = Fixture::new("d/s/edited=1 d/other=2 a=3");
+    let [d, a] = ["d", "a"].map(|path| tree.node(path));
+    let version = tree.remote(|draft, blobs| {
+        draft.delete(d).unwrap();
+        draft.set_content(a, blobs.add("4")).unwrap();
+    });
+    tree.write("d/s/edited=mine");
+    tree.receive(&version);
+    assert_eq!(
+        (tree.disk(), &*tree.status()),
+        (files("d/s/edited=mine a=4"), "*d/s/edited")
+    );
+    tree.record();
+    assert_eq!(tree.recorded(), tree.disk());
+}
+
+#[test]
+fn a_move_whose_destination_is_occupied_waits_and_is_not_undone() {
+    let mut tree = Fixture::new("d/x=1 a=2");
+    let [d, a] = ["d", "a"].map(|path| tree.node(path));
+    let version = tree.remote(|draft, _| {
+        draft.move_to(d, ROOT, "e.swp").unwrap();
+        draft.move_to(a, ROOT, "b").unwrap();
+    });
+    tree.write("e.swp=mine");
+    tree.receive(&version);
+    assert_eq!(
+        (tree.disk(), tree.record()),
+        (files("d/x=1 b=2 e.swp=mine"), vec![])
+    );
+    tree.remove("e.swp");
+    assert_eq!(tree.receive(&version).moved, 1);
+    assert_eq!(tree.disk(), files("e.swp/x=1 b=2"));
 }

@@ -12,7 +12,6 @@ use std::path::PathBuf;
 use hub_core::{BlobId, Draft, Frontier, History, Kind, NodeId, Op, Projection, ROOT, ReplicaId};
 
 use super::names::{ancestors, join, split};
-use super::plan::Plan;
 use super::*;
 
 /// Contents by path. A directory has `None`.
@@ -45,8 +44,8 @@ impl Blobs {
 }
 
 impl BlobSource for Blobs {
-    fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), BoxError> {
-        Ok(file.write_all(self.0.get(&blob).ok_or("no such blob")?.as_bytes())?)
+    fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), Reason> {
+        Ok(file.write_all(self.0.get(&blob).ok_or(Reason::NotDownloaded)?.as_bytes())?)
     }
 }
 
@@ -236,33 +235,31 @@ impl Fixture {
         self.version_of(&files(words))
     }
 
-    fn plan(&self, version: &Frontier, force: bool) -> Result<Plan, Error> {
+    fn update(
+        &mut self,
+        version: &Frontier,
+        local_changes: LocalChanges,
+        between_steps: &mut dyn FnMut() -> Result<(), Error>,
+    ) -> Result<Checkout, Error> {
         let target = Target {
             version: version.clone(),
             pinned: false,
         };
-        Plan::new(
-            &self.worktree,
-            &self.index(),
-            &target,
-            &self.projection(version),
-            force,
-            self.folds_case,
-        )
-    }
-
-    fn apply(&mut self, plan: Plan) -> Result<Checkout, Error> {
-        apply::apply(
-            &self.worktree,
-            &self.index(),
-            plan,
+        let (index, projection) = (self.index(), self.projection(version));
+        let wanted =
+            plan::wanted_index(self.worktree.root(), &target, &projection, self.folds_case);
+        (self.worktree).update(
+            &index,
+            &wanted,
+            &projection,
+            local_changes,
             &mut self.blobs,
-            &mut || Ok(()),
+            between_steps,
         )
     }
 
-    /// Applies `plan`, but stops at interruption point number `point`. Returns whether it was reached.
-    fn interrupt(&mut self, plan: Plan, point: usize) -> bool {
+    /// Checks out `version`, but stops at interruption point number `point`. Returns whether it was reached.
+    fn interrupt(&mut self, version: &Frontier, local_changes: LocalChanges, point: usize) -> bool {
         let mut points = 0..;
         let mut crash = || {
             if points.next() == Some(point) {
@@ -271,20 +268,26 @@ impl Fixture {
                 Ok(())
             }
         };
-        match apply::apply(
-            &self.worktree,
-            &self.index(),
-            plan,
-            &mut self.blobs,
-            &mut crash,
-        ) {
+        match self.update(version, local_changes, &mut crash) {
             Err(Error::CheckoutInterrupted) => true,
             result => result.map(|_| false).unwrap(),
         }
     }
 
     fn checkout(&mut self, version: &Frontier) -> Result<Checkout, Error> {
-        self.apply(self.plan(version, false)?)
+        self.update(version, LocalChanges::Refuse, &mut || Ok(()))
+    }
+
+    /// Checks out a version as `sync` does.
+    fn receive(&mut self, version: &Frontier) -> Checkout {
+        self.update(version, LocalChanges::Keep, &mut || Ok(()))
+            .unwrap()
+    }
+
+    /// A version that another device has written on top of the base.
+    fn remote(&mut self, edit: impl FnOnce(&mut Draft<'_>, &mut Blobs)) -> Frontier {
+        let (ops, ()) = self.author(self.index().base(), edit);
+        ops.last().unwrap().id.into()
     }
 
     fn switch(&mut self, words: &str) -> Result<Checkout, Error> {

@@ -1,5 +1,7 @@
 //! Random edits and random checkouts.
 
+use std::os::unix::fs::MetadataExt;
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index as Choice;
@@ -64,6 +66,32 @@ proptest! {
     }
 
     #[test]
+    fn any_rearrangement_is_applied_by_renames_and_resumes_after_an_interruption(
+        edits in vec((2..7u8, any::<Choice>(), PATH, CONTENT), 1..12),
+        point in 0..16usize,
+    ) {
+        let mut tree = Fixture::new("a/a/a=1 a/b=2 b/a/b=3 b/c/ c=4");
+        let inodes = |tree: &Fixture| {
+            let entries = tree.index().entries.into_iter();
+            HashMap::<_, _>::from_iter(entries.map(|it| (it.node, (tree.path(&it.path).metadata().unwrap().ino(), it.blob))))
+        };
+        let (first, first_files) = (tree.index().base().clone(), tree.disk());
+        edits.into_iter().for_each(|change| edit(&tree, change));
+        tree.record();
+        let (second, second_files) = (tree.index().base().clone(), tree.disk());
+        for (version, files) in [(first, first_files), (second, second_files)] {
+            let before = inodes(&tree);
+            if tree.interrupt(&version, LocalChanges::Keep, point) {
+                tree.receive(&version);
+            }
+            prop_assert_eq!((tree.disk(), tree.unmaterialized(), &*tree.status()), (files, vec![], ""));
+            for (node, (inode, blob)) in inodes(&tree) {
+                prop_assert!(before.get(&node).is_none_or(|old| old.0 == inode || old.1 != blob));
+            }
+        }
+    }
+
+    #[test]
     fn after_a_checkout_the_tree_equals_the_projection(
         rounds in vec((any_files(), 0..24usize, vec((0..7u8, any::<Choice>(), PATH, CONTENT), 0..3)), 1..4),
     ) {
@@ -76,8 +104,9 @@ proptest! {
             for item in listing.items.iter().rev().filter(|item| item.tracked.is_none()) {
                 tree.remove(&item.path);
             }
-            if tree.interrupt(tree.plan(&version, force).unwrap(), point) {
-                tree.apply(tree.plan(&version, force).unwrap()).unwrap();
+            let local_changes = if force { LocalChanges::Discard } else { LocalChanges::Refuse };
+            if tree.interrupt(&version, local_changes, point) {
+                tree.update(&version, local_changes, &mut || Ok(())).unwrap();
             }
             prop_assert_eq!(tree.disk(), files);
             prop_assert_eq!(tree.index().base().clone(), version);

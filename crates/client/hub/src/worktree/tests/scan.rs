@@ -257,14 +257,16 @@ fn unreadable_paths_are_not_deletions() {
     let (ops, skipped) = tree.record_with(|_| ()).unwrap();
     assert_eq!((ops.len(), skipped.len()), (1, 4));
     assert_eq!(tree.recorded(), files("a=1 moved/s/x=2 e/y=3"));
-    set_modes(&tree, [0o700, 0o700, 0o700, 0o500]);
+    set_modes(&tree, [0o600, 0o600, 0o700, 0o500]);
     assert_eq!(tree.status(), "+new");
 
-    // A read-only directory fails a checkout before it starts, so recording still works.
-    let error = tree.switch("a=5 moved/s/x=2 e/y=6").unwrap_err();
-    assert!(matches!(error, Error::Unwritable { path, .. } if path == "e/y"));
-    tree.record();
-    assert_eq!(tree.recorded(), files("a=1 new=4 moved/s/x=2 e/y=3"));
+    // A read-only directory holds back only its own files.
+    tree.switch("a=5 moved/s/x=2 e/y=6").unwrap();
+    assert!(matches!(&tree.unmaterialized()[..], [(path, Reason::Unwritable(_))] if path == "e/y"));
+    assert_eq!(
+        (tree.disk(), &*tree.status()),
+        (files("a=5 new=4 moved/s/x=2 e/y=3"), "+new")
+    );
     set_modes(&tree, [0o700; 4]);
 }
 
@@ -363,6 +365,8 @@ fn a_symlink_or_an_unmounted_directory_hides_paths_without_deleting_them() {
     let mut tree = Fixture::new("photos/a=1 disk/b=2 gone=3");
     let mut index = tree.index();
     index.mounts.push("disk".into());
+    let mounted = index.find("disk", true).unwrap();
+    index.entries[mounted].stat = Default::default();
     tree.worktree.save_index(&index).unwrap();
     for path in ["photos", "disk/b", "gone"] {
         tree.remove(path);
@@ -372,9 +376,12 @@ fn a_symlink_or_an_unmounted_directory_hides_paths_without_deleting_them() {
         tree.record();
         assert_eq!(tree.recorded(), files("photos/a=1 disk/b=2"));
     }
+    tree.switch("photos/a=1 disk/b=4").unwrap();
     assert!(
-        matches!(tree.switch("photos/a=1 disk/b=4"), Err(Error::Unmounted(path)) if path == "disk")
+        tree.unmaterialized()
+            .contains(&("disk/b".into(), Reason::MountChanged))
     );
+    assert!(!tree.path("disk/b").exists());
     tree.switch("photos/a=1 disk/b=2 c=5").unwrap();
     assert_eq!((tree.disk(), tree.record()), (files("disk/ c=5"), vec![]));
     assert!(directory::is_mount_point(Path::new("/dev")));

@@ -104,7 +104,7 @@ fn changes_are_listed_recorded_and_synced_both_ways() {
     second.write("other", "other");
     second.record();
     assert_eq!(second.status()["behind"], true);
-    assert_eq!(second.json(&["sync"])["updated"], 5);
+    assert_eq!(second.json(&["sync"])["updated"], 4);
     assert_eq!(first.sync(), second.sync());
     assert_eq!(first.files(), second.files());
     assert_eq!(second.read("dir/edited"), Some(long));
@@ -152,11 +152,11 @@ fn an_old_version_is_pinned_until_checkout_returns_to_head() {
 }
 
 #[test]
-fn a_clone_without_history_warns() {
+fn the_clone_of_an_empty_folder_does_not_warn() {
     let first = Directory::with_files(&[]);
     let space = text(&first.status()["space"]);
     let output = first.shell(&format!("hub clone {space} ../second 2>&1"));
-    assert_contains(&output, "warning: the folder has no history yet");
+    assert!(!output.contains("warning"), "{output}");
 }
 
 #[test]

@@ -182,10 +182,9 @@ fn resolving_a_reused_path_keeps_the_dropped_edit_and_creates_nothing() {
     };
     let conflicts = resolve("a");
     assert_eq!(column(&conflicts, "kind"), ["edit-not-revived"; 2]);
-    // The other side cannot be written below a file.
     assert_eq!(
         column(&conflicts[1]["resolve"], "command"),
-        ["hub resolve d/b"]
+        ["hub resolve d/b", "hub restore d/b"]
     );
     assert_eq!(column(&resolve("a"), "path"), ["d/b"]);
     for _ in 0..2 {

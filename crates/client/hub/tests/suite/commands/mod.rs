@@ -6,4 +6,7 @@ mod conflicts;
 mod damage;
 mod fixture;
 mod labels;
+mod merges;
+mod moves;
+mod undo;
 mod watch;

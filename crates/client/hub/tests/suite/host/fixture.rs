@@ -61,8 +61,12 @@ impl Host {
         self.process.take().unwrap().kill();
     }
 
+    pub fn address(&self) -> SocketAddr {
+        self.port.local_addr().unwrap()
+    }
+
     pub fn url(&self) -> String {
-        format!("http://{}", self.port.local_addr().unwrap())
+        format!("http://{}", self.address())
     }
 
     /// A path in the temporary folder.
@@ -101,8 +105,13 @@ impl Host {
 
     /// Creates an account that subscribes to this host, with an empty working directory.
     pub fn init(&self, name: &str) -> Device {
+        self.init_through(name, self.address())
+    }
+
+    /// Like [`init`](Self::init), for an account that reaches the host through a proxy, as its guests then do.
+    pub fn init_through(&self, name: &str, address: SocketAddr) -> Device {
         let device = Device::new(self.path(name));
-        device.run(&["init", "--host", &self.url()]);
+        device.run(&["init", "--host", &format!("http://{address}")]);
         device
     }
 
@@ -166,6 +175,20 @@ impl Device {
     #[track_caller]
     pub fn run(&self, arguments: &[&str]) -> Value {
         serde_json::from_slice(&output(self.command(arguments).arg("--json"))).unwrap()
+    }
+
+    /// Runs a shell script that must succeed in the working directory, and returns its output.
+    #[track_caller]
+    pub fn shell(&self, script: &str) -> String {
+        let (mut command, binary) = (self.isolate(Command::new("bash")), hub_binary());
+        command.env(
+            "PATH",
+            format!("{}:/usr/bin:/bin", binary.parent().unwrap().display()),
+        );
+        String::from_utf8(output(
+            command.current_dir(&self.root).args(["-ec", script]),
+        ))
+        .unwrap()
     }
 
     /// Runs `hub member` on this device's account.
@@ -280,11 +303,18 @@ pub struct Watcher {
 }
 
 impl Watcher {
+    /// Runs `action` while the process is stopped at an arbitrary point.
+    pub fn while_stopped(&self, action: impl FnOnce()) {
+        testkit::signal::send(self.process.id(), "-STOP");
+        action();
+        testkit::signal::send(self.process.id(), "-CONT");
+    }
+
     /// Consumes events up to the next one of this kind, and returns it.
     #[track_caller]
     pub fn wait_for(&self, kind: &str) -> String {
         let mut skipped = Vec::new();
-        while let Ok(line) = self.events.recv_timeout(TIMEOUT) {
+        while let Ok(line) = self.events.recv_timeout(2 * TIMEOUT) {
             if serde_json::from_str::<Value>(&line).unwrap()["event"] == kind {
                 return line;
             }

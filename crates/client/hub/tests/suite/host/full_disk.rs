@@ -34,7 +34,10 @@ fn record_sync_and_checkout_fail_on_a_full_disk_and_succeed_afterwards_as_root()
             }
             let error = String::from_utf8_lossy(&result.stderr);
             assert_eq!(result.status.code(), Some(1), "{error}");
-            assert!(error.contains("No space left"), "{arguments:?}: {error}");
+            assert!(
+                error.contains("No space left") || error.contains("not enough disk space"),
+                "{arguments:?}: {error}"
+            );
         }
     };
 

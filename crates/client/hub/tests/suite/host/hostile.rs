@@ -13,9 +13,9 @@ use super::fixture::{Device, Host, Tree, output};
 /// Writes a batch that creates these paths, whose names are not validated.
 fn forge_batch(device: &Device, paths: &[&[&str]]) {
     let (_folder, mut replica) = device.open_replica();
-    let mut store = Store::open(device.home.join("snapshot"), &mut replica, &[]).unwrap();
+    let mut store = Store::open(device.home.join("snapshot"), &replica, &[]).unwrap();
     let mut batch = store.begin(&mut replica, &Frontier::default()).unwrap();
-    let blob = store.add_blob(&mut replica, &mut batch, &mut &b"hostile"[..]);
+    let blob = store.add_blob(&mut replica, &mut batch, &mut &b"hostile"[..], 7);
     let (blob, author) = (blob.unwrap(), batch.provisional_id());
 
     let mut ops: Vec<Op> = Vec::new();
@@ -38,7 +38,11 @@ fn forge_batch(device: &Device, paths: &[&[&str]]) {
                 name: name.to_string(),
             });
         }
-        push(Payload::SetContent { node, blob });
+        push(Payload::SetContent {
+            node,
+            blob,
+            replaces: Vec::new(),
+        });
     }
     let batch = store.seal(&mut replica, batch, ops).unwrap();
     store.commit(&mut replica, batch, UnixTime::now()).unwrap();

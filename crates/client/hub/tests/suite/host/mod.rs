@@ -1,10 +1,13 @@
 //! End-to-end tests of the `hub` binary against a `holdfast` process.
 
 mod confidentiality;
+mod contents;
 mod crashes;
 mod fixture;
 mod full_disk;
 mod hostile;
 mod members;
+mod random;
 mod replay;
+mod setup;
 mod sync;

@@ -115,16 +115,13 @@ async fn sync_and_a_resuming_watch_download_a_damaged_pack_again() {
 
     damage();
     let watcher = bob.spawn_watch();
-    // The checkout cannot resume until the watcher has connected.
-    watcher.wait_for("error");
     eventually!(bob.root.join("large").exists());
     drop(watcher);
     bob.sync();
     bob.assert_tree(&alice.tree());
 
     damage();
-    assert!(failure(&mut bob.command(&["cat", "large"])).contains("run `hub sync`"));
-    bob.sync();
+    assert!(failure(&mut bob.command(&["cat", "large"])).contains("repeat the command"));
     assert!(output(&mut bob.command(&["cat", "large"])) == content);
 }
 

@@ -1,0 +1,111 @@
+//! The lineage of a file's contents: the earlier edits from which each edit was derived.
+//!
+//! The specification (hub §2.3) lets any later edit settle a conflict, although its author saw only the
+//! winning content. Here an edit supersedes only the content that it was derived from, so the losing
+//! content stays in a conflict until a merge includes it or a user resolves the conflict.
+
+use std::collections::{HashMap, HashSet};
+
+use crate::fold::{Slot, Step, edit_steps};
+use crate::{BlobId, ConflictKind, History, OpId, Payload};
+
+struct Edit {
+    op: OpId,
+    blob: BlobId,
+    /// The positions of the edits that this one was derived from.
+    parents: Vec<usize>,
+    is_superseded: bool,
+}
+
+/// Returns a conflict for each edit of `file` that is neither current nor superseded, and whether an
+/// equal edit or `is_resolved` settles that conflict.
+pub(crate) fn content_conflicts(
+    history: &History,
+    steps: &[Step],
+    file: &Slot,
+    is_resolved: impl Fn(OpId) -> bool,
+) -> Vec<(ConflictKind, bool)> {
+    if edit_steps(steps, file).nth(1).is_none() {
+        return Vec::new();
+    }
+    let edits = lineage(history, steps, file);
+    let winner = edits.len() - 1;
+    let losers = Vec::from_iter((0..winner).filter(|&at| !edits[at].is_superseded));
+    let mut by_blob: HashMap<_, Vec<_>> = HashMap::new();
+    for edit in edits.iter().rev().filter(|_| !losers.is_empty()) {
+        by_blob.entry(edit.blob).or_default().push(edit);
+    }
+    let describe = |at: usize| {
+        let loser = &edits[at];
+        // An earlier state that the loser went back to does not count as an equal edit.
+        let stands_for_loser = |other: &&Edit| {
+            other.op > loser.op || (other.is_superseded && !history.precedes(other.op, loser.op))
+        };
+        let settled = is_resolved(loser.op) || by_blob[&loser.blob].iter().any(stands_for_loser);
+        let kind = ConflictKind::Content {
+            winner: edits[winner].op,
+            loser: loser.op,
+            winner_blob: file.blob,
+            loser_blob: loser.blob,
+            base_blob: (!settled).then(|| merge_base(&edits, winner, at)),
+        };
+        (kind, settled)
+    };
+    losers.into_iter().map(describe).collect()
+}
+
+/// Returns the edits of a file in id order.
+fn lineage(history: &History, steps: &[Step], file: &Slot) -> Vec<Edit> {
+    let ops = Vec::from_iter(edit_steps(steps, file).filter_map(|at| history.get(steps[at].op)));
+    let mut edits: Vec<Edit> = Vec::with_capacity(ops.len());
+    for op in ops.into_iter().rev() {
+        let Payload::SetContent { blob, replaces, .. } = &op.payload else {
+            continue;
+        };
+        // No ancestor has a greater id than the last dependency.
+        let older = edits.partition_point(|edit| Some(&edit.op) <= op.deps.last());
+        let last_seen = |blob: Option<&BlobId>| {
+            edits[..older].iter().rposition(|edit| {
+                blob.is_none_or(|blob| *blob == edit.blob) && history.precedes(edit.op, op.id)
+            })
+        };
+        let parents = match &replaces[..] {
+            [] => Vec::from_iter(last_seen(None)),
+            blobs => Vec::from_iter(blobs.iter().filter_map(|blob| last_seen(Some(blob)))),
+        };
+        for &parent in &parents {
+            edits[parent].is_superseded = true;
+        }
+        edits.push(Edit {
+            op: op.id,
+            blob: *blob,
+            parents,
+            is_superseded: false,
+        });
+    }
+    edits
+}
+
+/// Returns the last content from which both edits were derived. Equal concurrent edits count as one,
+/// because several devices may have recorded the same merge.
+fn merge_base(edits: &[Edit], winner: usize, loser: usize) -> BlobId {
+    let (of_winner, of_loser) = (ancestors(edits, winner), ancestors(edits, loser));
+    let only_of_winner = (0..=winner).filter(|&at| of_winner[at] && !of_loser[at]);
+    let blobs: HashSet<_> = only_of_winner.map(|at| edits[at].blob).collect();
+    let is_common =
+        |&at: &usize| of_loser[at] && (of_winner[at] || blobs.contains(&edits[at].blob));
+    let base = (0..=loser).rfind(is_common);
+    base.map_or(BlobId::EMPTY, |at| edits[at].blob)
+}
+
+/// Marks `edit` and all edits that it was derived from.
+fn ancestors(edits: &[Edit], edit: usize) -> Vec<bool> {
+    let mut marked = vec![false; edits.len()];
+    marked[edit] = true;
+    for at in (0..=edit).rev() {
+        for &parent in &edits[at].parents {
+            marked[parent] |= marked[at];
+        }
+    }
+    marked
+}

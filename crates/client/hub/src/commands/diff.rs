@@ -1,0 +1,214 @@
+//! `diff`.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::{fmt, fs};
+
+use anyhow::{Context, Result, ensure};
+use client_cli::member::escape_control;
+use hub_core::{BlobId, Frontier, Kind, NodeId};
+use serde::Serialize;
+
+use crate::repository::{MAX_TEXT_BYTES, Repository, is_comparable};
+
+#[derive(Serialize)]
+pub(super) struct Diff {
+    files: Vec<FileDiff>,
+}
+
+#[derive(Serialize)]
+struct FileDiff {
+    /// `None` for a new file.
+    from: Option<String>,
+    /// `None` for a deleted file.
+    to: Option<String>,
+    /// The hunks in the unified format. `None` if a content is binary, or too large to compare.
+    hunks: Option<String>,
+}
+
+impl fmt::Display for Diff {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let label = |side, path: &Option<String>| match path {
+            Some(path) => format!("{side}/{}", escape_control(path)),
+            None => "/dev/null".to_owned(),
+        };
+        for file in &self.files {
+            writeln!(
+                f,
+                "--- {}\n+++ {}",
+                label("a", &file.from),
+                label("b", &file.to)
+            )?;
+            let hunks = file
+                .hunks
+                .as_deref()
+                .unwrap_or("The contents differ, and are binary or too large to compare.");
+            for line in hunks.lines() {
+                // Another member's text must not control the terminal.
+                writeln!(
+                    f,
+                    "{}",
+                    Vec::from_iter(line.split('\t').map(escape_control)).join("\t")
+                )?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A file on one side of the comparison.
+struct Side {
+    path: String,
+    node: Option<NodeId>,
+    /// `None` if the content is on disk and not recorded.
+    blob: Option<BlobId>,
+}
+
+pub(super) async fn diff(
+    repository: &mut Repository,
+    arguments: &[String],
+    paths: &[PathBuf],
+) -> Result<Diff> {
+    let versions = Vec::from_iter(
+        arguments
+            .iter()
+            .take(2)
+            .map_while(|it| repository.resolve(it).ok()),
+    );
+    let old = files_of(
+        repository,
+        versions
+            .first()
+            .unwrap_or(&repository.index().base().clone()),
+    )?;
+    let new = match versions.get(1) {
+        Some(version) => files_of(repository, version)?,
+        None => {
+            let scan = repository.location().worktree().scan(repository.index())?;
+            let side = |(path, node, blob): (&str, _, _)| Side {
+                path: path.to_owned(),
+                node,
+                blob,
+            };
+            scan.files().map(side).collect()
+        }
+    };
+    let mut scopes = Vec::new();
+    for argument in arguments[versions.len()..]
+        .iter()
+        .map(Path::new)
+        .chain(paths.iter().map(PathBuf::as_path))
+    {
+        let scope = repository.location().relative(argument)?;
+        ensure!(
+            argument.exists()
+                || old
+                    .iter()
+                    .chain(&new)
+                    .any(|it| Path::new(&it.path).starts_with(&scope)),
+            "{argument:?} is neither a version nor a path: see `hub log` and `hub ls`"
+        );
+        scopes.push(scope);
+    }
+    let is_selected = |side: &Side| {
+        scopes.is_empty()
+            || scopes
+                .iter()
+                .any(|it| Path::new(&side.path).starts_with(it))
+    };
+    let mut pairs = pair(old, new);
+    pairs.retain(|sides| match sides {
+        [Some(old), Some(new)] if (&old.path, old.blob) == (&new.path, new.blob) => false,
+        _ => sides.iter().flatten().any(is_selected),
+    });
+    let is_changed = |sides: &&[Option<Side>; 2]| !matches!(sides, [Some(old), Some(new)] if old.blob == new.blob);
+    let blobs = pairs
+        .iter()
+        .filter(is_changed)
+        .flatten()
+        .flatten()
+        .filter_map(|it| it.blob);
+    let blobs = blobs
+        .filter(|it| repository.store().blob_size(it) <= Some(MAX_TEXT_BYTES))
+        .collect();
+    repository.require(blobs).await?;
+    let mut files = Vec::new();
+    for sides in &pairs {
+        let hunks = if is_changed(&sides) {
+            let contents = read(repository, &sides[0])?.zip(read(repository, &sides[1])?);
+            contents.and_then(|(old, new)| hunks(&old, &new))
+        } else {
+            Some(String::new())
+        };
+        let [from, to] = sides
+            .each_ref()
+            .map(|side| side.as_ref().map(|it| it.path.clone()));
+        if from != to || hunks.as_ref().is_none_or(|it| !it.is_empty()) {
+            files.push(FileDiff { from, to, hunks });
+        }
+    }
+    Ok(Diff { files })
+}
+
+fn files_of(repository: &mut Repository, version: &Frontier) -> Result<Vec<Side>> {
+    let projection = repository.tree(version)?.projection();
+    let files = projection
+        .iter()
+        .filter(|(_, entry)| entry.kind == Kind::File);
+    Ok(files
+        .map(|(path, it)| Side {
+            path: path.to_owned(),
+            node: Some(it.node),
+            blob: Some(it.blob),
+        })
+        .collect())
+}
+
+/// Pairs the files by node, and the remaining ones by path. The result is sorted by path.
+fn pair(old: Vec<Side>, new: Vec<Side>) -> Vec<[Option<Side>; 2]> {
+    let mut by_node: HashMap<_, _> = old.into_iter().map(|side| (side.node, side)).collect();
+    let mut by_path = BTreeMap::new();
+    for side in new {
+        by_path.insert(side.path.clone(), [by_node.remove(&side.node), Some(side)]);
+    }
+    let mut replaced = Vec::new();
+    for side in by_node.into_values() {
+        match by_path.entry(side.path.clone()).or_default() {
+            [old @ None, _] => *old = Some(side),
+            _ => replaced.push([Some(side), None]),
+        }
+    }
+    replaced.extend(by_path.into_values());
+    replaced.sort_by_cached_key(|sides| sides.iter().flatten().last().map(|it| it.path.clone()));
+    replaced
+}
+
+/// Returns the content of a side, or `None` if it is too large. An absent file is empty.
+fn read(repository: &mut Repository, side: &Option<Side>) -> Result<Option<Vec<u8>>> {
+    let mut content = Vec::new();
+    match side {
+        None => {}
+        Some(Side {
+            blob: Some(blob), ..
+        }) => return Ok(repository.read_small(blob)),
+        Some(Side { path, .. }) => {
+            let file = fs::File::open(repository.location().root().join(path));
+            let read =
+                file.and_then(|file| file.take(MAX_TEXT_BYTES + 1).read_to_end(&mut content));
+            read.with_context(|| format!("cannot read {path:?}"))?;
+        }
+    }
+    Ok((content.len() as u64 <= MAX_TEXT_BYTES).then_some(content))
+}
+
+fn hunks(old: &[u8], new: &[u8]) -> Option<String> {
+    let patch = is_comparable(old, new).then(|| diffy::create_patch_bytes(old, new).to_bytes())?;
+    // The first two lines are the library's own header.
+    Some(
+        String::from_utf8_lossy(&patch)
+            .split_inclusive('\n')
+            .skip(2)
+            .collect(),
+    )
+}

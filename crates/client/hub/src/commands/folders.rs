@@ -1,0 +1,76 @@
+//! `folders`: the account's folders by name.
+
+use std::collections::HashSet;
+use std::fmt;
+
+use anyhow::Result;
+use client_cli::member::{escape_control, take_messages};
+use minca_client::Member;
+use serde::Serialize;
+
+use super::Session;
+use super::member::account_flags;
+use super::setup::SPACE_NAME;
+use crate::space::folder_name;
+
+#[derive(Serialize)]
+pub(super) struct Folders {
+    pub(super) folders: Vec<Folder>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Folder {
+    /// `None` if the folder has not been synced to this device yet.
+    pub(super) name: Option<String>,
+    pub(super) space: String,
+}
+
+impl fmt::Display for Folders {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.folders.is_empty() {
+            return writeln!(
+                f,
+                "This account has no folders: run `hub init` or `hub clone`."
+            );
+        }
+        self.folders.iter().try_for_each(|folder| {
+            let name = escape_control(folder.name.as_deref().unwrap_or("(unknown name)"));
+            writeln!(f, "{}  {name}", folder.space)
+        })
+    }
+}
+
+/// Lists the folders, after syncing the account's records if its hosts can be reached.
+pub(super) async fn list(session: &Session<'_>) -> Result<Folders> {
+    let mut member = Member::new(account_flags(session)?.open()?);
+    let mut files = HashSet::new();
+    for entry in member.folder().spaces()? {
+        files.extend(
+            member
+                .replica(entry.space.id())?
+                .complete_files()
+                .iter()
+                .map(|it| it.id),
+        );
+    }
+    member.manage_files(files);
+    member.sync_all().await?;
+    take_messages(&mut member)
+        .iter()
+        .for_each(|it| session.console.notify(it));
+    let mut folders = Vec::new();
+    for entry in member
+        .folder()
+        .spaces()?
+        .iter()
+        .filter(|it| it.space.constitution().name().as_str() == Some(SPACE_NAME))
+    {
+        let name = folder_name(&member.replica(entry.space.id())?);
+        folders.push(Folder {
+            name,
+            space: entry.space.id().to_string(),
+        });
+    }
+    folders.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(Folders { folders })
+}

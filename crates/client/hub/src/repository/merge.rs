@@ -1,0 +1,220 @@
+//! Merges concurrent edits of text files.
+//!
+//! A merge is recorded as an ordinary edit, so devices converge whatever the merge algorithm does. Devices with the
+//! same algorithm record the same content, and equal edits do not conflict.
+
+use std::collections::{HashMap, HashSet};
+
+use anyhow::Result;
+use hub_core::{BlobId, ConflictKind, Draft, NodeId, Tree};
+use minca_record::version::Version;
+
+use super::Repository;
+use crate::space::check_writable;
+use crate::worktree::IGNORE_FILE;
+
+/// Larger files are neither merged nor compared line by line.
+pub(crate) const MAX_TEXT_BYTES: u64 = 16 << 20;
+
+/// The time of a diff grows with the square of the number of changed lines.
+const MAX_CHANGED_LINES: usize = 20_000;
+
+/// An open conflict between two edits of a live file.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Divergence {
+    node: NodeId,
+    pub(super) base: BlobId,
+    pub(super) winner: BlobId,
+    pub(super) loser: BlobId,
+}
+
+/// Returns the divergences of a tree, sorted by node.
+pub(super) fn divergences(tree: &Tree) -> impl Iterator<Item = Divergence> {
+    tree.conflicts()
+        .iter()
+        .filter_map(|conflict| match conflict.kind {
+            ConflictKind::Content {
+                winner_blob: winner,
+                loser_blob: loser,
+                base_blob: Some(base),
+                ..
+            } => {
+                let node = conflict.node;
+                let is_shown = tree.node(node)?.live && tree.merged_nodes(node)[0] == node;
+                is_shown.then_some(Divergence {
+                    node,
+                    base,
+                    winner,
+                    loser,
+                })
+            }
+            _ => None,
+        })
+}
+
+impl Repository {
+    /// Records a merge for each file of head whose concurrent edits are downloaded and do not overlap. Returns the
+    /// number of merged files and the new records. Does nothing without write access.
+    pub(super) fn merge(&mut self) -> Result<(usize, Vec<Version>)> {
+        let tree = self.tree(&self.store.head().clone())?;
+        let open = Vec::from_iter(divergences(&tree).filter(|it| !self.unmergeable.contains(it)));
+        if open.is_empty() || check_writable(&mut self.replica).is_err() {
+            return Ok((0, Vec::new()));
+        }
+        let mut batch = self.store.begin(&mut self.replica, tree.version())?;
+        let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
+        let mut count = 0;
+        for of_file in open.chunk_by(|a, b| a.node == b.node) {
+            let Divergence { node, winner, .. } = of_file[0];
+            let is_ignore_file = tree.path(node).is_some_and(|path| path == IGNORE_FILE);
+            let Some(mut merged) = self.read_small(&winner) else {
+                continue;
+            };
+            let mut replaces = vec![winner];
+            for divergence in of_file {
+                let Some((base, loser)) = self
+                    .read_small(&divergence.base)
+                    .zip(self.read_small(&divergence.loser))
+                else {
+                    continue;
+                };
+                let union = || is_ignore_file.then(|| union_of_lines(&merged, &loser));
+                match merge_contents(&base, &merged, &loser).or_else(union) {
+                    Some(content) => {
+                        merged = content;
+                        replaces.push(divergence.loser);
+                    }
+                    None => _ = self.unmergeable.insert(*divergence),
+                }
+            }
+            if replaces.len() > 1 {
+                let size = merged.len() as u64;
+                let blob =
+                    (self.store).add_blob(&mut self.replica, &mut batch, &mut &merged[..], size)?;
+                draft.derive_content(node, blob, replaces)?;
+                count += 1;
+            }
+        }
+        let committed = self.commit(batch, draft.finish())?;
+        Ok((
+            count,
+            committed.map(|(_, records)| records).unwrap_or_default(),
+        ))
+    }
+
+    /// Returns a content, unless it is too large to be text or cannot be read.
+    pub(crate) fn read_small(&mut self, blob: &BlobId) -> Option<Vec<u8>> {
+        self.store
+            .blob_size(blob)
+            .filter(|&size| size <= MAX_TEXT_BYTES)?;
+        let mut content = Vec::new();
+        self.read_blob(blob, &mut content).ok().map(|_| content)
+    }
+}
+
+/// Whether two contents are text, and similar enough to be compared line by line.
+pub(crate) fn is_comparable(old: &[u8], new: &[u8]) -> bool {
+    let (old_lines, new_lines) = (count_lines(old), count_lines(new));
+    let surplus = |a: &HashMap<&[u8], usize>, b: &HashMap<&[u8], usize>| -> usize {
+        a.iter()
+            .map(|(line, count)| count.saturating_sub(b.get(line).copied().unwrap_or(0)))
+            .sum()
+    };
+    let changed = surplus(&old_lines, &new_lines) + surplus(&new_lines, &old_lines);
+    !old.contains(&0)
+        && !new.contains(&0)
+        && (changed <= MAX_CHANGED_LINES || old.is_empty() || new.is_empty())
+}
+
+/// Returns the three-way merge, or `None` if the edits overlap or a content is binary.
+fn merge_contents(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
+    if ours == base || ours == theirs {
+        return Some(theirs.to_vec());
+    }
+    if theirs == base {
+        return Some(ours.to_vec());
+    }
+    if !is_comparable(base, ours) || !is_comparable(base, theirs) {
+        return None;
+    }
+    diffy::merge_bytes(base, ours, theirs)
+        .ok()
+        .or_else(|| merge_adjacent(base, ours, theirs))
+}
+
+/// A three-way merge needs an unchanged line between two edits, so this puts a separator after every line.
+fn merge_adjacent(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
+    const SEPARATOR: &[u8] = b"\0\n";
+    let separate = |text| {
+        let separated =
+            lines(text).flat_map(|it| [it, if it.ends_with(b"\n") { SEPARATOR } else { b"" }]);
+        Vec::from_iter(separated).concat()
+    };
+    let merged = diffy::merge_bytes(&separate(base), &separate(ours), &separate(theirs)).ok()?;
+    let merged = Vec::from_iter(lines(&merged).filter(|line| *line != SEPARATOR)).concat();
+    // Separators are ambiguous, so a line that both sides have added could end up in the result twice.
+    let (ours, theirs) = (count_lines(ours), count_lines(theirs));
+    let is_expected = |(line, count)| ours.get(line).max(theirs.get(line)) >= Some(count);
+    let is_sound = count_lines(&merged).iter().all(is_expected);
+    is_sound.then_some(merged)
+}
+
+/// Appends the lines that only `theirs` has. Losing an ignore rule could publish private files.
+fn union_of_lines(ours: &[u8], theirs: &[u8]) -> Vec<u8> {
+    let known: HashSet<_> = lines(ours).map(<[u8]>::trim_ascii_end).collect();
+    let added = lines(theirs).filter(|line| !known.contains(line.trim_ascii_end()));
+    let ended = lines(ours)
+        .chain(added)
+        .flat_map(|it| [it, if it.ends_with(b"\n") { b"" } else { b"\n" }]);
+    Vec::from_iter(ended).concat()
+}
+
+fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split_inclusive(|&byte| byte == b'\n')
+}
+
+fn count_lines(text: &[u8]) -> HashMap<&[u8], usize> {
+    let mut counts = HashMap::new();
+    lines(text).for_each(|line| *counts.entry(line).or_default() += 1);
+    counts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each letter is a line. A final `!` removes the last line break.
+    fn text(letters: &str) -> Vec<u8> {
+        let text = String::from_iter(letters.chars().flat_map(|it| [it, '\n']));
+        text.replace("\n!\n", "").into_bytes()
+    }
+
+    #[test]
+    fn edits_of_different_lines_merge_and_overlapping_ones_do_not() {
+        for (base, ours, theirs, expected) in [
+            ("abcde", "Abcde", "abcdE", Some("AbcdE")),
+            ("abc", "Abc", "aBc", Some("ABc")),
+            ("abc", "AbC", "aBc", Some("ABC")),
+            ("abc", "abC", "abcd", Some("abCd")),
+            ("abc!", "aBc!", "abC!", Some("aBC!")),
+            ("abc", "abc", "x\0", Some("x\0")),
+            ("abc", "aXc", "aYc", None),
+            ("abc", "ac", "aBc", None),
+            ("abc", "abcx", "abcy", None),
+            ("ab", "axb", "Axb", None),
+            ("a", "b!", "ac", None),
+            ("", "a", "b", None),
+            ("a\0cde", "A\0cde", "a\0cdE", None),
+        ] {
+            for (ours, theirs) in [(ours, theirs), (theirs, ours)] {
+                let merged = merge_contents(&text(base), &text(ours), &text(theirs));
+                assert_eq!(merged, expected.map(text), "{base} {ours} {theirs}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_union_has_the_lines_of_both_sides_once() {
+        assert_eq!(union_of_lines(&text("ab!"), &text("bca!")), text("abc"));
+    }
+}

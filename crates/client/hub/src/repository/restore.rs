@@ -1,0 +1,187 @@
+//! `restore`: brings back deleted files and earlier contents, as a new change. It never deletes anything.
+
+use std::collections::{HashMap, HashSet};
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use hub_core::{
+    Draft, DraftError, Entry, Frontier, History, Kind, NodeId, Payload, Projection, ROOT, Tree,
+};
+
+use super::changes::split;
+use super::edits::directory_at;
+use super::{Change, Repository};
+use crate::worktree::LocalChanges;
+
+impl Repository {
+    /// Restores `path`, which is empty for everything, as it was in `version`. Without a version, it undoes
+    /// unrecorded deletions, and restores a deleted path as it last was.
+    pub(crate) async fn restore(
+        &mut self,
+        path: &str,
+        version: Option<Frontier>,
+    ) -> Result<Vec<Change>> {
+        let mut changes = self.undo_unrecorded_deletions(path).await?;
+        let is_undone = !changes.is_empty();
+        changes.extend(self.record_with_warnings()?);
+        let source = version
+            .map(|it| self.tree(&it))
+            .transpose()?
+            .map(|it| it.projection());
+        let tree = self.base_tree()?;
+        let before = tree.projection();
+        let batch = self.store.begin(&mut self.replica, tree.version())?;
+        let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
+        if let Some(source) = &source {
+            ensure!(
+                path.is_empty() || source.get(path).is_some(),
+                "that version has no {path:?}: `hub ls VERSION` lists its paths"
+            );
+            restore_entries(&mut draft, &before, source, path)?;
+        } else if let Some(node) = deleted_node(
+            &tree,
+            self.store.history(),
+            path,
+            before.get(path).is_none(),
+        ) {
+            let (parent, name) = split(path);
+            let parent = make_directories(&mut draft, &before, parent)?;
+            draft.move_to(node, parent, name)?;
+        } else {
+            ensure!(
+                is_undone,
+                "nothing was deleted there: name an earlier version from `hub log` with --at VERSION"
+            );
+        }
+        let ops = draft.finish();
+        let blobs = ops.iter().filter_map(|op| match op.payload {
+            Payload::SetContent { blob, .. } => Some(blob),
+            _ => None,
+        });
+        self.require(blobs.collect()).await?;
+        if let Some((version, _)) = self.commit(batch, ops)? {
+            self.download_or_warn(&version, false).await?;
+            changes.extend(self.show(version, &before)?);
+        }
+        Ok(changes)
+    }
+
+    async fn undo_unrecorded_deletions(&mut self, path: &str) -> Result<Vec<Change>> {
+        self.resume_checkout()?;
+        let worktree = self.login.location.worktree();
+        let parent = split(path).0;
+        if self.index.node_at(parent).is_some() {
+            // Its other files stay deleted. If this fails, the checkout reports the path.
+            std::fs::create_dir_all(worktree.root().join(parent)).ok();
+        }
+        let index = worktree.scan(&self.index)?.index_without_deleted(path);
+        let gone = index
+            .unmaterialized()
+            .skip(self.index.unmaterialized().len());
+        let changes =
+            Vec::from_iter(gone.map(|(path, _)| Change::new("restored", path.to_owned())));
+        if !changes.is_empty() {
+            worktree.save_index(&index)?;
+            self.index = index;
+            self.download_or_warn(&self.target().version, false).await?;
+            self.apply(&self.target(), LocalChanges::Keep)?;
+        }
+        Ok(changes)
+    }
+}
+
+/// Returns the deleted node that last had `path`: one with an open conflict or, if the path `is_free`, the one that
+/// was changed last.
+fn deleted_node(tree: &Tree, history: &History, path: &str, is_free: bool) -> Option<NodeId> {
+    let had_path = |id: &NodeId| {
+        tree.node(*id)
+            .is_some_and(|node| !node.live && node.name == split(path).1 && node.parent.is_some())
+            && tree.last_path(*id).is_some_and(|last| last == path)
+    };
+    let mut open = tree
+        .conflicts()
+        .iter()
+        .filter(|it| !it.settled)
+        .map(|it| it.node);
+    let changed = history.ops().iter().rev().take_while(|_| is_free);
+    open.find(had_path)
+        .or_else(|| changed.map(|op| op.node()).find(had_path))
+}
+
+/// Returns the directory at `path`, after creating it and its ancestors where they are missing.
+fn make_directories(
+    draft: &mut Draft<'_>,
+    current: &Projection,
+    path: &str,
+) -> Result<NodeId, DraftError> {
+    if let Some(node) = directory_at(current, path) {
+        return Ok(node);
+    }
+    let (parent, name) = split(path);
+    let parent = make_directories(draft, current, parent)?;
+    draft.create(parent, name, Kind::Directory)
+}
+
+/// Gives each entry of `source` at or below `scope` its path, content and executable bit again.
+///
+/// A node that has moved within the scope moves back, and one that has left it is copied. A deleted directory is
+/// created anew, because restoring its node would also bring back files that `source` does not have.
+fn restore_entries(
+    draft: &mut Draft<'_>,
+    current: &Projection,
+    source: &Projection,
+    scope: &str,
+) -> Result<(), DraftError> {
+    let (tree, is_inside) = (draft.base(), |path: &str| {
+        Path::new(path).starts_with(scope)
+    });
+    let place = |path| {
+        let (parent, name) = split(path);
+        Some((directory_at(current, parent)?, name))
+    };
+    let occupants: HashMap<_, &Entry> = current
+        .iter()
+        .filter_map(|(path, it)| Some((place(path)?, it)))
+        .collect();
+    let movable: HashSet<_> = current
+        .iter()
+        .filter(|(path, _)| is_inside(path))
+        .map(|(_, it)| it.node)
+        .collect();
+    let entries = Vec::from_iter(source.iter().filter(|(path, _)| is_inside(path)));
+    let restored: HashSet<_> = entries.iter().map(|(_, entry)| entry.node).collect();
+    let mut directories = HashMap::from([("", ROOT)]);
+    directories.insert(
+        split(scope).0,
+        make_directories(draft, current, split(scope).0)?,
+    );
+    for (path, entry) in entries {
+        let (parent, name) = split(path);
+        let parent = directories[parent];
+        let occupant = occupants
+            .get(&(parent, name))
+            .filter(|it| it.kind == entry.kind)
+            .map(|it| it.node);
+        let is_deleted_file =
+            entry.kind == Kind::File && tree.node(entry.node).is_some_and(|it| !it.live);
+        let node = match occupant {
+            Some(node) if node == entry.node => node,
+            Some(node) if !movable.contains(&entry.node) && !restored.contains(&node) => node,
+            _ if movable.contains(&entry.node) || is_deleted_file => {
+                draft.move_to(entry.node, parent, name)?;
+                entry.node
+            }
+            _ => draft.create(parent, name, entry.kind)?,
+        };
+        let old = tree.node(node);
+        if entry.kind == Kind::Directory {
+            directories.insert(path, node);
+        } else if entry.blob != old.map_or(hub_core::BlobId::EMPTY, |old| old.blob) {
+            draft.set_content(node, entry.blob)?;
+        }
+        if entry.executable != old.is_some_and(|old| old.executable) {
+            draft.set_executable(node, entry.executable)?;
+        }
+    }
+    Ok(())
+}

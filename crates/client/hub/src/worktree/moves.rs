@@ -1,0 +1,305 @@
+//! The first phase of a checkout: renames each file and directory whose node has another path in the target.
+//!
+//! A rename keeps what hub does not sync: permissions, times, open descriptors and the ignored files in a directory.
+//! Targets are visited parents first, so a renamed path is final and no directory moves into itself. After an
+//! interruption the same renames are repeated, except those whose source no longer has the recorded inode.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::os::unix::fs::MetadataExt;
+
+use hub_core::{NodeId, Projection};
+use rustix::fs::{Mode, mkdirat};
+use rustix::io::Errno;
+
+use super::directory::{Cursor, is_absent};
+use super::index::Entry;
+use super::names::{MAX_NAME, ancestors, join, split};
+use super::stat::Stat;
+use super::{Error, Index, Reason, Worktree};
+
+/// The tree after the renames.
+pub(super) struct Moved {
+    /// Still has the old target.
+    pub(super) index: Index,
+    /// The paths at and below which the checkout must change nothing.
+    pub(super) blocked: HashMap<String, Reason>,
+    /// The permissions of the nodes that must be copied, because their destination is on another file system.
+    pub(super) modes: HashMap<NodeId, u32>,
+    /// The number of renames.
+    pub(super) count: usize,
+}
+
+impl Moved {
+    /// The tree before any rename. The files that `projection` no longer tracks are left out of the index.
+    pub(super) fn none(index: &Index, projection: &Projection) -> Moved {
+        let mut index = index.clone();
+        index
+            .entries
+            .retain(|entry| !projection.is_untracked(entry.node));
+        Moved {
+            index,
+            blocked: HashMap::new(),
+            modes: HashMap::new(),
+            count: 0,
+        }
+    }
+
+    /// Moves the entries to their paths in `wanted`. `before_change` runs before each change of the tree.
+    pub(super) fn apply(
+        mut self,
+        worktree: &Worktree,
+        wanted: &Index,
+        is_resumed: bool,
+        before_change: &mut dyn FnMut() -> Result<(), Error>,
+    ) -> Result<Moved, Error> {
+        let mut cursor = Cursor::new(worktree.root()).map_err(Error::io("."))?;
+        let mut changed_paths = HashSet::new();
+        let mut arriving = HashSet::new();
+        for (entry, same) in wanted.paired_with(&self.index) {
+            if same.is_none_or(|same| same.node != entry.node || !same.shows_same(entry)) {
+                arriving.insert(entry.node);
+                changed_paths.insert(entry.path.as_str());
+            }
+        }
+        for (entry, same) in self.index.paired_with(wanted) {
+            changed_paths.extend(same.is_none().then_some(entry.path.as_str()));
+        }
+        self.blocked = changed_mounts(worktree, &self.index, &mut cursor, changed_paths);
+        let is_moving = |(entry, same): (&Entry, Option<&Entry>)| {
+            arriving.contains(&entry.node) && same.is_none_or(|same| same.node != entry.node)
+        };
+        if !self.index.paired_with(wanted).any(is_moving) {
+            return Ok(self);
+        }
+        let entries = std::mem::take(&mut self.index.entries).into_iter();
+        let entries: BTreeMap<_, _> = entries.map(|it| (it.path.clone(), it)).collect();
+        let mut mover = Mover {
+            paths: entries
+                .values()
+                .map(|it| (it.node, it.path.clone()))
+                .collect(),
+            entries,
+            wanted,
+            wanted_nodes: wanted.entries.iter().map(|entry| entry.node).collect(),
+            cursor,
+            is_resumed,
+            before_change,
+            changed: Vec::new(),
+            moved: self,
+        };
+        for target in &wanted.entries {
+            mover.visit(target)?;
+        }
+        let changed = Vec::from_iter(mover.changed.iter().map(String::as_str));
+        mover.cursor.flush(&changed).map_err(Error::io("."))?;
+        mover.moved.index.entries = mover.entries.into_values().collect();
+        mover.moved.index.kept.sort();
+        mover.moved.index.withheld.sort();
+        Ok(mover.moved)
+    }
+}
+
+/// The directories above `changed` paths whose mounts have changed. An update there would land on the wrong file
+/// system, and the first record after the old one returns would revert it.
+fn changed_mounts(
+    worktree: &Worktree,
+    index: &Index,
+    cursor: &mut Cursor,
+    changed: HashSet<&str>,
+) -> HashMap<String, Reason> {
+    let directories: HashSet<_> = changed.into_iter().flat_map(ancestors).collect();
+    let mut is_changed = |entry: &Entry| {
+        let metadata = cursor.metadata(&entry.path).ok().filter(|it| it.is_dir());
+        metadata.is_some_and(|it| {
+            index.is_mount_changed(worktree.root(), entry, &entry.path, &Stat::of(&it))
+        })
+    };
+    let entries = directories
+        .into_iter()
+        .filter_map(|path| Some(&index.entries[index.find(path, true)?]));
+    let changed = entries.filter(|entry| is_changed(entry));
+    changed
+        .map(|entry| (entry.path.clone(), Reason::MountChanged))
+        .collect()
+}
+
+struct Mover<'a> {
+    /// The tracked paths as they are now.
+    entries: BTreeMap<String, Entry>,
+    paths: HashMap<NodeId, String>,
+    wanted: &'a Index,
+    wanted_nodes: HashSet<NodeId>,
+    cursor: Cursor,
+    is_resumed: bool,
+    before_change: &'a mut dyn FnMut() -> Result<(), Error>,
+    /// The paths to flush.
+    changed: Vec<String>,
+    moved: Moved,
+}
+
+impl Mover<'_> {
+    fn visit(&mut self, target: &Entry) -> Result<(), Error> {
+        let (to, from) = (&target.path, self.paths.get(&target.node));
+        if from == Some(to) {
+            return Ok(());
+        }
+        let mut result = self
+            .blocked(to)
+            .or(from.and_then(|it| self.blocked(it)))
+            .map_or(Ok(()), Err);
+        let occupant = self.entries.get(to);
+        // A new node takes over the file of a deleted one, like an edit.
+        let is_needed =
+            from.is_some() || occupant.is_some_and(|it| self.wanted_nodes.contains(&it.node));
+        if !is_needed {
+            return Ok(());
+        }
+        if result.is_ok() {
+            result = self.vacate(to)?;
+        }
+        if result.is_ok() && self.paths.contains_key(&target.node) {
+            result = match self.make_directories(split(to).0)? {
+                Ok(()) => self.arrive(target)?,
+                failure => failure,
+            };
+        }
+        if let Err(reason) = result {
+            let paths = self.paths.get(&target.node).into_iter().chain([to]);
+            (self.moved.blocked).extend(paths.map(|path| (path.clone(), reason)));
+        }
+        Ok(())
+    }
+
+    fn blocked(&self, path: &str) -> Option<Reason> {
+        ancestors(path).find_map(|path| self.moved.blocked.get(path).copied())
+    }
+
+    /// Gives the tracked occupant of `path` another name, until it is moved or removed in its turn.
+    fn vacate(&mut self, path: &str) -> Result<Result<(), Reason>, Error> {
+        let Some(occupant) = self.entries.get(path) else {
+            return Ok(Ok(()));
+        };
+        let (parent, name) = split(path);
+        let stem = &name[..name.floor_char_boundary(MAX_NAME - 48)];
+        let aside = join(parent, &format!("{stem}.moving-{}", occupant.node.short()));
+        Ok(self.rename(path, &aside)?.map_err(Reason::from))
+    }
+
+    /// Creates the missing directories down to `path`, which is a directory in the target.
+    fn make_directories(&mut self, path: &str) -> Result<Result<(), Reason>, Error> {
+        for path in Vec::from_iter(ancestors(path)).into_iter().rev() {
+            let is_tracked = self.entries.get(path).is_some_and(Entry::is_directory);
+            if is_tracked && self.cursor.metadata(path).is_ok_and(|it| it.is_dir()) {
+                continue;
+            }
+            if !is_tracked && let Err(reason) = self.vacate(path)? {
+                return Ok(Err(reason));
+            }
+            let Some(wanted) = self
+                .wanted
+                .find(path, true)
+                .map(|at| &self.wanted.entries[at])
+            else {
+                continue;
+            };
+            (self.before_change)()?;
+            let mode = Mode::from_raw_mode(
+                self.moved.modes.get(&wanted.node).map_or(0o777, |&it| it) as _,
+            );
+            let made = self
+                .cursor
+                .parent(path)
+                .and_then(|(parent, name)| mkdirat(parent, name, mode));
+            let Some(metadata) = self.cursor.metadata(path).ok().filter(|it| it.is_dir()) else {
+                return Ok(Err(made.map_or_else(Reason::from, |()| Reason::Obstructed)));
+            };
+            let stat = Stat::of(&metadata);
+            self.entries.insert(
+                path.to_owned(),
+                Entry {
+                    stat,
+                    ..wanted.clone()
+                },
+            );
+            self.changed.push(path.to_owned());
+        }
+        Ok(Ok(()))
+    }
+
+    /// Renames the entry of `target`'s node to its final path.
+    fn arrive(&mut self, target: &Entry) -> Result<Result<(), Reason>, Error> {
+        let from = self.paths[&target.node].clone();
+        let is_kept = target.is_directory() && self.moved.index.kept.contains(&target.path);
+        match self.rename(&from, &target.path)? {
+            Ok(()) => self.moved.count += 1,
+            // A directory's contents then move one by one, and a file is written again.
+            Err(error) if error == Errno::XDEV || (error == Errno::EXIST && is_kept) => {
+                let mode = self
+                    .cursor
+                    .metadata(&from)
+                    .map(|it| (target.node, it.mode() & 0o777));
+                self.moved.modes.extend(mode);
+            }
+            Err(error) => return Ok(Err(error.into())),
+        }
+        Ok(Ok(()))
+    }
+
+    /// Renames a tracked path on disk and in the index. One that is missing on disk is renamed only in the index.
+    fn rename(&mut self, from: &str, to: &str) -> Result<Result<(), Errno>, Error> {
+        let (entry, found) = (&self.entries[from], self.cursor.metadata(from));
+        let is_present = match &found {
+            Ok(it) if self.is_resumed => Stat::of(it).identity == entry.stat.identity,
+            Ok(it) => it.is_dir() == entry.is_directory() && !it.is_symlink(),
+            Err(error) => !Errno::from_io_error(error).is_some_and(is_absent),
+        };
+        if is_present {
+            (self.before_change)()?;
+            let time = std::time::SystemTime::now();
+            if let Err(error) = self.cursor.rename(from, to) {
+                return Ok(Err(error));
+            }
+            self.changed.extend([from.to_owned(), to.to_owned()]);
+            // A rename changes the ctime, which would make the next scan hash the file.
+            if let (Some(entry), Ok(before), Ok(after)) =
+                (self.entries.get_mut(from), found, self.cursor.metadata(to))
+                && entry.stat == Stat::of(&before)
+                && !entry.is_directory()
+            {
+                entry.stat = entry.stat.renamed(Stat::of(&after), time);
+            }
+        }
+        let prefix = join(from, "");
+        let below = self
+            .entries
+            .range(prefix.clone()..)
+            .take_while(|(path, _)| path.starts_with(&prefix));
+        let paths = Vec::from_iter(below.map(|(path, _)| path.clone()).chain([from.to_owned()]));
+        let relocate = |path: &mut String| {
+            if path == from || path.starts_with(&prefix) {
+                path.replace_range(..from.len(), to);
+            }
+        };
+        for mut entry in Vec::from_iter(paths.iter().filter_map(|path| self.entries.remove(path))) {
+            relocate(&mut entry.path);
+            self.paths.insert(entry.node, entry.path.clone());
+            self.entries.insert(entry.path.clone(), entry);
+        }
+        let Index {
+            kept,
+            withheld,
+            mounts,
+            ..
+        } = &mut self.moved.index;
+        [kept, withheld, mounts]
+            .into_iter()
+            .flatten()
+            .for_each(relocate);
+        let blocked = self.moved.blocked.drain().map(|(mut path, reason)| {
+            relocate(&mut path);
+            (path, reason)
+        });
+        self.moved.blocked = blocked.collect();
+        Ok(Ok(()))
+    }
+}

@@ -1,0 +1,106 @@
+//! The guard against mass deletion, `restore`, `rm --cached`, `diff` and `log`.
+
+use super::fixture::{Directory, assert_contains, quoted_command};
+
+#[test]
+fn a_mass_deletion_waits_while_other_changes_are_synced() {
+    let (a, b) = Directory::pair(&[]);
+    a.shell("mkdir d && for i in $(seq 20); do echo $i | tee f$i d/f$i; done && hub sync");
+    let before = a.files();
+    a.shell("rm -r * && echo new > new");
+    let error = a.error(&["sync"]);
+    assert_contains(&error, "40 of 40 files");
+    assert_contains(&a.run(&["status"]), "--confirm-deletions");
+    b.sync();
+    assert_eq!(b.files().len(), 41);
+
+    a.shell(&format!(
+        "{} && rm new",
+        quoted_command(&error, "hub restore")
+    ));
+    assert_eq!(a.files(), before);
+    a.shell("rm -r *");
+    assert_contains(
+        &a.shell(quoted_command(&error, "hub sync")),
+        "(deleting 41 files)",
+    );
+    b.sync();
+    assert!(b.files().is_empty());
+}
+
+#[test]
+fn restore_brings_back_a_file_a_directory_or_everything_and_keeps_newer_files() {
+    let (a, b) = Directory::pair(&["d/x", "d/y", "e/z", "edited"]);
+    a.run(&["commit", "-m", "good"]);
+    let good = a.files();
+    a.shell("rm -r d && mv e moved && echo bad > edited && hub record && echo 1 > newer");
+    a.run(&["restore", "d/x", "--at", "good"]);
+    assert_eq!(a.shell("ls d"), "x\n");
+    a.run(&["restore", "--at", "good"]);
+    b.sync();
+    assert_eq!(b.files(), [&good[..], &["newer=1\n".to_owned()]].concat());
+
+    b.shell("rm -r d e/z && hub record && hub restore d && hub restore e/z");
+    assert_eq!(b.files(), a.files());
+    assert_contains(&b.error(&["restore", "edited"]), "--at VERSION");
+    assert_contains(&a.error(&["restore", "newer", "--at", "good"]), "has no");
+}
+
+#[test]
+fn an_untracked_path_stays_on_every_device_and_no_longer_syncs() {
+    let (a, b) = Directory::pair(&["build [1]/out", "kept"]);
+    assert_contains(
+        &a.run(&["rm", "--cached", "build [1]"]),
+        "untracked build [1]",
+    );
+    b.write("build [1]/out", "b's own");
+    for directory in [&b, &a, &b] {
+        directory.sync();
+    }
+    assert_eq!(a.read("build [1]/out").unwrap(), "build [1]/out");
+    assert_eq!(b.read("build [1]/out").unwrap(), "b's own");
+    assert_eq!(b.run(&["ls"]), ".hubignore\nkept\n");
+    assert_eq!(b.status()["conflicts"], serde_json::json!([]));
+}
+
+#[test]
+fn diff_compares_the_files_or_two_versions() {
+    let a = Directory::with_files(&["gone", "moved"]);
+    a.shell(
+        "seq 3 > text && hub commit -m one && rm gone && mv moved there && sed -i s/2/two/ text",
+    );
+    a.write("binary", "\0");
+    let text = "--- a/text\n+++ b/text\n@@ -1,3 +1,3 @@\n 1\n-2\n+two\n 3\n";
+    let unrecorded = a.run(&["diff"]);
+    for part in [
+        text,
+        "--- a/gone\n+++ /dev/null\n",
+        "--- a/moved\n+++ b/there\n",
+        "binary or too large",
+    ] {
+        assert_contains(&unrecorded, part);
+    }
+    a.record();
+    assert_eq!(
+        (a.run(&["diff"]), a.run(&["diff", "one", "head"])),
+        (String::new(), unrecorded)
+    );
+    assert_eq!(a.run(&["diff", "one", "text"]), text);
+    assert_contains(&a.error(&["diff", "typo"]), "neither a version nor a path");
+}
+
+#[test]
+fn log_shows_who_changed_which_paths() {
+    let a = Directory::with_files(&["kept", "gone"]);
+    a.shell("hub member profile Ada && rm gone && echo 1 > kept && hub record");
+    let log = a.run(&["log"]);
+    for part in [
+        "Ada …",
+        "    deleted  gone\n",
+        "    modified kept\n",
+        "    added    kept\n",
+    ] {
+        assert_contains(&log, part);
+    }
+    assert!(!a.run(&["log", "kept"]).contains("gone"));
+}

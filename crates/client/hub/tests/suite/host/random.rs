@@ -1,0 +1,265 @@
+//! Three users change three real folders at random, with `sync` or under `watch`.
+//!
+//! The oracle is what they see. Every line that they write is unique. In the end the folders must be equal, no line
+//! may be there twice, and a line that nobody replaced or deleted must be there or in an open conflict.
+//!
+//! `HUB_SEEDS=a..b` selects other seeds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::Write;
+use std::path::Path;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+
+use super::fixture::{Device, Host, text};
+
+const NAMES: [&str; 5] = ["a", "b", "c.txt", "d", "e"];
+const STEPS: usize = 45;
+
+struct Session {
+    random: StdRng,
+    /// The lines that nobody has replaced or deleted.
+    wanted: BTreeSet<String>,
+    written: usize,
+    /// For each user, the lines of the files that were moved, and of those that were replaced by a rename, since its
+    /// last sync. A file with both has a new path, a new inode and a new content, so it is a new file.
+    unsynced: [[BTreeSet<String>; 2]; 3],
+    ambiguous: BTreeSet<String>,
+    steps: Vec<String>,
+}
+
+/// The lines of the files at or below `path`.
+fn lines_below(path: &Path) -> Vec<String> {
+    let files = if path.is_dir() {
+        testkit::files_below(path)
+    } else {
+        vec![path.to_owned()]
+    };
+    let texts = files
+        .iter()
+        .filter(|it| !it.to_str().unwrap().contains("/.hub/"));
+    let texts = Vec::from_iter(texts.map(|it| fs::read_to_string(it).unwrap()));
+    texts
+        .iter()
+        .flat_map(|it| it.lines())
+        .map(str::to_owned)
+        .collect()
+}
+
+impl Session {
+    fn new_line(&mut self) -> String {
+        self.written += 1;
+        let line = format!("line {}", self.written);
+        self.wanted.insert(line.clone());
+        line
+    }
+
+    fn note_unsynced(&mut self, user: usize, kind: usize, path: &Path) {
+        let (lines, unsynced) = (lines_below(path), &mut self.unsynced[user]);
+        if lines.iter().any(|line| unsynced[1 - kind].contains(line)) {
+            self.ambiguous.extend(lines.clone());
+        }
+        unsynced[kind].extend(lines);
+    }
+
+    /// Makes one change, as a user would. An impossible one is skipped.
+    fn act(&mut self, user: usize, device: &Device) {
+        let tree = device.tree().0;
+        let paths = |is_file: bool| {
+            let paths = tree.iter().filter(|(_, hash)| hash.is_some() == is_file);
+            Vec::from_iter(paths.map(|(path, _)| device.root.join(path)))
+        };
+        let (files, directories) = (paths(true), paths(false));
+        let all = [&files[..], &directories[..]].concat();
+        let parent = [&directories[..], std::slice::from_ref(&device.root)].concat();
+        let free = parent
+            .choose(&mut self.random)
+            .unwrap()
+            .join(NAMES.choose(&mut self.random).unwrap());
+        let [first, second] = [(); 2].map(|()| all.choose(&mut self.random).cloned());
+        let (file, kind) = (
+            files.choose(&mut self.random),
+            self.random.random_range(0..16),
+        );
+        let step = match (kind, file, first, second) {
+            (0..=2, ..) if !free.exists() => {
+                fs::write(&free, [(); 4].map(|()| self.new_line() + "\n").concat()).unwrap();
+                format!("create {free:?}")
+            }
+            (3..=4, ..) if fs::create_dir(&free).is_ok() => format!("mkdir {free:?}"),
+            (5, Some(file), ..) => {
+                let mut opened = fs::File::options().append(true).open(file).unwrap();
+                writeln!(opened, "{}", self.new_line()).unwrap();
+                format!("append to {file:?}")
+            }
+            (6..=10, Some(file), ..) => {
+                let mut lines = lines_below(file);
+                let (at, new) = (self.random.random_range(0..lines.len()), self.new_line());
+                if self.random.random() {
+                    self.wanted.remove(&lines.remove(at));
+                }
+                lines.insert(at, new);
+                if kind < 9 {
+                    fs::write(file, lines.join("\n") + "\n").unwrap();
+                } else {
+                    let temporary = file.with_file_name("saving");
+                    fs::write(&temporary, lines.join("\n") + "\n").unwrap();
+                    fs::rename(temporary, file).unwrap();
+                    self.note_unsynced(user, 1, file);
+                }
+                format!("save ({kind}) {file:?} as {lines:?}")
+            }
+            (11..=13, _, Some(from), _) if !free.exists() && fs::rename(&from, &free).is_ok() => {
+                self.note_unsynced(user, 0, &free);
+                format!("move {from:?} to {free:?}")
+            }
+            (14, _, Some(a), Some(b)) if !a.starts_with(&b) && !b.starts_with(&a) => {
+                let temporary = device.root.join("swapping");
+                for (from, to) in [(&a, &temporary), (&b, &a), (&temporary, &b)] {
+                    fs::rename(from, to).unwrap();
+                }
+                [&a, &b]
+                    .into_iter()
+                    .for_each(|it| self.note_unsynced(user, 0, it));
+                format!("swap {a:?} and {b:?}")
+            }
+            (15, _, Some(path), _) => {
+                lines_below(&path)
+                    .iter()
+                    .for_each(|line| _ = self.wanted.remove(line));
+                fs::remove_file(&path)
+                    .or_else(|_| fs::remove_dir_all(&path))
+                    .unwrap();
+                format!("delete {path:?}")
+            }
+            _ => return,
+        };
+        self.steps
+            .push(step.replace(device.home.parent().unwrap().to_str().unwrap(), ""));
+    }
+
+    fn check(&self, devices: &[Device; 3]) {
+        let device = &devices[0];
+        let context = || {
+            let state = device.shell("hub status; hub log; grep -r . --exclude-dir=.hub || true");
+            format!("\n{}\n{state}", self.steps.join("\n"))
+        };
+        for other in devices {
+            assert!(
+                other.tree() == device.tree(),
+                "{:?} differs{}",
+                other.root,
+                context()
+            );
+            let status = other.run(&["status"]);
+            for list in ["changes", "unmaterialized", "unsent"] {
+                assert_eq!(status[list], serde_json::json!([]), "{list}{}", context());
+            }
+        }
+        let mut counts = BTreeMap::<_, usize>::new();
+        lines_below(&device.root)
+            .into_iter()
+            .for_each(|line| *counts.entry(line).or_default() += 1);
+        counts.retain(|line, count| *count > 1 && !self.ambiguous.contains(line));
+        assert!(counts.is_empty(), "duplicated: {counts:?}{}", context());
+
+        // A restored directory can reveal further conflicts.
+        let mut found = BTreeSet::new();
+        for _ in 0..STEPS {
+            found.extend(lines_below(&device.root));
+            let conflicts = device.run(&["status"])["conflicts"]
+                .as_array()
+                .unwrap()
+                .clone();
+            let steps = conflicts
+                .iter()
+                .flat_map(|it| ["show", "resolve"].map(|list| it[list].as_array().unwrap()));
+            let commands = Vec::from_iter(steps.flatten().map(|step| text(&step["command"])));
+            let reads = Vec::from_iter(
+                commands
+                    .iter()
+                    .filter(|it| it.starts_with("hub cat --blob"))
+                    .cloned(),
+            );
+            found.extend(device.shell(&reads.join("\n")).lines().map(str::to_owned));
+            match commands.iter().find(|it| it.starts_with("hub restore")) {
+                Some(restore) if !self.wanted.is_subset(&found) => device.shell(restore),
+                _ => break,
+            };
+        }
+        let lost = Vec::from_iter(self.wanted.difference(&found));
+        assert!(lost.is_empty(), "lost: {lost:?}{}", context());
+    }
+}
+
+fn run(host: &Host, seed: u64, is_live: bool) {
+    let mut session = Session {
+        random: StdRng::seed_from_u64(seed),
+        wanted: BTreeSet::new(),
+        written: 0,
+        unsynced: Default::default(),
+        ambiguous: BTreeSet::new(),
+        steps: vec![format!("seed {seed}")],
+    };
+    let first = host.init(&format!("{seed}/0"));
+    (0..12).for_each(|_| session.act(0, &first));
+    session.unsynced = Default::default();
+    let [second, third] = [1, 2].map(|user| host.join(&format!("{seed}/{user}"), &first));
+    let devices = [first, second, third];
+    let watchers = Vec::from_iter(devices.iter().filter(|_| is_live).map(Device::watch));
+    for _ in 0..STEPS {
+        let user = session.random.random_range(0..3);
+        let (device, is_pause) = (&devices[user], session.random.random_ratio(1, 3));
+        match watchers.get(user) {
+            #[expect(clippy::disallowed_methods, reason = "the users are synchronous")]
+            Some(_) if is_pause => {
+                std::thread::sleep(Duration::from_millis(session.random.random_range(0..200)))
+            }
+            // Otherwise an update between the user's read and write would make the user overwrite unseen lines.
+            Some(watcher) => watcher.while_stopped(|| session.act(user, device)),
+            None if is_pause => {
+                device.run(&["sync", "--confirm-deletions"]);
+                session.unsynced[user] = Default::default();
+                session.steps.push(format!("sync {user}"));
+            }
+            None => session.act(user, device),
+        }
+    }
+    drop(watchers);
+    let mut versions = Vec::new();
+    while versions.len() < 3
+        || versions[versions.len() - 3..]
+            .windows(2)
+            .any(|it| it[0] != it[1])
+    {
+        assert!(versions.len() < 15, "seed {seed} does not converge");
+        versions.push(text(
+            &devices[versions.len() % 3].run(&["sync", "--confirm-deletions"])["version"],
+        ));
+    }
+    session.check(&devices);
+    fs::remove_dir_all(host.path(&seed.to_string())).unwrap();
+}
+
+fn run_seeds(is_live: bool) {
+    let range = std::env::var("HUB_SEEDS").unwrap_or_else(|_| "0..3".to_owned());
+    let (start, end) = range.split_once("..").unwrap();
+    let host = Host::start(&["--hosting-new-subscriptions-per-day=100000"]);
+    (start.parse().unwrap()..end.parse().unwrap()).for_each(|seed| run(&host, seed, is_live));
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_work_is_lost_or_duplicated_with_sync() {
+    run_seeds(false);
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_work_is_lost_or_duplicated_under_watch() {
+    run_seeds(true);
+}

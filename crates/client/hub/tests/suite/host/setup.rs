@@ -1,0 +1,74 @@
+//! Joining with existing files, finding folders by name, and the limits of a guest's account.
+
+use super::fixture::{Device, Host, failure, noise, packs};
+
+#[test]
+#[ignore = "slow"]
+fn clone_adopts_equal_files_adds_new_ones_and_keeps_both_of_different_ones() {
+    let host = Host::start(&[]);
+    let (alice, bob) = (host.init("alice"), Device::new(host.path("bob")));
+    for (device, name) in [(&alice, "alice"), (&bob, "bob")] {
+        device.write("d/equal", noise("equal", 2_000_000));
+        device.write("d/different.txt", name);
+        device.write(&format!("d/{name}"), name);
+        device.write(".hubignore", format!("{name}.key"));
+    }
+    bob.shell("touch alice.key bob.key");
+    let invite = alice.invite();
+    assert!(failure(&mut bob.command(&["clone", &invite])).contains("is not empty"));
+    let cloned = bob.run(&["clone", &invite, "."]);
+    assert_eq!(cloned["conflicts"].as_array().unwrap().len(), 1);
+    assert!(
+        packs(&bob.home)
+            .iter()
+            .all(|it| it.metadata().unwrap().len() < 1_000_000)
+    );
+    alice.sync();
+    assert_eq!(
+        alice.shell("ls; cat d/different*.txt | wc -c; ls d | wc -l"),
+        "d\n8\n5\n"
+    );
+    bob.shell("rm *.key");
+    bob.assert_tree(&alice.tree());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_new_device_recovers_with_the_saved_code_and_clones_by_name() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.shell("mkdir ../Photos && cd ../Photos && hub init && echo 1 > f && hub sync");
+    let code = host.path("code").display().to_string();
+    alice.shell(&format!("hub member recovery-code > {code}"));
+    let new = Device::new(host.path("new"));
+    new.shell(&format!(
+        "hub member recover {} --passphrase-file {code}",
+        host.url()
+    ));
+    let listed = new.shell("hub folders | cut -d ' ' -f 3");
+    assert_eq!(listed, "Photos\nwork\n");
+    assert_eq!(new.shell("hub clone Photos > /dev/null && cat f"), "1\n");
+    assert!(failure(&mut new.command(&["clone", "Films", "../films"])).contains("No folder"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_guest_is_told_what_needs_a_subscription_and_is_removed_without_naming_the_space() {
+    let host = Host::start(&[]);
+    let (alice, bob) = (host.init("alice"), Device::new(host.path("bob")));
+    let cloned = bob.shell(&format!("hub clone '{}' 2>&1", alice.invite()));
+    assert!(
+        cloned.contains("its recovery code cannot") && !cloned.contains("restoring"),
+        "{cloned}"
+    );
+    assert!(failure(&mut bob.command(&["invite", "--view"])).contains("hub sync --host"));
+    bob.run(&["sync", "--host", &host.url()]);
+    bob.run(&["invite", "--view"]);
+
+    alice.shell("mkdir ../other && hub init ../other && hub sync");
+    assert!(alice.shell("hub member access").contains(&bob.account()));
+    alice.shell(&format!("hub member remove {} && hub sync", bob.account()));
+    bob.write("late", "late");
+    failure(&mut bob.command(&["sync"]));
+    assert!(!bob.shell("hub status").contains("run `hub sync`"));
+}
