@@ -73,8 +73,8 @@ table! {
         pub free: bool,
 
         /// Make the host private: an account that asks to subscribe waits until an operator admits it
-        /// in the console or with `holdfast admin allow`
-        #[arg(value_name = "BOOL", default_value = "false", action = clap::ArgAction::Set)]
+        /// in the console or with `holdfast admin allow` [default: true if `tls.domain` makes the host free]
+        #[arg(value_name = "BOOL", default_value = "false", hide_default_value = true, action = clap::ArgAction::Set)]
         pub approval: bool,
 
         /// DIDs of accounts that may subscribe without approval, separated by commas. Setting this
