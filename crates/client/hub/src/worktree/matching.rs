@@ -1,7 +1,8 @@
 //! Rename detection: pairs the items on disk with index entries.
 //!
 //! The evidence, strongest first: a file's position (its directory and name), the inode, identical content, and for a
-//! directory its children. Position beats a file's inode because editors save by renaming.
+//! directory its children. Position beats a file's inode because editors save by renaming, unless the inode has moved
+//! to a name that no editor would give a backup.
 
 use std::collections::{HashMap, HashSet};
 
@@ -110,12 +111,14 @@ impl Matching {
                     None => None,
                 };
                 let Some(entry) = entry else { continue };
-                let free = (
-                    self.entry_of[position].is_none(),
-                    self.item_of[entry].is_none(),
-                );
-                // If both are paired already, the files were swapped or rotated, and keep their inodes' nodes.
-                if free == (true, true) || (!item.is_directory && free != (false, false)) {
+                let is_same = match (self.entry_of[position], self.item_of[entry]) {
+                    (None, None) => true,
+                    (None, Some(moved)) => !item.is_directory && is_backup(&items[moved], item),
+                    (Some(_), None) => !item.is_directory,
+                    // The files were swapped or rotated, and keep their inodes' nodes.
+                    (Some(_), Some(_)) => false,
+                };
+                if is_same {
                     next = self.pair(position, entry);
                 }
             }
@@ -183,6 +186,14 @@ impl Matching {
             }
         }
     }
+}
+
+/// Whether `moved` has a path that an editor could give the previous content of `file`.
+fn is_backup(moved: &Item, file: &Item) -> bool {
+    let (name, original) = (split(&moved.path).1, split(&file.path).1);
+    let stem = original.rsplit_once('.').map_or(original, |(stem, _)| stem);
+    moved.parent == file.parent
+        && (name.starts_with(stem) || name.starts_with(['.', '~']) || name.ends_with(".tmp"))
 }
 
 fn unpaired(partners: &[Option<usize>]) -> impl Iterator<Item = usize> {

@@ -98,7 +98,7 @@ fn each_editor_save_is_one_modification() {
 #[test]
 fn renames_keep_nodes() {
     type Edit = fn(&Fixture);
-    let cases: [(Edit, &str); 8] = [
+    let cases: [(Edit, &str); 9] = [
         (|t| t.rename("d", "e"), "d>e"),
         (
             |t| {
@@ -121,6 +121,13 @@ fn renames_keep_nodes() {
                 t.write("a=new")
             },
             "*a +a.bak",
+        ),
+        (
+            |t| {
+                t.rename("a", "c");
+                t.write("a=new")
+            },
+            "+a a>c",
         ),
         (
             |t| {

@@ -6,6 +6,7 @@
 //! `HUB_SEEDS=a..b` selects other seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
@@ -28,6 +29,9 @@ struct Session {
     /// For each user, the lines of the files that were moved, and of those that were replaced by a rename, since its
     /// last sync. A file with both has a new path, a new inode and a new content, so it is a new file.
     unsynced: [[BTreeSet<String>; 2]; 3],
+    /// For each user since its last sync: the names that files have left, the lines of the files that were then moved
+    /// to such a name, and whether a file was unlinked. A move over an unlinked file looks like an editor's save.
+    replacements: [(BTreeSet<OsString>, Vec<String>, bool); 3],
     ambiguous: BTreeSet<String>,
     steps: Vec<String>,
 }
@@ -64,6 +68,20 @@ impl Session {
             self.ambiguous.extend(lines.clone());
         }
         unsynced[kind].extend(lines);
+    }
+
+    /// Records that the files at `left` are gone from there, and that those at `arrived` are new there.
+    fn note_replacement(&mut self, user: usize, left: &[&Path], arrived: &[&Path]) {
+        let (names, lines, has_unlinked) = &mut self.replacements[user];
+        let name = |path: &Path| path.file_name().unwrap().to_owned();
+        names.extend(left.iter().map(|it| name(it)));
+        let files = arrived.iter().filter(|it| it.is_file());
+        let replacing = files.filter(|it| names.contains(&name(it)));
+        lines.extend(replacing.flat_map(|it| lines_below(it)));
+        *has_unlinked |= arrived.is_empty();
+        if *has_unlinked {
+            self.ambiguous.extend(lines.drain(..));
+        }
     }
 
     /// Makes one change, as a user would. An impossible one is skipped.
@@ -110,11 +128,13 @@ impl Session {
                     fs::write(&temporary, lines.join("\n") + "\n").unwrap();
                     fs::rename(temporary, file).unwrap();
                     self.note_unsynced(user, 1, file);
+                    self.note_replacement(user, &[], &[]);
                 }
                 format!("save ({kind}) {file:?} as {lines:?}")
             }
             (11..=13, _, Some(from), _) if !free.exists() && fs::rename(&from, &free).is_ok() => {
                 self.note_unsynced(user, 0, &free);
+                self.note_replacement(user, &[&from], &[&free]);
                 format!("move {from:?} to {free:?}")
             }
             (14, _, Some(a), Some(b)) if !a.starts_with(&b) && !b.starts_with(&a) => {
@@ -125,6 +145,7 @@ impl Session {
                 [&a, &b]
                     .into_iter()
                     .for_each(|it| self.note_unsynced(user, 0, it));
+                self.note_replacement(user, &[&a, &b], &[&a, &b]);
                 format!("swap {a:?} and {b:?}")
             }
             (15, _, Some(path), _) => {
@@ -134,6 +155,7 @@ impl Session {
                 fs::remove_file(&path)
                     .or_else(|_| fs::remove_dir_all(&path))
                     .unwrap();
+                self.note_replacement(user, &[&path], &[]);
                 format!("delete {path:?}")
             }
             _ => return,
@@ -202,12 +224,14 @@ fn run(host: &Host, seed: u64, is_live: bool) {
         wanted: BTreeSet::new(),
         written: 0,
         unsynced: Default::default(),
+        replacements: Default::default(),
         ambiguous: BTreeSet::new(),
         steps: vec![format!("seed {seed}")],
     };
     let first = host.init(&format!("{seed}/0"));
     (0..12).for_each(|_| session.act(0, &first));
-    session.unsynced = Default::default();
+    (session.unsynced, session.replacements) = Default::default();
+    session.ambiguous.clear();
     let [second, third] = [1, 2].map(|user| host.join(&format!("{seed}/{user}"), &first));
     let devices = [first, second, third];
     let watchers = Vec::from_iter(devices.iter().filter(|_| is_live).map(Device::watch));
@@ -223,7 +247,7 @@ fn run(host: &Host, seed: u64, is_live: bool) {
             Some(watcher) => watcher.while_stopped(|| session.act(user, device)),
             None if is_pause => {
                 device.run(&["sync", "--confirm-deletions"]);
-                session.unsynced[user] = Default::default();
+                (session.unsynced[user], session.replacements[user]) = Default::default();
                 session.steps.push(format!("sync {user}"));
             }
             None => session.act(user, device),
