@@ -5,7 +5,9 @@
 //! not enough, or the databases need different query plans, use [`Sql::PerDatabase`].
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
+use parking_lot::RwLock;
 use sqlx::{AssertSqlSafe, SqlSafeStr, SqlStr};
 
 /// Postgres constructs and their SQLite equivalents. They are replaced literally and in order.
@@ -50,6 +52,9 @@ const SQLITE_REWRITES: &[(&str, &str)] = &[
     ("/*sqlite ", ""),
     ("*/", ""),
 ];
+
+/// The SQLite text of each constant statement that has been used, by the constant's address and length.
+static REWRITTEN: RwLock<BTreeMap<(usize, usize), &str>> = RwLock::new(BTreeMap::new());
 
 /// Joins the items of each span in `requested` with three index-only range scans: the first second,
 /// the seconds in between, and the last second.
@@ -108,17 +113,22 @@ impl Sql {
 
     pub(crate) fn for_sqlite(self) -> SqlStr {
         match self {
-            Sql::Portable(mut text) => {
-                for (postgres, sqlite) in SQLITE_REWRITES {
-                    if text.contains(postgres) {
-                        text = text.replace(postgres, sqlite).into();
-                    }
-                }
-                to_sql_str(text)
+            Sql::Portable(Cow::Borrowed(text)) => {
+                let key = (text.as_ptr().addr(), text.len());
+                let cached = REWRITTEN.read().get(&key).copied();
+                let insert =
+                    || *(REWRITTEN.write().entry(key)).or_insert_with(|| rewrite(text).leak());
+                cached.unwrap_or_else(insert).into_sql_str()
             }
+            Sql::Portable(text) => to_sql_str(rewrite(&text).into()),
             Sql::PerDatabase { sqlite, .. } => sqlite.into_sql_str(),
         }
     }
+}
+
+fn rewrite(text: &str) -> String {
+    let replace = |text: String, (postgres, sqlite): &(&str, &str)| text.replace(postgres, sqlite);
+    SQLITE_REWRITES.iter().fold(text.to_owned(), replace)
 }
 
 fn to_sql_str(text: Cow<'static, str>) -> SqlStr {
