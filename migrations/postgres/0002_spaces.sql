@@ -66,6 +66,8 @@ CREATE TABLE spaces (
 
     -- The end of the retention owed to former references. NULL if none has ended yet.
     retain_until           bigint,
+    -- Set while the space is stored but not hosted: the start of the time that nobody has paid for.
+    offline_since          bigint,
     -- `retain_until` while the space may be deleted or pruned; otherwise NULL.
     delete_at              bigint,
     -- 0: all versions. 1: only `sys.*`, because it is hosted just as a carry space.
@@ -143,6 +145,8 @@ CREATE INDEX spaces_with_files_to_fetch ON spaces (shard, files_to_fetch_since, 
 CREATE TABLE tombstones (
     -- Data with a lower revision was deleted. A space that is hosted again starts at this revision.
     revision bigint NOT NULL DEFAULT 0,
+    -- When the data was deleted, in seconds since 1970. NULL if a restore created the row.
+    deleted_at bigint,
     digest   bytea  PRIMARY KEY CHECK (octet_length(digest) = 32)
 );
 

@@ -21,6 +21,10 @@ CREATE TABLE subscriptions (
     kept_until      bigint  NOT NULL,
     is_ended        boolean NOT NULL,
     has_renewal     boolean NOT NULL,
+    -- The time offline of its spaces is charged from the first of these times until the second. Also
+    -- copied from `details`.
+    excused_until   bigint NOT NULL DEFAULT 0,
+    charged_until   bigint NOT NULL DEFAULT 0,
     -- Incremented by every change.
     revision        bigint NOT NULL CHECK (revision >= 0),
     -- When the unpaid invoice was issued, if there is one.
@@ -165,10 +169,13 @@ CREATE TABLE passes (
     is_waiting   boolean NOT NULL,
     -- Set while the pass is withheld: the size of the space when that began.
     withheld_bytes bigint,
-    -- Set while a withheld pass still retains the space: when and why its service ended. With the
-    -- cause 'passDeleted', the row has outlived its record.
+    -- Set while a withheld pass still retains the space: when and why its service ended.
     ended_at     bigint,
     end_cause    text COLLATE "C",
+    -- Whether the row has outlived its record.
+    is_withdrawn boolean NOT NULL DEFAULT false,
+    -- The read key that the account held when it wrote the pass, if the pass says so.
+    reader_key   text COLLATE "C",
     carry_space  bytea NOT NULL,
     -- The id of the referenced space.
     space        bytea NOT NULL CHECK (octet_length(space) = 32),
@@ -183,11 +190,13 @@ CREATE TABLE passes (
 CREATE INDEX passes_by_space ON passes (space, is_waiting);
 CREATE INDEX passes_self_funded ON passes (space) WHERE key = 'own';
 
--- The accounts that a space's access history has removed. Their passes do not host it.
-CREATE TABLE removed_accounts (
-    space   bytea NOT NULL CHECK (octet_length(space) = 32),
-    account text COLLATE "C" NOT NULL,
-    PRIMARY KEY (space, account)
+-- The accounts that a space's access history has removed, and the read keys that it has replaced. If
+-- there is such a key, also the members, whose passes host the space whatever key they hold.
+CREATE TABLE readers (
+    is_removed boolean NOT NULL,
+    space      bytea NOT NULL CHECK (octet_length(space) = 32),
+    did        text COLLATE "C" NOT NULL,
+    PRIMARY KEY (space, did)
 );
 
 -- The queue of carry space records that may be passes and have changed since they were processed.

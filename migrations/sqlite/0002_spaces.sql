@@ -58,12 +58,14 @@ CREATE TABLE spaces (
     is_carry_space         INTEGER NOT NULL DEFAULT 0 CHECK (is_carry_space IN (0, 1)),
     ingest_mode            INTEGER NOT NULL DEFAULT 0 CHECK (ingest_mode IN (0, 1)),
     retain_until           INTEGER,
+    offline_since          INTEGER,
     delete_at              INTEGER,
     pass_key               TEXT
 ) STRICT;
 
 CREATE TABLE tombstones (
     revision INTEGER NOT NULL DEFAULT 0,
+    deleted_at INTEGER,
     digest   BLOB PRIMARY KEY CHECK (length(digest) = 32)
 ) STRICT, WITHOUT ROWID;
 

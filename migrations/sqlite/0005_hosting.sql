@@ -13,6 +13,8 @@ CREATE TABLE subscriptions (
     kept_until      INTEGER NOT NULL,
     is_ended        INTEGER NOT NULL CHECK (is_ended IN (0, 1)),
     has_renewal     INTEGER NOT NULL CHECK (has_renewal IN (0, 1)),
+    excused_until   INTEGER NOT NULL DEFAULT 0,
+    charged_until   INTEGER NOT NULL DEFAULT 0,
     revision        INTEGER NOT NULL CHECK (revision >= 0),
     invoice_at      INTEGER,
     quota           INTEGER,
@@ -121,6 +123,8 @@ CREATE TABLE passes (
     withheld_bytes INTEGER,
     ended_at     INTEGER,
     end_cause    TEXT,
+    is_withdrawn INTEGER NOT NULL DEFAULT false,
+    reader_key   TEXT,
     read_key     TEXT,
     constitution BLOB    NOT NULL,
     UNIQUE (carry_space, key)
@@ -130,10 +134,11 @@ CREATE TABLE passes (
 CREATE INDEX passes_by_space ON passes (space, is_waiting);
 CREATE INDEX passes_self_funded ON passes (space) WHERE key = 'own';
 
-CREATE TABLE removed_accounts (
-    space   BLOB NOT NULL CHECK (length(space) = 32),
-    account TEXT NOT NULL,
-    PRIMARY KEY (space, account)
+CREATE TABLE readers (
+    is_removed INTEGER NOT NULL,
+    space      BLOB NOT NULL CHECK (length(space) = 32),
+    did        TEXT NOT NULL,
+    PRIMARY KEY (space, did)
 ) STRICT, WITHOUT ROWID;
 
 CREATE TABLE changed_passes (

@@ -84,7 +84,9 @@ impl Console {
             _ => None,
         });
         let (error, remedy) = match error.downcast_ref::<MemberError>() {
-            Some(MemberError::Offline { .. }) => (add_hint(error), None),
+            Some(MemberError::Offline { .. } | MemberError::Deleted { .. }) => {
+                (add_hint(error), None)
+            }
             // `member`'s remedy is to leave the space, which would delete the history.
             Some(cause) if cause.is_admission_denied() || cause.is_former_member() => {
                 (error, Some(NOT_ADMITTED))

@@ -15,6 +15,7 @@
 //! - [`shared_space_limit`] decides when a shared space on the free tier must pay for itself.
 //! - [`description`] serializes the host's public description, and [`device`] parses it.
 //! - [`payment`] validates a request to pay into a balance.
+//! - [`offline`] prices the time that retained spaces were offline.
 //! - [`reminder`] decides which email is due.
 //! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
 //! - [`migration`] converts the reference host's balances.
@@ -32,6 +33,7 @@ mod json_writer;
 pub mod limits_report;
 pub mod link;
 pub mod migration;
+pub mod offline;
 pub mod pass;
 pub mod payment;
 pub mod quota;

@@ -6,6 +6,7 @@ use minca_record::base64url;
 use minca_record::constitution::{Constitution, ConstitutionError};
 use minca_record::content_id::ContentId;
 use minca_record::derive::{SpaceKey, identity_key};
+use minca_record::did::Did;
 use minca_record::hash::hex40;
 use minca_record::json::{Object, Value};
 use thiserror::Error;
@@ -16,11 +17,12 @@ use crate::constants::PASS_VERSIONS;
 /// Maximum number of passes honored per carry space (08 §17.2).
 pub const MAX_PASSES: usize = 5_000;
 
-/// A request to host one space. Any read key in the pass is discarded, because readers must prove
-/// the key in the space's own history (03 §14).
+/// A request to host one space. Its read key never admits anyone, because readers must prove the key
+/// in the space's own history (03 §14).
 #[derive(Clone)]
 pub struct Pass {
     space: Constitution,
+    read_key: Option<Did>,
 }
 
 /// Why a pass is invalid.
@@ -55,6 +57,7 @@ impl Pass {
             return Err(PassError::Version);
         }
         let space = Constitution::check(member("space").cloned().unwrap_or(Value::Null))?;
+        let mut held_key = None;
         // Only version 1 defines `read`.
         if let (Some(1), Some(first_key), Some(seed)) = (version, space.read_key(), member("read"))
         {
@@ -67,8 +70,17 @@ impl Pass {
             if read_key != *first_key && claimed_key != Some(&*read_key.to_string()) {
                 return Err(PassError::ReadKey);
             }
+            held_key = Some(read_key);
         }
-        Ok(Pass { space })
+        Ok(Pass {
+            space,
+            read_key: held_key,
+        })
+    }
+
+    /// The read key that the account held when it wrote the pass, if the pass says so.
+    pub fn read_key(&self) -> Option<Did> {
+        self.read_key
     }
 
     /// The constitution of the space to host.

@@ -34,8 +34,11 @@ pub enum PayError {
     /// The amount is below this minimum.
     #[error("the smallest payment is ${0}")]
     BelowMinimum(Money),
-    /// The amount would not settle a lapsed account's debt, which takes this much.
-    #[error("the subscription has lapsed with a debt: pay at least ${0} to resume it")]
+    /// The amount would not resume an account's service, for which this much suffices.
+    #[error(
+        "this amount does not cover the subscription's debt and the time that its data was offline: \
+         pay at least ${0} to resume it"
+    )]
     BelowDebt(Money),
     /// The method is missing or not offered.
     #[error(r#"this host offers only the payment method "checkout""#)]

@@ -17,7 +17,7 @@ pub const MAX_SPACES: usize = 1_000;
 pub const MAX_FREE_SPACES: usize = 200;
 
 /// The limits that apply to a carry space at one time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
     /// The quota in bytes. `None` means unlimited.
     pub quota: Option<u64>,
@@ -27,6 +27,8 @@ pub struct Limits {
     pub is_free_tier: bool,
     /// Whether the account's notice has ended, so that spaces beyond the quota are withheld.
     pub has_notice_ended: bool,
+    /// Whether a space that is offline stays so until that time is paid for.
+    pub charges_offline_time: bool,
     /// The time, in Unix seconds.
     pub now: u64,
 }
@@ -43,13 +45,15 @@ pub struct RequestedSpace {
     pub state: PassState,
     /// Whether the shared-space limit has stopped the space.
     pub is_stopped: bool,
-    /// Whether the space's access history has removed the account.
+    /// Whether the space's access history has removed the account, or the key of a non-member's pass.
     pub is_removed: bool,
     /// Whether the operator has suspended the space.
     pub is_suspended: bool,
     /// The space pays for itself before this time, in Unix seconds. 0 if it never did, and in the
     /// usage of that subscription itself.
     pub self_funded_until: u64,
+    /// The time from which the stored space has been offline without payment, in Unix seconds.
+    pub offline_since: Option<u64>,
 }
 
 /// The effect of a pass.
@@ -99,13 +103,15 @@ pub enum BlockingLimit {
     SharedSpaceLimit,
     /// The space's access history has removed the account.
     Removed,
+    /// Nobody has paid for the time that the space was offline.
+    Unpaid,
 }
 
 impl BlockingLimit {
     /// The cause in the notice about a space that this limit withholds.
     pub fn cause(self) -> Cause {
         match self {
-            BlockingLimit::Bytes | BlockingLimit::Spaces => Cause::Quota,
+            BlockingLimit::Bytes | BlockingLimit::Spaces | BlockingLimit::Unpaid => Cause::Quota,
             BlockingLimit::SharedSpaceLimit => Cause::SharedSpaceLimit,
             BlockingLimit::Removed => Cause::Removed,
         }
@@ -131,6 +137,7 @@ impl Limits {
             },
             is_free_tier: plans.any(|plan| plan.is_some()),
             has_notice_ended: false,
+            charges_offline_time: policy.pricing.is_some(),
             now,
         }
     }
@@ -159,7 +166,7 @@ impl Limits {
     }
 
     /// The reason not to host `space`, whatever the quota.
-    fn exclusion(&self, space: &RequestedSpace) -> Option<BlockingLimit> {
+    pub fn exclusion(&self, space: &RequestedSpace) -> Option<BlockingLimit> {
         if space.is_removed {
             return Some(BlockingLimit::Removed);
         }
@@ -167,7 +174,11 @@ impl Limits {
         is_stopped.then_some(BlockingLimit::SharedSpaceLimit)
     }
 
-    fn counted_bytes(&self, space: &RequestedSpace) -> u64 {
+    pub(crate) fn is_unpaid(&self, space: &RequestedSpace) -> bool {
+        self.charges_offline_time && space.offline_since.is_some_and(|since| since <= self.now)
+    }
+
+    pub(crate) fn counted_bytes(&self, space: &RequestedSpace) -> u64 {
         if self.is_self_funded(space) || space.is_suspended || self.exclusion(space).is_some() {
             0
         } else {
@@ -187,11 +198,19 @@ impl RequestedSpace {
             is_removed: false,
             is_suspended: false,
             self_funded_until: 0,
+            offline_since: None,
         }
     }
 }
 
 impl QuotaReport {
+    /// The spaces that only their unpaid time offline keeps from being hosted.
+    pub fn unpaid(&self) -> BTreeSet<ContentId> {
+        let blocked = self.waiting.iter().chain(&self.withheld);
+        let unpaid = blocked.filter(|(_, limit)| *limit == BlockingLimit::Unpaid);
+        unpaid.map(|(space, _)| *space).collect()
+    }
+
     /// Admits spaces until a limit is reached. `requested` must be in the order in which the passes
     /// were first seen. Only the shared-space limit, the account's removal and the end of a notice
     /// withhold an admitted space.
@@ -212,6 +231,14 @@ impl QuotaReport {
         if counts_waiting {
             bytes = requested.iter().fold(carry_space_bytes, add);
         }
+        let is_unpaid = |space: &RequestedSpace| {
+            space.state != PassState::Hosted
+                && limits.is_unpaid(space)
+                && !excess.contains(&space.space)
+        };
+        let unpaid =
+            (requested.iter()).filter(|it| it.state != PassState::Waiting && is_unpaid(it));
+        bytes = bytes.saturating_sub(unpaid.fold(0, add));
         let mut report = QuotaReport::default();
         for space in requested {
             let is_new = space.state == PassState::Waiting;
@@ -226,6 +253,7 @@ impl QuotaReport {
             } else {
                 (count >= limits.max_spaces).then_some(BlockingLimit::Spaces)
             };
+            let limit = limit.or(is_unpaid(space).then_some(BlockingLimit::Unpaid));
             match limit {
                 Some(limit) if is_new => report.waiting.push((space.space, limit)),
                 Some(limit) => report.withheld.push((space.space, limit)),

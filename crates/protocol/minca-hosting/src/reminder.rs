@@ -1,8 +1,8 @@
 //! Email reminders (08 §20): which addresses are accepted, and which mail is due.
 //!
 //! A mail is due when the balance reaches a new [`Stage`], when a notice opens or becomes more
-//! urgent, when a notice's end of service moves, and when the payer meets a limit. Every mail states all open notices. Times are
-//! in Unix seconds.
+//! urgent, when a notice's end of service moves, when a notice has its outcome, and when the payer
+//! meets a limit. Every mail states all open notices. Times are in Unix seconds.
 
 use std::fmt;
 
@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use crate::allowances::LimitHits;
 use crate::constants::DAY;
+use crate::lifecycle::Renewal;
 use crate::policy::Policy;
 use crate::retention::{Cause, Notice};
 use crate::subscription::{Plan, State, Subscription};
@@ -35,6 +36,9 @@ const LIMIT_MAIL_SECONDS: u64 = 30 * DAY;
 
 /// A limit that was met longer ago causes no mail.
 pub const LIMIT_HIT_SECONDS: u64 = DAY;
+
+/// An address that has bounced for this long gets only final warnings.
+const MAX_BOUNCE_SECONDS: u64 = 5 * DAY;
 
 /// A warning is re-armed once the remaining time exceeds its threshold by this factor.
 const REARM_FACTOR: u64 = 2;
@@ -126,8 +130,17 @@ pub enum LowBalance {
     FreePlan(u64),
 }
 
+/// How a notice that the address was told of has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Outcome {
+    /// The service has resumed.
+    Resumed,
+    /// The notice has come due.
+    Deleted,
+}
+
 /// The content of a mail, apart from the subscription's notices.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Reminder {
     /// The state of the balance, if it needs a payment.
     pub balance: Option<LowBalance>,
@@ -137,6 +150,12 @@ pub struct Reminder {
     pub is_closer: bool,
     /// Whether a monthly payment has failed.
     pub is_renewal_failing: bool,
+    /// Whether a monthly payment is paused.
+    pub is_renewal_paused: bool,
+    /// Whether a payment has arrived since a service ended, without resuming it.
+    pub is_payment_short: bool,
+    /// The outcome of an earlier notice.
+    pub outcome: Option<Outcome>,
     /// Whether the payer's traffic has been slowed.
     pub is_slowed: bool,
     /// Whether one of the payer's writes did not fit.
@@ -166,7 +185,12 @@ pub struct Progress {
     /// The notices as they were last mailed.
     warnings: Vec<(Notice, Urgency)>,
     is_renewal_failing: bool,
+    is_renewal_paused: bool,
     mailed_at: u64,
+    /// The subscription's last deposit as of the last mail.
+    deposited_at: u64,
+    /// The first and the last of the bounces since the last delivery.
+    bounces: Option<(u64, u64)>,
     /// The hits that were last mailed.
     limits: LimitHits,
     /// Since when the subscription has been missing.
@@ -215,8 +239,45 @@ impl Progress {
         warnings.any(|(told, urgency)| told.covers(notice.ending()) && *urgency == Urgency::Final)
     }
 
+    /// The progress after a mail bounced at `now`. The mail stays due, and is tried once a day.
+    #[must_use]
+    pub fn after_bounce(&self, now: u64) -> Progress {
+        Progress {
+            bounces: Some((self.bounces.map_or(now, |(first, _)| first), now)),
+            ..self.clone()
+        }
+    }
+
+    /// Whether mails have bounced for days, so that only final warnings are still attempted.
+    pub fn is_unreachable(&self) -> bool {
+        (self.bounces).is_some_and(|(first, last)| last.saturating_sub(first) >= MAX_BOUNCE_SECONDS)
+    }
+
     /// The next action at `now`. If several mails are due, they become one.
     pub fn next_step(
+        &self,
+        subscription: Option<&Subscription>,
+        hits: LimitHits,
+        policy: &Policy,
+        now: u64,
+    ) -> Step {
+        match (self.due_step(subscription, hits, policy, now), self.bounces) {
+            (Step::Send(_, next), _) if self.is_unreachable() && subscription.is_none() => {
+                Step::Record(next)
+            }
+            (Step::Send(reminder, next), Some((_, bounced_at))) => {
+                let is_final = matches!(reminder.notice, Some((_, Urgency::Final)));
+                if now.abs_diff(bounced_at) >= DAY && (is_final || !self.is_unreachable()) {
+                    Step::Send(reminder, next)
+                } else {
+                    Step::Wait
+                }
+            }
+            (step, _) => step,
+        }
+    }
+
+    fn due_step(
         &self,
         subscription: Option<&Subscription>,
         hits: LimitHits,
@@ -229,10 +290,21 @@ impl Progress {
                     Step::Remove
                 }
                 Some(_) => Step::Wait,
-                None => Step::Record(Progress {
-                    orphaned_at: Some(now),
-                    ..Progress::default()
-                }),
+                None => {
+                    let next = Progress {
+                        orphaned_at: Some(now),
+                        ..Progress::default()
+                    };
+                    let reminder = Reminder {
+                        outcome: Some(Outcome::Deleted),
+                        ..Reminder::default()
+                    };
+                    if self.warnings.iter().any(|(told, _)| told.due_at() <= now) {
+                        Step::Send(reminder, next)
+                    } else {
+                        Step::Record(next)
+                    }
+                }
             };
         };
         let lifecycle = &subscription.lifecycle;
@@ -246,7 +318,15 @@ impl Progress {
         };
         let slowed_at = unmailed(hits.slowed_at, self.limits.slowed_at);
         let refused_at = unmailed(hits.refused_at, self.limits.refused_at);
+        let is_paused = |renewal: &Renewal| subscription.must_pause(renewal) || renewal.is_paused;
+        let deposited_at = subscription.ledger.deposited_at();
+        let is_unresolved =
+            |notice: &Notice| notice.cause.is_undone_by_payment() && notice.ends_at < deposited_at;
         let mut reminder = Reminder {
+            is_renewal_paused: lifecycle.renewals.iter().any(is_paused)
+                && lifecycle.left_at.is_none(),
+            is_payment_short: deposited_at > self.deposited_at && notices.iter().any(is_unresolved),
+            outcome: self.outcome(subscription, &notices, now),
             is_slowed: slowed_at.is_some(),
             is_full: refused_at.is_some(),
             balance,
@@ -270,9 +350,12 @@ impl Progress {
             told.ends_at > now && notices.iter().all(|open| open.cause != told.cause)
         };
         let dormant = self.warnings.iter().filter(is_dormant).copied();
-        let has_new_failure = reminder.is_renewal_failing && !self.is_renewal_failing;
+        let has_news = (reminder.is_renewal_failing && !self.is_renewal_failing)
+            || (reminder.is_renewal_paused && !self.is_renewal_paused)
+            || reminder.is_payment_short
+            || reminder.outcome.is_some();
         let is_limited = reminder.is_slowed || reminder.is_full;
-        let is_due = is_stage_due || has_new_failure || is_limited || reminder.notice.is_some();
+        let is_due = is_stage_due || has_news || is_limited || reminder.notice.is_some();
         if is_due {
             let current = |notice: &Notice| (*notice, Urgency::of(notice, now));
             warnings = notices.iter().map(current).collect();
@@ -282,7 +365,14 @@ impl Progress {
             stage,
             warnings,
             is_renewal_failing: reminder.is_renewal_failing,
+            is_renewal_paused: reminder.is_renewal_paused,
             mailed_at: if is_due { now } else { self.mailed_at },
+            deposited_at: if is_due {
+                deposited_at
+            } else {
+                self.deposited_at
+            },
+            bounces: self.bounces.filter(|_| !is_due),
             limits: LimitHits {
                 slowed_at: slowed_at.unwrap_or(self.limits.slowed_at),
                 refused_at: refused_at.unwrap_or(self.limits.refused_at),
@@ -296,6 +386,24 @@ impl Progress {
         } else {
             Step::Record(next)
         }
+    }
+
+    /// The outcome of the notices that the address was told of and that are no longer `open`.
+    fn outcome(&self, subscription: &Subscription, open: &[Notice], now: u64) -> Option<Outcome> {
+        let outcomes = self.warnings.iter().filter_map(|(told, urgency)| {
+            if open.iter().any(|open| open.covers(told.ending())) {
+                return None;
+            }
+            if subscription.lifecycle.deleted_at >= told.due_at() {
+                return Some(Outcome::Deleted);
+            }
+            let had_ended = *urgency >= Urgency::Ended && told.ends_at <= now;
+            let has_moved = |open: &Notice| open.cause == told.cause && open.ends_at <= now;
+            // A removed account's notice also closes when it deletes the pass.
+            let is_resumed = subscription.is_served() && told.cause != Cause::Removed;
+            (had_ended && is_resumed && !open.iter().any(has_moved)).then_some(Outcome::Resumed)
+        });
+        outcomes.max()
     }
 
     /// The stage to store, and whether reaching it makes a mail due.
@@ -392,6 +500,10 @@ fn low_balance(subscription: &Subscription, policy: &Policy, now: u64) -> Option
         (State::None | State::Lapsed, _) => None,
         (State::Grace, _) => Some(LowBalance::Grace),
         (State::Active, Some(Plan::Free)) => Some(LowBalance::FreePlan(at)),
+        // Only a monthly payment that is due keeps the paid plan.
+        (State::Active, Some(Plan::Paid)) if at < now => {
+            Some(LowBalance::RunsOut(subscription.unpaid_from()))
+        }
         (State::Active, _) => {
             (at.saturating_sub(now) <= FIRST_WARNING_SECONDS).then_some(LowBalance::RunsOut(at))
         }

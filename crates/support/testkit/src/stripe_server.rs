@@ -64,8 +64,8 @@ struct Account {
     last_id: u64,
     /// Each session with the parameters that created it, by the URL of its page.
     sessions: HashMap<String, (Value, Params)>,
-    /// The paid session or invoice, by payment intent.
-    paid: HashMap<String, Value>,
+    /// The id of the session or invoice, by payment intent.
+    paid: HashMap<String, String>,
     /// The current state of every listed object, oldest first.
     objects: Vec<Value>,
     clock: Option<fn() -> u64>,
@@ -160,6 +160,53 @@ impl StripeServer {
             .map(|kind| account.event(&format!("checkout.session.{kind}"), session.clone()))
     }
 
+    /// Starts a bank debit for a single payment, or for the next month of a monthly checkout that has
+    /// been completed. [`Self::settle`] completes it. Only a single payment has an event so far.
+    pub fn start_debit(&self, checkout: &str) -> Payment {
+        let mut account = self.account();
+        let mut object = account.sessions[checkout].0.clone();
+        if object["mode"] == "payment" {
+            object["status"] = json!("complete");
+            return account.charge("checkout.session.completed", object);
+        }
+        object = account.invoice(checkout, "active");
+        object["status"] = json!("open");
+        account.charge("invoice.finalized", object)
+    }
+
+    /// Settles a bank debit.
+    pub fn settle(&self, debit: &Payment) -> Payment {
+        let mut account = self.account();
+        let mut object = account.find(&debit.id).unwrap().clone();
+        let kind = if object["mode"] == "payment" {
+            object["payment_status"] = json!("paid");
+            "checkout.session.async_payment_succeeded"
+        } else {
+            object["status"] = json!("paid");
+            "invoice.paid"
+        };
+        Payment {
+            events: vec![account.event(kind, object)],
+            ..debit.clone()
+        }
+    }
+
+    /// Pauses a monthly checkout as the operator would in the dashboard, and returns the event.
+    pub fn pause(&self, checkout: &str) -> Value {
+        let mut account = self.account();
+        let id = subscription_id(&account.sessions[checkout].0);
+        let mut subscription = account.find(&id).unwrap().clone();
+        subscription["pause_collection"] = json!({ "behavior": "void" });
+        account.event("customer.subscription.updated", subscription)
+    }
+
+    /// Whether a monthly checkout is paused.
+    pub fn is_paused(&self, checkout: &str) -> bool {
+        let account = self.account();
+        let found = account.find(&subscription_id(&account.sessions[checkout].0));
+        found.is_some_and(|subscription| !subscription["pause_collection"].is_null())
+    }
+
     /// Charges the next month of a monthly checkout.
     pub fn renew(&self, checkout: &str) -> Payment {
         self.account().pay_invoice(checkout)
@@ -180,7 +227,7 @@ impl StripeServer {
         account.event("customer.subscription.deleted", subscription)
     }
 
-    /// Whether Stripe would charge a monthly checkout again.
+    /// Whether a monthly checkout has started and is not cancelled.
     pub fn is_renewing(&self, checkout: &str) -> bool {
         let account = self.account();
         let found = account.find(&subscription_id(&account.sessions[checkout].0));
@@ -309,7 +356,7 @@ impl Account {
             "metadata": members(&params, "metadata"),
         });
         self.sessions.insert(url, (session.clone(), params));
-        Some(session)
+        Some(self.store(session))
     }
 
     /// Sets the status of a monthly checkout's subscription, and starts its next period.
@@ -320,7 +367,9 @@ impl Account {
             json!({ "unit_amount": session["amount_total"], "currency": session["currency"] });
         let item =
             json!({ "price": price, "quantity": 1, "current_period_end": self.now() + MONTH });
+        let current = self.find(&subscription_id(session));
         self.store(json!({
+            "pause_collection": current.map(|it| &it["pause_collection"]),
             "id": subscription_id(session), "object": "subscription", "status": status,
             "cancel_at_period_end": false, "cancel_at": null, "items": { "data": [item] },
             "metadata": members(params, "subscription_data[metadata]"),
@@ -328,6 +377,10 @@ impl Account {
     }
 
     fn invoice(&mut self, checkout: &str, subscription_status: &str) -> Value {
+        let reason = match self.find(&subscription_id(&self.sessions[checkout].0)) {
+            Some(_) => "subscription_cycle",
+            None => "subscription_create",
+        };
         let (id, subscription) = (
             self.new_id("in"),
             self.subscription(checkout, subscription_status),
@@ -336,7 +389,7 @@ impl Account {
         let details =
             json!({ "metadata": subscription["metadata"], "subscription": subscription["id"] });
         json!({
-            "id": id, "object": "invoice", "status": "paid", "metadata": {},
+            "id": id, "object": "invoice", "status": "paid", "metadata": {}, "billing_reason": reason,
             "amount_due": price["unit_amount"], "amount_paid": price["unit_amount"],
             "currency": price["currency"],
             "parent": { "type": "subscription_details", "subscription_details": details },
@@ -390,7 +443,7 @@ impl Account {
             *member = json!(intent);
         }
         let cents = object.get("amount_total").or(object.get("amount_paid"));
-        self.paid.insert(intent.clone(), object.clone());
+        self.paid.insert(intent.clone(), text(&object["id"]));
         Payment {
             id: text(&object["id"]),
             intent,
@@ -410,10 +463,17 @@ impl Account {
                 let status = std::mem::replace(&mut subscription["status"], json!("canceled"));
                 return (status != "canceled").then(|| self.store(subscription));
             }
+            if method == Method::POST {
+                subscription["pause_collection"] = match params.get("pause_collection") {
+                    Some(value) => value.is_empty().then_some(Value::Null)?,
+                    None => json!({ "behavior": params.get("pause_collection[behavior]")? }),
+                };
+                return (subscription["status"] != "canceled").then(|| self.store(subscription));
+            }
             return Some(subscription);
         }
         let paid = |intent: &str, kind: &str| {
-            let object = self.paid.get(intent);
+            let object = self.paid.get(intent).and_then(|id| self.find(id));
             object.filter(|object| object["object"] == kind).cloned()
         };
         let found = match (method.as_str(), path) {

@@ -103,6 +103,8 @@ async fn write_passes(store: &Store, carry_space: &NewSpace, spaces: [(&NewSpace
             space: space.clone(),
             is_waiting,
             exceeds_ceiling: false,
+            reader_key: None,
+            unpaid_at: None,
         };
         let written = store
             .apply_pass(&lease, &changed, Some(&reference), 0)

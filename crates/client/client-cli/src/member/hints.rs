@@ -60,16 +60,19 @@ pub(super) fn explain_warning(notice: &HostNotice) -> String {
 }
 
 fn remedy(notice: &HostNotice) -> String {
+    let url = &notice.origin;
+    let space = (notice.space).map_or(String::new(), |it| format!(" --space {it}"));
     let (cause, spaces) = match &notice.warning {
         Warning::Ending(stated) => (stated.notice.cause, stated.spaces.clone()),
         Warning::OverLimit(over) => (Cause::SharedSpaceLimit, vec![over.space]),
         Warning::OverQuota(_) => (Cause::Quota, Vec::new()),
         Warning::BackWithinQuota(_) => return "Nothing needs to be done".to_owned(),
+        Warning::AmountDue(amount) | Warning::Offer(amount, _) => {
+            return format!("Run `holdfast member host pay {url} {amount}{space}`");
+        }
+        Warning::Deleted(_) => return upload_again(url),
         Warning::Limit(limit) => {
-            let (remedy, url) = (limit.remedy(), &notice.origin);
-            let space = notice
-                .space
-                .map_or(String::new(), |it| format!(" --space {it}"));
+            let remedy = limit.remedy();
             return format!(
                 "{remedy}. If the host takes payments, `holdfast member host pay {url} <dollars>{space}` raises the limits"
             );
@@ -78,7 +81,6 @@ fn remedy(notice: &HostNotice) -> String {
             return "Contact the host's operator".to_owned();
         }
     };
-    let url = &notice.origin;
     match (cause, notice.space) {
         (Cause::Lapsed, Some(space)) => {
             format!(
@@ -87,6 +89,10 @@ fn remedy(notice: &HostNotice) -> String {
         }
         _ => remedy_for(cause, url, spaces.first().map(ToString::to_string)),
     }
+}
+
+fn upload_again(url: &str) -> String {
+    format!("A device that has the data can upload it again with `holdfast member host use {url}`")
 }
 
 /// No remedy may delete anything, because this device may have the last copy.
@@ -104,7 +110,9 @@ fn remedy_for(cause: Cause, url: &str, space: Option<String>) -> String {
         ),
         (Cause::NotAllowed, _) => "To keep it there, contact the host's operator".to_owned(),
         (Cause::Idle, _) => "Any sync withdraws this notice".to_owned(),
-        (Cause::Quota, _) => format!("To keep everything online, pay with {pay}"),
+        (Cause::Quota, _) => format!(
+            "To keep everything online, pay with {pay}, or remove data before it goes offline"
+        ),
         (Cause::SharedSpaceLimit, space) => {
             let space = space.unwrap_or_else(|| "<id>".to_owned());
             format!(
@@ -144,6 +152,7 @@ fn hint(error: &MemberError) -> Option<String> {
         MemberError::Offline { origin, space, notice } => {
             remedy_for(notice.cause, origin, Some(space.to_string()))
         }
+        MemberError::Deleted { origin, .. } => upload_again(origin),
         MemberError::SubscriptionEnded(url) => format!(
             "See `holdfast member host status`. To subscribe again, run `holdfast member host use {url}`"
         ),

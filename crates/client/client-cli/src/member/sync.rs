@@ -83,12 +83,21 @@ pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Re
     if outcomes.is_empty() && !args.json {
         writeln!(out, "This member has no spaces to sync.")?;
     }
+    let mut last_notice = None;
     for outcome in &outcomes {
+        let notice = match &outcome.result {
+            Err(MemberError::Offline { origin, notice, .. }) => Some((origin, notice)),
+            _ => None,
+        };
         if args.json {
             print_json(out, &to_json(outcome, take_messages(&mut member)))?
+        } else if notice.is_some() && notice == last_notice {
+            let name = space_name(&member, outcome.space);
+            writeln!(out, "Sync of {name} failed for the same reason")?
         } else {
             print_outcome(&member, outcome, out)?
         }
+        last_notice = notice;
     }
     if let Some(space) = space.filter(|_| args.watch) {
         return Box::pin(watch(&mut member, space, out)).await;
@@ -100,7 +109,7 @@ pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Re
     {
         0 if is_incomplete => bail!("the sync is incomplete: see the messages above"),
         0 => Ok(()),
-        failed => bail!("the sync failed for {failed} of {} hosts", outcomes.len()),
+        failed => bail!("{failed} of {} syncs failed", outcomes.len()),
     }
 }
 

@@ -8,7 +8,7 @@ use minca_record::url::{RelayUrl, UrlError};
 use minca_sync::close::Close;
 use thiserror::Error;
 
-use super::host_notices::describe;
+use super::host_notices::{describe, format_date};
 use crate::client::mailbox::MailboxError;
 use crate::client::reconnect::DisconnectReason;
 use crate::client::{ConnectError, ConnectionError};
@@ -75,6 +75,14 @@ pub enum MemberError {
         space: ContentId,
         /// The cause and the deletion date.
         notice: retention::Notice,
+    },
+    /// The host denied admission, because it has deleted the space.
+    #[error("the host deleted its copy on {}", format_date(*at))]
+    Deleted {
+        /// The host's URL.
+        origin: String,
+        /// When the retention ended, in Unix seconds.
+        at: u64,
     },
     /// The records are in sync, but the host stopped fetching files.
     #[error(
@@ -200,7 +208,9 @@ impl MemberError {
     pub fn disconnect_reason(&self) -> Option<DisconnectReason> {
         match self {
             MemberError::Connect(ConnectError::Dial(error)) => Some(error.disconnect_reason()),
-            MemberError::Offline { .. } => Some(DisconnectReason::Closed(Close::NotAReader.code())),
+            MemberError::Offline { .. } | MemberError::Deleted { .. } => {
+                Some(DisconnectReason::Closed(Close::NotAReader.code()))
+            }
             MemberError::Sync { source, .. } => Some(source.disconnect_reason()),
             _ => None,
         }

@@ -6,6 +6,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use clock::UnixTime;
+use minca_hosting::billing::Money;
 use minca_hosting::limits_report::LimitWarning;
 use minca_hosting::retention::{self, Cause};
 use minca_hosting::status::{OverSpace, QuotaNotice, StatedNotice, Status};
@@ -53,6 +54,12 @@ pub enum Warning {
     TakenDown(ContentId),
     /// The subscription is at or near one of its limits.
     Limit(LimitWarning),
+    /// This payment brings the subscription's offline data back.
+    AmountDue(Money),
+    /// This payment brings back offline spaces that the subscription did not host before.
+    Offer(Money, Vec<ContentId>),
+    /// The retention of all the subscription's data ended at this time, in Unix seconds.
+    Deleted(u64),
 }
 
 impl HostNotice {
@@ -89,6 +96,26 @@ impl HostNotice {
                 Warning::OverQuota(notice)
             }
         }));
+        let has_data = status.is_carrying || !status.notices.is_empty() || status.offline.is_some();
+        let quote = status.quote.clone();
+        warnings.extend(
+            quote
+                .amount_due
+                .filter(|_| has_data)
+                .map(Warning::AmountDue),
+        );
+        warnings.extend(
+            quote
+                .offer
+                .map(|(amount, spaces)| Warning::Offer(amount, spaces)),
+        );
+        let is_account = matches!(status.subscription, SubscriptionId::Account(_));
+        warnings.extend(
+            status
+                .deleted_at
+                .filter(|_| is_account)
+                .map(Warning::Deleted),
+        );
         warnings.extend(status.is_suspended.then_some(Warning::Suspended));
         warnings.extend(status.taken_down.iter().copied().map(Warning::TakenDown));
         let limits = status
@@ -140,6 +167,20 @@ impl fmt::Display for HostNotice {
                 format_date(notice.until)
             ),
             Warning::Limit(limit) => limit.fmt(f),
+            Warning::AmountDue(amount) => write!(
+                f,
+                "A payment of at least ${amount} brings the offline data back, and covers its storage while it was offline."
+            ),
+            Warning::Offer(amount, spaces) => write!(
+                f,
+                "These spaces went offline before this subscription hosted them: {}. A single payment of at least ${amount} brings them back, and covers their storage while they were offline.",
+                Vec::from_iter(spaces.iter().map(ToString::to_string)).join(", ")
+            ),
+            Warning::Deleted(at) => write!(
+                f,
+                "The host deleted its copy of this account's data on {}.",
+                format_date(*at)
+            ),
             Warning::TakenDown(space) => write!(
                 f,
                 "The operator has taken down the space {space}. The host neither serves it nor accepts its changes."
@@ -243,7 +284,7 @@ impl Member {
             Warning::Ending(StatedNotice { notice, .. }) => {
                 matches!(notice.cause, Cause::Lapsed | Cause::NotAllowed) && notice.ends_at <= now
             }
-            warning => *warning == Warning::Suspended,
+            warning => matches!(warning, Warning::Suspended | Warning::Deleted(_)),
         };
         let mut known = self.warnings.iter().map(|(known, _)| known);
         known.any(|known| known.origin == origin && known.space.is_none() && is_end(&known.warning))
@@ -276,10 +317,14 @@ impl Member {
     }
 }
 
-/// [`MemberError::Offline`], if `node` retains `space` without serving it.
+/// [`MemberError::Offline`] if `node` retains `space` without serving it, or [`MemberError::Deleted`].
 pub(super) async fn offline_error(node: &str, space: ContentId) -> Option<MemberError> {
     let (origin, status) = space_status(node, space).await?;
-    let notice = status.offline?;
+    let Some(notice) = status.offline else {
+        return status
+            .deleted_at
+            .map(|at| MemberError::Deleted { origin, at });
+    };
     Some(MemberError::Offline {
         origin,
         space,

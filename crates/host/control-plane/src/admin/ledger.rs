@@ -16,6 +16,7 @@ use super::error::AdminError;
 use super::subscription_views::SubscriptionView;
 use super::subscriptions::parse_id;
 use super::{Admin, PAGE_SIZE};
+use crate::payments::Purpose;
 
 const MAX_KEY_LENGTH: usize = 64;
 const MAX_NOTE_LENGTH: usize = 200;
@@ -52,7 +53,7 @@ pub struct LedgerEntryView {
     pub number: usize,
     /// When it took effect, in seconds since 1970.
     pub at: u64,
-    /// `payment`, `credit`, `reversal`, `reinstatement`, `usage`, `outage` or `opening`.
+    /// `payment`, `credit`, `reversal`, `reinstatement`, `offline`, `usage`, `outage` or `opening`.
     pub kind: String,
     /// Unique in the ledger. It contains the provider's id of a payment, or the key of a credit.
     pub key: String,
@@ -183,9 +184,16 @@ impl Admin {
         let event = AuditEvent::new("credit")
             .target(id)
             .detail(detail.trim_end());
+        // On a host without a payment provider, a credit is the only way to pay.
+        let purpose = Purpose {
+            started_at: u64::MAX,
+            accepts_offer: !service.takes_payments(),
+        };
         let admin = Arc::clone(self);
         let credited = self.audited(event, async move {
-            let added = service.post(&id, std::slice::from_ref(&posting)).await?;
+            let added = service
+                .post(&id, std::slice::from_ref(&posting), Some(purpose))
+                .await?;
             if added.iter().all(|entry| entry.key != posting.key) {
                 admin.check_repetition(&id, &posting).await?;
             }

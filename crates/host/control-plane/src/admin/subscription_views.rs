@@ -4,7 +4,7 @@ use minca_hosting::allowances::Traffic;
 use minca_hosting::limits_report::LimitsReport;
 use minca_hosting::policy::Policy;
 use minca_hosting::quota::{BlockingLimit, PassState, QuotaReport};
-use minca_hosting::retention::{Cause, Notice};
+use minca_hosting::retention::Notice;
 use minca_hosting::subscription::Subscription;
 use serde::{Deserialize, Serialize};
 use store::Usage;
@@ -177,6 +177,7 @@ impl QuotaState {
                 "withheld: the space is over the shared-space limit"
             }
             QuotaState::Removed => "withheld: the account was removed from the space",
+            QuotaState::Unpaid => "withheld: its time offline is not paid for",
             QuotaState::Retained => "not hosted",
             QuotaState::QuotaReached => "waiting: the storage quota is used up",
             QuotaState::SpaceLimitReached => "waiting: the limit on spaces is reached",
@@ -257,6 +258,8 @@ pub enum QuotaState {
     OverSharedSpaceLimit,
     /// Not hosted for this account, because the space's access history has removed it.
     Removed,
+    /// Not hosted, because nobody has paid for the time that it was offline.
+    Unpaid,
     /// Only retained, because the pass was deleted or the subscription's service has ended.
     Retained,
     /// Not hosted yet, because the byte quota is used up.
@@ -279,6 +282,7 @@ impl UsageView {
             match withheld.or(report.waiting.iter().find(is_match)) {
                 Some((_, BlockingLimit::SharedSpaceLimit)) => QuotaState::OverSharedSpaceLimit,
                 Some((_, BlockingLimit::Removed)) => QuotaState::Removed,
+                Some((_, BlockingLimit::Unpaid)) => QuotaState::Unpaid,
                 Some(_) if withheld.is_some() => QuotaState::Withheld,
                 Some((_, BlockingLimit::Bytes)) => QuotaState::QuotaReached,
                 Some((_, BlockingLimit::Spaces)) => QuotaState::SpaceLimitReached,
@@ -302,7 +306,7 @@ impl UsageView {
         });
         let withdrawn = usage
             .retained()
-            .filter(|(_, ending)| ending.cause == Cause::PassDeleted);
+            .filter(|(space, _)| usage.withdrawn.iter().any(|it| it.0 == *space));
         let withdrawn = withdrawn.map(|(space, ending)| SpaceUsageView {
             space: space.to_string(),
             bytes: 0,

@@ -6,7 +6,7 @@
 
 mod stripe;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use async_trait::async_trait;
@@ -14,6 +14,7 @@ use axum::http::HeaderMap;
 use minca_hosting::billing::Posting;
 use minca_hosting::lifecycle::Renewal;
 use minca_hosting::payment::PayRequest;
+use minca_hosting::retention::PaymentAttempt;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 
@@ -32,8 +33,8 @@ pub trait PaymentProvider: Debug + Send + Sync {
     async fn read_webhook(&self, webhook: &Webhook<'_>) -> Result<Option<Transfer>, WebhookError>;
 
     /// Lists the settled payments of `host` that were started since a time in seconds since 1970,
-    /// with their reversals, and all of its monthly payments.
-    async fn records(&self, host: Did, since: u64) -> Result<Records, ProviderError>;
+    /// with their reversals, all of its monthly payments, and the payments that are under way at `now`.
+    async fn records(&self, host: Did, since: u64, now: u64) -> Result<Records, ProviderError>;
 
     /// The subscription of `host` that a payment was for. `id` is the one that the provider's
     /// dashboard shows, which the ledger does not have. `None` for any other text.
@@ -46,9 +47,15 @@ pub trait PaymentProvider: Debug + Send + Sync {
     /// Stops a monthly payment at once. Succeeds if it has already ended.
     async fn cancel_renewal(&self, id: &str) -> Result<(), ProviderError>;
 
+    /// Pauses a monthly payment, or resumes it. The payments that fall into a pause are skipped.
+    async fn pause_renewal(&self, id: &str, is_paused: bool) -> Result<(), ProviderError>;
+
     /// Checks that the credentials may read the records, and returns whether they move real money.
     async fn check(&self) -> Result<bool, ProviderError>;
 }
+
+/// The strongest attempt to pay for each subscription that has one.
+pub type PaymentAttempts = BTreeMap<SubscriptionId, PaymentAttempt>;
 
 /// The provider's view of one host.
 #[derive(Clone, Debug, Default)]
@@ -57,14 +64,14 @@ pub struct Records {
     pub transfers: Vec<Transfer>,
     /// The monthly payments that have not ended, oldest first.
     pub renewals: BTreeMap<SubscriptionId, Vec<Renewal>>,
-    /// The subscriptions with a payment whose dispute is undecided.
-    pub disputed: BTreeSet<SubscriptionId>,
+    /// The subscriptions with a payment that is under way, or whose dispute is undecided.
+    pub attempts: PaymentAttempts,
     /// The number of the host's records that cannot be applied.
     pub invalid: u64,
 }
 
-/// A change to a monthly payment that a webhook reports. The next reconciliation corrects the
-/// effect of webhooks that are lost or out of order.
+/// The state of a monthly payment, as the provider reported it after a webhook. The next
+/// reconciliation makes up for webhooks that are lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RenewalChange {
     /// Its current state.
@@ -83,6 +90,7 @@ impl RenewalChange {
                 None => renewals.push(new.clone()),
             },
         }
+        renewals.sort_by_key(|renewal| renewal.started_at);
     }
 }
 
@@ -99,6 +107,8 @@ pub struct Checkout {
     pub product: String,
     /// A sentence to show next to the pay button.
     pub note: Option<String>,
+    /// See [`Purpose::accepts_offer`].
+    pub accepts_offer: bool,
     /// The payer's destination after paying.
     pub success_url: String,
     /// The payer's destination after cancelling.
@@ -126,6 +136,17 @@ pub struct Transfer {
     pub postings: Vec<Posting>,
     /// The change to its monthly payment, if any.
     pub renewal: Option<RenewalChange>,
+    /// `None` unless this is a payment that a person has started.
+    pub purpose: Option<Purpose>,
+}
+
+/// What the payer of a payment or a credit meant it for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Purpose {
+    /// When it was started, in seconds since 1970.
+    pub started_at: u64,
+    /// Whether it also pays for the time offline of spaces that are new to the subscription.
+    pub accepts_offer: bool,
 }
 
 /// A call to the provider failed. The cause is for the log, and identifies no payer.

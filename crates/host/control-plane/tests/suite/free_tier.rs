@@ -161,6 +161,8 @@ impl Fixture {
             space,
             is_waiting,
             exceeds_ceiling: false,
+            reader_key: None,
+            unpaid_at: None,
         };
         store
             .apply_pass(&leases[0], &changed, Some(&target), 0)

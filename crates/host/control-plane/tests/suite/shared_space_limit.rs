@@ -63,6 +63,8 @@ async fn host_shared_space(host: &Host, club: &Constitution) {
         space: NewSpace::from(club),
         is_waiting: false,
         exceeds_ceiling: false,
+        reader_key: None,
+        unpaid_at: None,
     };
     let applied = store.apply_pass(&lease, &changed, Some(&target), 0);
     applied.await.unwrap();

@@ -219,6 +219,15 @@ impl Judge {
         self.history.accounts()
     }
 
+    /// The read keys that a key change has replaced.
+    pub fn replaced_read_keys(&mut self) -> Vec<Did> {
+        let mut keys = self.history.read_keys();
+        let current = keys.pop();
+        keys.retain(|key| Some(key) != current.as_ref());
+        let parse = |key: &Text| Did::parse(key.as_str()?).ok();
+        keys.iter().filter_map(parse).collect()
+    }
+
     /// Whether an account was a reader and no longer is (03 §9.2, 04 §6.3).
     pub fn is_former_member(&mut self, account: &Did) -> bool {
         self.history.is_former_member(account)

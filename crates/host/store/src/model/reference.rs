@@ -30,6 +30,11 @@ pub struct PassTarget {
     pub is_waiting: bool,
     /// Whether it must wait even if the space is stored but offline, which otherwise resumes.
     pub exceeds_ceiling: bool,
+    /// The read key that the account held when it wrote the pass.
+    pub reader_key: Option<Did>,
+    /// The current time in seconds since 1970, if the host charges for the time offline. A pass for
+    /// a space that is offline then hosts nothing until a review has charged for that.
+    pub unpaid_at: Option<u64>,
 }
 
 /// The references to a space, and their effect.

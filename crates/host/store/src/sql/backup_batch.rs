@@ -155,7 +155,7 @@ impl Store {
             lock_policy,
         };
         let inner = self.backend.begin(TransactionKind::Plain, Some(fence));
-        let mut tx = Transaction::new(inner.await?, self.backend.shards());
+        let mut tx = Transaction::new(inner.await?, self);
         let locked = tx.fenced_spaces(spaces).await?;
         let is_owned =
             |request: &Request| Some(locked.get(&request.space)?.shard == request.lease.shard);

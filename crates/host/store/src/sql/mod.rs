@@ -161,7 +161,7 @@ impl Store {
     /// Begins a transaction that needs no lease.
     async fn begin(&self, kind: TransactionKind) -> StoreResult<Transaction<'_>> {
         let inner = self.backend.begin(kind, None).await?;
-        Ok(Transaction::new(inner, self.backend.shards()))
+        Ok(Transaction::new(inner, self))
     }
 
     /// Begins a transaction during which `lease` stays current, and locks the rows of `spaces`.
@@ -177,7 +177,7 @@ impl Store {
             lock_policy: LockPolicy::Wait,
         };
         let inner = self.backend.begin(kind, Some(fence)).await?;
-        Ok(Transaction::new(inner, self.backend.shards()))
+        Ok(Transaction::new(inner, self))
     }
 
     /// Begins a fenced write to one space of the lease's shard. Also returns the space's number.

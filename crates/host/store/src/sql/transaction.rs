@@ -4,6 +4,7 @@ use std::ops::{Deref, DerefMut};
 
 use minca_record::content_id::ContentId;
 
+use super::Store;
 use super::backend::{BackendTransaction, shard_of};
 use super::dialect::Sql;
 use super::list::ListStatement;
@@ -17,11 +18,17 @@ use crate::model::{Lease, Shard};
 pub(super) struct Transaction<'a> {
     inner: Box<dyn BackendTransaction + 'a>,
     shards: u32,
+    /// See [`Store::with_clock`].
+    pub(super) clock: Option<fn() -> u64>,
 }
 
 impl<'a> Transaction<'a> {
-    pub(super) fn new(inner: Box<dyn BackendTransaction + 'a>, shards: u32) -> Transaction<'a> {
-        Transaction { inner, shards }
+    pub(super) fn new(inner: Box<dyn BackendTransaction + 'a>, store: &Store) -> Transaction<'a> {
+        Transaction {
+            inner,
+            shards: store.backend.shards(),
+            clock: store.clock,
+        }
     }
 
     pub(super) fn shard_of(&self, space: &ContentId) -> Shard {

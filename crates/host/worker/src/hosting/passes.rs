@@ -9,7 +9,7 @@
 //!
 //! Short links (06 §4.2) share this queue, and are copied to where the mailbox finds them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use backon::Retryable;
@@ -86,6 +86,8 @@ struct PageContext<'a> {
     /// The subscriptions that have the carry space attached.
     subscriptions: Vec<Subscription>,
     tracker: QuotaTracker,
+    /// The read key in each recorded pass, by its record key.
+    reader_keys: HashMap<String, String>,
     account: Arc<SpaceAccount>,
     /// Whether a deleted pass that is not recorded may retain a restored space.
     has_unclaimed_spaces: bool,
@@ -234,6 +236,9 @@ impl PassApplier {
             lease,
             carry_space,
             tracker: QuotaTracker::new(usage, limits),
+            reader_keys: HashMap::from_iter(
+                self.hosting.read(store.reader_keys(&carry_space)).await?,
+            ),
             subscriptions,
             account,
             has_unclaimed_spaces: self.hosting.read(store.has_unclaimed_spaces()).await?,
@@ -249,6 +254,10 @@ impl PassApplier {
         }
         // Even after an error, some passes may have been written.
         self.control.notify().await;
+        if limits.charges_offline_time {
+            // A pass for a space that is offline takes effect only in a review.
+            self.control.publish(Topic::Subscriptions).await;
+        }
         result
     }
 
@@ -326,7 +335,17 @@ impl PassApplier {
             PassRecord::Deleted(at) if is_undone(at) => PassRecord::Unreadable,
             record => record,
         };
-        let is_in_effect = context.tracker.is_in_effect(&pass.key);
+        let (reader_key, has_new_key) = match &record {
+            PassRecord::Pass(parsed) => {
+                let text = parsed.read_key().map(|key| key.to_string());
+                (
+                    parsed.read_key(),
+                    text.as_ref() != context.reader_keys.get(&pass.key),
+                )
+            }
+            _ => (None, false),
+        };
+        let is_in_effect = context.tracker.is_in_effect(&pass.key) && !has_new_key;
         let (result, space) = match record {
             PassRecord::Pass(_) if is_in_effect => {
                 context.unchanged[0].push(pass.clone());
@@ -364,6 +383,8 @@ impl PassApplier {
                 space,
                 is_waiting,
                 exceeds_ceiling,
+                reader_key,
+                unpaid_at: self.hosting.policy().pricing.map(|_| self.hosting.now()),
             })
         });
         if requested.is_some() && is_in_effect {

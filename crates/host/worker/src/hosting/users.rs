@@ -1,4 +1,4 @@
-//! Records who uses a space: its removed accounts (08 §11.1) and, on a free tier, whether it syncs
+//! Records who uses a space: who can no longer read it (08 §11.1) and, on a free tier, whether it syncs
 //! and who its writers and readers are (08 §17).
 //!
 //! Open spaces queue their events in memory, and a job writes them in batches, so commits never wait.
@@ -34,6 +34,9 @@ const BATCH_DELAY: Duration = Duration::from_millis(250);
 /// A space's counts saturate at this many more than the limit on writers.
 const MAX_EXCESS_USERS: u64 = 1_000;
 
+/// See [`Store::set_readers`].
+type Readers = BTreeSet<(Did, bool)>;
+
 /// The process-wide queue of events.
 pub(crate) struct UserRecorder {
     store: Arc<Store>,
@@ -41,8 +44,8 @@ pub(crate) struct UserRecorder {
     policy: SharedPolicy,
     events: Mutex<Events>,
     job: Queue<()>,
-    /// The latest removed accounts of the spaces in `removals`.
-    removed: Mutex<HashMap<ContentId, Arc<BTreeSet<Did>>>>,
+    /// The latest readers of the spaces in `removals`.
+    removed: Mutex<HashMap<ContentId, Arc<Readers>>>,
     removals: Queue<ContentId>,
     /// The day on which each space was last queued in `syncs`.
     synced: Mutex<Cache<ContentId, u64>>,
@@ -92,7 +95,7 @@ impl UserRecorder {
         let Some(accounts) = self.removed.lock().get(&space).cloned() else {
             return Ok(Next::Done);
         };
-        self.store.set_removed_accounts(&space, &accounts).await?;
+        self.store.set_readers(&space, &accounts).await?;
         let mut removed = self.removed.lock();
         if removed.get(&space) == Some(&accounts) {
             removed.remove(&space);
@@ -262,18 +265,25 @@ impl UserTracker {
         if std::mem::take(&mut self.has_access_changes) {
             let accounts = judge.accounts();
             self.is_shared = accounts.len() > 1;
-            let mut removed = BTreeSet::new();
-            for (account, _) in accounts.iter().filter(|(_, is_member)| !is_member) {
+            let replaced = judge.replaced_read_keys();
+            let mut readers = Readers::from_iter(replaced.iter().map(|key| (*key, true)));
+            for (account, is_member) in &accounts {
                 let account = account.to_string_lossy();
-                self.push(&account, UserAction::Remove);
-                removed.extend(
-                    Did::parse(&account)
-                        .ok()
-                        .filter(|did| judge.is_former_member(did)),
-                );
+                if !is_member {
+                    self.push(&account, UserAction::Remove);
+                } else if replaced.is_empty() {
+                    continue;
+                }
+                if let Ok(did) = Did::parse(&account)
+                    && (*is_member || judge.is_former_member(&did))
+                {
+                    // A key change can name any DID, including a member's.
+                    readers.remove(&(did, true));
+                    readers.insert((did, !is_member));
+                }
             }
-            if self.is_shared {
-                (self.recorder.removed.lock()).insert(self.space, Arc::new(removed));
+            if self.is_shared || !replaced.is_empty() {
+                (self.recorder.removed.lock()).insert(self.space, Arc::new(readers));
                 self.recorder.removals.schedule(self.space, BATCH_DELAY);
             }
         }

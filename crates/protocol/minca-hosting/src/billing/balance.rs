@@ -145,16 +145,9 @@ impl Balance {
         self.amount - self.accrued(now)
     }
 
-    /// The smallest payment that leaves the balance positive at `now`, in whole dollars so that it
-    /// does not reveal the exact debt. `None` without a debt.
-    pub fn payment_to_revive(&self, now: u64) -> Option<Money> {
-        let debt = (Money::ZERO - self.amount(now)).cents();
-        (debt > 0).then(|| Money::from_cents((debt / 100 + 1) * 100))
-    }
-
     /// The cost of one day at the current rate.
     pub fn daily_rate(&self) -> Money {
-        self.cost_of(DAY_SECONDS)
+        self.monthly_rate.over(DAY_SECONDS)
     }
 
     /// The state at `now`.
@@ -315,13 +308,7 @@ impl Balance {
             _ => self.overdraft_limit,
         };
         let available = (self.amount + overdraft).max(Money::ZERO);
-        self.cost_of(seconds).min(available)
-    }
-
-    /// Rounded down.
-    fn cost_of(&self, seconds: u64) -> Money {
-        let cost = self.monthly_rate.wide() * i128::from(seconds);
-        Money::saturating(cost / i128::from(MONTH_SECONDS))
+        self.monthly_rate.over(seconds).min(available)
     }
 
     /// The first second at which the charge since `changed_at` reaches `amount`, or `u64::MAX`.

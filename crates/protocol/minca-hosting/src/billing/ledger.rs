@@ -40,6 +40,8 @@ pub enum Event {
     Reversal(Money),
     /// A reversal that was undone: a failed refund, or a dispute that the host won.
     Reinstatement(Money),
+    /// The charge for the time that spaces were retained offline. The amount is positive.
+    OfflineTime(Money),
     /// The balance that was imported from the reference host.
     Opening(Opening),
     /// The terms from now on.
@@ -84,6 +86,10 @@ pub struct LedgerState {
     /// The highest `at` and `sequence` of all entries.
     last_at: u64,
     last_sequence: u64,
+    deposited_at: u64,
+    disputed_at: u64,
+    /// The disputes that the host has not won.
+    disputes: u64,
 }
 
 /// An entry with its effect. Each balance equals the previous one, minus `charge`, plus the event's
@@ -106,17 +112,23 @@ impl Event {
             Event::Credit(_) => "credit",
             Event::Reversal(_) => "reversal",
             Event::Reinstatement(_) => "reinstatement",
+            Event::OfflineTime(_) => "offline",
             Event::Opening(_) => "opening",
             Event::Usage(_) => "usage",
             Event::Outage { .. } => "outage",
         }
     }
 
+    /// Whether the event is a payment or a positive credit.
+    pub fn is_deposit(&self) -> bool {
+        matches!(self, Event::Payment(_) | Event::Credit(_)) && self.amount() > Money::ZERO
+    }
+
     /// The amount that the event adds to the balance; negative if it takes money out.
     pub fn amount(&self) -> Money {
         match *self {
             Event::Payment(amount) | Event::Credit(amount) | Event::Reinstatement(amount) => amount,
-            Event::Reversal(amount) => Money::ZERO - amount,
+            Event::Reversal(amount) | Event::OfflineTime(amount) => Money::ZERO - amount,
             Event::Opening(opening) => opening.amount,
             Event::Usage(_) | Event::Outage { .. } => Money::ZERO,
         }
@@ -131,6 +143,9 @@ impl Default for LedgerState {
             metered_at: 0,
             last_at: 0,
             last_sequence: 0,
+            deposited_at: 0,
+            disputed_at: 0,
+            disputes: 0,
         }
     }
 }
@@ -154,6 +169,16 @@ impl LedgerState {
     /// The terms that the balance is charged under.
     pub fn terms(&self) -> Terms {
         self.terms
+    }
+
+    /// The time of the last payment or positive credit, or 0.
+    pub fn deposited_at(&self) -> u64 {
+        self.deposited_at
+    }
+
+    /// When a dispute last withdrew money, unless the host has won all disputes.
+    pub fn disputed_at(&self) -> Option<u64> {
+        (self.disputes > 0).then_some(self.disputed_at)
     }
 
     /// Whether an outage extends beyond `now`, and no entry is dated after `now`.
@@ -211,6 +236,17 @@ impl LedgerState {
         self.last_at = self.last_at.max(entry.at);
         self.last_sequence = self.last_sequence.max(entry.sequence);
         let amount = entry.event.amount();
+        let is_dispute = entry.key.starts_with("dispute:");
+        match entry.event {
+            event if event.is_deposit() => self.deposited_at = entry.at,
+            Event::Reversal(_) if is_dispute => {
+                (self.disputed_at, self.disputes) = (entry.at, self.disputes + 1);
+            }
+            Event::Reinstatement(_) if is_dispute => {
+                self.disputes = self.disputes.saturating_sub(1);
+            }
+            _ => {}
+        }
         let change = match entry.event {
             Event::Usage(terms) => {
                 (self.terms, self.metered_at) = (terms, entry.at);

@@ -74,6 +74,11 @@ impl Money {
         micros.map(Money).map_err(|_| error)
     }
 
+    /// The cost of `seconds` if this is a monthly rate. Rounded down.
+    pub(crate) fn over(self, seconds: u64) -> Money {
+        Money::saturating(self.wide() * i128::from(seconds) / i128::from(super::MONTH_SECONDS))
+    }
+
     /// Converts the result of a wider calculation.
     pub(crate) fn saturating(micros: i128) -> Money {
         Money(micros.clamp(i64::MIN.into(), i64::MAX.into()) as i64)

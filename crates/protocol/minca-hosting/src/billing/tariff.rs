@@ -24,7 +24,8 @@ impl Tariff {
         self.rate(bytes.max(GB))
     }
 
-    fn rate(&self, bytes: u64) -> Money {
+    /// The monthly rate of `bytes`, without a free allowance or a minimum.
+    pub fn rate(&self, bytes: u64) -> Money {
         Money::saturating(self.per_gb.wide() * i128::from(bytes) / i128::from(GB))
     }
 }

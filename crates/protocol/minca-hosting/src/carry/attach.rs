@@ -107,7 +107,7 @@ impl AttachError {
 }
 
 /// Validates the body of an authenticated attach request (08 §9, steps 2 to 5) and returns the
-/// changes to commit in step 6.
+/// changes to commit in step 7.
 pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, AttachError> {
     let body = json::from_slice(body, MAX_MESSAGE_DEPTH).map_err(|_| AttachError::InvalidBody)?;
     let (account, invite) = parse_body(&body).ok_or(AttachError::InvalidBody)?;
@@ -135,6 +135,7 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
     ) = (None, 0);
     // The checks above have passed, so nothing stops the service.
     subscription.lifecycle.stopped = None;
+    subscription.lifecycle.is_return_requested = false;
     subscription.revision += 1;
     let replaces = previous.map(|previous| previous.space);
     Ok(Attachment {

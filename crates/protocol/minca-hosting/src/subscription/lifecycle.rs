@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::policy::Policy;
-use super::retention::{Cause, Clocks, Ending, Retention};
+use super::retention::{Cause, Clocks, Ending, Notice, PaymentAttempt, Retention};
 use super::{INVOICE_TTL_SECONDS, State, Subscription};
 use crate::billing::Money;
 use crate::constants::DAY;
@@ -19,6 +19,15 @@ pub const MAX_CLOCK_SKEW_SECONDS: u64 = 60;
 
 /// A renewal that is this late no longer counts. Bank debits take several days to settle.
 const RENEWAL_OVERDUE_SECONDS: u64 = 7 * DAY;
+
+/// How long the paid plan outlasts its balance while a monthly payment is due.
+const RENEWAL_GRACE_SECONDS: u64 = 10 * DAY;
+
+/// The longest time between two monthly payments.
+const RENEWAL_PERIOD_SECONDS: u64 = 31 * DAY;
+
+/// A payment that was too small counts as an attempt to pay for this long.
+const RECENT_PAYMENT_SECONDS: u64 = 14 * DAY;
 
 /// The host's decisions about a subscription's service. They are backed up with it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +56,29 @@ pub struct Lifecycle {
     pub retention: Retention,
     /// The monthly payments at the payment provider, oldest first.
     pub renewals: Vec<Renewal>,
+    /// The ids of those that the host has paused. It never resumes any other.
+    pub paused_renewals: Vec<String>,
+    /// Whether a payment that was started after the account left has asked for the service again.
+    pub is_return_requested: bool,
+    /// The most that the subscriber has chosen to pay for the time offline of spaces that are new to it.
+    pub accepted_charge: Money,
+    /// Until when the operator kept the subscription offline: 0 if never, `u64::MAX` while that lasts.
+    pub excused_until: u64,
+    /// The last period in which the balance was used up although a monthly payment was set up.
+    pub collection: Option<Collection>,
+    /// When a notice last came due and ended the retention of data, or 0.
+    pub deleted_at: u64,
+}
+
+/// A period in which the provider was collecting a monthly payment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Collection {
+    /// Its start.
+    pub from: u64,
+    /// Its end, or `u64::MAX` while it lasts.
+    pub until: u64,
+    /// The total of the monthly payments.
+    pub amount: Money,
 }
 
 /// A payment that the provider repeats every month.
@@ -61,6 +93,17 @@ pub struct Renewal {
     pub next_at: u64,
     /// Whether the last charge failed.
     pub is_failing: bool,
+    /// Whether the provider has been told to collect nothing for now.
+    pub is_paused: bool,
+    /// When the payer set it up.
+    pub started_at: u64,
+}
+
+impl Renewal {
+    /// Whether the next payment can be expected.
+    pub fn is_working(&self) -> bool {
+        !self.is_failing && !self.is_paused
+    }
 }
 
 impl Lifecycle {
@@ -93,20 +136,27 @@ impl Lifecycle {
         (self.lapsed_at.saturating_sub(DAY)..self.resumed_at).contains(&at)
     }
 
-    /// Resumes a service that the account left, as a payment at `now` does, and returns whether it
-    /// did. A monthly payment that has yet to be cancelled expresses no such wish.
-    pub fn undo_leaving(&mut self, now: u64) -> bool {
-        let can_resume = self.renewals.is_empty() && self.stopped.is_none();
-        let Some(left_at) = self.left_at.take_if(|_| can_resume) else {
-            return false;
-        };
-        (self.lapsed_at, self.resumed_at) = (left_at, now);
-        true
+    /// Whether a monthly payment is set up, and has neither failed nor been paused.
+    pub fn renews(&self) -> bool {
+        self.renewals.iter().any(Renewal::is_working)
     }
 
-    /// Whether a monthly payment is set up and has not failed.
-    pub fn renews(&self) -> bool {
-        self.renewals.iter().any(|renewal| !renewal.is_failing)
+    /// Records a deposit that its payer started at `started_at`. If the account had left by then,
+    /// the deposit asks for the service again.
+    pub fn request_return(&mut self, started_at: u64) {
+        self.is_return_requested |= self.left_at.is_some_and(|left_at| left_at <= started_at);
+    }
+
+    /// Resumes the service at `now`. See [`Subscription::can_resume`].
+    pub fn resume(&mut self, now: u64) {
+        self.lapsed_at = self.ending().map_or(now, |ending| ending.at);
+        (self.left_at, self.stopped) = (None, None);
+        (self.resumed_at, self.is_return_requested) = (now, false);
+    }
+
+    fn collected_renewals(&self) -> impl Iterator<Item = &Renewal> {
+        let renewals = self.renewals.iter();
+        renewals.filter(|renewal| !renewal.is_paused && self.left_at.is_none())
     }
 }
 
@@ -115,6 +165,11 @@ impl Subscription {
     pub fn is_served(&self) -> bool {
         let lifecycle = &self.lifecycle;
         self.referrer_id().is_some() && lifecycle.ending().is_none() && !lifecycle.is_on_hold()
+    }
+
+    /// When the retention of all its data ended, unless it has attached a space since.
+    pub fn data_deleted_at(&self) -> Option<u64> {
+        Some(self.lifecycle.deleted_at).filter(|at| *at > 0 && self.referrer_id().is_none())
     }
 
     /// Whether the host admits the subscribing account or space.
@@ -133,41 +188,112 @@ impl Subscription {
         }
         // Apps leave by themselves after a lapse, and a payment must undo that.
         self.update_service(policy, Clocks::at(now));
-        self.lifecycle.left_at = Some(now);
+        (self.lifecycle.left_at, self.lifecycle.is_return_requested) = (Some(now), false);
         self.revision += 1;
         true
     }
 
-    /// Stops the service if it is unpaid or not allowed, and resumes it if it no longer is.
+    /// Whether a service that has lapsed or was left resumes as soon as its time offline is paid for.
+    pub fn can_resume(&self, policy: &Policy, now: u64) -> bool {
+        let lifecycle = &self.lifecycle;
+        let is_requested = lifecycle.left_at.is_some() && lifecycle.is_return_requested;
+        let is_granted = self.ledger.balance().depleted_at() <= now;
+        self.state(policy, now) != State::Lapsed
+            && lifecycle.stopped.map_or(is_requested, |stop| {
+                stop.cause == Cause::Lapsed
+                    && (lifecycle.left_at.is_none() || is_requested || is_granted)
+            })
+    }
+
+    /// Stops the service if it is unpaid or not allowed, resumes it if it is allowed again, and
+    /// records the periods whose time offline is not charged.
     pub fn update_service(&mut self, policy: &Policy, clocks: Clocks) {
-        let is_allowed = self.is_allowed(policy);
-        let is_lapsed = self.state(policy, clocks.now) == State::Lapsed;
-        let cause = if is_lapsed && self.state(policy, clocks.passed()) == State::Lapsed {
+        let (is_allowed, at) = (self.is_allowed(policy), clocks.latest);
+        let is_lapsed = |at| self.state(policy, at) == State::Lapsed;
+        let cause = if is_lapsed(clocks.now) && is_lapsed(clocks.passed()) {
             Some(Cause::Lapsed)
         } else {
             (!is_allowed).then_some(Cause::NotAllowed)
         };
-        let cause = cause.filter(|_| self.referrer_id().is_some());
+        let is_attached = self.referrer_id().is_some();
+        let is_used_up = self.ledger.balance().depleted_at() <= clocks.now;
         let lifecycle = &mut self.lifecycle;
-        if let Some(stopped) = lifecycle.stopped {
-            match stopped.cause {
-                Cause::Lapsed if !is_lapsed => {
-                    (lifecycle.left_at, lifecycle.resumed_at) = (None, clocks.latest);
-                    lifecycle.lapsed_at = stopped.at;
-                }
-                Cause::NotAllowed if is_allowed => {}
-                _ => return,
-            }
+        if lifecycle.stopped.is_none() || (lifecycle.is_not_allowed() && is_allowed) {
+            let cause = cause.filter(|_| is_attached);
+            lifecycle.stopped = cause.map(|cause| Ending { cause, at });
         }
-        let at = clocks.latest;
-        lifecycle.stopped = cause.map(|cause| Ending { cause, at });
+        if lifecycle.is_on_hold() || (is_attached && !is_allowed) {
+            lifecycle.excused_until = u64::MAX;
+        } else if lifecycle.excused_until == u64::MAX {
+            lifecycle.excused_until = at;
+        }
+        let renewals = lifecycle.collected_renewals();
+        let amount = renewals.fold(Money::ZERO, |sum, renewal| sum + renewal.amount);
+        let is_collecting = amount > Money::ZERO && (is_used_up || lifecycle.stopped.is_some());
+        match (lifecycle.collection.as_mut()).filter(|period| period.until == u64::MAX) {
+            Some(period) if !is_collecting => period.until = at,
+            None if is_collecting => {
+                let (from, until) = (clocks.passed(), u64::MAX);
+                lifecycle.collection = Some(Collection {
+                    from,
+                    until,
+                    amount,
+                });
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether the provider must not collect `renewal`: it would pay for nothing, or charge a card
+    /// whose owner has disputed a payment.
+    pub fn must_pause(&self, renewal: &Renewal) -> bool {
+        let is_disputed = |at| renewal.started_at <= at;
+        self.lifecycle.is_not_allowed() || self.ledger.disputed_at().is_some_and(is_disputed)
+    }
+
+    /// The evidence, apart from the provider's records, that the subscriber is trying to prevent
+    /// the deletion that `notice` announces.
+    pub fn payment_attempt(&self, notice: &Notice, now: u64) -> Option<PaymentAttempt> {
+        let paid_at = self.ledger.deposited_at();
+        let has_paid = paid_at
+            > notice
+                .ends_at
+                .max(now.saturating_sub(RECENT_PAYMENT_SECONDS));
+        let renewals = self.lifecycle.collected_renewals().map(|renewal| {
+            if renewal.is_failing {
+                PaymentAttempt::Retry
+            } else {
+                PaymentAttempt::Payment
+            }
+        });
+        let attempts = renewals.chain(has_paid.then_some(PaymentAttempt::Payment));
+        attempts
+            .max()
+            .filter(|_| notice.cause.is_undone_by_payment())
+    }
+
+    /// The end of the time that the balance covers. A monthly payment that is due extends it by a few
+    /// days, because months differ in length and a payment takes time to settle.
+    pub(super) fn covered_until(&self) -> u64 {
+        let depleted_at = self.ledger.balance().depleted_at();
+        let extended = depleted_at.saturating_add(RENEWAL_GRACE_SECONDS);
+        // While the provider collects a payment, it already reports the date of the next one.
+        let last_period_end = self.ledger.deposited_at() + RENEWAL_PERIOD_SECONDS + DAY;
+        let is_due = |renewal: &Renewal| {
+            renewal.is_failing || renewal.next_at <= extended || renewal.next_at > last_period_end
+        };
+        if self.lifecycle.collected_renewals().any(is_due) {
+            extended
+        } else {
+            depleted_at
+        }
     }
 
     /// Until when monthly payments can be relied on to prevent an end of service at `end`. `None` if
     /// they fail, are too small, or come too late.
     pub fn renewed_until(&self, end: u64) -> Option<u64> {
         let renewals = self.lifecycle.renewals.iter();
-        let working = renewals.filter(|renewal| !renewal.is_failing);
+        let working = renewals.filter(|renewal| renewal.is_working());
         let total = (working.clone()).fold(Money::ZERO, |sum, renewal| sum + renewal.amount);
         let next_at = working.map(|renewal| renewal.next_at).max()?;
         let is_enough = total >= self.ledger.terms().monthly_rate && next_at < end;

@@ -229,10 +229,11 @@ impl Subscription {
         policy.free_tier_for(&self.id).map(|_| plan)
     }
 
-    /// The first second that neither the operator's date nor the balance covers.
+    /// The first second that neither the operator's date nor the balance covers, with a few more days
+    /// while a monthly payment is due.
     pub fn unpaid_from(&self) -> u64 {
         let granted = self.paid_until.saturating_add(1);
-        granted.max(self.ledger.balance().depleted_at())
+        granted.max(self.covered_until())
     }
 
     /// The effective quota in bytes at `now`. `None` means unlimited.

@@ -175,13 +175,17 @@ impl Policy {
         deletion_date(end, self.retention_days)
     }
 
+    pub(crate) fn tariff(&self, id: &SubscriptionId) -> Tariff {
+        Tariff {
+            per_gb: self.pricing.map_or(Money::ZERO, |pricing| pricing.per_gb),
+            free_account_bytes: self.free_tier_for(id).map_or(0, |tier| tier.account_bytes),
+        }
+    }
+
     /// The terms for a subscription whose spaces total `bytes`. Without prices the rate is zero.
     pub fn terms(&self, id: &SubscriptionId, bytes: u64) -> Terms {
         let free_tier = self.free_tier_for(id);
-        let tariff = Tariff {
-            per_gb: self.pricing.map_or(Money::ZERO, |pricing| pricing.per_gb),
-            free_account_bytes: free_tier.map_or(0, |tier| tier.account_bytes),
-        };
+        let tariff = self.tariff(id);
         Terms {
             bytes,
             monthly_rate: match id {

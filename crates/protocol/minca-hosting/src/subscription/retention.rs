@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::constants::DAY;
+use crate::constants::{DAY, HOUR};
 
 /// A notice is opened once its service is at most this far from ending.
 pub const NOTICE_SECONDS: u64 = 30 * DAY;
@@ -17,8 +17,11 @@ const FINAL_WARNING_LEAD_SECONDS: u64 = 3 * DAY;
 /// How long a deletion is postponed for a final warning that cannot be sent.
 pub const MAX_WARNING_WAIT_SECONDS: u64 = 14 * DAY;
 
-/// How far an open dispute postpones a deletion that has come due.
-const DISPUTE_WAIT_SECONDS: u64 = 14 * DAY;
+/// A UTC day has ended in every time zone this long after its start.
+pub const STATED_DAY_SECONDS: u64 = 36 * HOUR;
+
+/// The longest step by which a payment attempt postpones a deletion.
+const PAYMENT_WAIT_DAYS: u64 = 14;
 
 /// Why a service ends. The first four causes concern all of a subscription's spaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -42,6 +45,19 @@ pub enum Cause {
     PassDeleted,
 }
 
+/// Evidence that a subscriber is trying to pay, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PaymentAttempt {
+    /// A checkout page is open. Anyone can open one for free.
+    Checkout,
+    /// The provider may retry a monthly payment that has failed.
+    Retry,
+    /// A payment has yet to settle, a monthly one works, or one that was too small has just arrived.
+    Payment,
+    /// The outcome of a dispute may still pay.
+    Dispute,
+}
+
 /// The end of a service, in the past or in the future.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ending {
@@ -59,7 +75,7 @@ pub struct Notice {
     pub cause: Cause,
     /// When the service ends or ended.
     pub ends_at: u64,
-    /// The data is kept until this time, which is the start of a UTC day.
+    /// The start of the last UTC day on which the data is kept.
     pub delete_at: u64,
 }
 
@@ -79,6 +95,9 @@ struct OpenNotice {
     notice: Notice,
     /// When a missing warning first postponed it.
     waiting_since: Option<u64>,
+    /// When it was due before a payment attempt first postponed it.
+    #[serde(default)]
+    postponed_from: Option<u64>,
 }
 
 /// Three readings of the time. They differ after an outage, and while the system clock is in doubt.
@@ -137,6 +156,11 @@ impl Cause {
         found.map(|(cause, _)| *cause)
     }
 
+    /// Whether a payment into the subscription's own balance resumes the service.
+    pub fn is_undone_by_payment(self) -> bool {
+        matches!(self, Cause::Lapsed | Cause::Left | Cause::Quota)
+    }
+
     /// Whether it ends the service of all of a subscription's spaces.
     pub fn affects_all_spaces(self) -> bool {
         self <= Cause::Idle
@@ -149,6 +173,11 @@ impl Notice {
         self.cause == ending.cause && self.ends_at / DAY == ending.at / DAY
     }
 
+    /// When the data may be deleted: once the stated day has ended in every time zone.
+    pub fn due_at(&self) -> u64 {
+        self.delete_at.saturating_add(STATED_DAY_SECONDS)
+    }
+
     /// The earliest of the endings that it covers.
     pub fn ending(&self) -> Ending {
         Ending {
@@ -159,7 +188,7 @@ impl Notice {
 
     /// Two sentences for a subscriber, with the cause and both dates. `date` formats a time.
     pub fn describe(&self, now: u64, date: impl Fn(u64) -> String) -> String {
-        let (end, deletion) = (date(self.ends_at), date(self.delete_at));
+        let end = date(self.ends_at);
         let ends = if self.ends_at > now { "ends" } else { "ended" };
         let event = match self.cause {
             Cause::Lapsed => format!("Hosting {ends} on {end}, because it is not paid for"),
@@ -178,15 +207,21 @@ impl Notice {
             ),
             Cause::Removed => format!(
                 "Hosting of a space and its charges ended on {end}, because the subscribing account \
-                 was removed from it"
+                 was removed from it or its invite predates a key change"
             ),
             Cause::PassDeleted => {
                 format!("Hosting of a space ended on {end}, because the account's app withdrew it")
             }
         };
+        format!("{event}. {}", self.describe_retention(date))
+    }
+
+    /// The second sentence of [`Notice::describe`].
+    pub fn describe_retention(&self, date: impl Fn(u64) -> String) -> String {
         format!(
-            "{event}. The host's copy is kept until {deletion} and may be deleted from that day, \
-             unless another subscription hosts it."
+            "The host's copy is kept until {} and may be deleted after that day, unless another \
+             subscription hosts it.",
+            date(self.delete_at)
         )
     }
 }
@@ -207,9 +242,24 @@ impl Retention {
         self.notices().map(|notice| notice.delete_at).min()
     }
 
-    /// The latest deletion date that was ever stated, or 0. It outlives its notice.
+    /// When the next notice comes due.
+    pub fn due_at(&self) -> Option<u64> {
+        self.notices().map(|notice| notice.due_at()).min()
+    }
+
+    /// When the latest day that was ever stated has ended everywhere, or 0. It outlives its notice.
     pub fn kept_until(&self) -> u64 {
-        self.kept_until
+        match self.kept_until {
+            0 => 0,
+            day => day.saturating_add(STATED_DAY_SECONDS),
+        }
+    }
+
+    /// The end of the time offline that can be charged. Waiting for a payment does not move it, so
+    /// an amount that was quoted still suffices when it settles.
+    pub fn charged_until(&self) -> u64 {
+        let postponed = self.notices.iter().filter_map(|open| open.postponed_from);
+        postponed.max().unwrap_or(self.kept_until())
     }
 
     /// The latest deletion of a pass that had a notice. It outlives the notice, which a suspension
@@ -235,6 +285,7 @@ impl Retention {
                     delete_at: existing.map_or(new_date, |open| open.notice.delete_at),
                 },
                 waiting_since: existing.and_then(|open| open.waiting_since),
+                postponed_from: existing.and_then(|open| open.postponed_from),
             }
         };
         self.notices = endings.into_iter().map(open).collect();
@@ -273,15 +324,32 @@ impl Retention {
         self.raise_kept_until();
     }
 
-    /// Postpones the deletions that are due, because the outcome of a dispute may still pay for them.
-    pub fn wait_for_dispute(&mut self, clocks: Clocks) {
-        let date = deletion_date(clocks.latest, DISPUTE_WAIT_SECONDS / DAY);
+    /// Postpones each deletion that is due and has a payment `attempt`, and returns whether there was
+    /// one. Only a dispute postpones without a limit.
+    pub fn wait_for_payment(
+        &mut self,
+        attempt: impl Fn(&Notice) -> Option<PaymentAttempt>,
+        clocks: Clocks,
+    ) -> bool {
+        let mut is_postponed = false;
         for open in &mut self.notices {
-            if open.notice.delete_at <= clocks.passed() {
-                (open.notice.delete_at, open.waiting_since) = (date, None);
+            let due_at = open.notice.due_at();
+            let (from, days) = match attempt(&open.notice).filter(|_| due_at <= clocks.passed()) {
+                None => continue,
+                Some(PaymentAttempt::Checkout) => (open.postponed_from.or(Some(due_at)), 1),
+                Some(PaymentAttempt::Retry) => (open.postponed_from.or(Some(due_at)), 14),
+                // Enough for the next monthly payment and a bank debit.
+                Some(PaymentAttempt::Payment) => (open.postponed_from.or(Some(due_at)), 42),
+                Some(PaymentAttempt::Dispute) => (None, PAYMENT_WAIT_DAYS),
+            };
+            if from.is_none_or(|from| clocks.passed() < from.saturating_add(days * DAY)) {
+                open.notice.delete_at = deletion_date(clocks.latest, days.min(PAYMENT_WAIT_DAYS));
+                (open.waiting_since, open.postponed_from) = (None, from);
+                is_postponed = true;
             }
         }
         self.raise_kept_until();
+        is_postponed
     }
 
     /// Honours every date of a copy that has diverged from this one.

@@ -11,9 +11,11 @@ use thiserror::Error;
 use super::policy::Policy;
 use super::retention::{Cause, Notice};
 use super::{Plan, State, Subscription, SubscriptionId};
+use crate::billing::Money;
 use crate::constants::STATUS_LABEL;
 use crate::json_writer::{ObjectWriter, canonical_string};
 use crate::limits_report::LimitsReport;
+use crate::offline::Quote;
 use crate::quota::QuotaReport;
 use crate::shared_space_limit::Reasons;
 
@@ -66,6 +68,12 @@ pub struct Status {
     pub ceiling: Option<u64>,
     /// Each allowance and its use, if the subscription has limits.
     pub allowances: Option<LimitsReport>,
+    /// The payments that bring retained spaces back online.
+    pub quote: Quote,
+    /// When the retention ended, in Unix seconds, if the host has deleted the subscription or the space.
+    pub deleted_at: Option<u64>,
+    /// Whether reminders reach an address, in an account's status on a host that sends them.
+    pub has_reminders: Option<bool>,
 }
 
 /// An entry of a status's `notices` (08 §11.2).
@@ -243,7 +251,7 @@ impl Status {
     /// exist.
     ///
     /// `usage` is the latest measurement. The caller sets `full`, `read_key`, `over`, `usage`,
-    /// `notices`, `offline` and `taken_down`.
+    /// `notices`, `offline`, `taken_down`, `quote` and `has_reminders`.
     pub fn new(
         id: SubscriptionId,
         subscription: Option<&Subscription>,
@@ -275,6 +283,9 @@ impl Status {
             taken_down: Vec::new(),
             ceiling: None,
             allowances: None,
+            quote: Quote::default(),
+            deleted_at: None,
+            has_reminders: None,
         };
         let Some(subscription) = subscription else {
             return status;
@@ -321,9 +332,11 @@ impl Status {
         status.is_suspended = lifecycle.is_on_hold();
         // Apps show only `lapsed` as a service that is off. They keep the subscription for as long
         // as it is carrying.
-        if status.is_carrying && (status.is_suspended || lifecycle.is_not_allowed()) {
+        let is_short = (lifecycle.stopped).is_some_and(|stop| stop.cause == Cause::Lapsed);
+        if is_short || (status.is_carrying && (status.is_suspended || lifecycle.is_not_allowed())) {
             status.state = State::Lapsed;
         }
+        status.deleted_at = subscription.data_deleted_at();
         status
     }
 
@@ -379,6 +392,15 @@ impl Status {
             "allowances",
             self.allowances.as_ref().map(LimitsReport::to_json),
         );
+        let micros = |amount: Money| amount.micros().unsigned_abs();
+        out.add_optional("amountDue", self.quote.amount_due.map(micros));
+        let offer = self.quote.offer.as_ref().map(|(amount, spaces)| {
+            let spaces = Value::array(spaces.iter().map(ToString::to_string));
+            Object::from([("amount", micros(*amount).into()), ("spaces", spaces)])
+        });
+        out.add_optional("offer", offer);
+        out.add_optional("deletedAt", self.deleted_at);
+        out.add_optional("reminders", self.has_reminders);
         out.finish()
     }
 
@@ -413,7 +435,19 @@ impl Status {
         let notices = payload.get("notices").and_then(Value::as_array);
         let taken_down = payload.get("takenDown").and_then(Value::as_array);
         let parse_id = |space: &Value| ContentId::parse(space.as_str()?).ok();
+        let money = |amount: &Value| Some(Money::from_micros(amount.as_u64()?.try_into().ok()?));
+        let offer = payload.get("offer").and_then(|offer| {
+            let offer = offer.as_object()?;
+            let spaces = offer.get("spaces")?.as_array()?.iter().filter_map(parse_id);
+            Some((money(offer.get("amount")?)?, spaces.collect()))
+        });
         Some(Status {
+            quote: Quote {
+                amount_due: payload.get("amountDue").and_then(money),
+                offer,
+            },
+            deleted_at: number("deletedAt"),
+            has_reminders: boolean("reminders"),
             subscription: SubscriptionId::parse(string("subscription")?).ok()?,
             host: Did::parse(string("host")?).ok()?,
             state: State::parse(string("state")?)?,

@@ -36,6 +36,7 @@ fn limits(quota: Option<u64>) -> Limits {
         max_spaces: MAX_SPACES,
         is_free_tier: false,
         has_notice_ended: false,
+        charges_offline_time: false,
         now: 10,
     }
 }

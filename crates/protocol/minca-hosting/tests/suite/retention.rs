@@ -1,7 +1,9 @@
 //! Notices and their deletion dates (08 §11.2).
 
 use minca_hosting::document::merge;
-use minca_hosting::retention::{Cause, Clocks, Ending, MAX_WARNING_WAIT_SECONDS, Retention};
+use minca_hosting::retention::{
+    Cause, Clocks, Ending, MAX_WARNING_WAIT_SECONDS, PaymentAttempt, Retention,
+};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use proptest::prelude::*;
 use testkit::accounts::{DAY, did};
@@ -88,7 +90,7 @@ proptest! {
             retention.update(endings.collect(), days, now);
             match action {
                 0 => retention.wait_for_warnings(|_| false, Clocks::at(now)),
-                1 => retention.wait_for_dispute(Clocks::at(now)),
+                1 => _ = retention.wait_for_payment(|_| Some(PaymentAttempt::Dispute), Clocks::at(now)),
                 _ => {}
             }
             let date = retention.delete_at().unwrap_or(stated);

@@ -113,7 +113,10 @@ fn service_stops_for_a_lapse_or_the_allowlist_and_resumes_when_the_cause_is_gone
         carry: Some(carry()),
         ..subscription(NOW)
     };
-    let mut cause = |policy: Policy, clocks| {
+    let mut cause = |policy: Policy, clocks: Clocks| {
+        if attached.can_resume(&policy, clocks.now) {
+            attached.lifecycle.resume(clocks.now);
+        }
         attached.update_service(&policy, clocks);
         attached.lifecycle.ending().map(|ending| ending.cause)
     };
@@ -136,7 +139,7 @@ fn service_stops_for_a_lapse_or_the_allowlist_and_resumes_when_the_cause_is_gone
 }
 
 #[test]
-fn a_payment_undoes_leaving_only_after_a_lapse() {
+fn granted_time_undoes_leaving_only_after_a_lapse() {
     for (left_at, resumes) in [(NOW + 30 * DAY, false), (NOW + 30 * DAY + 1, true)] {
         let mut left = Subscription {
             carry: Some(carry()),
@@ -144,8 +147,7 @@ fn a_payment_undoes_leaving_only_after_a_lapse() {
         };
         assert!(left.leave(&Policy::paid(), left_at) && !left.leave(&Policy::paid(), left_at));
         left.extend_paid_until(NOW + 99 * DAY);
-        left.update_service(&Policy::paid(), Clocks::at(left_at + 1));
-        assert_eq!(left.is_served(), resumes);
+        assert_eq!(left.can_resume(&Policy::paid(), left_at + 1), resumes);
     }
 }
 

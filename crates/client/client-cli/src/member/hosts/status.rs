@@ -116,6 +116,7 @@ pub(super) fn print_status(
 pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
     let has_notice = |cause| status.notices.iter().any(|it| it.notice.cause == cause);
     let state = match status.state {
+        State::None if status.deleted_at.is_some() => "none: the subscription was deleted",
         State::None => "none: the host has no such subscription",
         State::Active => "active",
         State::Grace => "grace period: unpaid and ending soon",
@@ -163,6 +164,14 @@ pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
         ));
     }
     lines.extend((status.delete_at()).map(|at| format!("kept     until {}", format_date(at))));
+    lines.extend(status.has_reminders.map(|is_on| {
+        let state = if is_on {
+            "on"
+        } else {
+            "off: no confirmed address receives them"
+        };
+        format!("mail     reminders are {state}")
+    }));
     lines.push(format!("spaces   {}", status.spaces));
     lines.extend(
         match (
@@ -263,6 +272,18 @@ fn to_json(
     if let Some(at) = status.delete_at() {
         json.insert("deleteAt", at);
     }
+    if let Some(at) = status.deleted_at {
+        json.insert("deletedAt", at);
+    }
+    if let Some(amount) = status.quote.amount_due {
+        json.insert("amountDue", amount.to_string());
+    }
+    if let Some((amount, _)) = status.quote.offer {
+        json.insert("offer", amount.to_string());
+    }
+    if let Some(is_on) = status.has_reminders {
+        json.insert("reminders", is_on);
+    }
     json.insert(
         "notices",
         Value::array(status.notices.iter().map(StatedNotice::to_json)),
@@ -333,6 +354,9 @@ mod tests {
             taken_down: Vec::new(),
             ceiling: None,
             allowances: None,
+            quote: Default::default(),
+            deleted_at: None,
+            has_reminders: None,
         }
     }
 

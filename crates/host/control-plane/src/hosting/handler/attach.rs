@@ -23,7 +23,7 @@ use store::{
 use super::Handler;
 use crate::hosting::approval_code;
 use crate::hosting::response::ApiError;
-use crate::hosting::service::MAX_ATTEMPTS;
+use crate::hosting::service::{MAX_ATTEMPTS, Settlement};
 
 impl Handler {
     /// Attaches the carry space whose invite is in `body`.
@@ -53,7 +53,7 @@ impl Handler {
                 None => self.with_remaining_balance(id, now).await?,
                 current => current,
             };
-            let body = body.clone();
+            let (body, before) = (body.clone(), current.clone());
             let attached = self.run_blocking(move |handler| {
                 let mut policy = handler.service.configured_policy.clone();
                 if let Some(allowlist) = &mut policy.allowlist {
@@ -72,7 +72,12 @@ impl Handler {
                 mut subscription,
                 carry_space,
                 ..
-            } = attached.await??;
+            } = match (attached.await?, &before) {
+                (Err(AttachError::NotPaid), Some(before)) => {
+                    return Err(self.payment_required(before, None, now).await);
+                }
+                (attached, _) => attached?,
+            };
             subscription.lifecycle.is_admitted = admitted.is_some();
             let account = SuspensionTarget::Account(carry_space.reader.account());
             if subscription.lifecycle.has_own_suspension {
@@ -86,6 +91,13 @@ impl Handler {
             }
             self.check_not_ordinary(&carry_space.constitution.id())
                 .await?;
+            let payer = before.as_ref().unwrap_or(&subscription);
+            if !self
+                .pay_offline_time(payer, &carry_space.constitution.id(), now)
+                .await?
+            {
+                continue;
+            }
             // A request for a checkout page creates a subscription too, without counting as a sign-up.
             let is_unpaid = !was_attached && subscription.unpaid_from() <= now;
             let has_free_tier = self.service.policy().free_tier.is_some();
@@ -110,6 +122,41 @@ impl Handler {
             }
         }
         Err(ApiError::unavailable())
+    }
+
+    /// Charges for the time offline of all that attaching `space` brings online. False if the
+    /// subscription must be read again.
+    ///
+    /// # Errors
+    /// 402 if the balance does not cover it.
+    pub(super) async fn pay_offline_time(
+        &self,
+        subscription: &Subscription,
+        space: &ContentId,
+        now: u64,
+    ) -> Result<bool, ApiError> {
+        match Box::pin(self.service.settle_service(subscription, Some(space), now)).await? {
+            Settlement::Short => Err(self.payment_required(subscription, Some(space), now).await),
+            settlement => Ok(settlement == Settlement::Settled),
+        }
+    }
+
+    /// A 402 that quotes an amount which suffices until the data is deleted.
+    pub(super) async fn payment_required(
+        &self,
+        subscription: &Subscription,
+        attaching: Option<&ContentId>,
+        now: u64,
+    ) -> ApiError {
+        let quote = Box::pin(self.service.quote(subscription, attaching, now)).await;
+        let Some(amount) = quote.ok().and_then(|quote| quote.amount_due) else {
+            return AttachError::NotPaid.into();
+        };
+        let message = format!(
+            "the subscription is not paid: pay at least ${amount}, which includes any debt and the \
+             storage of data that the host has kept offline"
+        );
+        ApiError::new(StatusCode::PAYMENT_REQUIRED, message)
     }
 
     /// A new subscription with the balance that an erased one left, if there is money in it.

@@ -13,8 +13,9 @@ use jobs::Error;
 use limits::AddressKey;
 use minca_hosting::billing::Money;
 use minca_hosting::document::BucketSecret;
+use minca_hosting::offline::Quote;
 use minca_hosting::payment::{PayError, PayRequest};
-use minca_hosting::retention::Cause;
+use minca_hosting::retention::{self, Cause};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
@@ -45,9 +46,14 @@ struct PaymentPage<'a> {
     host_name: &'a str,
     /// The subscription's next deletion date.
     kept_until: Option<String>,
-    /// The smallest payment that resumes or continues the service.
+    /// The smallest payment that the host accepts.
     minimum: Money,
-    has_debt: bool,
+    /// The payments that bring offline data back, at any time until its deletion.
+    quote: Quote,
+    /// Whether the link names a space, and not the subscription that the payment goes to.
+    is_for_space: bool,
+    /// Whether a notice concerns a space that this payment does not bring back.
+    has_other_notices: bool,
     error: Option<String>,
     checkout_url: Option<String>,
 }
@@ -94,16 +100,25 @@ impl Handler {
             .filter(|_| service.takes_payments());
         let pricing = pricing.ok_or(PayError::NotOffered)?;
         let now = service.subscription_time().await?;
-        let Query(payee) = Query::try_from_uri(request.uri()).unwrap_or_default();
-        let subscription = self.find_payee(payee).await?;
+        let Query(payee) = Query::<Payee>::try_from_uri(request.uri()).unwrap_or_default();
+        let is_for_space = payee.space.is_some();
+        let subscription = self.find_payee(payee, now).await?;
         let is_stated = service.commit_to_dates(&subscription).await.is_ok();
         let delete_at = subscription.lifecycle.retention.delete_at();
-        let debt = subscription.ledger.balance().payment_to_revive(now);
+        let is_unaffected = |notice: retention::Notice| {
+            !notice.cause.affects_all_spaces() && !notice.cause.is_undone_by_payment()
+        };
         let mut shown = PaymentPage {
             host_name: &self.settings.name,
             kept_until: delete_at.filter(|_| is_stated).map(u64::long_date),
-            minimum: debt.unwrap_or(Money::ZERO).max(pricing.min_payment),
-            has_debt: debt.is_some(),
+            minimum: pricing.min_payment,
+            quote: Box::pin(service.quote(&subscription, None, now)).await?,
+            is_for_space,
+            has_other_notices: subscription
+                .lifecycle
+                .retention
+                .notices()
+                .any(is_unaffected),
             error: None,
             checkout_url: None,
         };
@@ -141,7 +156,7 @@ impl Handler {
     }
 
     /// The subscription that the link names, if a payment would keep or restore its service.
-    async fn find_payee(&self, payee: Payee) -> Result<Subscription, ApiError> {
+    async fn find_payee(&self, payee: Payee, now: u64) -> Result<Subscription, ApiError> {
         let service = &*self.service;
         let from_token = |token: String| {
             let sealed = base64url::decode(&token).ok()?;
@@ -152,20 +167,35 @@ impl Handler {
             (found.lifecycle.stopped).is_some_and(|stop| stop.cause == Cause::Lapsed)
         };
         let space = payee.space.and_then(|space| ContentId::parse(&space).ok());
-        let found = match (payee.t.and_then(from_token), space) {
-            (Some(id), _) => service.store.subscription(&id).await?,
-            (None, Some(space)) => {
+        let named = (payee.t.and_then(from_token)).or(space.map(SubscriptionId::Space));
+        let found = match (named, space) {
+            (_, Some(space)) => {
                 let retaining = service.offline_notice(&space).await?;
                 retaining.map(|(found, _)| found).filter(is_lapsed)
             }
+            (Some(id), None) => service.store.subscription(&id).await?,
             (None, None) => None,
         };
-        let can_resume =
-            |found: &Subscription| is_lapsed(found) || found.lifecycle.clone().undo_leaving(0);
-        found.filter(|found| found.is_served() || can_resume(found)).ok_or_else(|| {
-            let message = "the link is incomplete, or a payment would not bring any data back. Use \
-                           the hosting settings of your app instead";
-            ApiError::new(StatusCode::NOT_FOUND, message)
-        })
+        let can_resume = |found: &Subscription| {
+            let lifecycle = &found.lifecycle;
+            is_lapsed(found) || (lifecycle.left_at.is_some() && lifecycle.stopped.is_none())
+        };
+        let deleted_at = match (&found, named) {
+            (Some(found), _) if found.is_served() || can_resume(found) => return Ok(found.clone()),
+            (Some(found), _) => found.data_deleted_at(),
+            (None, Some(id)) => service.store.deleted_at(&id, now).await?,
+            (None, None) => None,
+        };
+        let message = match deleted_at {
+            Some(at) => format!(
+                "the host's copy of the data was deleted on {}. A device that has the data can \
+                 upload it again: add this host in your app",
+                at.long_date()
+            ),
+            None => "the link is incomplete, or a payment would not bring any data back. Use the \
+                     hosting settings of your app instead"
+                .to_owned(),
+        };
+        Err(ApiError::new(StatusCode::NOT_FOUND, message))
     }
 }

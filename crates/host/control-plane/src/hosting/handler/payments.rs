@@ -3,7 +3,7 @@
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use limits::AddressKey;
-use minca_hosting::billing::{Event, State};
+use minca_hosting::billing::Event;
 use minca_hosting::call::RouteError;
 use minca_hosting::payment::{PayError, PayRequest};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
@@ -13,6 +13,7 @@ use store::{StoreError, SubscriptionChange, SuspensionTarget};
 use super::{Handler, read_body};
 use crate::hosting::response::ApiError;
 use crate::payments::{Checkout, ProviderError, Transfer, Webhook, WebhookError};
+use crate::web::FormatNumber;
 
 /// The body limit for a webhook. Events of the account's other products may be large.
 const MAX_WEBHOOK_BYTES: usize = 1 << 20;
@@ -71,17 +72,28 @@ impl Handler {
             return Err(ApiError::new(StatusCode::FORBIDDEN, message));
         }
         let now = self.service.subscription_time().await?;
-        let balance = *store.ledger_state(&id).await?.balance();
+        let payer = Subscription {
+            ledger: store.ledger_state(&id).await?,
+            ..current
+                .clone()
+                .unwrap_or_else(|| Subscription::new(id, now))
+        };
+        let quote = Box::pin(self.service.quote(&payer, None, now)).await?;
         // Several members may each pay part of a space's debt.
-        if matches!(id, SubscriptionId::Account(_))
-            && balance.state(now) == State::Lapsed
-            && let Some(needed) = balance.payment_to_revive(now)
-            && request.amount < needed
+        if let (SubscriptionId::Account(_), Some(needed)) = (id, quote.amount_due)
+            && !Box::pin(self.service.would_resume(&payer, request.amount, now)).await?
         {
             return Err(PayError::BelowDebt(needed).into());
         }
-        let note = match current.as_ref().filter(|_| request.is_monthly) {
-            Some(current) => second_renewal_note(current, request)?,
+        let is_enough = |(amount, _): &(_, _)| !request.is_monthly && request.amount >= *amount;
+        let offer = quote.offer.filter(is_enough);
+        let note = match &offer {
+            Some((amount, spaces)) => Some(format!(
+                "Up to ${amount} of this payment brings back {} that you did not host \
+                 before, and pays for the time that this data was offline.",
+                (spaces.len() as u64).counted("space")
+            )),
+            None if request.is_monthly => second_renewal_note(&payer, request)?,
             None => None,
         };
         self.limits.charge_checkout(client, carry.is_some())?;
@@ -98,6 +110,7 @@ impl Handler {
             request,
             product: format!("{product} at {}", settings.name),
             note,
+            accepts_offer: offer.is_some(),
             success_url: format!("{}/host/paid", settings.url),
             cancel_url: format!("{}/host/paid?cancelled=1", settings.url),
         };
@@ -169,14 +182,18 @@ impl Handler {
         let record = async {
             let mut is_new = transfer.postings.is_empty();
             if !is_new {
-                let entries = service.post(id, &transfer.postings).await?;
+                let entries = service
+                    .post(id, &transfer.postings, transfer.purpose)
+                    .await?;
                 is_new = entries
                     .iter()
                     .any(|entry| !matches!(entry.event, Event::Usage(_)));
             }
             if is_new {
                 if let Some(change) = &transfer.renewal {
-                    service.update_renewals(id, |all| change.apply(all)).await?;
+                    service
+                        .update_lifecycle(id, |it| change.apply(&mut it.renewals))
+                        .await?;
                 }
                 // A payment resumes the service at once, and its charge with it.
                 service.review_now(id).await?;
@@ -209,7 +226,7 @@ fn second_renewal_note(
         SubscriptionId::Space(_) => format!(
             "Someone already pays ${amount} a month for this space. Your payment is added to that."
         ),
-        SubscriptionId::Account(_) if amount == request.amount && !renewal.is_failing => {
+        SubscriptionId::Account(_) if amount == request.amount && renewal.is_working() => {
             let message = format!(
                 "this subscription already renews with ${amount} a month: choose another amount to \
                  replace that, or make a single payment"

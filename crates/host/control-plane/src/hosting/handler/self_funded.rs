@@ -9,8 +9,8 @@ use axum::http::StatusCode;
 use limits::AddressKey;
 use minca_hosting::call::SpaceCall;
 use minca_hosting::constants::SPACES_PATH;
-use minca_hosting::self_funded::{AcceptedPass, SubmitPassContext, accept_pass};
-use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::self_funded::{AcceptedPass, SubmitPassContext, SubmitPassError, accept_pass};
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use store::{NewSpace, SubscriptionChange, SuspensionTarget, WriteOutcome};
 
@@ -67,7 +67,7 @@ impl Handler {
         for _ in 0..MAX_ATTEMPTS {
             let current = store.subscription(&id).await?;
             let expected_revision = current.as_ref().map(|current| current.revision);
-            let body = body.clone();
+            let (body, before) = (body.clone(), current.clone());
             let validated = self.run_blocking(move |handler| {
                 let context = SubmitPassContext {
                     space,
@@ -77,13 +77,21 @@ impl Handler {
                 };
                 accept_pass(&body, &context)
             });
-            let Some(AcceptedPass { subscription, pass }) = validated.await?? else {
+            let validated = validated.await?;
+            if let Err(SubmitPassError::NotPaid) = validated {
+                let payer = before.unwrap_or_else(|| Subscription::new(id, now));
+                return Err(self.payment_required(&payer, None, now).await);
+            }
+            let Some(AcceptedPass { subscription, pass }) = validated? else {
                 // No change, but this may be the retry of a request whose backup timed out.
                 return self.back_up(&id).await;
             };
             if store.is_suspended(&SuspensionTarget::Space(space)).await? {
                 let message = "this host does not carry the space";
                 return Err(ApiError::new(StatusCode::FORBIDDEN, message));
+            }
+            if !self.pay_offline_time(&subscription, &space, now).await? {
+                continue;
             }
             if expected_revision.is_none() {
                 self.limits.charge_creation(client).await?;

@@ -9,6 +9,7 @@ use store::{StoreError, SuspensionTarget, limits_report, quota_usage};
 
 use super::Handler;
 use crate::hosting::response::ApiError;
+use crate::hosting::service::MAX_SPACES_PER_NOTICE;
 
 impl Handler {
     /// The subscription's signed status, as JSON.
@@ -55,6 +56,7 @@ impl Handler {
             .report_shared_space_limits(&mut status, found.as_ref())
             .await?;
         Box::pin(self.report_notices(&mut status, found.as_ref())).await?;
+        Box::pin(self.report_outlook(&mut status, found.as_ref(), now)).await?;
         if let Some(found) = &found
             && let Some(limits) = limits_report(store, policy, found, bytes, now).await?
         {
@@ -108,6 +110,31 @@ impl Handler {
         } else {
             self.service.is_database_current().await
         }
+    }
+
+    /// Sets `quote`, `has_reminders` and, unless the subscription has it, `deleted_at`.
+    async fn report_outlook(
+        &self,
+        status: &mut Status,
+        subscription: Option<&Subscription>,
+        now: u64,
+    ) -> Result<(), StoreError> {
+        let (service, id) = (&*self.service, status.subscription);
+        let is_account = matches!(id, SubscriptionId::Account(_));
+        if let Some(subscription) = subscription {
+            status.quote = service.quote(subscription, None, now).await?;
+            if let Some((_, spaces)) = &mut status.quote.offer {
+                spaces.truncate(MAX_SPACES_PER_NOTICE);
+            }
+            if is_account && service.sends_reminders() {
+                let addresses = service.progress_of_addresses(&id).await?;
+                status.has_reminders = Some(addresses.iter().any(|it| !it.is_unreachable()));
+            }
+        }
+        if subscription.is_none() || !is_account {
+            status.deleted_at = service.store.deleted_at(&id, now).await?;
+        }
+        Ok(())
     }
 
     /// Sets `notices` and `offline`. A date that cannot be backed up is left out.

@@ -1,17 +1,17 @@
 //! Compares the ledgers with the payment provider's records, and adds what webhooks failed to
 //! deliver (08 §18). Both routes use the same ledger keys, so a payment counts once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jobs::Error;
 use minca_hosting::billing::Event;
-use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
 use store::Milestone;
 use utoipa::ToSchema;
 
 use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
+use crate::payments::PaymentAttempts;
 
 pub(super) const RECONCILE_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
@@ -42,14 +42,14 @@ pub struct ReconcileReport {
 
 impl SubscriptionService {
     /// Adds the missing payments, refunds and disputes to the ledgers, and updates all monthly
-    /// payments. Also returns the subscriptions with an open dispute. Safe to run concurrently.
+    /// payments. Also returns the attempts to pay that are under way. Safe to run concurrently.
     ///
     /// # Errors
     /// If the host takes no payments, or the provider or the database fails.
     pub async fn reconcile(
         &self,
         period: Period,
-    ) -> Result<(ReconcileReport, BTreeSet<SubscriptionId>), Error> {
+    ) -> Result<(ReconcileReport, PaymentAttempts), Error> {
         let result = Box::pin(self.compare_with_provider(period)).await;
         if let Some(metrics) = &self.metrics {
             metrics.record_reconciliation(result.as_ref().ok().map(|(report, _)| report));
@@ -60,7 +60,7 @@ impl SubscriptionService {
     async fn compare_with_provider(
         &self,
         period: Period,
-    ) -> Result<(ReconcileReport, BTreeSet<SubscriptionId>), Error> {
+    ) -> Result<(ReconcileReport, PaymentAttempts), Error> {
         let (provider, host) = self
             .payments
             .as_ref()
@@ -81,7 +81,7 @@ impl SubscriptionService {
                 .await?;
         }
         let since = previous.min(now).saturating_sub(LOOK_BACK_SECONDS);
-        let records = provider.records(*host, since).await?;
+        let records = provider.records(*host, since, now).await?;
         let mut report = ReconcileReport {
             compared: records.transfers.len() as u64,
             invalid: records.invalid,
@@ -90,7 +90,7 @@ impl SubscriptionService {
         for transfer in &records.transfers {
             let (id, postings) = (&transfer.subscription, &transfer.postings);
             if !store.has_postings(id, postings).await? {
-                let entries = self.post(id, postings).await?;
+                let entries = self.post(id, postings, transfer.purpose).await?;
                 let added = entries
                     .iter()
                     .filter(|entry| !matches!(entry.event, Event::Usage(_)));
@@ -99,7 +99,7 @@ impl SubscriptionService {
         }
         renewals.extend(records.renewals);
         for (id, current) in &renewals {
-            self.update_renewals(id, |all| all.clone_from(current))
+            self.update_lifecycle(id, |it| it.renewals.clone_from(current))
                 .await?;
             let subscription = store.subscription(id).await?;
             if !current.is_empty() && !subscription.is_some_and(|found| found.is_served()) {
@@ -114,6 +114,6 @@ impl SubscriptionService {
             );
         }
         store.set_milestone(Milestone::Reconciliation, now).await?;
-        Ok((report, records.disputed))
+        Ok((report, records.attempts))
     }
 }

@@ -158,11 +158,10 @@ impl SubscriptionService {
         let retry_at = clocks.now + RETRY_SECONDS;
         let next_at = match &result {
             Ok(None) => None,
-            Ok(Some(reviewed)) => match self.cancel_unwanted_renewals(&reviewed.subscription).await
-            {
+            Ok(Some(reviewed)) => match self.adjust_renewals(&reviewed.subscription).await {
                 Ok(()) => reviewed.next_at,
                 Err(error) => {
-                    tracing::warn!(%error, "could not cancel a monthly payment; trying again later");
+                    tracing::warn!(%error, "could not change a monthly payment; trying again later");
                     Some(retry_at)
                 }
             },

@@ -4,21 +4,23 @@
 //! It acts on a notice only if a fresh review still finds it due, after the subscription's backup
 //! and the payment provider's records were merged. Either may hold a payment that the database lacks.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use backup::DeletionKind;
 use futures::StreamExt;
 use jobs::Error;
 use minca_hosting::lifecycle::MAX_CLOCK_SKEW_SECONDS;
-use minca_hosting::retention::{Cause, Clocks, Notice};
+use minca_hosting::retention::{Cause, Clocks, Notice, PaymentAttempt};
 use minca_hosting::review::PassChange;
 use minca_hosting::subscription::{State, Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 use store::{StoreError, SubscriptionChange, Topic, WriteOutcome, are_references_known};
 use utoipa::ToSchema;
 
 use super::reconcile::Period;
 use crate::hosting::service::{PAGE_SIZE, Reviewed, SubscriptionService};
+use crate::payments::PaymentAttempts;
 
 /// The outcome of a sweep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -32,6 +34,14 @@ pub struct SweepReport {
     pub detached_subscriptions: u64,
     /// Spaces that a pass or a restore no longer retains.
     pub released_spaces: u64,
+}
+
+/// Who is trying to pay, according to the payment provider.
+#[derive(Default)]
+struct Attempts {
+    by_subscription: PaymentAttempts,
+    /// The offline spaces that those payments may bring back, whoever retains them.
+    by_space: BTreeMap<ContentId, PaymentAttempt>,
 }
 
 impl SubscriptionService {
@@ -78,7 +88,7 @@ impl SubscriptionService {
                 "swept subscriptions"
             );
         }
-        store.prune_removed_accounts().await?;
+        store.prune_readers().await?;
         store.prune_payer_usage().await?;
         result.map(|()| report)
     }
@@ -113,15 +123,15 @@ impl SubscriptionService {
             .store
             .subscriptions_to_sweep(now, None, PAGE_SIZE)
             .await?;
-        let mut disputed = BTreeSet::new();
+        let mut attempts = Attempts::default();
         if !page.is_empty() && self.takes_payments() {
-            disputed = self.reconcile(Period::Recent).await?.1;
+            attempts = self.find_attempts(now).await?;
         }
         // One subscription's failure must not keep the others from being swept.
         let mut result = Ok(());
         while !page.is_empty() {
             for (_, id) in &page {
-                match Box::pin(self.sweep_one(id, disputed.contains(id), report)).await {
+                match Box::pin(self.sweep_one(id, &attempts, report)).await {
                     Err(error) if is_fatal(&error) => return Err(error),
                     swept => result = result.and(swept),
                 }
@@ -134,11 +144,30 @@ impl SubscriptionService {
         result
     }
 
+    /// Reconciles the ledgers, and returns the payments that are still under way.
+    async fn find_attempts(&self, now: u64) -> Result<Attempts, Error> {
+        let by_subscription = self.reconcile(Period::Recent).await?.1;
+        let mut by_space = BTreeMap::new();
+        // A dispute concerns only its own subscription, because its wait has no limit.
+        for (id, attempt) in (by_subscription.iter()).filter(|it| *it.1 != PaymentAttempt::Dispute)
+        {
+            let payer = self.store.subscription(id).await?;
+            for offline in self.offline_spaces_of(payer.as_ref(), now).await? {
+                let strongest = by_space.entry(offline.space).or_insert(*attempt);
+                *strongest = (*attempt).max(*strongest);
+            }
+        }
+        Ok(Attempts {
+            by_subscription,
+            by_space,
+        })
+    }
+
     /// A subscription that changes concurrently is left to the next sweep.
     async fn sweep_one(
         &self,
         id: &SubscriptionId,
-        is_disputed: bool,
+        attempts: &Attempts,
         report: &mut SweepReport,
     ) -> Result<(), Error> {
         if let Err(error) = self.merge_backup(id).await {
@@ -149,16 +178,28 @@ impl SubscriptionService {
         let Some(mut reviewed) = self.review(id, clocks).await? else {
             return Ok(());
         };
+        let (before, usage) = (reviewed.subscription.clone(), &reviewed.usage);
+        let attempt = |notice: &Notice| {
+            let retained = usage
+                .retained()
+                .filter(|(_, ending)| notice.covers(*ending));
+            let all = (usage.passed.iter()).filter(|_| notice.cause.affects_all_spaces());
+            let spaces = retained
+                .map(|(space, _)| space)
+                .chain(all.map(|it| it.space));
+            let by_others = spaces.filter_map(|space| attempts.by_space.get(&space));
+            let reported = by_others.chain(attempts.by_subscription.get(id)).max();
+            reported
+                .copied()
+                .max(before.payment_attempt(notice, clocks.now))
+        };
         let subscription = &mut reviewed.subscription;
-        let notices = subscription.lifecycle.retention.notices();
-        let due: Vec<_> = notices
-            .filter(|notice| notice.delete_at <= clocks.passed())
-            .collect();
-        if is_disputed && !due.is_empty() {
-            subscription.lifecycle.retention.wait_for_dispute(clocks);
+        if (subscription.lifecycle.retention).wait_for_payment(attempt, clocks) {
             self.save(subscription).await?;
             return Ok(());
         }
+        let notices = subscription.lifecycle.retention.notices();
+        let due = Vec::from_iter(notices.filter(|notice| notice.due_at() <= clocks.passed()));
         // A forecast is not enough: the service must have ended, except for an idle account.
         let ending = subscription.lifecycle.ending();
         let has_ended = (due.iter()).any(|notice| ending.is_some_and(|at| notice.covers(at)));
@@ -168,15 +209,23 @@ impl SubscriptionService {
         if is_expired || is_idle || (has_ended && is_lapsed) {
             report.deleted_subscriptions += u64::from(self.delete(subscription, clocks).await?);
         } else if has_ended {
+            self.cancel_all_renewals(subscription).await?;
             let replaces = Some(subscription.revision);
             subscription.detach();
+            subscription.lifecycle.renewals.clear();
+            subscription.lifecycle.deleted_at = clocks.passed();
             let change = SubscriptionChange {
                 delete_at: clocks.passed(),
                 ..SubscriptionChange::new(subscription, replaces)
             };
             let outcome = self.store.write_subscription(&change).await?;
             report.detached_subscriptions += u64::from(outcome == WriteOutcome::Written);
-        } else {
+        } else if !due.is_empty() {
+            // Saving also checks that no payment has arrived since the review.
+            subscription.lifecycle.deleted_at = clocks.passed();
+            if !self.save(subscription).await? {
+                return Ok(());
+            }
             report.released_spaces += self.release_passes(&reviewed, &due, clocks).await?;
         }
         Ok(())
@@ -185,17 +234,23 @@ impl SubscriptionService {
     /// False if the subscription has changed since it was read.
     async fn delete(&self, subscription: &Subscription, clocks: Clocks) -> Result<bool, Error> {
         let Subscription { id, revision, .. } = subscription;
-        if let Some(provider) = self.provider() {
-            for renewal in &subscription.lifecycle.renewals {
-                provider.cancel_renewal(&renewal.id).await?;
-            }
-        }
+        self.cancel_all_renewals(subscription).await?;
         let deleted = self
             .store
             .delete_subscription(id, *revision, clocks.passed());
         let is_deleted = deleted.await?;
         (self.bucket.deletions()).record(DeletionKind::Subscription, is_deleted.into());
         Ok(is_deleted)
+    }
+
+    /// Leaves the subscription's revision as it is, so that a concurrent change can be detected.
+    async fn cancel_all_renewals(&self, subscription: &Subscription) -> Result<(), Error> {
+        if let Some(provider) = self.provider() {
+            for renewal in &subscription.lifecycle.renewals {
+                provider.cancel_renewal(&renewal.id).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Ends the retention of the spaces that the `due` notices cover, and returns their number.

@@ -177,10 +177,11 @@ impl SubscriptionService {
             next.seal(&id, &self.secret)
         };
         let hits = self.store.recent_usage(&recipient.subscription).await?.hits;
-        let step =
-            (recipient.progress).next_step(subscription.as_ref(), hits, &self.policy(), clocks.now);
+        // Read again, because the review may have dated an ending a moment after `clocks.now`.
+        let now = self.billing_time().await?;
+        let step = (recipient.progress).next_step(subscription.as_ref(), hits, &self.policy(), now);
         match (step, subscription) {
-            (Step::Wait, _) | (Step::Send(..), None) => return Ok(false),
+            (Step::Wait, _) => return Ok(false),
             (Step::Remove, _) => drop(self.store.remove_recipients(&id).await?),
             (Step::Record(progress), _) => {
                 let sealed = seal(progress)?;
@@ -188,15 +189,19 @@ impl SubscriptionService {
                     .update_recipient(&id, recipient.revision, &sealed)
                     .await?;
             }
-            (Step::Send(reminder, progress), Some(subscription)) => {
+            (Step::Send(reminder, progress), subscription) => {
+                // The last mail is about a subscription that has been deleted.
+                let subscription =
+                    subscription.unwrap_or_else(|| Subscription::new(recipient.subscription, now));
                 self.commit_to_dates(&subscription).await?;
-                let content = self.content(reminder, &subscription, clocks.now).await?;
+                let content = Box::pin(self.content(reminder, &subscription, now)).await?;
                 let delivery = Delivery {
                     id,
                     revision: recipient.revision,
                     email: mailer.reminder(&id, &recipient, &content, &self.secret)?,
                     kind: kind(&reminder),
                     sealed: seal(progress)?,
+                    bounced: seal(recipient.progress.after_bounce(now))?,
                 };
                 // A task of its own, so that the end of the term cannot cancel it between sending
                 // and recording. It ends with the claim at the latest.
@@ -214,24 +219,48 @@ impl SubscriptionService {
         now: u64,
     ) -> Result<Content<'_>, Error> {
         let lifecycle = &subscription.lifecycle;
-        let mut notices = lifecycle.retention.notices();
+        let (notices, policy) = (self.notices(subscription).await?, self.policy());
+        let with_cause = |cause| notices.iter().filter(move |it| it.notice.cause == cause);
+        let quote = self.quote(subscription, None, now).await?;
+        let amount_due = quote.amount_due.filter(|_| !notices.is_empty());
+        let mut space_amounts = HashMap::new();
+        for stated in with_cause(Cause::SharedSpaceLimit) {
+            for space in &stated.spaces {
+                let amount = self.quote_own_payment(space, stated.notice, now).await?;
+                space_amounts.extend(amount.map(|amount| (*space, amount)));
+            }
+        }
+        let mut over_quota = None;
+        if let (Some(carry), Some(tier)) = (&subscription.carry, policy.free_tier)
+            && with_cause(Cause::Quota).next().is_some()
+        {
+            let usage = self.store.usage(&carry.space).await?;
+            over_quota = Some((usage, subscription.quota.unwrap_or(tier.account_bytes)));
+        }
         let limits = self.reached_limits(&reminder, subscription, now).await?;
         let needs_payment = reminder.balance.is_some()
             || !limits.is_empty()
             || reminder.is_renewal_failing
+            || amount_due.is_some()
             || notices
-                .any(|notice| matches!(notice.cause, Cause::Lapsed | Cause::Quota | Cause::Left));
+                .iter()
+                .any(|it| it.notice.cause.is_undone_by_payment());
         let query = || payment_query(&subscription.id, &self.secret);
         let has_renewal = !lifecycle.renewals.is_empty();
         let provider = self.provider();
         Ok(Content {
             reminder,
             limits,
-            notices: self.notices(subscription).await?,
+            notices,
             now,
-            retention_days: self.policy().retention_days,
+            retention_days: policy.retention_days,
             renews: lifecycle.renews(),
-            payment_to_revive: subscription.ledger.balance().payment_to_revive(now),
+            has_prices: policy.pricing.is_some(),
+            is_disputed: subscription.ledger.disputed_at()
+                >= Some(subscription.ledger.deposited_at()),
+            amount_due,
+            space_amounts,
+            over_quota,
             payment_query: (needs_payment && provider.is_some())
                 .then(query)
                 .transpose()?,
@@ -242,13 +271,14 @@ impl SubscriptionService {
     }
 }
 
-/// A mail, and the recipient's document to store once it is sent.
+/// A mail, and the recipient's documents to store if it is sent and if it bounces.
 struct Delivery {
     id: ContentId,
     revision: u64,
     email: Email,
     kind: &'static str,
     sealed: Vec<u8>,
+    bounced: Vec<u8>,
 }
 
 /// Returns false if the recipient could not be claimed.
@@ -263,6 +293,7 @@ async fn deliver(
         email,
         kind,
         sealed,
+        bounced,
     } = delivery;
     let (store, start) = (&service.store, Instant::now());
     if !store
@@ -284,7 +315,9 @@ async fn deliver(
     let record = || async {
         match &result {
             Ok(()) => store.update_recipient(&id, revision, &sealed).await,
-            Err(SmtpError::RecipientRejected) => store.remove_recipients(&id).await.map(drop),
+            Err(SmtpError::RecipientRejected) => {
+                store.update_recipient(&id, revision, &bounced).await
+            }
             Err(_) => store.release_recipient(&id, revision).await,
         }
     };
@@ -300,7 +333,7 @@ async fn deliver(
     match result {
         Ok(()) => Ok(true),
         Err(SmtpError::RecipientRejected) => {
-            tracing::warn!("removed a reminder address: the SMTP server reports no such mailbox");
+            tracing::warn!("a reminder bounced: the SMTP server reports no such mailbox");
             Ok(true)
         }
         Err(error) => Err(error.into()),

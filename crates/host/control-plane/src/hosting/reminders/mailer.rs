@@ -1,14 +1,18 @@
 //! Writes the mails, from the templates in `templates/mail/`.
 
+use std::cmp::Reverse;
+use std::collections::HashMap;
+
 use askama::Template;
 use minca_hosting::billing::Money;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::limits_report::LimitWarning;
-use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, LowBalance, Reminder, Urgency};
+use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, LowBalance, Outcome, Reminder, Urgency};
 use minca_hosting::retention::Cause;
 use minca_hosting::status::StatedNotice;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
+use store::Usage;
 use tokio::sync::Semaphore;
 
 use super::enrollment::{CONFIRM_PATH, STOP_PATH};
@@ -26,6 +30,9 @@ pub(in crate::hosting) const MAIL_OUTCOMES: &[&str] = &["sent", "rejected", "fai
 
 /// Enough of a space's id to tell one person's spaces apart.
 const SPACE_PREFIX_CHARACTERS: usize = 8;
+
+/// How many spaces a mail about the quota names.
+const LARGEST_SPACES: usize = 3;
 
 /// The SMTP connections that one process opens for confirmation mails at a time.
 const MAX_CONFIRMATION_SESSIONS: usize = 8;
@@ -78,8 +85,15 @@ pub(super) struct Content<'a> {
     pub(super) retention_days: u64,
     /// Whether a monthly payment works but does not cover the charge.
     pub(super) renews: bool,
-    /// The smallest payment that settles the debt, if there is one.
-    pub(super) payment_to_revive: Option<Money>,
+    pub(super) has_prices: bool,
+    /// Whether a dispute has withdrawn money since the last payment.
+    pub(super) is_disputed: bool,
+    /// The payment that brings the offline data back, if one is needed.
+    pub(super) amount_due: Option<Money>,
+    /// The same for the own subscriptions of spaces that are over the shared-space limit.
+    pub(super) space_amounts: HashMap<ContentId, Money>,
+    /// The account's usage and its free quota in bytes, if it has a notice about that.
+    pub(super) over_quota: Option<(Usage, u64)>,
     /// The query of the payment page, if the host has one and a payment would help.
     pub(super) payment_query: Option<String>,
     /// The page on which a monthly payment is changed, if the subscription has one.
@@ -132,7 +146,13 @@ impl Mailer {
     ) -> askama::Result<Email> {
         let (common, host) = (self.common(recipient, secret), &self.host_name);
         let reminder = &content.reminder;
+        let is_urgent = matches!(reminder.notice, Some((_, Urgency::Ended | Urgency::Final)));
+        let outcome = reminder.outcome.filter(|_| !is_urgent);
         let subject = match (reminder.notice, reminder.balance) {
+            _ if outcome == Some(Outcome::Resumed) => format!("Your hosting at {host} has resumed"),
+            _ if outcome == Some(Outcome::Deleted) => {
+                format!("{host} has deleted data that it kept for you")
+            }
             (Some((notice, urgency)), _) => {
                 let (end, deletion) = (notice.ends_at.long_date(), notice.delete_at.long_date());
                 let service = if notice.cause.affects_all_spaces() {
@@ -142,10 +162,10 @@ impl Mailer {
                 };
                 match (urgency, notice.cause) {
                     (Urgency::Final, _) => {
-                        format!("Last reminder: {host} deletes data on {deletion}")
+                        format!("Last reminder: {host} deletes data after {deletion}")
                     }
                     (_, Cause::Idle) => {
-                        format!("Your unused account at {host} is deleted on {deletion}")
+                        format!("Your unused account at {host} is deleted after {deletion}")
                     }
                     (Urgency::Ended, _) => {
                         format!("{service} at {host} has ended; the data is kept until {deletion}")
@@ -153,6 +173,10 @@ impl Mailer {
                     _ => format!("{service} at {host} ends on {end}"),
                 }
             }
+            _ if reminder.is_payment_short => {
+                format!("Your payment to {host} has not brought your data back online")
+            }
+            _ if reminder.is_renewal_paused => format!("Your monthly payment to {host} is paused"),
             _ if reminder.is_renewal_failing => {
                 format!("Your monthly payment to {host} has failed")
             }
@@ -207,32 +231,88 @@ impl Content<'_> {
             list => format!(" This concerns spaces whose IDs start with {list}."),
         };
         let has_ended = notice.ends_at <= self.now;
-        let amount = self.payment_to_revive.filter(|_| has_ended);
-        let amount = amount.map_or(String::new(), |amount| format!(" of at least ${amount}"));
-        let remedy = match notice.cause {
-            Cause::Lapsed => &format!(
-                "A payment{amount} before that day keeps everything and brings it back online."
-            ),
-            Cause::Left => {
-                "Any monthly payment is cancelled. To keep the data here, add this host in your \
-                 app again. Without a device, any payment has the same effect."
-            }
-            Cause::NotAllowed => "To keep the data here, contact the host's operator.",
-            Cause::Idle => "To keep the account, open your app and let it sync once.",
-            Cause::Quota if has_ended => "To bring everything back online, pay.",
-            Cause::Quota => "To keep everything online, pay, or remove some data before then.",
-            Cause::SharedSpaceLimit => {
-                "To keep it online, any member can pay for the space in its hosting settings."
-            }
-            Cause::Removed => {
-                "If this is a mistake, ask a member to host the space and add you again."
-            }
-            Cause::PassDeleted => "If you did not mean to leave the space, join it again.",
+        let (end, deletion) = (notice.ends_at.long_date(), notice.delete_at.long_date());
+        let amount = match notice.cause {
+            Cause::SharedSpaceLimit => (stated
+                .spaces
+                .iter()
+                .filter_map(|it| self.space_amounts.get(it).copied()))
+            .max(),
+            _ => self.amount_due,
         };
-        format!(
-            "{}{spaces} {remedy}",
+        let payment = match amount {
+            Some(amount) => format!(
+                "payment of at least ${amount} by {deletion} brings the data back online. That amount \
+                 includes the storage while the data is offline."
+            ),
+            None => format!("payment by {deletion} brings the data back online."),
+        };
+        let charge = match (self.has_prices, has_ended) {
+            (false, _) => "",
+            (true, false) => " After that day, a payment must also cover the time offline.",
+            (true, true) => {
+                " Unless the data fits into a free quota, its time offline is then charged."
+            }
+        };
+        let remedy = match notice.cause {
+            Cause::Lapsed | Cause::Quota if has_ended => format!("A {payment}"),
+            Cause::Lapsed => format!("To keep everything online, pay before {end}.{charge}"),
+            Cause::Quota => {
+                format!("To keep everything online, pay or remove some data before {end}.{charge}")
+            }
+            Cause::Left if amount.is_some() => {
+                format!("Any monthly payment is cancelled. A {payment}")
+            }
+            Cause::Left => format!(
+                "Any monthly payment is cancelled. To keep the data here, add this host in your app \
+                 again. Without a device, any payment has the same effect.{charge}"
+            ),
+            Cause::NotAllowed => "To keep the data here, contact the host's operator.".to_owned(),
+            Cause::Idle => "To keep the account, open your app and let it sync once.".to_owned(),
+            Cause::SharedSpaceLimit if has_ended => {
+                format!("Any member can pay for the space in its hosting settings. A {payment}")
+            }
+            Cause::SharedSpaceLimit => format!(
+                "To keep it online, any member can pay for the space in its hosting settings before \
+                 {end}.{charge}"
+            ),
+            Cause::Removed => {
+                "If this is a mistake, ask a member to host the space and invite you again."
+                    .to_owned()
+            }
+            Cause::PassDeleted if amount.is_some() => {
+                format!("If you have joined it again, a {payment}")
+            }
+            Cause::PassDeleted => {
+                format!("If you did not mean to leave the space, join it again.{charge}")
+            }
+        };
+        let description = if notice.cause == Cause::Lapsed && has_ended && self.is_disputed {
+            let retention = notice.describe_retention(u64::long_date);
+            format!(
+                "Hosting ended on {end}, because a payment was disputed with the bank. {retention}"
+            )
+        } else {
             notice.describe(self.now, u64::long_date)
-        )
+        };
+        format!("{description}{spaces} {remedy}")
+    }
+
+    /// The account's size, its free quota and its largest spaces, if it has a notice about that.
+    fn sizes(&self) -> Option<String> {
+        let (usage, quota) = self.over_quota.as_ref()?;
+        let mut spaces = usage.passed.clone();
+        spaces.retain(|it| !it.is_removed && it.self_funded_until <= self.now);
+        spaces.sort_by_key(|it| Reverse(it.bytes));
+        let total = usage.carry_space_bytes + spaces.iter().map(|it| it.bytes).sum::<u64>();
+        let largest = spaces.iter().take(LARGEST_SPACES);
+        let largest = largest.map(|it| format!("{}... ({})", prefix(&it.space), it.bytes.size()));
+        Some(format!(
+            "The account stores {}, and the free quota is {}. Its largest spaces, by ID: {}.",
+            total.size(),
+            quota.size(),
+            Vec::from_iter(largest).join(", ")
+        ))
     }
 }
 
@@ -264,6 +344,7 @@ impl SubscriptionService {
 pub(super) fn kind(reminder: &Reminder) -> &'static str {
     match reminder.notice {
         Some(_) => "notice",
+        None if reminder.outcome.is_some() || reminder.is_payment_short => "notice",
         None if reminder.is_full || reminder.is_slowed => "limit",
         None => "balance",
     }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use minca_hosting::billing::{Entry, Event, Money, Posting, State, Terms};
+use minca_hosting::billing::{Entry, Money, Posting, State, Terms};
 use minca_hosting::quota::Limits;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::{Milestone, StoreError, Topic, Usage, quota_usage};
 
 use super::SubscriptionService;
+use crate::payments::Purpose;
 
 /// A longer gap between heartbeats is an outage.
 pub(in crate::hosting) const MAX_HEARTBEAT_GAP_SECONDS: u64 = 60 * 60;
@@ -19,6 +20,7 @@ const RESTORE_RETRY_SECONDS: u64 = 5 * 60;
 const SIBLING_POLL_SECONDS: u64 = 60 * 60;
 
 /// The usage of a subscription's carry space, and the limits that apply to it.
+#[derive(Default)]
 pub(super) struct Measurement {
     pub(super) usage: Usage,
     pub(super) limits: Limits,
@@ -33,10 +35,22 @@ impl SubscriptionService {
         &self,
         id: &SubscriptionId,
         postings: &[Posting],
+        purpose: Option<Purpose>,
     ) -> Result<Vec<Entry>, StoreError> {
         let now = self.billing_time().await?;
         // First, because the retry of a posting is a duplicate.
-        self.undo_leaving(id, postings).await?;
+        if let (Some(purpose), [posting]) = (purpose, postings)
+            && posting.event.is_deposit()
+            && !self.store.has_postings(id, postings).await?
+        {
+            self.update_lifecycle(id, |lifecycle| {
+                lifecycle.request_return(purpose.started_at);
+                if purpose.accepts_offer {
+                    lifecycle.accepted_charge = posting.event.amount();
+                }
+            })
+            .await?;
+        }
         let found = self.store.subscription(id).await?;
         let subscription = found.unwrap_or_else(|| Subscription::new(*id, now));
         let measured = self.measure(&subscription, now).await?;
@@ -55,22 +69,6 @@ impl SubscriptionService {
         }
         self.control.publish(Topic::Subscriptions).await;
         Ok(entries)
-    }
-
-    /// Lets a new payment or credit bring back an account that left, which may have no device.
-    async fn undo_leaving(
-        &self,
-        id: &SubscriptionId,
-        postings: &[Posting],
-    ) -> Result<(), StoreError> {
-        let is_deposit = |posting: &Posting| matches!(posting.event, Event::Payment(amount) | Event::Credit(amount) if amount > Money::ZERO);
-        while postings.iter().all(is_deposit)
-            && let Some(mut subscription) = self.store.subscription(id).await?
-            && subscription.lifecycle.undo_leaving((self.clock)())
-            && !self.store.has_postings(id, postings).await?
-            && !self.save(&mut subscription).await?
-        {}
-        Ok(())
     }
 
     /// Measures a subscription's spaces at `now`, the [`billing_time`](Self::billing_time).

@@ -5,6 +5,7 @@
 mod backup;
 mod ledger;
 mod notices;
+mod offline;
 mod renewals;
 mod review;
 mod shared_space_limit;
@@ -32,6 +33,8 @@ use super::{BillingMetrics, Mailer};
 use crate::payments::PaymentProvider;
 
 pub(super) use ledger::MAX_HEARTBEAT_GAP_SECONDS;
+pub(super) use notices::MAX_SPACES_PER_NOTICE;
+pub(super) use offline::Settlement;
 pub(super) use review::Reviewed;
 
 /// Bounds the retries of a write that conflicts with concurrent changes.

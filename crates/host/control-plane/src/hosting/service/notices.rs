@@ -13,7 +13,7 @@ use store::{StoreError, Usage};
 use super::SubscriptionService;
 
 /// Bounds the size of a status, which apps store.
-const MAX_SPACES_PER_NOTICE: usize = 10;
+pub(in crate::hosting) const MAX_SPACES_PER_NOTICE: usize = 10;
 
 /// Bounds the cost of explaining why a space is offline, which anyone may ask.
 const MAX_RETAINING_PASSES: usize = 4;
@@ -92,7 +92,7 @@ impl SubscriptionService {
     }
 
     /// What each confirmed address has been told. An unreadable one has been told nothing.
-    pub(super) async fn progress_of_addresses(
+    pub(in crate::hosting) async fn progress_of_addresses(
         &self,
         id: &SubscriptionId,
     ) -> Result<Vec<Progress>, StoreError> {

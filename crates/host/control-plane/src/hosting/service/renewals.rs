@@ -1,63 +1,80 @@
-//! Tracks monthly payments, and cancels those that pay for nothing (08 §18).
+//! Tracks monthly payments, and pauses or cancels those that pay for nothing (08 §18).
 
 use jobs::Error;
-use minca_hosting::lifecycle::Renewal;
-use minca_hosting::retention::Cause;
+use minca_hosting::lifecycle::{Lifecycle, Renewal};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::StoreError;
 
 use super::{MAX_ATTEMPTS, SubscriptionService};
 
 impl SubscriptionService {
-    /// Applies `change` to a subscription's monthly payments, if the subscription exists.
-    pub(in crate::hosting) async fn update_renewals(
+    /// Applies `change` to a subscription's lifecycle, if the subscription exists.
+    pub(in crate::hosting) async fn update_lifecycle(
         &self,
         id: &SubscriptionId,
-        change: impl Fn(&mut Vec<Renewal>),
+        change: impl Fn(&mut Lifecycle),
     ) -> Result<(), StoreError> {
         for _ in 0..MAX_ATTEMPTS {
             let Some(mut subscription) = self.store.subscription(id).await? else {
                 return Ok(());
             };
-            let before = subscription.lifecycle.renewals.clone();
-            change(&mut subscription.lifecycle.renewals);
-            if subscription.lifecycle.renewals == before || self.save(&mut subscription).await? {
+            let before = subscription.lifecycle.clone();
+            change(&mut subscription.lifecycle);
+            if subscription.lifecycle == before || self.save(&mut subscription).await? {
                 return Ok(());
             }
         }
-        let message = "a subscription kept changing while its monthly payments were updated";
+        let message = "a subscription kept changing while its payments were recorded";
         Err(StoreError::Unavailable(message.to_owned()))
     }
 
-    /// Cancels all monthly payments of a subscriber that has left or is not allowed, and all but the
-    /// newest of any other account. Several people may pay for one space.
-    pub(in crate::hosting) async fn cancel_unwanted_renewals(
+    /// Cancels the monthly payments that the subscriber has ended, by leaving or by replacing them.
+    /// Whatever else makes one pointless may be a mistake, and only pauses it.
+    pub(in crate::hosting) async fn adjust_renewals(
         &self,
         subscription: &Subscription,
     ) -> Result<(), Error> {
-        let lifecycle = &subscription.lifecycle;
-        let is_refused = (lifecycle.stopped).is_some_and(|stop| stop.cause == Cause::NotAllowed);
-        let keep = match subscription.id {
-            _ if lifecycle.left_at.is_some() || is_refused => 0,
-            SubscriptionId::Account(_) => 1,
-            SubscriptionId::Space(_) => usize::MAX,
-        };
-        self.cancel_renewals(subscription, keep).await
-    }
-
-    /// Cancels all but the newest `keep` monthly payments, if this process takes payments.
-    pub(super) async fn cancel_renewals(
-        &self,
-        subscription: &Subscription,
-        keep: usize,
-    ) -> Result<(), Error> {
+        let (id, lifecycle) = (&subscription.id, &subscription.lifecycle);
         let Some(provider) = self.provider() else {
             return Ok(());
         };
-        for renewal in subscription.lifecycle.renewals.iter().rev().skip(keep) {
-            provider.cancel_renewal(&renewal.id).await?;
-            let remove = |all: &mut Vec<Renewal>| all.retain(|other| other.id != renewal.id);
-            self.update_renewals(&subscription.id, remove).await?;
+        let newest = lifecycle.renewals.iter().rposition(Renewal::is_working);
+        for (position, renewal) in lifecycle.renewals.iter().enumerate() {
+            // Several people may pay for one space.
+            let is_replaced = matches!(id, SubscriptionId::Account(_)) && Some(position) < newest;
+            let is_paused = subscription.must_pause(renewal);
+            let is_own_pause = lifecycle.paused_renewals.contains(&renewal.id);
+            if is_replaced || lifecycle.left_at.is_some_and(|at| renewal.started_at <= at) {
+                self.cancel_renewal(id, &renewal.id).await?;
+            } else if (is_paused && !renewal.is_paused) || (!is_paused && is_own_pause) {
+                // The id is recorded first, so that no crash leaves a pause that the host never ends.
+                if !is_own_pause {
+                    let add = |it: &mut Lifecycle| it.paused_renewals.push(renewal.id.clone());
+                    self.update_lifecycle(id, add).await?;
+                }
+                provider.pause_renewal(&renewal.id, is_paused).await?;
+                self.update_lifecycle(id, |lifecycle| {
+                    let renewals = lifecycle.renewals.iter_mut();
+                    (renewals.filter(|it| it.id == renewal.id))
+                        .for_each(|it| it.is_paused = is_paused);
+                    (lifecycle.paused_renewals).retain(|it| is_paused || *it != renewal.id);
+                })
+                .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Cancels a monthly payment, if this process takes payments.
+    pub(super) async fn cancel_renewal(
+        &self,
+        id: &SubscriptionId,
+        renewal: &str,
+    ) -> Result<(), Error> {
+        if let Some(provider) = self.provider() {
+            provider.cancel_renewal(renewal).await?;
+            let remove = |it: &mut Lifecycle| it.renewals.retain(|other| other.id != renewal);
+            self.update_lifecycle(id, remove).await?;
         }
         Ok(())
     }

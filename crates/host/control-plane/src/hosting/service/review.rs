@@ -1,6 +1,7 @@
 //! Reviews one subscription: stops or resumes its service, applies its quota, meters it and updates
 //! its notices (08 §8.3, §11.2, §17). A review deletes nothing, so any process may run one.
 
+use minca_hosting::billing::Money;
 use minca_hosting::lifecycle::idle_deadline;
 use minca_hosting::retention::Clocks;
 use minca_hosting::review::{Outlook, QuotaReview};
@@ -8,7 +9,10 @@ use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::{StoreError, SubscriptionChange, Topic, Usage, WriteOutcome};
 
 use super::ledger::Measurement;
-use super::{MAX_ATTEMPTS, SubscriptionService};
+use super::{MAX_ATTEMPTS, Settlement, SubscriptionService};
+
+/// How often a subscription is reviewed while one of its spaces waits for a payment.
+const UNPAID_POLL_SECONDS: u64 = 60 * 60;
 
 /// A subscription after its review.
 pub(in crate::hosting) struct Reviewed {
@@ -80,7 +84,7 @@ impl SubscriptionService {
         Err(StoreError::Unavailable(message.to_owned()))
     }
 
-    /// Returns `None` if the subscription changed concurrently.
+    /// Returns `None` if the subscription has changed, concurrently or by a charge.
     async fn try_review(
         &self,
         mut subscription: Subscription,
@@ -90,6 +94,13 @@ impl SubscriptionService {
         // The end of the restore requests another review.
         let is_restoring = store.is_restoring().await?;
         let before = subscription.lifecycle.clone();
+        if subscription.can_resume(policy, clocks.now) {
+            match Box::pin(self.settle_service(&subscription, None, clocks.now)).await? {
+                Settlement::Settled => subscription.lifecycle.resume(clocks.latest),
+                Settlement::Changed => return Ok(None),
+                Settlement::Short => {}
+            }
+        }
         subscription.update_service(policy, clocks);
         if subscription.lifecycle != before && !self.save(&mut subscription).await? {
             return Ok(None);
@@ -97,6 +108,17 @@ impl SubscriptionService {
         let mut measured = self.measure(&subscription, clocks.now).await?;
         let mut deadlines = Vec::new();
         if subscription.is_served() {
+            match Box::pin(self.settle_passes(&subscription, &measured, clocks.trusted)).await? {
+                Settlement::Settled if subscription.lifecycle.accepted_charge > Money::ZERO => {
+                    // The choice does not extend to spaces that wait later.
+                    subscription.lifecycle.accepted_charge = Money::ZERO;
+                    return self.save(&mut subscription).await.map(|_| None);
+                }
+                Settlement::Settled => {}
+                Settlement::Changed => return Ok(None),
+                // Nothing requests a review when another subscriber pays, or the data is deleted.
+                Settlement::Short => deadlines.push(clocks.now + UNPAID_POLL_SECONDS),
+            }
             let applied = self.apply_quota(&subscription, &mut measured, clocks, is_restoring);
             deadlines.extend(applied.await?);
         } else if let Some(referrer) = subscription.referrer_id() {
@@ -121,7 +143,7 @@ impl SubscriptionService {
         }
 
         let expires_at = subscription.expires_at(idle_at, policy);
-        let sweep_at = subscription.lifecycle.retention.delete_at().or(expires_at);
+        let sweep_at = subscription.lifecycle.retention.due_at().or(expires_at);
         let Measurement { usage, limits } = measured;
         let bytes = usage.evaluate(&limits, clocks.trusted).bytes;
         store

@@ -68,7 +68,9 @@ impl SubscriptionService {
                         .into(),
                 );
             }
-            self.cancel_renewals(subscription, 0).await?;
+            for renewal in &subscription.lifecycle.renewals {
+                self.cancel_renewal(&subscription.id, &renewal.id).await?;
+            }
         }
         if !plan.recipients.is_empty() {
             self.bucket

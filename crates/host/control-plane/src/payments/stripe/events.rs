@@ -6,8 +6,8 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use serde_json::Value;
 
-use super::{FUND_KEY, HOST_KEY};
-use crate::payments::{RenewalChange, Transfer, WebhookError};
+use super::{FUND_KEY, HOST_KEY, OFFER_KEY};
+use crate::payments::{Purpose, RenewalChange, Transfer, WebhookError};
 
 /// The largest charge that Stripe accepts.
 const MAX_CENTS: i64 = 99_999_999;
@@ -15,18 +15,13 @@ const MAX_CENTS: i64 = 99_999_999;
 /// The longest object id that Stripe issues.
 const MAX_ID_BYTES: usize = 255;
 
-/// The longest time between two monthly payments.
-const MONTH_SECONDS: u64 = 31 * 24 * 60 * 60;
-
 /// What an event reports.
 pub(super) enum Change {
     /// The event's object is a paid session or invoice.
     Payment,
     /// The event's object is a refund or dispute.
     Reversal(Reversal),
-    /// The event's object is the invoice of a monthly payment that could not be charged.
-    FailedRenewal,
-    /// The event's object is a monthly payment, which Stripe calls a subscription.
+    /// The event's object is a monthly payment, which Stripe calls a subscription, or its unpaid invoice.
     Renewal,
 }
 
@@ -50,8 +45,9 @@ impl Change {
             "checkout.session.completed"
             | "checkout.session.async_payment_succeeded"
             | "invoice.paid" => is_settled(object).then_some(Change::Payment)?,
-            "invoice.payment_failed" => Change::FailedRenewal,
-            "customer.subscription.updated" | "customer.subscription.deleted" => Change::Renewal,
+            "invoice.payment_failed"
+            | "customer.subscription.updated"
+            | "customer.subscription.deleted" => Change::Renewal,
             "refund.created" | "refund.updated" | "refund.failed" => {
                 Change::Reversal(Reversal::of_refund(object))
             }
@@ -118,6 +114,7 @@ impl Reversal {
         let event = Event::Reversal(amount);
         payment.postings.push(Posting { key, event });
         payment.postings.extend(reinstatement);
+        payment.purpose = None;
         Ok(payment)
     }
 }
@@ -136,46 +133,37 @@ pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, Web
         key: key("card", object)?,
         event: Event::Payment(amount(object, amount_member)?),
     }];
+    let is_started_by_payer =
+        object["mode"] == "payment" || object["billing_reason"] == "subscription_create";
+    let purpose = is_started_by_payer.then(|| Purpose {
+        started_at: object["created"].as_u64().unwrap_or(u64::MAX),
+        accepts_offer: metadata[OFFER_KEY].is_string(),
+    });
     Ok(Some(Transfer {
         subscription,
         postings,
         renewal: None,
+        purpose,
     }))
 }
 
-/// The monthly payment that an invoice belongs to, as of its charge at `now`.
-pub(super) fn renewal_of_invoice(
-    invoice: &Value,
-    host: Did,
-    now: u64,
-) -> Result<Option<(SubscriptionId, RenewalChange)>, WebhookError> {
-    let details = subscription_details(invoice);
-    let id = details["subscription"]
-        .as_str()
-        .or(invoice["subscription"].as_str());
-    let is_failing = !is_settled(invoice);
-    // A first charge that fails starts no monthly payment.
-    let id = id.filter(|_| !is_failing || invoice["billing_reason"] != "subscription_create");
-    let Some((subscription, id)) = payee(&details["metadata"], host)?.zip(id) else {
-        return Ok(None);
+/// The id of the monthly payment that an invoice belongs to, or that `object` is, if it is one of `host`.
+pub(super) fn renewal_id(object: &Value, host: Did) -> Result<Option<String>, WebhookError> {
+    let details = subscription_details(object);
+    let (id, metadata) = match (details["subscription"].as_str())
+        .or(object["subscription"].as_str())
+    {
+        Some(id) => (Some(id), &details["metadata"]),
+        None if object["object"] == "subscription" => (object["id"].as_str(), &object["metadata"]),
+        None => return Ok(None),
     };
-    let renewal = Renewal {
-        id: valid_id(Some(id))?,
-        amount: amount(
-            invoice,
-            if is_failing {
-                "amount_due"
-            } else {
-                "amount_paid"
-            },
-        )?,
-        next_at: invoice["created"]
-            .as_u64()
-            .unwrap_or(now)
-            .saturating_add(MONTH_SECONDS),
-        is_failing,
-    };
-    Ok(Some((subscription, RenewalChange::Set(renewal))))
+    payee(metadata, host)?.map(|_| valid_id(id)).transpose()
+}
+
+/// The subscription that an unpaid session is for. Only the reference identifies a monthly one.
+pub(super) fn unpaid_payee(session: &Value) -> Option<SubscriptionId> {
+    let id = (session["metadata"][FUND_KEY].as_str()).or(session["client_reference_id"].as_str());
+    SubscriptionId::parse(id.filter(|_| session["payment_status"] == "unpaid")?).ok()
 }
 
 /// The state of one of Stripe's subscriptions. `None` if it belongs to another product or host.
@@ -201,6 +189,8 @@ pub(super) fn renewal(
             .or(object["current_period_end"].as_u64())
             .unwrap_or(0),
         is_failing,
+        is_paused: !object["pause_collection"].is_null(),
+        started_at: object["created"].as_u64().unwrap_or(0),
     };
     Ok(Some((subscription, RenewalChange::Set(renewal))))
 }

@@ -16,7 +16,10 @@ use minca_record::file_name::encode_uri_component;
 use reqwest::{RequestBuilder, StatusCode};
 use serde_json::Value;
 
-use super::{Checkout, PaymentProvider, ProviderError, Records, Transfer, Webhook, WebhookError};
+use super::{
+    Checkout, PaymentProvider, ProviderError, Records, RenewalChange, Transfer, Webhook,
+    WebhookError,
+};
 use events::{Change, Reversal};
 
 /// The version of requests. Webhooks have the version of their endpoint, which may be older.
@@ -27,6 +30,9 @@ const FUND_KEY: &str = "minca_fund";
 
 /// The metadata key for the host's DID. The reference host does not set it.
 const HOST_KEY: &str = "minca_host";
+
+/// The metadata key that marks a payment for spaces that are new to the subscription.
+const OFFER_KEY: &str = "minca_offer";
 
 /// Clients abandon a `pay` request after 15 s.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -76,7 +82,8 @@ impl Stripe {
         (object["livemode"].as_bool()).is_none_or(|is_live| is_live == self.is_live())
     }
 
-    /// The postings of a refund or dispute, after those of the payment that it reverses.
+    /// The postings of a refund or dispute, after those of the payment that it reverses. `None` until
+    /// that payment has settled, when the reconciliation adds both.
     async fn read_reversal(
         &self,
         reversal: &Reversal,
@@ -86,10 +93,33 @@ impl Stripe {
         let Some(intent) = object["payment_intent"].as_str() else {
             return Ok(None);
         };
-        let payment = events::payment(&self.find_payment(intent).await?, host)?;
-        payment
+        let paid = self.find_payment(intent).await?;
+        if !events::is_settled(&paid) {
+            return Ok(None);
+        }
+        events::payment(&paid, host)?
             .map(|payment| reversal.append_to(payment, object))
             .transpose()
+    }
+
+    /// The current state of the monthly payment that an event's object concerns. The event itself may
+    /// be days old.
+    async fn read_renewal(
+        &self,
+        object: &Value,
+        host: Did,
+    ) -> Result<Option<(SubscriptionId, RenewalChange)>, WebhookError> {
+        let Some(id) = events::renewal_id(object, host)? else {
+            return Ok(None);
+        };
+        events::renewal(
+            &self.send(self.client.get(self.renewal_url(&id))).await?,
+            host,
+        )
+    }
+
+    fn renewal_url(&self, id: &str) -> String {
+        self.url(&format!("subscriptions/{}", encode_uri_component(id)))
     }
 
     /// The Checkout session or invoice that a payment intent paid, or null.
@@ -167,7 +197,8 @@ impl PaymentProvider for Stripe {
         } else {
             ("payment", "metadata")
         };
-        let [fund_key, host_key] = [FUND_KEY, HOST_KEY].map(|key| format!("{metadata}[{key}]"));
+        let [fund_key, host_key, offer_key] =
+            [FUND_KEY, HOST_KEY, OFFER_KEY].map(|key| format!("{metadata}[{key}]"));
         let mut form: Vec<(&str, &str)> = vec![
             ("mode", mode),
             ("client_reference_id", &id),
@@ -189,6 +220,7 @@ impl PaymentProvider for Stripe {
             // That invoice has no metadata, so the payment counts only through its session.
             form.push(("invoice_creation[enabled]", "true"));
         }
+        form.extend(checkout.accepts_offer.then_some((&*offer_key, "accepted")));
         form.extend((checkout.note.as_deref()).map(|note| ("custom_text[submit][message]", note)));
         let request = self.client.post(self.url("checkout/sessions")).form(&form);
         let session = self.send(request).await?;
@@ -208,7 +240,6 @@ impl PaymentProvider for Stripe {
             return Ok(None);
         }
         let (object, host) = (&event["data"]["object"], webhook.host);
-        let of_invoice = || events::renewal_of_invoice(object, host, webhook.now);
         let renewal = match Change::of(&event) {
             None => None,
             Some(Change::Reversal(reversal)) => {
@@ -216,21 +247,23 @@ impl PaymentProvider for Stripe {
             }
             Some(Change::Payment) => {
                 let payment = events::payment(object, host)?;
-                let renewal = of_invoice()?.map(|(_, change)| change);
+                // The money must not wait for this. The reconciliation makes up for a failure.
+                let renewal = self.read_renewal(object, host).await.ok().flatten();
+                let renewal = renewal.map(|(_, change)| change);
                 return Ok(payment.map(|payment| Transfer { renewal, ..payment }));
             }
-            Some(Change::FailedRenewal) => of_invoice()?,
-            Some(Change::Renewal) => events::renewal(object, host)?,
+            Some(Change::Renewal) => self.read_renewal(object, host).await?,
         };
         Ok(renewal.map(|(subscription, change)| Transfer {
             subscription,
             postings: Vec::new(),
             renewal: Some(change),
+            purpose: None,
         }))
     }
 
-    async fn records(&self, host: Did, since: u64) -> Result<Records, ProviderError> {
-        self.list_records(host, since).await
+    async fn records(&self, host: Did, since: u64, now: u64) -> Result<Records, ProviderError> {
+        self.list_records(host, since, now).await
     }
 
     async fn find_payee(
@@ -246,7 +279,7 @@ impl PaymentProvider for Stripe {
     }
 
     async fn cancel_renewal(&self, id: &str) -> Result<(), ProviderError> {
-        let url = self.url(&format!("subscriptions/{}", encode_uri_component(id)));
+        let url = self.renewal_url(id);
         let Err(error) = self.send(self.client.delete(&url)).await else {
             return Ok(());
         };
@@ -255,6 +288,16 @@ impl PaymentProvider for Stripe {
             Ok(current) if current["status"] == "canceled" => Ok(()),
             _ => Err(error),
         }
+    }
+
+    async fn pause_renewal(&self, id: &str, is_paused: bool) -> Result<(), ProviderError> {
+        let form = if is_paused {
+            [("pause_collection[behavior]", "void")]
+        } else {
+            [("pause_collection", "")]
+        };
+        let request = self.client.post(self.renewal_url(id)).form(&form);
+        self.send(request).await.map(drop)
     }
 
     async fn check(&self) -> Result<bool, ProviderError> {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use minca_hosting::retention::PaymentAttempt;
 use minca_record::did::Did;
 use serde_json::Value;
 
@@ -18,6 +19,12 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// back.
 const DISPUTE_LOOK_BACK_SECONDS: u64 = 275 * 24 * 60 * 60;
 
+/// A bank debit settles or fails within 14 business days. Its session does not show a failure.
+const DEBIT_SECONDS: u64 = 21 * 24 * 60 * 60;
+
+/// A checkout page expires after a day.
+const CHECKOUT_SECONDS: u64 = 24 * 60 * 60;
+
 /// The lists that the host reads.
 pub(super) const LISTS: [&str; 5] = [
     "checkout/sessions",
@@ -32,8 +39,24 @@ impl Stripe {
         &self,
         host: Did,
         since: u64,
+        now: u64,
     ) -> Result<Records, ProviderError> {
         let mut records = Records::default();
+        // First, so that a payment that proceeds during the listings is in at least one of them. A
+        // stronger attempt replaces a weaker one.
+        let unpaid = |session: Value| events::unpaid_payee(&session);
+        for (status, seconds, attempt) in [
+            ("open", CHECKOUT_SECONDS, PaymentAttempt::Checkout),
+            ("complete", DEBIT_SECONDS, PaymentAttempt::Payment),
+        ] {
+            let since = now.saturating_sub(seconds);
+            for id in self
+                .list("checkout/sessions", since, Some(status), unpaid)
+                .await?
+            {
+                records.attempts.insert(id, attempt);
+            }
+        }
         let refunds = self.list("refunds", since, None, Some).await?;
         let disputes_since = since.saturating_sub(DISPUTE_LOOK_BACK_SECONDS);
         let disputes = self.list("disputes", disputes_since, None, Some).await?;
@@ -58,7 +81,9 @@ impl Stripe {
                 Err(WebhookError::Provider(error)) => return Err(error),
                 Ok(Some(transfer)) => {
                     if events::is_undecided(object) {
-                        records.disputed.insert(transfer.subscription);
+                        records
+                            .attempts
+                            .insert(transfer.subscription, PaymentAttempt::Dispute);
                     }
                     records.transfers.push(transfer);
                 }

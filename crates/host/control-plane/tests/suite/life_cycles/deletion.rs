@@ -1,7 +1,7 @@
 //! Deletion dates, the warnings before them, and the return after a lapse.
 //!
 //! Days are counted from the start, which is at noon. A service that ends on day `n` therefore has
-//! its deletion date on day `n + 31`.
+//! its deletion date on day `n + 31`, and is deleted on day `n + 32`.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ fn schedule(mails: &[Mail]) -> Vec<(u64, Option<u64>)> {
 }
 
 /// Five dollars last 30 days and the overdraft 30 more.
-async fn lapsed_customer() -> (World, User) {
+pub(super) async fn lapsed_customer() -> (World, User) {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
     world.run_until(61).await;
@@ -58,7 +58,7 @@ async fn a_lapse_has_one_date_in_the_status_the_console_and_every_mail() {
         status["notices"][0]
     );
     world.run_until(92).await;
-    assert_eq!(world.deleted_on(user.space), Some(91));
+    assert_eq!(world.deleted_on(user.space), Some(92));
     let (mails, date) = (user.mails(&world), Some(91));
     let expected = [
         (16, None),
@@ -94,7 +94,7 @@ async fn an_upload_by_another_member_ends_the_service_earlier_but_not_the_retent
         schedule(&mails),
         [(31, Some(91)), (34, Some(91)), (84, Some(91))]
     );
-    assert_eq!(world.deleted_on(user.space), Some(91));
+    assert_eq!(world.deleted_on(user.space), Some(92));
 }
 
 #[tokio::test]
@@ -121,7 +121,7 @@ async fn a_full_refund_keeps_the_data_for_the_retention_period() {
     user.start(&mut world, MB).await;
     world.deliver(&[world.stripe.refund(&payment, 6_000)]).await;
     world.run_until(32).await;
-    assert_eq!(world.deleted_on(user.space), Some(31));
+    assert_eq!(world.deleted_on(user.space), Some(32));
 }
 
 #[tokio::test]
@@ -189,7 +189,7 @@ async fn a_payment_that_would_not_revive_the_balance_is_refused_and_the_mail_nam
     let user = User::customer(&mut world, 5).await;
     world.run_until(62).await;
     let mail = user.mails(&world).pop().unwrap();
-    assert!(mail.text.contains("at least $6"), "{mail:?}");
+    assert!(mail.text.contains("at least $11"), "{mail:?}");
     assert!(user.checkout(&world, 5, false).await.is_err());
     user.pay(&world, 6).await;
     assert!(world.is_hosted(user.space).await);
@@ -212,10 +212,15 @@ async fn an_idle_account_is_warned_repeatedly_and_one_that_syncs_is_kept() {
     world.run_until(215).await;
     assert_eq!(
         schedule(&idle.mails(&world)),
-        [151, 181, 204].map(|day| (day, Some(211)))
+        [
+            (151, Some(211)),
+            (181, Some(211)),
+            (204, Some(211)),
+            (213, None)
+        ]
     );
     let deleted = [&idle, &syncing, &returning, &paying].map(|user| world.deleted_on(user.space));
-    assert_eq!(deleted, [Some(211), None, None, None]);
+    assert_eq!(deleted, [Some(212), None, None, None]);
     assert!(syncing.mails(&world).is_empty());
 }
 
@@ -239,7 +244,7 @@ async fn neither_leaving_nor_a_deleted_pass_shortens_a_stated_retention() {
         .await;
     world.run_until(62).await;
     for user in [leaving, deleting] {
-        assert_eq!(world.deleted_on(user.space), Some(61));
+        assert_eq!(world.deleted_on(user.space), Some(62));
         assert_eq!(
             schedule(&user.mails(&world)),
             [0, 10, 54].map(|day| (day, Some(61)))
@@ -285,12 +290,12 @@ async fn a_restore_keeps_every_date_and_every_pass_that_retained_a_space() {
     let stated = staying.deletion_day(&world).await.unwrap();
     assert!(stated >= 61);
     world.run_until(stated + 1).await;
-    assert_eq!(world.deleted_on(staying.space), Some(stated));
-    // The restore finds the deleted pass again, which starts a new retention.
-    assert_eq!(world.deleted_on(deleting.space), Some(36));
+    assert_eq!(world.deleted_on(staying.space), Some(stated + 1));
+    // The restore finds the deleted pass again, with its notice.
+    assert_eq!(world.deleted_on(deleting.space), Some(32));
     assert_eq!(
         schedule(&deleting.mails(&world)),
-        [(0, Some(31)), (5, Some(36)), (29, Some(36))]
+        [(0, Some(31)), (24, Some(31)), (33, None)]
     );
 }
 
@@ -346,7 +351,7 @@ async fn the_subscribers_of_a_shared_space_are_told_before_it_goes_offline() {
 
 #[tokio::test]
 async fn deletion_waits_for_a_warning_that_cannot_be_sent_but_not_forever() {
-    for (down_until, deleted_on) in [(95, 99), (200, 105)] {
+    for (down_until, deleted_on) in [(95, 100), (200, 106)] {
         let (mut world, user) = lapsed_customer().await;
         user.mails(&world);
         world.inbox.set_down(true);
@@ -355,8 +360,14 @@ async fn deletion_waits_for_a_warning_that_cannot_be_sent_but_not_forever() {
         world.inbox.set_down(false);
         world.run_until(110).await;
         assert_eq!(world.deleted_on(user.space), Some(deleted_on));
-        let expected = (down_until < deleted_on).then_some((down_until, Some(deleted_on)));
-        assert_eq!(schedule(&user.mails(&world)), expected.as_slice());
+        let warning = (down_until < deleted_on).then_some((down_until, Some(deleted_on - 1)));
+        let mut mails = schedule(&user.mails(&world));
+        assert_eq!(
+            mails.pop().map(|(_, date)| date),
+            Some(None),
+            "the report of the deletion"
+        );
+        assert_eq!(mails, warning.as_slice());
     }
 }
 
@@ -370,7 +381,8 @@ async fn a_payment_after_a_lapse_resumes_hosting_and_reminders_although_the_app_
     user.mails(&world);
     world.run_until(95).await;
     assert!(world.deleted.is_empty());
-    assert_eq!(user.mails(&world).len(), 3);
+    let mails = user.mails(&world);
+    assert!(mails.len() == 4 && mails[0].subject.ends_with("has resumed"));
 }
 
 #[tokio::test]
@@ -391,7 +403,7 @@ async fn a_user_without_a_device_pays_from_the_mail_or_with_the_id_of_a_space() 
                 .await
         };
         let (status, page) = world.request(("GET", link), &[], String::new()).await;
-        assert!(status == 200 && page.contains(r#"min="6""#), "{page}");
+        assert!(status == 200 && page.contains(r#"value="11""#), "{page}");
         assert_eq!(
             submit(&world, "5").await.0,
             400,
@@ -451,12 +463,8 @@ async fn a_removed_account_neither_pays_for_the_space_nor_loses_its_own() {
     let alone = ContentId::of(b"a space that only Bob hosts");
     for space in [ada.space, alone] {
         world.set_pass(bob.carry_space, space, true).await;
-        let removed = BTreeSet::from([bob.account.did()]);
-        world
-            .store()
-            .set_removed_accounts(&space, &removed)
-            .await
-            .unwrap();
+        let removed = BTreeSet::from([(bob.account.did(), true)]);
+        world.store().set_readers(&space, &removed).await.unwrap();
         world.resize(space, 10 * MB).await;
     }
     world.run_until(30).await;

@@ -20,6 +20,8 @@ pub(super) struct Mail {
 #[derive(Default)]
 struct State {
     is_down: bool,
+    /// The addresses that bounce, and how often each has.
+    bouncing: HashMap<String, usize>,
     by_address: HashMap<String, Vec<Mail>>,
 }
 
@@ -27,6 +29,15 @@ pub(super) struct Inbox {
     pub(super) url: String,
     state: Arc<Mutex<State>>,
     task: JoinHandle<()>,
+}
+
+/// The first amount that `text` asks for.
+pub(super) fn quoted_dollars(text: &str) -> Option<u64> {
+    let (_, rest) = text.split_once("at least $")?;
+    rest.split(|c: char| !c.is_ascii_digit())
+        .next()?
+        .parse()
+        .ok()
 }
 
 impl Mail {
@@ -37,6 +48,11 @@ impl Mail {
             .find(path)
             .unwrap_or_else(|| panic!("no {path} in {self:?}"));
         self.text[start..].split_whitespace().next().unwrap()
+    }
+
+    /// The dollars that the mail asks for.
+    pub(super) fn amount(&self) -> Option<u64> {
+        quoted_dollars(&self.text)
     }
 
     /// Each paragraph that states a deletion date, with that date in seconds since 1970.
@@ -70,6 +86,14 @@ impl Inbox {
         self.state.lock().is_down = is_down;
     }
 
+    /// Starts or stops rejecting `address`. Returns how many mails have bounced since the last call.
+    pub(super) fn set_bouncing(&self, address: &str, is_bouncing: bool) -> usize {
+        let bouncing = &mut self.state.lock().bouncing;
+        let count = bouncing.remove(address).unwrap_or(0);
+        bouncing.extend(is_bouncing.then(|| (address.to_owned(), 0)));
+        count
+    }
+
     /// Removes and returns the mails to `address`, oldest first.
     pub(super) fn take(&self, address: &str) -> Vec<Mail> {
         self.state
@@ -94,6 +118,15 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) -> std::io::Resu
     while let Some(line) = lines.next_line().await? {
         if let Some(rest) = line.strip_prefix("RCPT TO:<") {
             rest.trim_end_matches('>').clone_into(&mut address);
+            let bounces = state
+                .lock()
+                .bouncing
+                .get_mut(&address)
+                .map(|count| *count += 1);
+            if bounces.is_some() {
+                writer.write_all(b"550 5.1.1 no such mailbox\r\n").await?;
+                continue;
+            }
         } else if line == "DATA" {
             writer.write_all(b"354 go on\r\n").await?;
             let mut message = String::new();

@@ -8,6 +8,8 @@ mod inbox;
 mod isolation;
 mod model;
 mod money;
+mod paying;
+mod returning;
 mod support;
 mod user;
 mod world;

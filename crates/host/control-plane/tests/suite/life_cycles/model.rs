@@ -8,7 +8,7 @@ use minca_hosting::billing::Money;
 use minca_hosting::quota::PassState;
 use minca_record::content_id::ContentId;
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use testkit::stripe_server::{MONTH, Payment};
@@ -36,6 +36,13 @@ struct Life {
     dispute: Option<(Value, i64)>,
     /// The checkout page of the monthly payment, and when it is next charged.
     renewal: Option<(String, u64)>,
+    /// A bank debit that is under way, and when it settles.
+    debit: Option<(Payment, u64)>,
+    /// Whether the subscriber leaves and returns in order to save money.
+    is_saver: bool,
+    storage: [Storage; 2],
+    /// The least that the time offline of all returns can have cost, in cents.
+    owed_cents: f64,
     /// Webhooks that may still arrive, late or for a second time.
     webhooks: Vec<Value>,
     is_suspended: bool,
@@ -52,12 +59,25 @@ struct Life {
     history: Vec<(u64, String)>,
 }
 
+/// One space, as seen after each step.
+#[derive(Default)]
+struct Storage {
+    bytes: u64,
+    online_at: u64,
+    /// When it was first and last seen offline since then.
+    offline: Option<(u64, u64)>,
+    /// Whether a fault, the operator or a monthly payment may have made that time free.
+    is_excused: bool,
+}
+
 struct Simulation {
     world: World,
     rng: StdRng,
     seed: u64,
     /// The mail server is down until the first time, and then works until the second.
     mail_outage: (u64, u64),
+    /// Whether the outage shows as bounces.
+    is_bouncing: bool,
     counts: BTreeMap<&'static str, u64>,
 }
 
@@ -76,6 +96,10 @@ impl Simulation {
             refundable: Vec::new(),
             dispute: None,
             renewal: None,
+            debit: None,
+            is_saver: self.rng.random_bool(0.2),
+            storage: Default::default(),
+            owed_cents: 0.0,
             webhooks: Vec::new(),
             is_suspended: false,
             has_left: false,
@@ -87,19 +111,20 @@ impl Simulation {
             history: Vec::new(),
         };
         if self.world.policy.free_tier.is_none() || self.rng.random_bool(0.5) {
-            self.pay(&mut life).await;
+            self.pay(&mut life, false).await;
             self.world.deliver(&life.webhooks).await;
         }
         assert_eq!(life.user.attach(&self.world).await, 200);
         if life.has_address {
             life.user.confirm_address(&self.world).await;
         }
-        for space in life.spaces {
+        for (space, storage) in life.spaces.into_iter().zip(&mut life.storage) {
             self.world
                 .set_pass(life.user.carry_space, space, true)
                 .await;
             let bytes = *[MB / 20, MB / 2, MB].choose(&mut self.rng).unwrap();
             self.world.resize(space, bytes).await;
+            storage.bytes = bytes;
         }
         life
     }
@@ -118,11 +143,17 @@ impl Simulation {
         life.refundable.push(payment);
     }
 
-    async fn pay(&mut self, life: &mut Life) {
-        let is_monthly = life.renewal.is_none() && self.rng.random_bool(0.25);
+    async fn pay(&mut self, life: &mut Life, is_debit: bool) {
+        let is_monthly = !is_debit && life.renewal.is_none() && self.rng.random_bool(0.25);
         let dollars = *[5, 5, 10, 25].choose(&mut self.rng).unwrap();
         if let Ok(checkout) = life.user.checkout(&self.world, dollars, is_monthly).await {
             life.active_at = now();
+            if is_debit {
+                let debit = self.world.stripe.start_debit(&checkout);
+                self.notify(life, debit.events.clone()).await;
+                life.debit = Some((debit, now() + self.rng.random_range(2..12) * DAY));
+                return;
+            }
             let payment = self.world.stripe.complete(&checkout);
             self.record_payment(life, payment).await;
             if is_monthly {
@@ -131,13 +162,115 @@ impl Simulation {
         }
     }
 
-    /// Stripe charges the monthly payment if it is due, and may decide a dispute.
+    /// Pays what the status asks for, which must bring back all that the subscriber still wants.
+    async fn pay_quote(&mut self, life: &mut Life) -> Option<()> {
+        self.world.reconcile().await;
+        self.world.review().await;
+        let status = life.user.status(&self.world).await;
+        life.active_at = now();
+        let dollars = status["amountDue"].as_u64()? / 1_000_000;
+        let checkout = life.user.checkout(&self.world, dollars, false).await;
+        assert!(
+            checkout != Err(400),
+            "the quoted amount was refused: seed {}",
+            self.seed
+        );
+        let payment = self.world.stripe.complete(&checkout.ok()?);
+        self.world.deliver(&payment.events).await;
+        self.record_payment(life, payment).await;
+        let usage = self
+            .world
+            .store()
+            .usage(&life.user.carry_space)
+            .await
+            .unwrap();
+        // The shared-space limit is not simulated, and a withheld space has a pass too.
+        for passed in usage
+            .passed
+            .iter()
+            .filter(|it| !life.unwanted.contains(&it.space))
+        {
+            let is_hosted = self.world.is_hosted(passed.space).await;
+            assert!(
+                is_hosted,
+                "{status} did not suffice: seed {}, after {:?}",
+                self.seed, life.history
+            );
+        }
+        Some(())
+    }
+
+    /// Leaves or deletes a pass, and returns before the data is deleted.
+    async fn save_money(&mut self, life: &mut Life) -> Option<&'static str> {
+        let (world, user) = (&mut self.world, &life.user);
+        let is_online = world.is_hosted(user.space).await;
+        if is_online && self.rng.random_bool(0.5) {
+            user.leave(world).await;
+            (life.has_left, life.active_at) = (true, now());
+            Some("leave")
+        } else if is_online {
+            world.set_pass(user.carry_space, user.space, false).await;
+            life.unwanted.insert(user.space);
+            Some("deleted pass")
+        } else if life.checked.is_empty() && user.attach(world).await == 200 {
+            (life.has_left, life.active_at) = (false, now());
+            world.set_pass(user.carry_space, user.space, true).await;
+            Some("return")
+        } else {
+            None
+        }
+    }
+
+    /// Checks that each space that is back online has paid for its time offline.
+    async fn check_returns(&mut self, life: &mut Life) {
+        let policy = self.world.policy.clone();
+        // During a quota notice, the free plan stores up to its ceiling.
+        let free_bytes = policy
+            .free_tier
+            .map_or(0, |tier| (tier.account_bytes * 4).max(4 * MB));
+        let has_renewal = life.renewal.is_some();
+        for (space, storage) in life.spaces.into_iter().zip(&mut life.storage) {
+            storage.is_excused |= life.is_suspended || has_renewal || life.checked.contains(&space);
+            if !self.world.is_hosted(space).await {
+                storage.offline = Some((storage.offline.map_or(now(), |it| it.0), now()));
+                continue;
+            }
+            let offline = storage.offline.take().filter(|_| !storage.is_excused);
+            (storage.online_at, storage.is_excused) = (now(), has_renewal);
+            if let Some((first, last)) = offline {
+                let seconds = (last - first).min(policy.retention_days * DAY);
+                life.owed_cents += self.cost(storage.bytes.saturating_sub(free_bytes), seconds);
+                let charged = life.user.offline_cents(&self.world).await;
+                assert!(
+                    charged as f64 + 1.0 >= life.owed_cents,
+                    "read back for free: seed {}, day {}, after {:?}",
+                    self.seed,
+                    day(now()),
+                    life.history
+                );
+                self.count("checked return");
+            }
+        }
+    }
+
+    /// In cents, at the current price.
+    fn cost(&self, bytes: u64, seconds: u64) -> f64 {
+        let per_gb = self.world.policy.pricing.unwrap().per_gb.cents() as f64;
+        per_gb * (bytes as f64 / 1e9) * (seconds as f64 / MONTH as f64)
+    }
+
+    /// Stripe settles a debit and charges the monthly payment if they are due, and may decide a dispute.
     async fn run_stripe(&mut self, life: &mut Life) {
+        if let Some((debit, _)) = life.debit.take_if(|(_, at)| *at <= now()) {
+            self.record_payment(life, self.world.stripe.settle(&debit))
+                .await;
+        }
         if let Some((checkout, _)) = life.renewal.take_if(|(_, at)| *at <= now())
             && self.world.stripe.is_renewing(&checkout)
         {
             let (stripe, mut next_at) = (&self.world.stripe, now() + MONTH);
             match self.rng.random_range(0..4) {
+                _ if stripe.is_paused(&checkout) => {}
                 0 => return self.notify(life, vec![stripe.cancel(&checkout)]).await,
                 1 => {
                     next_at = now() + 7 * DAY;
@@ -164,19 +297,29 @@ impl Simulation {
         let (world, user) = (&mut self.world, life.user.clone());
         let space = *life.spaces.choose(&mut self.rng).unwrap();
         let is_hosted = world.is_hosted(space).await;
-        Some(match self.rng.random_range(0..16) {
+        Some(match self.rng.random_range(0..20) {
             0..=1 if is_hosted => {
-                world.resize(space, self.rng.random_range(0..4 * MB)).await;
+                let bytes = self.rng.random_range(0..4 * MB);
+                world.resize(space, bytes).await;
+                life.storage[usize::from(space != user.space)].bytes = bytes;
                 "upload"
             }
             2..=3 => {
-                self.pay(life).await;
+                self.pay(life, false).await;
                 "payment"
             }
+            16..=17 if life.debit.is_none() => {
+                self.pay(life, true).await;
+                "debit"
+            }
+            18.. => {
+                self.pay_quote(life).await?;
+                "quoted payment"
+            }
             4 => {
-                let late = life.webhooks.choose(&mut self.rng)?;
-                world.deliver(std::slice::from_ref(late)).await;
-                "late webhook"
+                life.webhooks.shuffle(&mut self.rng);
+                world.deliver(&life.webhooks).await;
+                "reordered webhooks"
             }
             5 => {
                 let payment = life.refundable.pop()?;
@@ -215,12 +358,8 @@ impl Simulation {
                 "deleted pass"
             }
             11 if is_hosted => {
-                let removed = BTreeSet::from([user.account.did()]);
-                world
-                    .store()
-                    .set_removed_accounts(&space, &removed)
-                    .await
-                    .unwrap();
+                let removed = BTreeSet::from([(user.account.did(), true)]);
+                world.store().set_readers(&space, &removed).await.unwrap();
                 life.unwanted.insert(space);
                 "removal"
             }
@@ -229,7 +368,7 @@ impl Simulation {
                 life.active_at = now();
                 "sync"
             }
-            13.. => {
+            13..=15 => {
                 let status = user.status(world).await;
                 life.active_at = now();
                 self.read_status(life, &status).await;
@@ -323,8 +462,23 @@ impl Simulation {
             if life.has_left || life.unwanted.contains(&space) {
                 continue;
             }
+            // Attempts to pay postpone a deletion by six weeks from its first date.
+            let first_warning = life.warned.get(&space).and_then(|all| all.first());
+            let online_at = life.storage[usize::from(space != life.spaces[0])].online_at;
+            let has_waited = now() >= first_warning.unwrap_or(&online_at) + 42 * DAY;
+            assert!(
+                life.debit.is_none() || has_waited,
+                "deleted while paying: {context}"
+            );
+            let costs = life
+                .storage
+                .iter()
+                .map(|it| self.cost(it.bytes, now() - it.online_at));
             let balance = life.user.balance_cents(&self.world).await;
-            assert!(balance <= 0, "deleted while paid for: {context}");
+            assert!(
+                balance as f64 <= costs.sum(),
+                "deleted while paid for: {context}"
+            );
             let subscription = self
                 .world
                 .store()
@@ -353,7 +507,12 @@ impl Simulation {
                 // Shorter than the time for which a deletion waits.
                 let end = now() + rng.random_range(1..=9) * DAY;
                 self.mail_outage = (end, end + 15 * DAY);
-                "mail outage"
+                self.is_bouncing = rng.random();
+                if self.is_bouncing {
+                    "bounces"
+                } else {
+                    "mail outage"
+                }
             }
             4 => {
                 world.stop_for(rng.random_range(2 * HOUR..40 * DAY)).await;
@@ -391,10 +550,20 @@ impl Simulation {
             self.world
                 .advance(self.rng.random_range(HOUR..4 * DAY))
                 .await;
-            self.world.inbox.set_down(now() < self.mail_outage.0);
+            let is_down = now() < self.mail_outage.0;
+            self.world.inbox.set_down(is_down && !self.is_bouncing);
             let is_active = now() < START + ACTIVE_DAYS * DAY;
             for life in &mut lives {
+                (self.world.inbox).set_bouncing(&life.user.address, is_down && self.is_bouncing);
                 self.run_stripe(life).await;
+                if life.is_saver
+                    && is_active
+                    && self.rng.random_bool(0.15)
+                    && let Some(action) = self.save_money(life).await
+                {
+                    life.note(action);
+                    self.count(action);
+                }
                 if life.is_suspended && self.rng.random_bool(0.05) {
                     let path = format!("suspensions/{}", life.user.account.did());
                     self.world.admin("DELETE", &path, Value::Null).await;
@@ -411,7 +580,11 @@ impl Simulation {
             self.check(&mut lives).await;
             if let Some(fault) = self.disturb().await {
                 self.count(fault);
-                lives.iter_mut().for_each(|life| life.note(fault));
+                let is_harmless = ["reconciliation", "bounces", "mail outage"].contains(&fault);
+                for life in &mut lives {
+                    life.note(fault);
+                    (life.storage.iter_mut()).for_each(|it| it.is_excused |= !is_harmless);
+                }
                 self.check(&mut lives).await;
             }
         }
@@ -430,6 +603,7 @@ impl Simulation {
         for life in lives {
             self.read_mail(life).await;
             self.check_deletions(life).await;
+            self.check_returns(life).await;
         }
     }
 }
@@ -475,6 +649,7 @@ async fn random_life_cycles_lose_neither_data_nor_money() {
             rng: StdRng::seed_from_u64(seed),
             seed,
             mail_outage: (0, 0),
+            is_bouncing: false,
             counts,
         };
         Box::pin(simulation.run()).await;
@@ -486,4 +661,5 @@ async fn random_life_cycles_lose_neither_data_nor_money() {
         hosts == 1 || counts["deletion"] > hosts * USERS_PER_HOST / 4,
         "too little is ever deleted"
     );
+    assert!(counts["checked return"] > 0);
 }

@@ -6,7 +6,7 @@ use super::user::User;
 use super::world::{MB, World, priced};
 
 /// A customer whose five dollars a month pay for 900 kB, and the checkout page.
-async fn monthly_customer() -> (World, User, String) {
+pub(super) async fn monthly_customer() -> (World, User, String) {
     let mut world = World::start(priced()).await;
     let user = User::new(1);
     let checkout = user.pay_monthly(&world, 5).await;

@@ -120,8 +120,13 @@ impl User {
     }
 
     pub(super) async fn attach(&self, world: &World) -> u16 {
+        self.try_attach(world).await.0
+    }
+
+    /// The response's status and body.
+    pub(super) async fn try_attach(&self, world: &World) -> (u16, String) {
         let body = json!({ "account": self.account.did().to_string(), "invite": self.invite });
-        self.call(world, "PUT", "/carry", body).await.0
+        self.call(world, "PUT", "/carry", body).await
     }
 
     pub(super) async fn leave(&self, world: &World) -> (u16, String) {
@@ -192,10 +197,28 @@ impl User {
     pub(super) async fn paid_cents(&self, world: &World) -> i64 {
         let entries = world.store().ledger_entries(&self.id()).await.unwrap();
         let events = entries.iter().map(|entry| entry.event);
-        let from_stripe = events.filter(|event| !matches!(event, Event::Credit(_)));
+        let from_stripe =
+            events.filter(|event| !matches!(event, Event::Credit(_) | Event::OfflineTime(_)));
         from_stripe
             .fold(Money::ZERO, |sum, event| sum + event.amount())
             .cents()
+    }
+
+    /// The ledger's charges for time offline, in cents.
+    pub(super) async fn offline_cents(&self, world: &World) -> i64 {
+        let entries = world.store().ledger_entries(&self.id()).await.unwrap();
+        let charges = entries.iter().map(|entry| match entry.event {
+            Event::OfflineTime(amount) => amount,
+            _ => Money::ZERO,
+        });
+        charges
+            .fold(Money::ZERO, |sum, charge| sum + charge)
+            .cents()
+    }
+
+    /// The last mail that has arrived.
+    pub(super) fn last_mail(&self, world: &World) -> Mail {
+        self.mails(world).pop().expect("a mail")
     }
 
     pub(super) async fn balance_cents(&self, world: &World) -> i64 {

@@ -106,6 +106,8 @@ pub(super) struct World {
     pub(super) deleted: BTreeMap<ContentId, u64>,
     /// The address of all requests, if they should share one.
     pub(super) client: Option<std::net::IpAddr>,
+    /// The read key in the passes that are written from now on.
+    pub(super) reader_key: Option<minca_record::did::Did>,
     /// The size of each space in the bucket.
     stored: BTreeMap<ContentId, u64>,
     /// The records in each carry space: whether each space's pass is present or deleted.
@@ -181,6 +183,7 @@ impl World {
             service: Arc::new(service),
             deleted: BTreeMap::new(),
             client: None,
+            reader_key: None,
             stored: BTreeMap::new(),
             passes: BTreeMap::new(),
             routes: Router::new(),
@@ -316,6 +319,8 @@ impl World {
             space: new_space(space),
             is_waiting: false,
             exceeds_ceiling: false,
+            reader_key: self.reader_key,
+            unpaid_at: self.policy.pricing.map(|_| host_time()),
         });
         let Database { store, lease, .. } = &self.database;
         let delete_at = self.policy.deletion_date(host_time());

@@ -4,6 +4,7 @@ mod backup;
 mod checkout;
 mod model;
 mod schedules;
+mod standby;
 mod stripe_sdk;
 mod webhooks;
 

@@ -64,6 +64,8 @@ async fn add_spaces(port: &AdminPort, sizes: &[i64]) {
             space: new_space(&size.to_string()),
             is_waiting: false,
             exceeds_ceiling: false,
+            reader_key: None,
+            unpaid_at: None,
         };
         let pass = ChangedPass {
             carry_space,

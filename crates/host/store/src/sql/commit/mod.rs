@@ -67,7 +67,7 @@ async fn begin<'a>(
     fence: Fence<'_>,
 ) -> StoreResult<(Transaction<'a>, LockedSpaces)> {
     let inner = store.backend.begin(TransactionKind::Plain, Some(fence));
-    let mut tx = Transaction::new(inner.await?, store.backend.shards());
+    let mut tx = Transaction::new(inner.await?, store);
     let locked = tx.fenced_spaces(fence.spaces).await?;
     Ok((tx, locked))
 }

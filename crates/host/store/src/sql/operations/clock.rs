@@ -7,6 +7,7 @@ use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
 
 /// The database's time, in seconds since 1970.
 const NOW: Sql = Sql::PerDatabase {
@@ -39,6 +40,16 @@ const CLAMP_COMPACTIONS: Sql = Sql::PerDatabase {
     sqlite: "UPDATE spaces SET needs_compaction_since = $1 * 1000
         WHERE needs_compaction_since > $1 * 1000",
 };
+
+impl Transaction<'_> {
+    /// The database's time, in seconds since 1970.
+    pub(super) async fn now(&mut self) -> StoreResult<u64> {
+        match self.clock {
+            Some(clock) => Ok(clock()),
+            None => self.fetch_one(NOW, &[]).await,
+        }
+    }
+}
 
 /// Storage for the retention clock. Every method fails only if the database does.
 impl Store {

@@ -50,7 +50,7 @@ const SPACES_IN_RANGE: &str = "SELECT id, revision FROM spaces WHERE id > $1 AND
 const ERASE_SPACE: [&str; 4] = [
     "UPDATE spaces SET by_operator = false, is_unclaimed = false, is_deletion_confirmed = true,
         deleting_since = coalesce(deleting_since, clock_timestamp()) WHERE id = $1",
-    "DELETE FROM removed_accounts WHERE space = $1",
+    "DELETE FROM readers WHERE space = $1",
     "DELETE FROM space_users WHERE is_writer IN (false, true) AND space = $1",
     "DELETE FROM shared_space_limits WHERE space = $1",
 ];

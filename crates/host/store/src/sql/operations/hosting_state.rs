@@ -90,7 +90,7 @@ pub(crate) const REFERENCES: Sql = Sql::PerDatabase {
             (
                 SELECT true FROM passes p JOIN carry_spaces c ON c.carry_space = p.carry_space
                 WHERE p.space = s.id AND NOT p.is_waiting AND NOT c.is_paused LIMIT 1
-            ) IS NOT NULL
+            ) IS NOT NULL, s.offline_since
         FROM unnest($1::bytea[]) AS requested (id) JOIN spaces s USING (id)",
     sqlite: "SELECT s.space, s.id, s.is_hosted, s.is_carry_space, s.ingest_mode, s.is_unclaimed,
             s.delete_at, s.by_operator, s.retain_until, s.deleting_since IS NOT NULL,
@@ -103,7 +103,7 @@ pub(crate) const REFERENCES: Sql = Sql::PerDatabase {
             EXISTS (
                 SELECT 1 FROM passes p CROSS JOIN carry_spaces c ON c.carry_space = p.carry_space
                 WHERE p.space = s.id AND p.is_waiting = false AND NOT c.is_paused
-            )
+            ), s.offline_since
         FROM json_each($1) AS requested CROSS JOIN spaces s ON s.id = unhex(requested.value)",
 };
 
@@ -111,13 +111,15 @@ pub(crate) const WRITE_STATES: Sql = Sql::PerDatabase {
     postgres: "UPDATE spaces s SET
             is_hosted = new.is_hosted, is_carry_space = new.is_carry_space,
             ingest_mode = new.ingest_mode, is_unclaimed = new.is_unclaimed,
-            delete_at = new.delete_at, revision = s.revision + new.is_visible::integer
+            delete_at = new.delete_at, revision = s.revision + new.is_visible::integer,
+            offline_since = new.offline_since
         FROM unnest($1::bigint[], $2::boolean[], $3::boolean[], $4::smallint[],
-                    $5::boolean[], $6::bigint[], $7::boolean[])
-            AS new (space, is_hosted, is_carry_space, ingest_mode, is_unclaimed, delete_at, is_visible)
+                    $5::boolean[], $6::bigint[], $7::boolean[], $8::bigint[])
+            AS new (space, is_hosted, is_carry_space, ingest_mode, is_unclaimed, delete_at, is_visible,
+                offline_since)
         WHERE s.space = new.space",
     sqlite: "UPDATE spaces SET is_hosted = $2, is_carry_space = $3, ingest_mode = $4,
-            is_unclaimed = $5, delete_at = $6, revision = revision + $7
+            is_unclaimed = $5, delete_at = $6, revision = revision + $7, offline_since = $8
         WHERE space = $1",
 };
 
@@ -133,6 +135,8 @@ struct DerivedState {
     /// When the space may be deleted or, if it is hosted just as a carry space, pruned. In seconds
     /// since 1970. `None` while the data is referenced, or if no retention period was ever set.
     delete_at: Option<i64>,
+    /// When the space went offline, unless the operator caused that or its deletion has begun.
+    offline_since: Option<u64>,
 }
 
 impl DerivedState {
@@ -161,7 +165,8 @@ struct References {
 }
 
 impl References {
-    fn derive(&self) -> DerivedState {
+    /// `now` is in seconds since 1970.
+    fn derive(&self, now: u64) -> DerivedState {
         let is_carry_space = self.attachment_is_active.is_some();
         let by_subscription = is_carry_space || self.has_pass;
         let is_unclaimed = self.previous.is_unclaimed && !by_subscription;
@@ -176,7 +181,9 @@ impl References {
         let is_retained = by_subscription || is_unclaimed || self.by_operator || self.is_suspended;
         let may_delete = !is_retained && !self.is_being_deleted;
         let may_prune = is_hosted && ingest_mode == Some(SYSTEM_ONLY) && !self.has_pass;
+        let is_offline = !is_hosted && !self.is_suspended && !self.is_being_deleted;
         DerivedState {
+            offline_since: is_offline.then(|| self.previous.offline_since.unwrap_or(now)),
             is_hosted,
             is_carry_space,
             ingest_mode: ingest_mode.unwrap_or(ALL),
@@ -197,6 +204,7 @@ impl FromRow for References {
                 ingest_mode: row.get(4)?,
                 is_unclaimed: row.get(5)?,
                 delete_at: row.get(6)?,
+                offline_since: row.get(14)?,
             },
             by_operator: row.get(7)?,
             retain_until: row.get(8)?,
@@ -249,8 +257,9 @@ pub(super) async fn recompute_locked(
     spaces: &[ContentId],
 ) -> StoreResult<()> {
     let (mut changed, mut to_notify) = (Vec::new(), Vec::new());
+    let now = tx.now().await?;
     for references in tx.fetch_all::<References>(REFERENCES, &[&spaces]).await? {
-        let state = references.derive();
+        let state = references.derive(now);
         let is_visible = state.visible() != references.previous.visible();
         if is_visible {
             to_notify.push(references.id);
@@ -271,6 +280,7 @@ pub(super) async fn recompute_locked(
         &column(&changed, |(_, state, _)| state.is_unclaimed),
         &column(&changed, |(_, state, _)| state.delete_at),
         &column(&changed, |(.., is_visible)| *is_visible),
+        &column(&changed, |(_, state, _)| state.offline_since),
     ];
     tx.execute_batch(WRITE_STATES, columns).await?;
     Ok(())

@@ -52,19 +52,7 @@ impl Store {
         let op = Operation::new("append_to_ledger", "subscriptions");
         self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
-            let mut state = LedgerState::from_row(lock_balance(&mut tx, id).await?)?;
-            let mut new: Vec<Posting> = Vec::new();
-            for posting in postings {
-                let is_stored: bool = tx.fetch_one(HAS_KEY, &[id, &posting.key]).await?;
-                if !is_stored && new.iter().all(|other| other.key != posting.key) {
-                    new.push(posting.clone());
-                }
-            }
-            if !new.is_empty() {
-                subscriptions::create_or_revise(&mut tx, id, now).await?;
-            }
-            let entries = state.append(terms, new, now);
-            insert_entries(&mut tx, id, &entries, false).await?;
+            let (state, entries) = append(&mut tx, id, Some(terms), postings, now).await?;
             save_and_commit(tx, id, &state).await?;
             Ok(entries)
         })
@@ -160,6 +148,30 @@ impl Store {
     }
 }
 
+/// [`Store::append_to_ledger`] without [`save_and_commit`]. Without `terms`, the current ones stay.
+pub(super) async fn append(
+    tx: &mut Transaction<'_>,
+    id: &SubscriptionId,
+    terms: Option<Terms>,
+    postings: &[Posting],
+    now: u64,
+) -> StoreResult<(LedgerState, Vec<Entry>)> {
+    let mut state = LedgerState::from_row(lock_balance(tx, id).await?)?;
+    let mut new: Vec<Posting> = Vec::new();
+    for posting in postings {
+        let is_stored: bool = tx.fetch_one(HAS_KEY, &[id, &posting.key]).await?;
+        if !is_stored && new.iter().all(|other| other.key != posting.key) {
+            new.push(posting.clone());
+        }
+    }
+    if !new.is_empty() {
+        subscriptions::create_or_revise(tx, id, now).await?;
+    }
+    let entries = state.append(terms.unwrap_or(state.terms()), new, now);
+    insert_entries(tx, id, &entries, false).await?;
+    Ok((state, entries))
+}
+
 /// Returns the row without decoding it, so that a damaged balance can be replaced.
 async fn lock_balance(tx: &mut Transaction<'_>, id: &SubscriptionId) -> StoreResult<Row> {
     let empty = encode(&LedgerState::default())?;
@@ -186,7 +198,7 @@ async fn insert_entries(
     Ok(inserted)
 }
 
-async fn save_and_commit(
+pub(super) async fn save_and_commit(
     mut tx: Transaction<'_>,
     id: &SubscriptionId,
     state: &LedgerState,

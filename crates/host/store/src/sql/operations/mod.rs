@@ -20,6 +20,7 @@ pub(crate) mod host;
 pub(crate) mod hosting_state;
 pub(crate) mod ledger;
 pub(crate) mod mailbox;
+pub(crate) mod offline;
 pub(crate) mod outbox;
 pub(crate) mod passes;
 pub(crate) mod payers;

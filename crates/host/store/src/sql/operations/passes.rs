@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use minca_hosting::constants::{LINKS, PASSES};
 use minca_hosting::link::{HostedLink, MAX_LINKS};
-use minca_hosting::retention::{Cause, Retention};
+use minca_hosting::retention::Retention;
 use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
@@ -89,15 +89,16 @@ pub(crate) const UNCLAIMED_BY_KEY: &str =
     "SELECT s.id, constitution FROM spaces s JOIN constitutions USING (space)
     WHERE pass_key = $1 AND is_unclaimed AND deleting_since IS NULL AND quarantine_of IS NULL";
 
-/// The space that a record currently references or NULL, and the cause of its end. No row
+/// The space that a record currently references or NULL, and whether it was deleted. No row
 /// unless the carry space is attached.
-const CURRENT_TARGET: &str = "SELECT p.space, p.end_cause FROM carry_spaces c
+const CURRENT_TARGET: &str = "SELECT p.space, coalesce(p.is_withdrawn, false) FROM carry_spaces c
     LEFT JOIN passes p ON p.carry_space = c.carry_space AND p.key = $2 WHERE c.carry_space = $1";
 
 /// Keeps the row of a deleted pass until its notice comes due, if it retains a space that no other
-/// pass hosts.
+/// pass hosts. A pass that is deleted again keeps its notice.
 const WITHDRAW_PASS: &str = "UPDATE passes
-    SET is_waiting = true, withheld_bytes = 0, ended_at = $3, end_cause = 'passDeleted'
+    SET is_waiting = true, withheld_bytes = 0, is_withdrawn = true, end_cause = 'passDeleted',
+        ended_at = CASE WHEN end_cause = 'passDeleted' THEN ended_at ELSE $3 END
     WHERE carry_space = $1 AND key = $2 AND (NOT is_waiting OR ended_at IS NOT NULL)
         AND NOT EXISTS (
             SELECT 1 FROM passes other INNER JOIN carry_spaces c ON c.carry_space = other.carry_space
@@ -105,13 +106,33 @@ const WITHDRAW_PASS: &str = "UPDATE passes
                 AND other.carry_space <> $1 AND NOT c.is_paused
         )";
 
+/// Rewrites a deleted pass. It keeps its notice if its space has been offline since `$3` or longer.
+const UNDO_WITHDRAWAL: &str = "UPDATE passes SET is_withdrawn = false
+    WHERE carry_space = $1 AND key = $2
+        AND (SELECT offline_since <= $3 FROM spaces WHERE id = passes.space)";
+
+/// Withholds a new pass whose space has been offline since `$3` or longer. If the account's previous
+/// carry space left the space without a reference, nobody would be warned of its deletion, so the pass
+/// retains it, unless that has gone on since before `$4`.
+const WITHHOLD_UNPAID: &str = "UPDATE passes
+    SET is_waiting = true, withheld_bytes = 0, end_cause = 'passDeleted', ended_at = (
+        SELECT offline_since FROM spaces WHERE id = passes.space AND delete_at > $3
+            AND offline_since > $4 AND last_payer IN (SELECT id FROM subscriptions WHERE carry_space = $1)
+    )
+    WHERE carry_space = $1 AND key = $2 AND NOT is_waiting
+        AND (SELECT NOT is_paused FROM carry_spaces WHERE carry_space = $1)
+        AND (SELECT offline_since <= $3 FROM spaces WHERE id = passes.space)";
+
+/// See [`WITHHOLD_UNPAID`].
+const MAX_UNCLAIMED_SECONDS: u64 = 45 * 86_400;
+
 const KEPT_UNTIL: &str =
     "SELECT coalesce(max(kept_until), 0) FROM subscriptions WHERE carry_space = $1";
 
 /// A space that is not hosted cannot learn that the account was added again. A pass that is
 /// rewritten or attached again therefore hosts it until its history is checked once more.
-const FORGET_REMOVAL: &str = "DELETE FROM removed_accounts
-    WHERE space = $2 AND account = (SELECT account FROM carry_spaces WHERE carry_space = $1)
+const FORGET_REMOVAL: &str = "DELETE FROM readers
+    WHERE space = $2 AND did = (SELECT account FROM carry_spaces WHERE carry_space = $1) AND is_removed
         AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $2 AND is_hosted)";
 
 /// Removes a processed change from the queue; a requeued change stays, and its `is_requeued` flag
@@ -266,7 +287,7 @@ impl Store {
                 return tx.roll_back().await;
             };
             let old_space: Option<ContentId> = row.get(0)?;
-            let was_withdrawn = row.get::<Option<&str>>(1)? == Some(Cause::PassDeleted.as_str());
+            let was_withdrawn = row.get::<bool>(1)?;
             let new_space = target.map(|target| target.space.space);
             let mut restored = None;
             if old_space.is_none() && new_space.is_none() {
@@ -287,8 +308,14 @@ impl Store {
                 upsert(&mut tx, carry_space, key, space, (false, false)).await?;
                 tx.execute(WITHDRAW_PASS, &[carry_space, key, at]).await?;
             }
+            let unpaid_at = target.and_then(|target| target.unpaid_at);
             let keeps_row = match new_space {
-                Some(_) => old_space == new_space && !was_withdrawn,
+                Some(_) if was_withdrawn => {
+                    tx.execute(UNDO_WITHDRAWAL, &[carry_space, key, &unpaid_at])
+                        .await?
+                        > 0
+                }
+                Some(_) => old_space == new_space,
                 None if was_withdrawn => true,
                 None => tx.execute(WITHDRAW_PASS, &[carry_space, key, &now]).await? > 0,
             };
@@ -304,6 +331,8 @@ impl Store {
                 space,
                 is_waiting,
                 exceeds_ceiling,
+                reader_key,
+                ..
             }) = target
             {
                 if old_space.is_some() {
@@ -318,6 +347,14 @@ impl Store {
                     (*is_waiting, *exceeds_ceiling),
                 )
                 .await?;
+                let sql = "UPDATE passes SET reader_key = $3
+                    WHERE carry_space = $1 AND key = $2 AND reader_key IS DISTINCT FROM $3";
+                tx.execute(sql, &[carry_space, key, reader_key]).await?;
+            }
+            if let Some(at) = unpaid_at {
+                let oldest = at.saturating_sub(MAX_UNCLAIMED_SECONDS);
+                tx.execute(WITHHOLD_UNPAID, &[carry_space, key, &at, &oldest])
+                    .await?;
             }
             hosting_state::recompute(&mut tx, &affected, &locked).await?;
             reviews::request(&mut tx, None, Some(carry_space)).await?;
@@ -401,29 +438,42 @@ impl Store {
         })
     }
 
-    /// Replaces the accounts that a space's access history has removed, and requests reviews of the
-    /// accounts with a pass for it. Writes nothing if they are unchanged.
-    pub fn set_removed_accounts<'a>(
+    /// The read key in each pass of a carry space that has one, as text, by the pass's record key.
+    pub fn reader_keys<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
+    ) -> StoreFuture<'a, Vec<(String, String)>> {
+        let op = Operation::new("reader_keys", "subscriptions");
+        let sql =
+            "SELECT key, reader_key FROM passes WHERE carry_space = $1 AND reader_key IS NOT NULL";
+        self.run(op, async move { self.read_all(sql, &[carry_space]).await })
+    }
+
+    /// Replaces what is known of a space's readers, and requests reviews of the accounts with a pass
+    /// for it. `true` marks a removed account or a replaced read key, and `false` a member. A pass
+    /// hosts nothing if its account is removed, or if its key is and its account is not a member.
+    /// Writes nothing if the readers are unchanged.
+    pub fn set_readers<'a>(
         &'a self,
         space: &'a ContentId,
-        accounts: &'a BTreeSet<Did>,
+        readers: &'a BTreeSet<(Did, bool)>,
     ) -> StoreFuture<'a, ()> {
-        let op = Operation::new("set_removed_accounts", "subscriptions");
+        let op = Operation::new("set_readers", "subscriptions");
         self.run(op, async move {
-            let sql = "SELECT account FROM removed_accounts WHERE space = $1";
-            let stored = BTreeSet::from_iter(self.read_all::<Did>(sql, &[space]).await?);
-            if stored == *accounts {
+            let sql = "SELECT did, is_removed FROM readers WHERE space = $1";
+            let stored = BTreeSet::from_iter(self.read_all::<(Did, bool)>(sql, &[space]).await?);
+            if stored == *readers {
                 return Ok(());
             }
             let mut tx = self.begin(TransactionKind::Plain).await?;
-            for account in stored.difference(accounts) {
-                let sql = "DELETE FROM removed_accounts WHERE space = $1 AND account = $2";
-                tx.execute(sql, &[space, account]).await?;
+            for (did, _) in stored.difference(readers) {
+                let sql = "DELETE FROM readers WHERE space = $1 AND did = $2";
+                tx.execute(sql, &[space, did]).await?;
             }
-            for account in accounts.difference(&stored) {
-                let sql = "INSERT INTO removed_accounts (space, account) VALUES ($1, $2)
-                    ON CONFLICT (space, account) DO NOTHING";
-                tx.execute(sql, &[space, account]).await?;
+            for (did, is_removed) in readers.difference(&stored) {
+                let sql = "INSERT INTO readers (space, did, is_removed) VALUES ($1, $2, $3)
+                    ON CONFLICT (space, did) DO NOTHING";
+                tx.execute(sql, &[space, did, is_removed]).await?;
             }
             tx.execute_and_commit(reviews::REQUEST_FOR_SPACE, &[space])
                 .await
@@ -431,13 +481,13 @@ impl Store {
         })
     }
 
-    /// Deletes the removed accounts of spaces that have neither data nor a pass.
-    pub fn prune_removed_accounts(&self) -> StoreFuture<'_, ()> {
-        let op = Operation::new("prune_removed_accounts", "maintenance");
+    /// Deletes the readers of spaces that have neither data nor a pass.
+    pub fn prune_readers(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("prune_readers", "maintenance");
         self.run(op, async move {
-            let sql = "DELETE FROM removed_accounts
-                WHERE NOT EXISTS (SELECT 1 FROM spaces WHERE id = removed_accounts.space)
-                    AND NOT EXISTS (SELECT 1 FROM passes WHERE space = removed_accounts.space)";
+            let sql = "DELETE FROM readers
+                WHERE NOT EXISTS (SELECT 1 FROM spaces WHERE id = readers.space)
+                    AND NOT EXISTS (SELECT 1 FROM passes WHERE space = readers.space)";
             self.write(sql, &[]).await.map(drop)
         })
     }

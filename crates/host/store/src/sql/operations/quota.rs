@@ -33,11 +33,14 @@ pub(crate) const PASSED: &str = "SELECT p.pass, p.space,
             LIMIT 1
         ), 0),
         p.end_cause,
-        coalesce((
-            SELECT true FROM removed_accounts r WHERE r.space = p.space
-                AND r.account = (SELECT account FROM carry_spaces WHERE carry_space = $1)
-        ), false),
-        coalesce((SELECT true FROM decisions WHERE suspended_space = p.space), false)
+        coalesce(
+            (SELECT is_removed FROM readers r WHERE r.space = p.space
+                AND r.did = (SELECT account FROM carry_spaces WHERE carry_space = $1)),
+            (SELECT is_removed FROM readers r WHERE r.space = p.space AND r.did = p.reader_key),
+            false
+        ),
+        coalesce((SELECT true FROM decisions WHERE suspended_space = p.space), false),
+        CASE WHEN s.deleting_since IS NULL THEN s.offline_since END, p.is_withdrawn
     FROM passes p LEFT JOIN spaces s ON s.id = p.space
     WHERE p.carry_space = $1";
 
@@ -66,7 +69,7 @@ pub(crate) const WITHHOLD: &str =
 
 /// The first statement is for a deleted pass, and the second for any other.
 const RELEASE: [&str; 2] = [
-    "DELETE FROM passes WHERE carry_space = $1 AND space = $2 AND end_cause = 'passDeleted'
+    "DELETE FROM passes WHERE carry_space = $1 AND space = $2 AND is_withdrawn
     RETURNING key",
     "UPDATE passes SET ended_at = NULL
     WHERE carry_space = $1 AND space = $2 AND ended_at IS NOT NULL RETURNING key",
@@ -74,7 +77,7 @@ const RELEASE: [&str; 2] = [
 
 const RESUME: &str = "UPDATE passes
     SET is_waiting = false, withheld_bytes = NULL, ended_at = NULL, end_cause = NULL
-    WHERE carry_space = $1 AND space = $2 AND end_cause <> 'passDeleted'";
+    WHERE carry_space = $1 AND space = $2 AND end_cause IS NOT NULL AND NOT is_withdrawn";
 
 const RENEW_NOTICE: &str = "INSERT INTO quota_notices (account, since, until, clears_at)
     VALUES ($1, $2, $3, $4)
@@ -99,7 +102,7 @@ impl Store {
                     Cause::parse(name).ok_or_else(|| corrupt("a pass ended for an unknown cause"))
                 });
                 let retained = Option::zip(cause.transpose()?, row.get(5)?);
-                if let Some((Cause::PassDeleted, at)) = retained {
+                if let (Some((_, at)), true) = (retained, row.get(12)?) {
                     withdrawn.push((row.get(1)?, at));
                     continue;
                 }
@@ -118,6 +121,7 @@ impl Store {
                     is_removed: row.get(9)?,
                     is_suspended: row.get(10)?,
                     self_funded_until: row.get(7)?,
+                    offline_since: row.get(11)?,
                 };
                 by_position.insert(row.get(0)?, requested);
             }

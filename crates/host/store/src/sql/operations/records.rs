@@ -33,8 +33,8 @@ const ADVANCE: &str = "UPDATE pending_backups SET backup_revision = $2
 
 const TOMBSTONE: &str = "SELECT revision FROM tombstones WHERE digest = $1";
 
-const LEAVE_TOMBSTONE: &str = "INSERT INTO tombstones (digest, revision) VALUES ($1, $2)
-    ON CONFLICT (digest) DO UPDATE SET revision = excluded.revision";
+const LEAVE_TOMBSTONE: &str = "INSERT INTO tombstones (digest, revision, deleted_at) VALUES ($1, $2, $3)
+    ON CONFLICT (digest) DO UPDATE SET revision = excluded.revision, deleted_at = excluded.deleted_at";
 
 pub(crate) const LEDGER_ENTRY_IDS: &str = "SELECT id || '/' || name FROM ledger_entries
     WHERE (id, name) > ($1, $2) ORDER BY id, name LIMIT $3";
@@ -173,7 +173,8 @@ pub(super) async fn queue_deletion(
     key: &RecordKey,
     revision: u64,
 ) -> StoreResult<()> {
-    tx.execute(LEAVE_TOMBSTONE, &[&digest(key), &revision])
+    let now = tx.now().await?;
+    tx.execute(LEAVE_TOMBSTONE, &[&digest(key), &revision, &now])
         .await?;
     let params: Params = &[&key.to_string(), &revision, &None::<u64>, &true];
     tx.execute(QUEUE, params).await.map(drop)
@@ -187,7 +188,7 @@ pub(super) async fn deleted_revision(
     tx.fetch_optional(TOMBSTONE, &[&digest(key)]).await
 }
 
-fn digest(key: &RecordKey) -> [u8; 32] {
+pub(super) fn digest(key: &RecordKey) -> [u8; 32] {
     sha256(key.to_string().as_bytes())
 }
 

@@ -43,7 +43,7 @@ pub(crate) const REFERENCES: &str = "SELECT CAST(NULL AS text), false, false,
     UNION ALL
     SELECT s.id, false, p.is_waiting, NULL, NULL, NULL, NULL, NULL
     FROM passes p INNER JOIN subscriptions s ON s.carry_space = p.carry_space
-    WHERE p.space = $1 AND p.end_cause IS DISTINCT FROM 'passDeleted'";
+    WHERE p.space = $1 AND NOT p.is_withdrawn";
 
 pub(crate) const ORPHANED: &str = "SELECT id FROM spaces
     WHERE shard = $1 AND delete_at <= $2 AND NOT is_hosted ORDER BY delete_at, space LIMIT $3";

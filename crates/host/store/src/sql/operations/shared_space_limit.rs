@@ -69,7 +69,7 @@ pub(crate) const STATUSES: &str = "SELECT requested.id, l.stage, l.since, l.unti
 pub(crate) const BY_CARRY_SPACE: &str = "SELECT l.space, l.stage, l.since, l.until, l.over_writers,
         l.over_bytes, l.under_since, l.clearing_since, l.unserved_since
     FROM passes p INNER JOIN shared_space_limits l ON l.space = p.space
-    WHERE p.carry_space = $1 AND coalesce(p.end_cause, '') NOT IN ('passDeleted', 'removed')";
+    WHERE p.carry_space = $1 AND NOT p.is_withdrawn AND coalesce(p.end_cause, '') <> 'removed'";
 
 const INSERT_LIMIT: &str =
     "INSERT INTO shared_space_limits (space, stage, since, until, over_writers,

@@ -54,8 +54,8 @@ pub(super) async fn write(
 }
 
 /// Runs a statement whose `$1` to `$8` are the columns of `subscription`, in the order of
-/// [`select_subscriptions`], whose `$9` is `replaces`, and whose `$10` to `$12` are `kept_until`,
-/// `is_ended` and `has_renewal`. Returns whether it wrote a row.
+/// [`select_subscriptions`], whose `$9` is `replaces`, and whose `$10` to `$14` are `kept_until`,
+/// `is_ended`, `has_renewal`, `excused_until` and `charged_until`. Returns whether it wrote a row.
 pub(super) async fn write_backed_up(
     tx: &mut Transaction<'_>,
     sql: &'static str,
@@ -78,6 +78,8 @@ pub(super) async fn write_backed_up(
         &subscription.lifecycle.retention.kept_until(),
         &!subscription.lifecycle.is_in_service(),
         &!subscription.lifecycle.renewals.is_empty(),
+        &subscription.lifecycle.excused_until,
+        &subscription.lifecycle.retention.charged_until(),
     ];
     Ok(tx.execute(sql, params).await? > 0)
 }

@@ -43,13 +43,14 @@ pub(crate) const WITH_RENEWAL: &str =
 
 const INSERT: &str = "INSERT INTO subscriptions
         (id, paid_until, created_at, revision, invoice_at, quota, carry_space, details,
-            kept_until, is_ended, has_renewal)
-    VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $10, $11, $12)
+            kept_until, is_ended, has_renewal, excused_until, charged_until)
+    VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $10, $11, $12, $13, $14)
     ON CONFLICT (id) DO NOTHING";
 
 pub(crate) const UPDATE: &str = "UPDATE subscriptions
     SET paid_until = $2, created_at = $3, revision = $4, invoice_at = $5, quota = $6,
-        carry_space = $7, details = $8, kept_until = $10, is_ended = $11, has_renewal = $12
+        carry_space = $7, details = $8, kept_until = $10, is_ended = $11, has_renewal = $12,
+        excused_until = $13, charged_until = $14
     WHERE id = $1 AND revision = $9 AND revision < $4";
 
 const DELETE: &str =
@@ -443,7 +444,14 @@ async fn write_change(
     if let Some(detachment) = detachment {
         let kept_until = subscription.lifecycle.retention.kept_until();
         let delete_at = change.delete_at.max(kept_until);
+        let spaces = detachment.spaces.clone();
         detachment.apply(tx, delete_at, &locked).await?;
+        if new.is_some() {
+            // The passes of the new carry space then count as a return, and not as a new subscriber's.
+            let sql = "UPDATE spaces SET last_payer = $2
+                WHERE id = ANY ($1) AND NOT is_hosted AND delete_at IS NOT NULL";
+            tx.execute(sql, &[&spaces, &subscription.id]).await?;
+        }
     }
     reviews::request(tx, Some(&subscription.id), old.as_ref()).await?;
     Ok(WriteOutcome::Written)

@@ -5,23 +5,31 @@
 
 use std::collections::HashMap;
 
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::hash::sha256;
 
+use super::records;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Read, Space};
-use crate::model::Lease;
+use crate::model::{Lease, RecordKey};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::param::column;
 use crate::sql::transaction::Transaction;
 
 /// A quarantined copy has an id that no space has, so it needs none.
-const RECORD: &str = "INSERT INTO tombstones (digest, revision)
-    SELECT $2, revision + 1 FROM spaces
+const RECORD: &str = "INSERT INTO tombstones (digest, revision, deleted_at)
+    SELECT $2, revision + 1, $3 FROM spaces
     WHERE space = $1 AND deleting_since IS NOT NULL AND quarantine_of IS NULL
-    ON CONFLICT (digest) DO UPDATE SET revision = greatest(tombstones.revision, excluded.revision)";
+    ON CONFLICT (digest) DO UPDATE
+    SET revision = greatest(tombstones.revision, excluded.revision), deleted_at = excluded.deleted_at";
+
+/// A space whose retention has ended counts as deleted before its rows are gone.
+const DELETED_AT: &str = "SELECT CASE WHEN EXISTS (SELECT 1 FROM spaces WHERE id = $1)
+    THEN (SELECT delete_at FROM spaces WHERE id = $1 AND NOT is_hosted AND delete_at <= $3)
+    ELSE (SELECT deleted_at FROM tombstones WHERE digest = $2) END";
 
 /// The revision exceeds those of the space's objects, which began at its creation time.
 const INSERT_DELETED: &str = "INSERT INTO spaces
@@ -48,6 +56,27 @@ impl Store {
         self.run(op, async move {
             let found = self.read_all(BY_DIGEST, &[&column(spaces, digest)]).await?;
             Ok(by_space(spaces, found).collect())
+        })
+    }
+
+    /// When an account's subscription was last deleted or, for a space's subscription, when that space
+    /// was, unless it is stored again. Times are in seconds since 1970.
+    pub fn deleted_at<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        now: u64,
+    ) -> StoreFuture<'a, Option<u64>> {
+        let op = Operation::new("deleted_at", "subscriptions");
+        self.run(op, async move {
+            let (space, digest) = match id {
+                SubscriptionId::Space(space) => (Some(space), digest(space)),
+                SubscriptionId::Account(_) => (
+                    None,
+                    ContentId::from_digest(records::digest(&RecordKey::subscription(id))),
+                ),
+            };
+            self.read_one(DELETED_AT, &[&space.copied(), &digest, &now])
+                .await
         })
     }
 
@@ -98,7 +127,8 @@ pub(super) async fn record_deletion(
     space: &ContentId,
     number: i64,
 ) -> StoreResult<()> {
-    tx.execute(RECORD, &[&number, &digest(space)])
+    let now = tx.now().await?;
+    tx.execute(RECORD, &[&number, &digest(space), &now])
         .await
         .map(drop)
 }

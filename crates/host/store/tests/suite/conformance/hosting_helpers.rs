@@ -117,6 +117,8 @@ pub(crate) fn pass_target(passed: u32) -> PassTarget {
         space: new_space(passed),
         is_waiting: false,
         exceeds_ceiling: false,
+        reader_key: None,
+        unpaid_at: None,
     }
 }
 

@@ -153,13 +153,13 @@ pub(crate) async fn removed_accounts_are_reported_and_forgotten_once_the_space_i
 ) {
     let lease = attach_and_lease(store, 1, 1).await;
     let (carry_space, passed) = (space(1), space(7));
-    let removed = BTreeSet::from([account_of(&carry_space)]);
+    let removed = BTreeSet::from([(account_of(&carry_space), true)]);
     let is_removed = async || store.usage(&carry_space).await.unwrap().passed[0].is_removed;
     add_pass(store, &lease, 1, &pass_target(7)).await;
     for accounts in [&removed, &BTreeSet::new(), &removed] {
-        store.set_removed_accounts(&passed, accounts).await.unwrap();
+        store.set_readers(&passed, accounts).await.unwrap();
         add_pass(store, &lease, 1, &pass_target(7)).await;
-        store.prune_removed_accounts().await.unwrap();
+        store.prune_readers().await.unwrap();
         assert_eq!(is_removed().await, !accounts.is_empty());
     }
     store

@@ -410,7 +410,7 @@ async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
     store.subscriptions_retaining(&passed, 3).await.unwrap();
     store.apply_pause(&carry_space).await.unwrap();
     store
-        .set_removed_accounts(&passed, &[account].into())
+        .set_readers(&passed, &[(account, true)].into())
         .await
         .unwrap();
     store

@@ -1,0 +1,188 @@
+//! Charges for the time that retained spaces were offline, before they go online again (08 §18).
+
+use std::collections::BTreeSet;
+
+use minca_hosting::billing::Money;
+use minca_hosting::offline::{OfflineSpace, OfflineTariff, Quote};
+use minca_hosting::retention::Notice;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+use store::StoreError;
+
+use super::SubscriptionService;
+use super::ledger::Measurement;
+
+/// The result of charging for the time offline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::hosting) enum Settlement {
+    /// Nothing is owed.
+    Settled,
+    /// The subscription or its spaces have changed, for example by this charge. Read them again.
+    Changed,
+    /// The balance does not cover the charge, and nothing was charged.
+    Short,
+}
+
+impl SubscriptionService {
+    /// The offline spaces that `subscription` asks for. A space's own subscription asks for that space
+    /// even before it has a pass. `now` is in seconds since 1970.
+    pub(in crate::hosting) async fn offline_spaces_of(
+        &self,
+        subscription: Option<&Subscription>,
+        now: u64,
+    ) -> Result<Vec<OfflineSpace>, StoreError> {
+        let root = subscription.and_then(|it| match it.id {
+            SubscriptionId::Space(space) => Some(space),
+            SubscriptionId::Account(_) => it.referrer_id(),
+        });
+        match root.filter(|_| self.policy().pricing.is_some()) {
+            Some(root) => self.store.offline_spaces(&root, now).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// The offline spaces that go online as soon as `subscription` is in service, and those that do once
+    /// it has attached `attaching`.
+    async fn paused_spaces(
+        &self,
+        subscription: &Subscription,
+        attaching: Option<&ContentId>,
+        now: u64,
+    ) -> Result<Vec<OfflineSpace>, StoreError> {
+        let mut spaces = self.offline_spaces_of(Some(subscription), now).await?;
+        if let Some(space) = attaching.filter(|_| self.policy().pricing.is_some()) {
+            spaces.extend(self.store.offline_spaces(space, now).await?);
+        }
+        spaces.retain(|it| it.is_paused);
+        spaces.sort_by_key(|it| it.space);
+        spaces.dedup_by_key(|it| it.space);
+        Ok(spaces)
+    }
+
+    /// Charges for all that goes online when the service resumes, or when `attaching` is attached.
+    pub(in crate::hosting) async fn settle_service(
+        &self,
+        subscription: &Subscription,
+        attaching: Option<&ContentId>,
+        now: u64,
+    ) -> Result<Settlement, StoreError> {
+        let spaces = self.paused_spaces(subscription, attaching, now).await?;
+        if spaces.is_empty() {
+            return Ok(Settlement::Settled);
+        }
+        let measured = self.measure(subscription, now).await?;
+        self.settle(subscription, &measured, &spaces).await
+    }
+
+    /// Charges for as many as possible of the passes that wait only for this.
+    pub(super) async fn settle_passes(
+        &self,
+        subscription: &Subscription,
+        measured: &Measurement,
+        trusted: u64,
+    ) -> Result<Settlement, StoreError> {
+        let Measurement { usage, limits } = measured;
+        let unpaid = usage.evaluate(limits, trusted).unpaid();
+        if unpaid.is_empty() {
+            return Ok(Settlement::Settled);
+        }
+        let mut spaces = self
+            .offline_spaces_of(Some(subscription), limits.now)
+            .await?;
+        spaces.retain(|it| unpaid.contains(&it.space));
+        let spaces = OfflineTariff::new(subscription, &self.policy(), usage, limits).select(spaces);
+        if spaces.is_empty() {
+            return Ok(Settlement::Short);
+        }
+        let settlement = self.settle(subscription, measured, &spaces).await?;
+        if spaces.iter().any(|it| it.is_new) {
+            self.update_lifecycle(&subscription.id, |it| it.accepted_charge = Money::ZERO)
+                .await?;
+        }
+        Ok(settlement)
+    }
+
+    async fn settle(
+        &self,
+        subscription: &Subscription,
+        Measurement { usage, limits }: &Measurement,
+        spaces: &[OfflineSpace],
+    ) -> Result<Settlement, StoreError> {
+        let (id, policy) = (&subscription.id, self.policy());
+        let tariff = OfflineTariff::new(subscription, &policy, usage, limits);
+        let posting = tariff.posting(spaces);
+        // After a rollback, the restored ledger may have the charge already.
+        if !tariff.is_covered(spaces, Money::ZERO)
+            && !(posting.is_some() && self.store.has_postings(id, posting.as_slice()).await?)
+        {
+            return Ok(Settlement::Short);
+        }
+        (self
+            .store
+            .pay_offline_time(id, posting.as_ref(), spaces, limits.now))
+        .await?;
+        Ok(Settlement::Changed)
+    }
+
+    /// Whether a further `payment` would resume a service that has ended.
+    pub(in crate::hosting) async fn would_resume(
+        &self,
+        subscription: &Subscription,
+        payment: Money,
+        now: u64,
+    ) -> Result<bool, StoreError> {
+        let spaces = self.paused_spaces(subscription, None, now).await?;
+        let Measurement { usage, limits } = self.measure(subscription, now).await?;
+        let policy = self.policy();
+        Ok(OfflineTariff::new(subscription, &policy, &usage, &limits).is_covered(&spaces, payment))
+    }
+
+    /// The payment into a space's own balance that brings it back by the date of `notice`. The space
+    /// may have yet to go offline.
+    pub(in crate::hosting) async fn quote_own_payment(
+        &self,
+        space: &ContentId,
+        notice: Notice,
+        now: u64,
+    ) -> Result<Option<Money>, StoreError> {
+        let id = SubscriptionId::Space(*space);
+        let own = self.store.subscription(&id).await?;
+        let own = own.unwrap_or_else(|| Subscription::new(id, now));
+        let offline = OfflineSpace {
+            space: *space,
+            bytes: self.store.stored_size(space).await?,
+            since: notice.ends_at,
+            until: notice.due_at(),
+            is_paused: true,
+            is_new: false,
+        };
+        let Measurement { usage, limits } = self.measure(&own, now).await?;
+        let quote = OfflineTariff::new(&own, &self.policy(), &usage, &limits).quote(&[offline]);
+        Ok(quote.amount_due)
+    }
+
+    /// The payments that bring back the spaces of `subscription`, and those of `attaching`.
+    pub(in crate::hosting) async fn quote(
+        &self,
+        subscription: &Subscription,
+        attaching: Option<&ContentId>,
+        now: u64,
+    ) -> Result<Quote, StoreError> {
+        let (policy, mut measured) = (self.policy(), Measurement::default());
+        let mut spaces = self.offline_spaces_of(Some(subscription), now).await?;
+        if !spaces.is_empty() || attaching.is_some() {
+            measured = self.measure(subscription, now).await?;
+            let (usage, limits) = (&measured.usage, &measured.limits);
+            let excluded = usage
+                .passed
+                .iter()
+                .filter(|it| limits.exclusion(it).is_some());
+            let excluded = BTreeSet::from_iter(excluded.map(|it| it.space));
+            spaces.retain(|it| !it.is_paused && !excluded.contains(&it.space));
+            spaces.extend(self.paused_spaces(subscription, attaching, now).await?);
+        }
+        measured.limits.now = now;
+        let tariff = OfflineTariff::new(subscription, &policy, &measured.usage, &measured.limits);
+        Ok(tariff.quote(&spaces))
+    }
+}

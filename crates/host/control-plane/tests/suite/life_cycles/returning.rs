@@ -1,0 +1,304 @@
+//! The charge for the time offline, by each way in which a retained space comes back.
+//!
+//! Six megabytes cost a dollar a day.
+
+use std::collections::BTreeSet;
+
+use minca_hosting::pass::pass_body;
+use minca_record::derive::SpaceKey;
+use serde_json::{Value, json};
+use store::{UserAction, UserEvent};
+use testkit::accounts::private_space;
+
+use super::inbox::quoted_dollars;
+use super::user::User;
+use super::world::{DAY, MB, World, free_tier, now, priced};
+
+async fn customer(dollars: u64) -> (World, User) {
+    let mut world = World::start(priced()).await;
+    let user = User::sign_up(&mut world, 1, dollars, 6 * MB).await;
+    (world, user)
+}
+
+fn dollars(micros: &Value) -> u64 {
+    micros.as_u64().unwrap() / 1_000_000
+}
+
+#[tokio::test]
+async fn leaving_or_deleting_the_pass_for_a_while_costs_as_much_as_staying() {
+    for way in [
+        "leave",
+        "delete the pass",
+        "replace the carry space",
+        "leave and replace",
+    ] {
+        let (mut world, mut user) = customer(100).await;
+        for round in 1..=3 {
+            let other = User::with_subscription(1, 10 + round);
+            let replaced = User {
+                subscription: user.subscription.clone(),
+                address: user.address.clone(),
+                ..other
+            };
+            match way {
+                "delete the pass" => world.set_pass(user.carry_space, user.space, false).await,
+                "replace the carry space" => assert_eq!(replaced.attach(&world).await, 200),
+                _ => drop(user.leave(&world).await),
+            }
+            world.run_until(28 * round).await;
+            if way.contains("replace") {
+                user = replaced;
+            }
+            assert_eq!(user.attach(&world).await, 200);
+            world.set_pass(user.carry_space, user.space, true).await;
+            world.run_jobs().await;
+            assert!(world.is_hosted(user.space).await, "{way}");
+        }
+        assert_eq!(user.balance_cents(&world).await, 1_600, "{way}");
+    }
+}
+
+#[tokio::test]
+async fn a_return_that_the_balance_does_not_cover_changes_no_date_and_quotes_enough() {
+    for is_pass in [false, true] {
+        let (mut world, user) = customer(10).await;
+        let mut amounts = Vec::new();
+        for until in [20, 25] {
+            if is_pass {
+                world.set_pass(user.carry_space, user.space, false).await;
+                world.run_until(until).await;
+                world.set_pass(user.carry_space, user.space, true).await;
+            } else {
+                user.leave(&world).await;
+                world.run_until(until).await;
+                let (status, text) = user.try_attach(&world).await;
+                assert_eq!(status, 402);
+                amounts.push(quoted_dollars(&text).unwrap());
+            }
+            world.run_jobs().await;
+            assert!(!world.is_hosted(user.space).await);
+            assert_eq!(user.balance_cents(&world).await, 1_000);
+            amounts.push(dollars(&user.status(&world).await["amountDue"]));
+        }
+        assert_eq!(user.deletion_day(&world).await, Some(51));
+        world.run_until(31).await;
+        assert!(amounts.iter().all(|it| *it == amounts[0]), "{amounts:?}");
+        user.pay(&world, amounts[0]).await;
+        assert!(world.is_hosted(user.space).await);
+        assert_eq!(user.offline_cents(&world).await, 3_100);
+    }
+}
+
+#[tokio::test]
+async fn a_credit_that_covers_only_the_debt_leaves_the_subscription_lapsed() {
+    let (mut world, user) = customer(5).await;
+    world.run_until(30).await;
+    let path = format!("subscriptions/{}/credits", user.id());
+    world
+        .admin("POST", &path, json!({ "amount": "10", "key": "a" }))
+        .await;
+    world.run_jobs().await;
+    assert_eq!(user.status(&world).await["state"], "lapsed");
+    assert_eq!(user.attach(&world).await, 402);
+    let amount = user.last_mail(&world).amount().unwrap();
+    world.run_until(41).await;
+    user.pay(&world, amount).await;
+    assert!(world.is_hosted(user.space).await);
+}
+
+#[tokio::test]
+async fn a_second_subscription_pays_for_the_carry_space_that_it_attaches() {
+    let (mut world, user) = customer(5).await;
+    user.leave(&world).await;
+    world.run_until(20).await;
+    let second = User {
+        subscription: User::new(2).subscription,
+        ..user.clone()
+    };
+    second.pay(&world, 5).await;
+    assert_eq!(second.attach(&world).await, 402);
+    second.pay(&world, 20).await;
+    assert_eq!(second.attach(&world).await, 200);
+    assert_eq!(user.attach(&world).await, 200);
+    assert_eq!(
+        [
+            user.offline_cents(&world).await,
+            second.offline_cents(&world).await
+        ],
+        [0, 2_000]
+    );
+}
+
+#[tokio::test]
+async fn a_new_subscriber_is_charged_only_after_choosing_to_pay() {
+    let (mut world, ada) = customer(100).await;
+    ada.leave(&world).await;
+    let bob = User::sign_up(&mut world, 2, 100, 0).await;
+    world.run_until(20).await;
+    let earlier = bob.checkout(&world, 50, false).await.unwrap();
+    world.set_pass(bob.carry_space, ada.space, true).await;
+    world.deliver(&world.stripe.complete(&earlier).events).await;
+    bob.pay(&world, 5).await;
+    bob.pay_monthly(&world, 50).await;
+    world.run_until(30).await;
+    assert!(!world.is_hosted(ada.space).await);
+    assert_eq!(bob.balance_cents(&world).await, 20_500);
+
+    let offer = &bob.status(&world).await["offer"];
+    assert_eq!(offer["spaces"], json!([ada.space.to_string()]));
+    let page = bob.checkout(&world, dollars(&offer["amount"]), false).await;
+    let debit = world.stripe.start_debit(&page.unwrap());
+    world.run_until(36).await;
+    world.deliver(&world.stripe.settle(&debit).events).await;
+    assert!(world.is_hosted(ada.space).await);
+    assert_eq!(bob.offline_cents(&world).await, 3_200);
+}
+
+#[tokio::test]
+async fn a_new_subscriber_who_does_not_pay_hosts_the_space_once_it_is_deleted() {
+    let (mut world, ada) = customer(100).await;
+    ada.leave(&world).await;
+    let bob = User::sign_up(&mut world, 2, 100, 0).await;
+    world.run_until(20).await;
+    world.set_pass(bob.carry_space, ada.space, true).await;
+    world.run_until(34).await;
+    assert_eq!(world.deleted_on(ada.space), Some(32));
+    assert!(world.is_hosted(ada.space).await && bob.offline_cents(&world).await == 0);
+}
+
+#[tokio::test]
+async fn a_free_account_pays_nothing_within_its_quota_and_only_the_excess_beyond_it() {
+    let mut world = World::start(free_tier()).await;
+    let small = User::sign_up(&mut world, 1, 0, MB / 5).await;
+    let large = User::sign_up(&mut world, 2, 0, 6 * MB + MB / 5).await;
+    small.leave(&world).await;
+    world.run_until(20).await;
+    assert_eq!(small.attach(&world).await, 200);
+    world.set_pass(small.carry_space, small.space, false).await;
+    world.run_until(45).await;
+    world.set_pass(small.carry_space, small.space, true).await;
+    large.pay(&world, 5).await;
+    world.run_until(50).await;
+    assert!(world.is_hosted(small.space).await && !world.is_hosted(large.space).await);
+    assert_eq!(small.balance_cents(&world).await, 0);
+    assert_eq!(
+        large.balance_cents(&world).await,
+        500,
+        "offline data is not metered"
+    );
+    large
+        .pay(&world, large.last_mail(&world).amount().unwrap())
+        .await;
+    assert!(world.is_hosted(large.space).await);
+    assert_eq!(large.offline_cents(&world).await, 2_000);
+}
+
+#[tokio::test]
+async fn time_offline_that_the_operator_caused_is_not_charged() {
+    for cause in ["suspension", "allowlist", "outage"] {
+        let (mut world, user) = customer(50).await;
+        user.leave(&world).await;
+        let path = format!("suspensions/{}", user.account.did());
+        match cause {
+            "suspension" => drop(world.admin("PUT", &path, Value::Null).await),
+            "allowlist" => world.policy.allowlist = Some(BTreeSet::new()),
+            _ => world.stop_for(20 * DAY).await,
+        }
+        world.restart().await;
+        world.run_until(20).await;
+        if cause == "suspension" {
+            world.admin("DELETE", &path, Value::Null).await;
+        }
+        world.policy.allowlist = None;
+        world.restart().await;
+        world.run_until(23).await;
+        assert_eq!(user.attach(&world).await, 200);
+        assert_eq!(user.offline_cents(&world).await, 300, "{cause}");
+    }
+}
+
+#[tokio::test]
+async fn a_shared_space_that_starts_paying_for_itself_pays_for_its_time_offline() {
+    let mut world = World::start(free_tier()).await;
+    let mut user = User::new(1);
+    let constitution = private_space(&[user.account.did()], &SpaceKey::new([1; 32]));
+    user.space = constitution.id();
+    user.pay(&world, 100).await;
+    user.start(&mut world, 6 * MB).await;
+    let writers = [1, 2].map(|number| UserEvent {
+        space: user.space,
+        hash: [number; 16],
+        action: UserAction::Write,
+    });
+    for until in 1..=50 {
+        world
+            .store()
+            .record_users(&writers, 99, now())
+            .await
+            .unwrap();
+        world.service.review_shared_spaces().await.unwrap();
+        world.run_until(until).await;
+    }
+    let call = async |method, resource, body: String| {
+        let path = format!("/host/spaces/{}/{resource}", user.space);
+        world.request((method, &path), &[], body).await
+    };
+    let pay = async |amount: u64| {
+        let body = json!({ "amount": amount.to_string(), "method": "checkout" });
+        let page: Value =
+            serde_json::from_str(&call("POST", "pay", body.to_string()).await.1).unwrap();
+        let payment = world.stripe.complete(page["checkout"].as_str().unwrap());
+        world.deliver(&payment.events).await;
+    };
+    let pass = format!(
+        r#"{{"pass":{}}}"#,
+        minca_hosting::subscription::JsonText::from(&minca_record::json::Value::from(pass_body(
+            &constitution,
+            None
+        )))
+        .as_str()
+    );
+    let quoted = user.last_mail(&world).amount().unwrap();
+    pay(5).await;
+    let (status, text) = call("PUT", "pass", pass.clone()).await;
+    assert_eq!((status, quoted_dollars(&text)), (402, Some(quoted - 5)));
+    pay(quoted - 5).await;
+    assert_eq!(call("PUT", "pass", pass).await.0, 200);
+    assert!(world.is_hosted(user.space).await);
+    assert_eq!(
+        dollars(&world.space_status(user.space).await["balance"]),
+        quoted - 20
+    );
+}
+
+#[tokio::test]
+async fn a_viewer_whom_a_key_change_locks_out_stops_paying_until_it_has_the_new_key() {
+    let mut world = World::start(priced()).await;
+    let [old, new] = [1, 2].map(|seed| SpaceKey::new([seed; 32]).read_key().did());
+    world.reader_key = Some(old);
+    let ada = User::sign_up(&mut world, 1, 500, 1).await;
+    let bob = User::sign_up(&mut world, 2, 5, 0).await;
+    world.set_pass(bob.carry_space, ada.space, true).await;
+    let readers = BTreeSet::from([(old, true), (ada.account.did(), false)]);
+    world
+        .store()
+        .set_readers(&ada.space, &readers)
+        .await
+        .unwrap();
+    world.resize(ada.space, 6 * MB).await;
+    world.run_until(10).await;
+    assert!(
+        world.is_hosted(ada.space).await,
+        "a member's old key does not matter"
+    );
+    assert_eq!(bob.balance_cents(&world).await, 500);
+    assert!(
+        bob.last_mail(&world)
+            .text
+            .contains(&ada.space.to_string()[..8])
+    );
+    world.reader_key = Some(new);
+    world.set_pass(bob.carry_space, ada.space, true).await;
+    world.run_until(12).await;
+    assert_eq!(bob.balance_cents(&world).await, 300);
+}

@@ -1,0 +1,112 @@
+//! The time that stored spaces were offline, and its payment (08 §18).
+
+use minca_hosting::billing::Posting;
+use minca_hosting::offline::OfflineSpace;
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+
+use super::ledger;
+use crate::error::StoreFuture;
+use crate::middleware::Operation;
+use crate::model::Milestone;
+use crate::sql::Store;
+use crate::sql::param::{Params, column};
+use crate::sql::row::Row;
+
+/// A payment also covers this much of the future, in which the spaces go online.
+const PREPAID_SECONDS: u64 = 5 * 60;
+
+/// The space `$1`, and the spaces of its passes, that have been offline since `$2` or longer. Columns 4
+/// and 5 come from all the subscriptions that retain a space.
+pub(crate) const OFFLINE: &str = "SELECT s.id, s.bytes + s.file_bytes - s.outsider_bytes,
+        s.offline_since, coalesce(s.retain_until, 0),
+        coalesce((SELECT max(u.excused_until) FROM subscriptions u WHERE u.carry_space IN (
+            SELECT s.id UNION ALL SELECT carry_space FROM passes
+            WHERE space = s.id AND (NOT is_waiting OR ended_at IS NOT NULL)
+        )), 0),
+        coalesce((SELECT max(u.charged_until) FROM subscriptions u WHERE u.carry_space IN (
+            SELECT s.id UNION ALL SELECT carry_space FROM passes
+            WHERE space = s.id AND (NOT is_waiting OR ended_at IS NOT NULL)
+        )), 0),
+        NOT wanted.is_waiting,
+        wanted.is_waiting AND (wanted.was_removed OR (
+            SELECT true FROM carry_spaces c
+            WHERE c.account = (SELECT account FROM carry_spaces WHERE carry_space = $1) AND (
+                c.carry_space = (SELECT carry_space FROM subscriptions WHERE id = s.last_payer)
+                OR (SELECT NOT is_waiting OR ended_at IS NOT NULL FROM passes
+                    WHERE carry_space = c.carry_space AND key = wanted.key)
+            ) LIMIT 1
+        ) IS NULL)
+    FROM (
+        SELECT $1 AS space, '' AS key, false AS is_waiting, false AS was_removed
+        UNION ALL
+        SELECT space, key, is_waiting, coalesce(end_cause, '') = 'removed' FROM passes
+        WHERE carry_space = $1 AND NOT is_withdrawn
+    ) AS wanted INNER JOIN spaces s ON s.id = wanted.space
+    WHERE s.offline_since <= $2 AND s.deleting_since IS NULL";
+
+const MARK_PAID: &str =
+    "UPDATE spaces SET offline_since = $3 WHERE id = ANY ($1) AND offline_since <= $2";
+
+/// Times are in seconds since 1970.
+impl Store {
+    /// Of `space` and, if it is a carry space, the spaces of its passes: those whose time offline is
+    /// unpaid at `now`.
+    pub fn offline_spaces<'a>(
+        &'a self,
+        space: &'a ContentId,
+        now: u64,
+    ) -> StoreFuture<'a, Vec<OfflineSpace>> {
+        let op = Operation::new("offline_spaces", "subscriptions");
+        self.run(op, async move {
+            let rows: Vec<Row> = self.read_all(OFFLINE, &[space, &now]).await?;
+            if rows.is_empty() {
+                return Ok(Vec::new());
+            }
+            let outage_start = self.milestone(Milestone::OutageStart).await?.unwrap_or(0);
+            let outage_end = self.milestone(Milestone::OutageEnd).await?.unwrap_or(0);
+            let decode = |row: Row| {
+                let since = row.get::<u64>(2)?.max(row.get(4)?);
+                Ok(OfflineSpace {
+                    space: row.get(0)?,
+                    bytes: row.get(1)?,
+                    since: since + outage_end.saturating_sub(since.max(outage_start)),
+                    until: row.get::<u64>(3)?.max(row.get(5)?),
+                    is_paused: row.get(6)?,
+                    is_new: row.get(7)?,
+                })
+            };
+            rows.into_iter().map(decode).collect()
+        })
+    }
+
+    /// Atomically marks the time offline of `spaces` as paid, and appends `posting` unless the ledger
+    /// has its key. False, with no change, if one of them was paid for or hosted in the meantime.
+    pub fn pay_offline_time<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        posting: Option<&'a Posting>,
+        spaces: &'a [OfflineSpace],
+        now: u64,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("pay_offline_time", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let mut state = None;
+            if let Some(postings) = posting.map(std::slice::from_ref) {
+                state = Some(ledger::append(&mut tx, id, None, postings, now).await?.0);
+            }
+            let ids = column(spaces, |it| it.space);
+            tx.lock_spaces(&ids).await?;
+            let params: Params = &[&ids, &now, &(now + PREPAID_SECONDS)];
+            if tx.execute(MARK_PAID, params).await? != ids.len() as u64 {
+                return tx.roll_back().await.map(|()| false);
+            }
+            match state {
+                Some(state) => ledger::save_and_commit(tx, id, &state).await?,
+                None => tx.commit().await?,
+            }
+            Ok(true)
+        })
+    }
+}

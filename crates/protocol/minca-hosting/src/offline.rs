@@ -1,0 +1,185 @@
+//! The charge for the time that retained spaces were offline (08 §18).
+//!
+//! Retention is free, but whoever brings a space back online first pays for it. Otherwise leaving
+//! and returning would buy storage for nothing. All times are in Unix seconds.
+
+use minca_record::content_id::ContentId;
+
+use crate::allowances::ceiling_of;
+use crate::billing::{self, Event, Money, Posting};
+use crate::policy::Policy;
+use crate::quota::{Limits, PassState};
+use crate::retention::STATED_DAY_SECONDS;
+use crate::review::Usage;
+use crate::subscription::{State, Subscription};
+
+/// A smaller charge needs neither the subscriber's choice nor more than an overdraft. A space is
+/// offline for moments whenever an app replaces its carry space.
+const NEGLIGIBLE: Money = Money::from_cents(1);
+
+/// While a monthly payment is being collected, the time offline is free up to this multiple of its
+/// amount. A small monthly payment must not keep any amount of data.
+const COLLECTION_FACTOR: i64 = 2;
+
+/// A stored space whose time offline nobody has paid for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OfflineSpace {
+    /// The space's id.
+    pub space: ContentId,
+    /// Its size.
+    pub bytes: u64,
+    /// The start of the time that is charged, which excludes what the operator caused.
+    pub since: u64,
+    /// The latest time until which a subscription retains it, or 0.
+    pub until: u64,
+    /// Whether it goes online as soon as the subscription is in service. Otherwise its pass waits.
+    pub is_paused: bool,
+    /// Whether the account did not host it before, or was removed from it.
+    pub is_new: bool,
+}
+
+/// The payments that bring a subscription's spaces back online, at any time until their deletion.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Quote {
+    /// The payment that resumes the service and the spaces that it hosted. `None` if none is needed.
+    pub amount_due: Option<Money>,
+    /// The payment that also brings back the listed spaces, which are new to the subscriber.
+    pub offer: Option<(Money, Vec<ContentId>)>,
+}
+
+/// Prices the time offline for one subscription.
+#[derive(Clone, Copy, Debug)]
+pub struct OfflineTariff<'a> {
+    subscription: &'a Subscription,
+    policy: &'a Policy,
+    /// The part of the free allowance that the spaces which stayed online do not use.
+    free_bytes: u64,
+    now: u64,
+}
+
+impl<'a> OfflineTariff<'a> {
+    /// The tariff of a subscription whose carry space has `usage` and `limits`.
+    pub fn new(
+        subscription: &'a Subscription,
+        policy: &'a Policy,
+        usage: &Usage,
+        limits: &Limits,
+    ) -> OfflineTariff<'a> {
+        let now = limits.now;
+        let allowance = policy.free_tier_for(&subscription.id).map_or(0, |tier| {
+            match subscription.quota(policy, now) {
+                // Until its notice ends, the free plan stores more than its quota for nothing.
+                Some(quota) if usage.notice.is_some_and(|it| it.until > now) => ceiling_of(quota),
+                quota => quota.unwrap_or(tier.account_bytes),
+            }
+        });
+        let hosted = (usage.passed.iter()).filter(|it| it.state == PassState::Hosted);
+        let online = hosted.filter(|it| !limits.is_unpaid(it));
+        let online_bytes: u64 = online.map(|it| limits.counted_bytes(it)).sum();
+        OfflineTariff {
+            subscription,
+            policy,
+            free_bytes: allowance.saturating_sub(online_bytes),
+            now,
+        }
+    }
+
+    /// The ledger posting that pays for `spaces` now, or `None` if they cost nothing. Its key is the
+    /// same for the same periods, so a rollback of the database does not repeat the charge.
+    pub fn posting(&self, spaces: &[OfflineSpace]) -> Option<Posting> {
+        let charge = self.charge(spaces, self.now);
+        let mut periods = Vec::from_iter(spaces.iter().map(|it| (it.space, it.since)));
+        periods.sort_unstable();
+        let periods = String::from_iter(periods.iter().map(|(id, at)| format!("{id} {at}\n")));
+        (charge > Money::ZERO).then(|| Posting {
+            key: format!("offline:{}", ContentId::of(periods.as_bytes())),
+            event: Event::OfflineTime(charge),
+        })
+    }
+
+    /// Whether the balance, after a further `payment`, covers `spaces` now without an overdraft.
+    pub fn is_covered(&self, spaces: &[OfflineSpace], payment: Money) -> bool {
+        self.shortfall(spaces, self.now)
+            .is_none_or(|it| it < payment)
+    }
+
+    /// Those of `spaces` that the subscription pays for now: its own before new ones, and small ones
+    /// first. New ones cost no more than the subscriber has accepted.
+    pub fn select(&self, mut spaces: Vec<OfflineSpace>) -> Vec<OfflineSpace> {
+        spaces.sort_by_key(|it| (it.is_new, it.bytes));
+        let own = &spaces[..spaces.partition_point(|it| !it.is_new)];
+        let accepted = self.subscription.lifecycle.accepted_charge.max(NEGLIGIBLE);
+        let limit = self.charge(own, self.now) + accepted;
+        let count = Vec::from_iter(1..=spaces.len()).partition_point(|&count| {
+            let spaces = &spaces[..count];
+            self.is_covered(spaces, Money::ZERO) && self.charge(spaces, self.now) <= limit
+        });
+        spaces.truncate(count);
+        spaces
+    }
+
+    /// What the subscriber must pay for `spaces`. Amounts are in whole dollars, so that they do not
+    /// reveal a balance, and at least the host's minimum.
+    pub fn quote(&self, spaces: &[OfflineSpace]) -> Quote {
+        let minimum = self.policy.pricing.map(|pricing| pricing.min_payment);
+        let round =
+            |amount: Money| Some(Money::from_cents((amount.cents() / 100 + 1) * 100).max(minimum?));
+        let ends = spaces.iter().map(|space| self.end(space));
+        let last = ends.fold(self.now, u64::max);
+        let (new, own): (Vec<_>, Vec<_>) = spaces.iter().copied().partition(|it| it.is_new);
+        let extra = self.charge(spaces, last) - self.charge(&own, last);
+        let offer = self.shortfall(spaces, last).unwrap_or(extra).max(extra);
+        let offer = round(offer).filter(|_| extra > Money::ZERO);
+        Quote {
+            amount_due: self.shortfall(&own, last).and_then(round),
+            offer: offer.map(|amount| (amount, new.iter().map(|it| it.space).collect())),
+        }
+    }
+
+    /// The amount that a payment must exceed to bring `spaces` back at `at`. `None` if none is needed.
+    fn shortfall(&self, spaces: &[OfflineSpace], at: u64) -> Option<Money> {
+        let (charge, balance) = (self.charge(spaces, at), self.subscription.ledger.balance());
+        let is_free = if balance.state(self.now) == billing::State::Lapsed {
+            charge == Money::ZERO && self.subscription.state(self.policy, self.now) != State::Lapsed
+        } else {
+            charge < NEGLIGIBLE
+        };
+        Some(charge - balance.amount(at)).filter(|missing| !is_free && *missing >= Money::ZERO)
+    }
+
+    /// The charge for bringing `spaces` back at `at`.
+    fn charge(&self, spaces: &[OfflineSpace], at: u64) -> Money {
+        let subscription = self.subscription;
+        if subscription.granted_until(self.policy) >= self.now {
+            return Money::ZERO;
+        }
+        let tariff = self.policy.tariff(&subscription.id);
+        let mut spaces = Vec::from_iter(spaces);
+        // The allowance goes to the spaces that have been offline the longest.
+        spaces.sort_by_key(|space| space.since);
+        let (mut charge, mut free_bytes) = (Money::ZERO, self.free_bytes);
+        let collection = subscription.lifecycle.collection;
+        let mut free_rate = collection.map_or(Money::ZERO, |period| {
+            Money::from_cents(period.amount.cents() * COLLECTION_FACTOR)
+        });
+        for space in spaces {
+            let rate = tariff.rate(space.bytes.saturating_sub(free_bytes));
+            let end = at.min(self.end(space));
+            // The provider may give up at any time, so a quote does not count on it.
+            let collected = collection.map_or(0, |period| {
+                (end.min(period.until).min(self.now)).saturating_sub(space.since.max(period.from))
+            });
+            let waived = rate.min(free_rate);
+            let seconds = end.saturating_sub(space.since);
+            charge = charge + waived.over(seconds - collected) + (rate - waived).over(seconds);
+            (free_bytes, free_rate) = (free_bytes.saturating_sub(space.bytes), free_rate - waived);
+        }
+        charge
+    }
+
+    /// The end of the time that is charged. A deletion that runs late adds nothing.
+    fn end(&self, space: &OfflineSpace) -> u64 {
+        let date = self.policy.deletion_date(space.since.min(self.now));
+        space.until.max(date.saturating_add(STATED_DAY_SECONDS))
+    }
+}
