@@ -36,8 +36,9 @@ pub enum ConflictKind {
         loser: OpId,
         winner_blob: BlobId,
         loser_blob: BlobId,
-        /// The common ancestor for a three-way merge. `None` if the conflict is settled.
-        base_blob: Option<BlobId>,
+        /// The losing side's changes that the winning content lacks, oldest first, each as the content before and
+        /// after it. Empty if the conflict is settled.
+        patches: Vec<[BlobId; 2]>,
     },
     /// An edit undid the delete of `restored`, which is the file or an ancestor.
     EditRevived {

@@ -47,7 +47,11 @@ pub(crate) fn content_conflicts(
             loser: loser.op,
             winner_blob: file.blob,
             loser_blob: loser.blob,
-            base_blob: (!settled).then(|| merge_base(&edits, winner, at)),
+            patches: if settled {
+                Vec::new()
+            } else {
+                patches(&edits, winner, at)
+            },
         };
         (kind, settled)
     };
@@ -86,16 +90,35 @@ fn lineage(history: &History, steps: &[Step], file: &Slot) -> Vec<Edit> {
     edits
 }
 
-/// Returns the last content from which both edits were derived. Equal concurrent edits count as one,
-/// because several devices may have recorded the same merge.
-fn merge_base(edits: &[Edit], winner: usize, loser: usize) -> BlobId {
-    let (of_winner, of_loser) = (ancestors(edits, winner), ancestors(edits, loser));
-    let only_of_winner = (0..=winner).filter(|&at| of_winner[at] && !of_loser[at]);
+/// Returns the edits that `loser` includes and `winner` does not, with consecutive ones combined.
+///
+/// Merges are left out, because they add nothing of their own. After two devices have merged each other's earlier
+/// edits, no single content is a valid base for a three-way merge. Equal concurrent edits count as one.
+fn patches(edits: &[Edit], winner: usize, loser: usize) -> Vec<[BlobId; 2]> {
+    let (mut is_included, of_loser) = (ancestors(edits, winner), ancestors(edits, loser));
+    let only_of_winner = (0..=winner).filter(|&at| is_included[at] && !of_loser[at]);
     let blobs: HashSet<_> = only_of_winner.map(|at| edits[at].blob).collect();
-    let is_common =
-        |&at: &usize| of_loser[at] && (of_winner[at] || blobs.contains(&edits[at].blob));
-    let base = (0..=loser).rfind(is_common);
-    base.map_or(BlobId::EMPTY, |at| edits[at].blob)
+    for at in (0..=loser).rev().filter(|&at| of_loser[at]) {
+        is_included[at] |= blobs.contains(&edits[at].blob);
+        for &parent in &edits[at].parents {
+            is_included[parent] |= is_included[at];
+        }
+    }
+    let mut ranges: Vec<(Option<usize>, usize)> = Vec::new();
+    for at in (0..=loser).filter(|&at| of_loser[at] && !is_included[at]) {
+        let parent = match edits[at].parents[..] {
+            [] => None,
+            [parent] => Some(parent),
+            _ => continue,
+        };
+        match ranges.iter_mut().rfind(|(_, last)| Some(*last) == parent) {
+            Some((_, last)) => *last = at,
+            None => ranges.push((parent, at)),
+        }
+    }
+    let blob = |at: Option<usize>| at.map_or(BlobId::EMPTY, |at| edits[at].blob);
+    let patch = |(base, last): (_, usize)| [blob(base), edits[last].blob];
+    ranges.into_iter().map(patch).collect()
 }
 
 /// Marks `edit` and all edits that it was derived from.

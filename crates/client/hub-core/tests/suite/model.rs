@@ -195,7 +195,7 @@ impl Model {
                         loser,
                         winner_blob,
                         loser_blob,
-                        base_blob: None,
+                        patches: Vec::new(),
                     },
                 ));
             }
@@ -381,8 +381,8 @@ fn assert_matches_model(history: &History, tree: &Tree) {
     let mut found = Vec::from_iter(tree.conflicts().iter().map(|c| (c.node, c.kind.clone())));
     // The scenarios cover the choice of a merge base.
     for (_, kind) in &mut found {
-        if let ConflictKind::Content { base_blob, .. } = kind {
-            *base_blob = None;
+        if let ConflictKind::Content { patches, .. } = kind {
+            patches.clear();
         }
     }
     let mut expected = model.conflicts;

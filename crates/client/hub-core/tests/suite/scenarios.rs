@@ -32,7 +32,7 @@ fn lost(winner: (OpId, &str), loser: (OpId, &str)) -> ConflictKind {
         loser: loser.0,
         winner_blob: blob(winner.1),
         loser_blob: blob(loser.1),
-        base_blob: Some(BlobId::EMPTY),
+        patches: vec![[BlobId::EMPTY, blob(loser.1)]],
     }
 }
 
@@ -318,20 +318,14 @@ fn resolve_all(peer: &mut Peer) {
     peer.draft(|draft| open.for_each(|conflict| draft.resolve(conflict)));
 }
 
-/// The losing content and the merge base of each open conflict.
+/// The content after and before each patch of each open conflict.
 fn divergences(peer: &Peer) -> Vec<[BlobId; 2]> {
-    let open = peer
-        .conflicts()
-        .into_iter()
-        .filter_map(|(_, kind)| match kind {
-            Content {
-                loser_blob,
-                base_blob,
-                ..
-            } => Some([loser_blob, base_blob?]),
-            _ => None,
-        });
-    open.collect()
+    let open = peer.conflicts().into_iter();
+    let patches = open.flat_map(|(_, kind)| match kind {
+        Content { patches, .. } => patches,
+        _ => Vec::new(),
+    });
+    patches.map(|[before, after]| [after, before]).collect()
 }
 
 fn derive(node: NodeId, content: &str, replaces: &[&str]) -> Payload {
@@ -369,6 +363,19 @@ fn a_resolution_does_not_cover_an_edit_that_loses_later() {
     resolve_all(&mut peers[0]);
     sync_all(&mut peers);
     assert_eq!(divergences(&peers[0]), [["B", ""].map(blob)]);
+}
+
+#[test]
+fn after_crossed_merges_only_the_unmerged_edit_is_a_patch() {
+    let (mut peers, [.., x]) = start();
+    race(&mut peers, [edit(x, "00")]);
+    race(&mut peers, [edit(x, "10"), edit(x, "01")]);
+    peers[0].write(derive(x, "20", &["10"]));
+    peers[0].write(derive(x, "21", &["20", "01"]));
+    peers[1].write(derive(x, "02", &["01"]));
+    peers[1].write(derive(x, "12", &["02", "10"]));
+    sync_all(&mut peers);
+    assert_eq!(divergences(&peers[0]), [["20", "10"].map(blob)]);
 }
 
 #[test]

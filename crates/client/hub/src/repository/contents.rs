@@ -23,7 +23,7 @@ const RESERVED_BYTES_PER_FILE: u64 = 256;
 /// A content up to this size may use the reserve.
 const SMALL_CONTENT_BYTES: u64 = 256 << 10;
 
-/// The free space on the file system of the working directory.
+/// The free space on the file system of the working directory or of the data folder, whichever is less.
 #[derive(Clone, Copy)]
 pub(super) struct DiskSpace {
     free: u64,
@@ -63,9 +63,12 @@ impl Repository {
     pub(super) fn disk_space(&self) -> DiskSpace {
         let (own, folder) = (self.location().state_directory(), self.login.data_folder());
         let device = |path: &std::path::Path| path.metadata().map(|it| it.dev()).ok();
-        // Some network file systems report no blocks at all.
-        let status = rustix::fs::statvfs(&own).ok().filter(|it| it.f_blocks > 0);
-        let free = status.map_or(u64::MAX, |it| it.f_bavail.saturating_mul(it.f_frsize));
+        let free = |path: &std::path::Path| {
+            // Some network file systems report no blocks at all.
+            let status = rustix::fs::statvfs(path).ok().filter(|it| it.f_blocks > 0);
+            status.map_or(u64::MAX, |it| it.f_bavail.saturating_mul(it.f_frsize))
+        };
+        let free = free(&own).min(free(folder));
         let reserved = RESERVED_BYTES + RESERVED_BYTES_PER_FILE * self.index.files().count() as u64;
         DiskSpace {
             free: free.saturating_sub(reserved),
@@ -79,7 +82,7 @@ impl Repository {
         let tree = self.tree(version)?;
         let mut wanted = HashSet::new();
         for divergence in divergences(&tree) {
-            let blobs = [divergence.base, divergence.winner, divergence.loser];
+            let blobs = divergence.blobs();
             if blobs
                 .iter()
                 .all(|it| self.store.blob_size(it) <= Some(MAX_TEXT_BYTES))

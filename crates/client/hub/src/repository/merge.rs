@@ -20,12 +20,20 @@ pub(crate) const MAX_TEXT_BYTES: u64 = 16 << 20;
 const MAX_CHANGED_LINES: usize = 20_000;
 
 /// An open conflict between two edits of a live file.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Divergence {
     node: NodeId,
-    pub(super) base: BlobId,
-    pub(super) winner: BlobId,
-    pub(super) loser: BlobId,
+    winner: BlobId,
+    loser: BlobId,
+    /// See [`ConflictKind::Content`].
+    patches: Vec<[BlobId; 2]>,
+}
+
+impl Divergence {
+    /// The contents that a merge reads.
+    pub(super) fn blobs(&self) -> Vec<BlobId> {
+        [self.patches.as_flattened(), &[self.winner, self.loser]].concat()
+    }
 }
 
 /// Returns the divergences of a tree, sorted by node.
@@ -36,14 +44,14 @@ pub(super) fn divergences(tree: &Tree) -> impl Iterator<Item = Divergence> {
             ConflictKind::Content {
                 winner_blob: winner,
                 loser_blob: loser,
-                base_blob: Some(base),
+                ref patches,
                 ..
-            } => {
+            } if !conflict.settled => {
                 let node = conflict.node;
                 let is_shown = tree.node(node)?.live && tree.merged_nodes(node)[0] == node;
-                is_shown.then_some(Divergence {
+                is_shown.then(|| Divergence {
                     node,
-                    base,
+                    patches: patches.clone(),
                     winner,
                     loser,
                 })
@@ -72,19 +80,22 @@ impl Repository {
             };
             let mut replaces = vec![winner];
             for divergence in of_file {
-                let Some((base, loser)) = self
-                    .read_small(&divergence.base)
-                    .zip(self.read_small(&divergence.loser))
-                else {
+                let blobs = divergence.blobs().into_iter();
+                let contents = blobs.map(|blob| Some((blob, self.read_small(&blob)?)));
+                let Some(contents) = contents.collect::<Option<HashMap<_, _>>>() else {
                     continue;
                 };
-                let union = || is_ignore_file.then(|| union_of_lines(&merged, &loser));
-                match merge_contents(&base, &merged, &loser).or_else(union) {
+                let apply = |ours: Vec<u8>, [base, theirs]: &[BlobId; 2]| {
+                    merge_contents(&contents[base], &ours, &contents[theirs])
+                };
+                let loser = &contents[&divergence.loser];
+                let union = || is_ignore_file.then(|| union_of_lines(&merged, loser));
+                match (divergence.patches.iter().try_fold(merged.clone(), apply)).or_else(union) {
                     Some(content) => {
                         merged = content;
                         replaces.push(divergence.loser);
                     }
-                    None => _ = self.unmergeable.insert(*divergence),
+                    None => _ = self.unmergeable.insert(divergence.clone()),
                 }
             }
             if replaces.len() > 1 {
@@ -114,6 +125,11 @@ impl Repository {
 
 /// Whether two contents are text, and similar enough to be compared line by line.
 pub(crate) fn is_comparable(old: &[u8], new: &[u8]) -> bool {
+    let start = lines(old).zip(lines(new)).take_while(|(a, b)| a == b);
+    let start: usize = start.map(|(line, _)| line.len()).sum();
+    // A single insertion or deletion is cheap at any size.
+    let is_one_change =
+        old[start..].ends_with(&new[start..]) || new[start..].ends_with(&old[start..]);
     let (old_lines, new_lines) = (count_lines(old), count_lines(new));
     let surplus = |a: &HashMap<&[u8], usize>, b: &HashMap<&[u8], usize>| -> usize {
         a.iter()
@@ -121,9 +137,7 @@ pub(crate) fn is_comparable(old: &[u8], new: &[u8]) -> bool {
             .sum()
     };
     let changed = surplus(&old_lines, &new_lines) + surplus(&new_lines, &old_lines);
-    !old.contains(&0)
-        && !new.contains(&0)
-        && (changed <= MAX_CHANGED_LINES || old.is_empty() || new.is_empty())
+    !old.contains(&0) && !new.contains(&0) && (changed <= MAX_CHANGED_LINES || is_one_change)
 }
 
 /// Returns the three-way merge, or `None` if the edits overlap or a content is binary.
@@ -211,6 +225,14 @@ mod tests {
                 assert_eq!(merged, expected.map(text), "{base} {ours} {theirs}");
             }
         }
+    }
+
+    #[test]
+    fn one_insertion_merges_at_any_size() {
+        let added = String::from_iter((0..2 * MAX_CHANGED_LINES).map(|it| format!("{it}\n")));
+        let extend = |letters| [text(letters), added.clone().into_bytes()].concat();
+        let merged = merge_contents(&text("abc"), &extend("abc"), &text("Abc"));
+        assert!(merged == Some(extend("Abc")));
     }
 
     #[test]

@@ -50,7 +50,8 @@ impl Repository {
         } else {
             ensure!(
                 is_undone,
-                "nothing was deleted there: name an earlier version from `hub log` with --at VERSION"
+                "there is no unrecorded deletion to undo, and the path itself was not deleted: to bring back files \
+                 below it, name an earlier version from `hub log` with --at VERSION"
             );
         }
         let ops = draft.finish();

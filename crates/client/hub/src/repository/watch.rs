@@ -26,6 +26,7 @@ use super::lock::Lock;
 use super::monitor::{Monitor, Patience};
 use super::sync::REMOVED;
 use super::{ConflictReport, Location, Login, RecordOptions, Repository, SyncOptions};
+use crate::console::short_id;
 use crate::space::SpaceError;
 use crate::worktree::{LocalChanges, Reason, SkipReason};
 
@@ -119,6 +120,7 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
         failed_connects: 0,
         patience: Patience::default(),
         recent_deletions: (0, now),
+        before_deletions: Frontier::default(),
         is_withholding: false,
         missing: Vec::new(),
         has_new_contents: false,
@@ -157,6 +159,8 @@ struct Watcher<'a> {
     patience: Patience,
     /// The number of files whose deletion was recorded lately, and the time of the last deletion.
     recent_deletions: (usize, Instant),
+    /// The version before the first of those deletions.
+    before_deletions: Frontier,
     /// Whether a mass deletion waits for its confirmation.
     is_withholding: bool,
     /// The contents to download.
@@ -314,6 +318,9 @@ impl Watcher<'_> {
         if self.recent_deletions.1.elapsed() > DELETION_WINDOW && !self.is_withholding {
             self.recent_deletions.0 = 0;
         }
+        if self.recent_deletions.0 == 0 {
+            self.before_deletions = repository.index.base().clone();
+        }
         let mut deferral = |path: &str, size, age| {
             let is_deferred = self.patience.is_deferred(path, size, age, Instant::now());
             has_deferred |= is_deferred;
@@ -345,10 +352,12 @@ impl Watcher<'_> {
             )
         });
         let lasting = lasting.map(|it| format!("{:?} is not recorded: {}", it.path, it.reason));
-        self.set_problems(
-            Task::Record,
-            recording.problems().into_iter().chain(lasting).collect(),
-        );
+        let (count, version) = (self.recent_deletions.0, short_id(&self.before_deletions));
+        let synced = recording.withheld.filter(|_| count > 0).map(|_| {
+            format!("the deletion of {count} more files was synced just before. `hub restore --at {version} .` brings back all of them")
+        });
+        let problems = recording.problems().into_iter().chain(synced);
+        self.set_problems(Task::Record, problems.chain(lasting).collect());
         self.is_withholding = recording.withheld.is_some();
         if recording.deleted_files > 0 {
             self.recent_deletions = (

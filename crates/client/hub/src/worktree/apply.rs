@@ -77,6 +77,7 @@ pub(super) fn apply(
         outdated.extend(applier.remove_failed_entries());
     }
     keep_old_entries(&mut checkout, &old, &outdated);
+    checkout.index.remember_modes(&old);
     before_change(false)?;
     if checkout.index != *saved || !worktree.state_path(INDEX).exists() {
         worktree.save_index(&checkout.index)?;

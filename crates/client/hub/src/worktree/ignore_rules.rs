@@ -45,6 +45,8 @@ const MAX_SAVE_SECONDS: u64 = 2;
 pub(super) enum Rule {
     Default,
     User,
+    /// See [`Index::withheld`].
+    Former,
 }
 
 pub(super) struct IgnoreRules<'a> {
@@ -85,19 +87,18 @@ impl<'a> IgnoreRules<'a> {
         let Some(patterns) = &self.patterns else {
             return (path != FILE_NAME).then_some(Rule::User);
         };
-        if self
-            .withheld
-            .binary_search_by(|withheld| withheld.as_str().cmp(path))
-            .is_ok()
-        {
-            return Some(Rule::User);
-        }
         match patterns.matched(path, is_directory) {
             Match::Ignore(glob) if glob.from().is_some() => Some(Rule::User),
+            _ if self.is_withheld(path) => Some(Rule::Former),
             Match::Ignore(_) => Some(Rule::Default),
             Match::None if !is_directory && self.is_editor_file(path) => Some(Rule::Default),
             Match::None | Match::Whitelist(_) => None,
         }
+    }
+
+    /// Whether `path` has been ignored since the last local edit of the rules.
+    pub(super) fn is_withheld(&self, path: &str) -> bool {
+        (self.withheld.binary_search_by(|it| it.as_str().cmp(path))).is_ok()
     }
 
     /// Whether a rule ignores `path` or one of its ancestors.

@@ -1,5 +1,6 @@
 //! The index: the version that the tree shows, and the node and cached metadata of each path on disk.
 
+use std::collections::HashSet;
 use std::ops::Range;
 use std::path::Path;
 use std::{fmt, io};
@@ -103,6 +104,9 @@ impl fmt::Display for Reason {
     }
 }
 
+/// The most permissions that are remembered.
+const MAX_MODES: usize = 10_000;
+
 /// A tracked file or directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Entry {
@@ -143,12 +147,30 @@ pub struct Index {
     pub(super) withheld: Vec<String>,
     /// The directories that were mount points when recorded.
     pub(super) mounts: Vec<String>,
+    /// Whether deletions wait for a confirmation. They keep waiting even if they are no longer most of the files.
+    pub(super) is_deletion_pending: bool,
+    /// The permissions of the private files and directories that have left the tree, oldest first.
+    pub(super) modes: Vec<(NodeId, u32)>,
 }
 
 impl Index {
     /// The version that the tree shows.
     pub fn base(&self) -> &Frontier {
         &self.target.version
+    }
+
+    /// Keeps the permissions of the private entries of `old` that this index lacks, in case their nodes return.
+    pub(super) fn remember_modes(&mut self, old: &Index) {
+        let is_private = |entry: &&Entry| entry.stat.mode.is_some_and(|mode| mode & 0o044 != 0o044);
+        let private = old.entries.iter().filter(is_private);
+        self.modes.clone_from(&old.modes);
+        (self.modes).extend(private.filter_map(|entry| Some((entry.node, entry.stat.mode?))));
+        if !self.modes.is_empty() {
+            let present: HashSet<_> = self.entries.iter().map(|entry| entry.node).collect();
+            self.modes.retain(|(node, _)| !present.contains(node));
+            self.modes
+                .drain(..self.modes.len().saturating_sub(MAX_MODES));
+        }
     }
 
     /// Whether the tree stays at its base instead of following head.

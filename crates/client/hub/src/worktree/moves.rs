@@ -23,7 +23,8 @@ pub(super) struct Moved {
     pub(super) index: Index,
     /// The paths at and below which the checkout must change nothing.
     pub(super) blocked: HashMap<String, Reason>,
-    /// The permissions of the nodes that must be copied, because their destination is on another file system.
+    /// The permissions of the nodes that return, or that must be copied because their destination is on another file
+    /// system.
     pub(super) modes: HashMap<NodeId, u32>,
     /// The number of renames.
     pub(super) count: usize,
@@ -37,9 +38,9 @@ impl Moved {
             .entries
             .retain(|entry| !projection.is_untracked(entry.node));
         Moved {
+            modes: HashMap::from_iter(index.modes.iter().copied()),
             index,
             blocked: HashMap::new(),
-            modes: HashMap::new(),
             count: 0,
         }
     }

@@ -100,6 +100,7 @@ impl Plan {
                     unmaterialized: wanted.unmaterialized.clone(),
                     withheld,
                     mounts: index.mounts.clone(),
+                    is_deletion_pending: index.is_deletion_pending,
                     ..Index::default()
                 },
                 steps: Vec::new(),

@@ -138,7 +138,7 @@ impl Scan<'_> {
             .ops()
             .last()
             .map_or_else(|| self.index.base().clone(), |op| op.id.into());
-        let index = Index {
+        let mut index = Index {
             target: Target {
                 version,
                 pinned: self.index.is_pinned(),
@@ -148,7 +148,10 @@ impl Scan<'_> {
             kept: self.listing.kept.clone(),
             withheld: self.listing.withheld.clone(),
             mounts,
+            is_deletion_pending: self.withholds_deletions,
+            modes: Vec::new(),
         };
+        index.remember_modes(self.index);
         Ok(Recorded { index, skipped })
     }
 

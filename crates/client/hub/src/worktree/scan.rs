@@ -99,7 +99,7 @@ pub struct Scan<'a> {
     /// Entries that may still exist at or below skipped paths, at their current paths.
     pub(super) unseen: Vec<Entry>,
     /// Whether missing entries count as unseen instead of deleted.
-    withholds_deletions: bool,
+    pub(super) withholds_deletions: bool,
 }
 
 impl<'a> Scan<'a> {
@@ -162,7 +162,7 @@ impl<'a> Scan<'a> {
         files.count() - self.unseen.iter().filter(|it| !it.is_directory()).count()
     }
 
-    /// Whether most files are deleted, or a mount point is. `recent` is the number of files whose deletion was
+    /// Whether most files are deleted, a mount point is, or earlier deletions still wait. `recent` is the number of files whose deletion was
     /// recorded just before, and probably belongs to the same command.
     pub fn mass_deletion(&self, recent: usize) -> Option<MassDeletion> {
         let (deleted, total) = (self.deleted_files(), self.index.files().count());
@@ -171,8 +171,9 @@ impl<'a> Scan<'a> {
         let has_mount = |entry: &&Entry| {
             (self.index.mounts.iter()).any(|mount| ancestors(mount).any(|path| path == entry.path))
         };
-        (deleted > 0 && (is_most || self.deleted.iter().any(has_mount)))
-            .then_some(MassDeletion { deleted, total })
+        (deleted > 0
+            && (is_most || self.index.is_deletion_pending || self.deleted.iter().any(has_mount)))
+        .then_some(MassDeletion { deleted, total })
     }
 
     /// Leaves all deletions unrecorded.
@@ -210,6 +211,7 @@ impl<'a> Scan<'a> {
             .entries
             .extract_if(.., |entry| gone.contains(&entry.node));
         (index.unmaterialized).extend(removed.map(|entry| (entry.path, Reason::Missing)));
+        index.remember_modes(self.index);
         index
     }
 
@@ -235,6 +237,12 @@ impl<'a> Scan<'a> {
     /// The untracked ignored paths, sorted.
     pub fn ignored(&self) -> &[Ignored] {
         &self.listing.ignored
+    }
+
+    /// The paths that stay ignored although no rule matches them any more, sorted.
+    pub fn formerly_ignored(&self) -> impl Iterator<Item = &str> {
+        let former = self.ignored().iter().filter(|it| it.is_former);
+        former.map(|it| it.path.as_str())
     }
 
     /// The tracked paths that match an ignore rule, sorted.

@@ -25,6 +25,8 @@ pub(super) struct Stat {
     pub(super) size: u64,
     /// Whether the owner may execute it.
     pub(super) executable: bool,
+    /// The permission bits, if they are known.
+    pub(super) mode: Option<u32>,
     mtime: i64,
     /// `None` in an untrusted stat, which therefore never equals that of a file on disk.
     ctime: Option<i64>,
@@ -36,9 +38,11 @@ impl Stat {
             inode: metadata.ino(),
             birth: metadata.created().map_or(0, nanoseconds),
         };
+        let mode = Some(metadata.mode() & 0o777);
         if metadata.is_dir() {
             return Self {
                 identity,
+                mode,
                 ..Self::default()
             };
         }
@@ -46,6 +50,7 @@ impl Stat {
         Self {
             identity,
             size: metadata.len(),
+            mode,
             executable: metadata.mode() & 0o100 != 0,
             mtime: time(metadata.mtime(), metadata.mtime_nsec()),
             ctime: Some(time(metadata.ctime(), metadata.ctime_nsec())),

@@ -19,6 +19,8 @@ pub struct Ignored {
     pub path: String,
     /// Whether a default rule ignores it, rather than `.hubignore`.
     pub by_default: bool,
+    /// Whether the rule is gone, or no longer matches because a directory was renamed.
+    pub is_former: bool,
 }
 
 /// A path on disk that cannot be recorded.
@@ -214,18 +216,24 @@ impl Walker<'_> {
         let file_type = child.file_type()?;
         let is_directory = file_type.is_dir();
         let tracked = self.index.find_in(entries, &path, is_directory);
-        // A tracked file stays tracked when its directory is renamed.
-        let was_tracked = || {
+        // A file stays tracked, or ignored, when its directory is renamed.
+        let old_path = || {
             let old_directory = self.directories.get(&directory?.stat.identity)?;
-            self.index
-                .find(&join(old_directory, name.to_str()?), is_directory)
+            Some(join(old_directory, name.to_str()?))
         };
+        let was_tracked = || self.index.find(&old_path()?, is_directory);
+        let was_ignored =
+            || tracked.is_none() && old_path().is_some_and(|it| self.rules.is_withheld(&it));
         let rule = directory
             .and_then(|item| item.rule)
-            .or_else(|| self.rules.rule(&path, is_directory));
+            .or_else(|| self.rules.rule(&path, is_directory))
+            .or_else(|| was_ignored().then_some(Rule::Former));
         if rule.is_some() && tracked.or_else(was_tracked).is_none() {
-            let by_default = rule == Some(Rule::Default);
-            listing.ignored.push(Ignored { path, by_default });
+            listing.ignored.push(Ignored {
+                path,
+                by_default: rule == Some(Rule::Default),
+                is_former: rule == Some(Rule::Former),
+            });
         } else if name.to_str().is_none() {
             listing.skip(path, SkipReason::NotUtf8);
         } else if let Some(reason) = names::unusable(self.root, &path) {

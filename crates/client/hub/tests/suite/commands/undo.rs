@@ -29,6 +29,48 @@ fn a_mass_deletion_waits_while_other_changes_are_synced() {
 }
 
 #[test]
+fn a_deletion_keeps_waiting_when_it_is_no_longer_most_of_the_files() {
+    let (a, b) = Directory::pair(&[]);
+    a.shell("mkdir d && for i in $(seq 12); do echo $i > d/f$i; done && hub sync && rm -r d");
+    a.error(&["sync"]);
+    b.shell("for i in $(seq 30); do echo n$i > n$i; done && hub sync");
+    a.error(&["sync"]);
+    a.shell("hub restore d/f1 && hub restore d/f2 && hub restore d/f3");
+    assert_contains(&a.error(&["sync"]), "9 of 42 files");
+    a.shell("hub restore . && hub sync && rm n1 && hub sync");
+    b.sync();
+    assert_eq!(b.files().len(), 41);
+}
+
+#[test]
+fn a_private_file_that_returns_is_still_private() {
+    let a = Directory::with_files(&["f"]);
+    a.shell("hub commit -m old && umask 077 && mkdir keys && echo k > keys/id && hub record");
+    for line in [
+        "hub checkout old && hub checkout",
+        "rm -r keys && hub restore keys",
+        "rm -r keys && hub record && hub restore keys",
+    ] {
+        let modes = a.shell(&format!(
+            "umask 022; ({line}) > /dev/null; stat -c %a keys keys/id"
+        ));
+        assert_eq!(modes, "700\n600\n", "{line}");
+    }
+}
+
+#[test]
+fn an_untracked_file_stays_private_when_its_directory_is_renamed() {
+    let (a, b) = Directory::pair(&["d/local", "d/shared"]);
+    a.shell("hub rm --cached d/local && echo secret > d/local && hub sync && mv d e && hub sync");
+    a.sync();
+    assert!(!b.shell("hub sync > /dev/null; hub ls").contains("local"));
+    assert_contains(
+        &a.run(&["status"]),
+        "stays ignored although no rule matches",
+    );
+}
+
+#[test]
 fn restore_brings_back_a_file_a_directory_or_everything_and_keeps_newer_files() {
     let (a, b) = Directory::pair(&["d/x", "d/y", "e/z", "edited"]);
     a.run(&["commit", "-m", "good"]);
