@@ -112,9 +112,9 @@ impl SubscriptionService {
         let tariff = OfflineTariff::new(subscription, &policy, usage, limits);
         let posting = tariff.posting(spaces);
         // After a rollback, the restored ledger may have the charge already.
-        if !tariff.is_covered(spaces, Money::ZERO)
-            && !(posting.is_some() && self.store.has_postings(id, posting.as_slice()).await?)
-        {
+        let is_posted =
+            posting.is_some() && self.store.has_postings(id, posting.as_slice()).await?;
+        if !is_posted && !tariff.is_covered(spaces, Money::ZERO) {
             return Ok(Settlement::Short);
         }
         (self
