@@ -53,7 +53,7 @@ async fn sync_two_devices(link: LinkKind) {
     member(&first, &["host", "leave", &url]).await;
     let refused = try_member(&second, &["sync", "--space", notes]).await;
     let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("1 of 1 hosts"), "{refused}");
+    assert!(refused.contains("1 of 1 syncs"), "{refused}");
     kit.finish().await;
 }
 

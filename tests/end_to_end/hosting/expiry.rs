@@ -84,7 +84,7 @@ async fn an_unpaid_subscription_has_a_grace_period_and_can_be_renewed() {
     pay(&kit, subscription, -31).await;
     let refused = sync_and_list(&kit, &second).await.unwrap_err();
     assert!(
-        format!("{refused:#}").contains("1 of 1 hosts"),
+        format!("{refused:#}").contains("1 of 1 syncs"),
         "{refused:#}"
     );
     assert_eq!(sweep(&kit).await.deleted_subscriptions, 0);

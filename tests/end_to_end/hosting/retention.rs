@@ -149,7 +149,7 @@ async fn a_guests_sync_and_one_open_socket_each_keep_a_free_account() {
 }
 
 #[tokio::test]
-async fn a_removed_member_stops_paying_and_a_viewer_does_not() {
+async fn a_removed_member_stops_paying_and_so_does_a_viewer_until_it_has_the_new_key() {
     let machine = Machine::new(FREE_TIER);
     let _host = machine.serve(0);
     let space = sign_up(&machine, "ada");
@@ -169,7 +169,13 @@ async fn a_removed_member_stops_paying_and_a_viewer_does_not() {
         machine.member("ada", line).unwrap();
     }
     eventually!(spaces("bob") == 2);
-    assert_eq!(spaces("viewer"), 3);
+    eventually!(spaces("viewer") == 2);
+    assert_eq!(spaces("ada"), 2);
+    let link = create_link(&machine.path("ada"), &["view"]).await;
+    for line in [&["join", &link][..], &["sync"]] {
+        machine.member("viewer", line).unwrap();
+    }
+    eventually!(spaces("viewer") == 3);
     // The notice follows the end of the service.
     let sync = || machine.member("bob", &["sync", "--space", &space]);
     eventually!(sync().unwrap_err().contains("was removed"));

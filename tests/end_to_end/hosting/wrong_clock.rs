@@ -49,11 +49,11 @@ async fn a_date_set_by_a_wrong_clock_is_never_early_and_is_kept() {
         let host = machine.run_until(machine.serve(0), last_day - 1).await;
         assert_eq!(machine.sweep().await, 1);
         let date = machine.query("SELECT sweep_at FROM subscriptions").await;
-        assert!((days_from_now(last_day - 1)..=days_from_now(last_day + 1)).contains(&date));
+        assert!((days_from_now(last_day + 1)..=days_from_now(last_day + 3)).contains(&date));
 
-        let host = machine.run_until(host, last_day + 2).await;
+        let host = machine.run_until(host, last_day + 4).await;
         assert_eq!(machine.sweep().await, 0);
-        let host = machine.run_until(host, last_day + 3).await;
+        let host = machine.run_until(host, last_day + 5).await;
         eventually!(has_deleted(&host, "space", 3).await);
     }
 }

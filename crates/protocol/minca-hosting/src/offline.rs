@@ -3,13 +3,15 @@
 //! Retention is free, but whoever brings a space back online first pays for it. Otherwise leaving
 //! and returning would buy storage for nothing. All times are in Unix seconds.
 
+use std::collections::BTreeSet;
+
 use minca_record::content_id::ContentId;
 
 use crate::allowances::ceiling_of;
 use crate::billing::{self, Event, Money, Posting};
 use crate::policy::Policy;
 use crate::quota::{Limits, PassState};
-use crate::retention::STATED_DAY_SECONDS;
+use crate::retention::{Ending, STATED_DAY_SECONDS};
 use crate::review::Usage;
 use crate::subscription::{State, Subscription};
 
@@ -21,6 +23,9 @@ const NEGLIGIBLE: Money = Money::from_cents(1);
 /// amount. A small monthly payment must not keep any amount of data.
 const COLLECTION_FACTOR: i64 = 2;
 
+/// A space that went offline this much later than a service ended had another subscriber until then.
+const PAUSE_SECONDS: u64 = 60;
+
 /// A stored space whose time offline nobody has paid for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OfflineSpace {
@@ -28,6 +33,8 @@ pub struct OfflineSpace {
     pub space: ContentId,
     /// Its size.
     pub bytes: u64,
+    /// When it went offline, or when its time offline was last paid for.
+    pub offline_at: u64,
     /// The start of the time that is charged, which excludes what the operator caused.
     pub since: u64,
     /// The latest time until which a subscription retains it, or 0.
@@ -48,12 +55,14 @@ pub struct Quote {
 }
 
 /// Prices the time offline for one subscription.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct OfflineTariff<'a> {
     subscription: &'a Subscription,
     policy: &'a Policy,
     /// The part of the free allowance that the spaces which stayed online do not use.
     free_bytes: u64,
+    /// The spaces of an account's passes.
+    passes: BTreeSet<ContentId>,
     now: u64,
 }
 
@@ -80,6 +89,9 @@ impl<'a> OfflineTariff<'a> {
             subscription,
             policy,
             free_bytes: allowance.saturating_sub(online_bytes),
+            passes: (usage.passed.iter().filter(|_| subscription.carry.is_some()))
+                .map(|it| it.space)
+                .collect(),
             now,
         }
     }
@@ -103,6 +115,17 @@ impl<'a> OfflineTariff<'a> {
             .is_none_or(|it| it < payment)
     }
 
+    /// Whether a service that has ended may resume without `space`. A free plan must not be lost over
+    /// its excess, and no plan over a shared space that others have filled since.
+    pub fn is_optional(&self, space: &OfflineSpace) -> bool {
+        let subscription = self.subscription;
+        let is_foreign =
+            |ending: Ending| space.offline_at > ending.at.saturating_add(PAUSE_SECONDS);
+        let has_free_plan = self.policy.free_tier_for(&subscription.id).is_some();
+        self.passes.contains(&space.space)
+            && (subscription.lifecycle.ending()).is_some_and(|it| has_free_plan || is_foreign(it))
+    }
+
     /// Those of `spaces` that the subscription pays for now: its own before new ones, and small ones
     /// first. New ones cost no more than the subscriber has accepted.
     pub fn select(&self, mut spaces: Vec<OfflineSpace>) -> Vec<OfflineSpace> {
@@ -122,8 +145,7 @@ impl<'a> OfflineTariff<'a> {
     /// reveal a balance, and at least the host's minimum.
     pub fn quote(&self, spaces: &[OfflineSpace]) -> Quote {
         let minimum = self.policy.pricing.map(|pricing| pricing.min_payment);
-        let round =
-            |amount: Money| Some(Money::from_cents((amount.cents() / 100 + 1) * 100).max(minimum?));
+        let round = |amount: Money| Some(amount.next_dollar().max(minimum?));
         let ends = spaces.iter().map(|space| self.end(space));
         let last = ends.fold(self.now, u64::max);
         let (new, own): (Vec<_>, Vec<_>) = spaces.iter().copied().partition(|it| it.is_new);

@@ -398,7 +398,10 @@ impl Progress {
                 return Some(Outcome::Deleted);
             }
             let had_ended = *urgency >= Urgency::Ended && told.ends_at <= now;
-            let has_moved = |open: &Notice| open.cause == told.cause && open.ends_at <= now;
+            // The same data may be offline for another cause now.
+            let has_moved = |open: &Notice| {
+                open.ends_at <= now && self.warnings.iter().all(|it| !it.0.covers(open.ending()))
+            };
             // A removed account's notice also closes when it deletes the pass.
             let is_resumed = subscription.is_served() && told.cause != Cause::Removed;
             (had_ended && is_resumed && !open.iter().any(has_moved)).then_some(Outcome::Resumed)

@@ -157,7 +157,7 @@ impl Service {
     fn assert_money_entries(&mut self, expected: usize) {
         self.cluster.postgres().run_sql(&format!(
             "DO $$ BEGIN ASSERT (SELECT count(*) FROM ledger_entries
-                WHERE key NOT LIKE 'usage:%') = {expected}; END $$"
+                WHERE key NOT LIKE 'usage:%' AND key NOT LIKE 'offline:%') = {expected}; END $$"
         ));
     }
 }

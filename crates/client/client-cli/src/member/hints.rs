@@ -67,6 +67,12 @@ fn remedy(notice: &HostNotice) -> String {
         Warning::OverLimit(over) => (Cause::SharedSpaceLimit, vec![over.space]),
         Warning::OverQuota(_) => (Cause::Quota, Vec::new()),
         Warning::BackWithinQuota(_) => return "Nothing needs to be done".to_owned(),
+        Warning::AmountDue(amount) if notice.space.is_none() => {
+            return format!(
+                "Run `holdfast member host pay {url} {amount}`. After leaving the host, run \
+                 `holdfast member host use {url}` both before and after that"
+            );
+        }
         Warning::AmountDue(amount) | Warning::Offer(amount, _) => {
             return format!("Run `holdfast member host pay {url} {amount}{space}`");
         }
@@ -106,7 +112,8 @@ fn remedy_for(cause: Cause, url: &str, space: Option<String>) -> String {
         ),
         (Cause::Left, _) => format!(
             "To keep it there, run `holdfast member host use {url}`. If no device has the account, pay \
-             from the host's mail or ask its operator for a credit"
+             from the host's mail or ask its operator for a credit. Another member who subscribes finds \
+             the price of bringing it back in `holdfast member host status`"
         ),
         (Cause::NotAllowed, _) => "To keep it there, contact the host's operator".to_owned(),
         (Cause::Idle, _) => "Any sync withdraws this notice".to_owned(),
@@ -121,8 +128,8 @@ fn remedy_for(cause: Cause, url: &str, space: Option<String>) -> String {
             )
         }
         (Cause::Removed, _) => format!(
-            "The copy on this device remains readable. To bring the space back online, a \
-             current member runs `holdfast member host use {url}`"
+            "The copy on this device remains readable. Ask a member for a new invite. If the space is \
+             offline, that member first runs `holdfast member host use {url}`"
         ),
         (Cause::PassDeleted, _) => "To keep it, join the space again".to_owned(),
     }

@@ -89,11 +89,11 @@ impl HostNotice {
             .full
             .filter(|_| status.plan.is_some() && !has_notice(Cause::Quota));
         let is_within_quota = status.bytes.is_some() && status.bytes < status.quota;
-        warnings.extend(full.map(|notice| {
-            if is_within_quota && notice.until > status.at {
-                Warning::BackWithinQuota(notice)
+        warnings.extend(full.and_then(|notice| {
+            if is_within_quota {
+                (notice.until > status.at).then_some(Warning::BackWithinQuota(notice))
             } else {
-                Warning::OverQuota(notice)
+                Some(Warning::OverQuota(notice))
             }
         }));
         let has_data = status.is_carrying || !status.notices.is_empty() || status.offline.is_some();

@@ -187,7 +187,7 @@ impl Admin {
         // On a host without a payment provider, a credit is the only way to pay.
         let purpose = Purpose {
             started_at: u64::MAX,
-            accepts_offer: !service.takes_payments(),
+            offer: (!service.takes_payments()).then(|| posting.event.amount()),
         };
         let admin = Arc::clone(self);
         let credited = self.audited(event, async move {

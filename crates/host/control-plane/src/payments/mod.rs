@@ -11,7 +11,7 @@ use std::fmt::Debug;
 
 use async_trait::async_trait;
 use axum::http::HeaderMap;
-use minca_hosting::billing::Posting;
+use minca_hosting::billing::{Money, Posting};
 use minca_hosting::lifecycle::Renewal;
 use minca_hosting::payment::PayRequest;
 use minca_hosting::retention::PaymentAttempt;
@@ -107,8 +107,8 @@ pub struct Checkout {
     pub product: String,
     /// A sentence to show next to the pay button.
     pub note: Option<String>,
-    /// See [`Purpose::accepts_offer`].
-    pub accepts_offer: bool,
+    /// The amount that the page offers for spaces that are new to the subscription.
+    pub offer: Option<Money>,
     /// The payer's destination after paying.
     pub success_url: String,
     /// The payer's destination after cancelling.
@@ -145,8 +145,8 @@ pub struct Transfer {
 pub struct Purpose {
     /// When it was started, in seconds since 1970.
     pub started_at: u64,
-    /// Whether it also pays for the time offline of spaces that are new to the subscription.
-    pub accepts_offer: bool,
+    /// The most that may go to the time offline of spaces that are new to the subscription.
+    pub offer: Option<Money>,
 }
 
 /// A call to the provider failed. The cause is for the log, and identifies no payer.

@@ -539,7 +539,7 @@ async fn a_failed_login_or_tls_handshake_sends_nothing_and_drops_no_address() {
 
 #[tokio::test]
 #[ignore = "needs Mailpit"]
-async fn an_outage_is_retried_and_only_an_unknown_mailbox_is_dropped() {
+async fn an_outage_is_retried_and_only_an_unknown_mailbox_counts_as_a_bounce() {
     let world = World::new(Security::None).await;
     let node = world.node("data").await;
     node.set_paid_until(now() + 10 * DAY).await;
@@ -571,7 +571,7 @@ async fn an_outage_is_retried_and_only_an_unknown_mailbox_is_dropped() {
     std::fs::write(folder.join("a".repeat(32) + ".json"), document.to_string()).unwrap();
     world.restore(&node).await;
     eventually_eq!(node.count("balance", "rejected"), 1);
-    eventually_eq!(node.rows().await.len(), 1);
+    assert_eq!(node.rows().await.len(), 2);
 }
 
 /// Relays SMTP to `server`. It stalls forever on the recipient `slow@`, and drops the connection in

@@ -8,8 +8,9 @@ use crate::sql::commit;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::{
     attachments, audit, backup, compaction, decisions, erasure, files, hosting_state, ledger,
-    mailbox, passes, prune, quarantine, quota, recipients, records, references, restore, reviews,
-    scrub, scrub_schedule, search, shared_space_limit, spaces, subscriptions, tombstones, versions,
+    mailbox, offline, passes, prune, quarantine, quota, recipients, records, references, restore,
+    reviews, scrub, scrub_schedule, search, shared_space_limit, spaces, subscriptions, tombstones,
+    versions,
 };
 
 /// The plan steps of every statement in `sql`.
@@ -112,6 +113,7 @@ async fn statements_read_only_the_requested_rows() {
         mailbox::PURGE,
         mailbox::SOURCE_BYTES,
         mailbox::TOPIC_BLOBS,
+        offline::OFFLINE,
         passes::CHANGED_IN_CARRY_SPACE,
         passes::SPACE_BY_KEY,
         prune::FIRST_RUN,

@@ -74,6 +74,11 @@ impl Money {
         micros.map(Money).map_err(|_| error)
     }
 
+    /// The smallest number of whole dollars that exceeds this amount, which must not be negative.
+    pub fn next_dollar(self) -> Money {
+        Money::from_cents((self.cents() / 100 + 1) * 100)
+    }
+
     /// The cost of `seconds` if this is a monthly rate. Rounded down.
     pub(crate) fn over(self, seconds: u64) -> Money {
         Money::saturating(self.wide() * i128::from(seconds) / i128::from(super::MONTH_SECONDS))

@@ -64,20 +64,20 @@ pub struct Lifecycle {
     pub accepted_charge: Money,
     /// Until when the operator kept the subscription offline: 0 if never, `u64::MAX` while that lasts.
     pub excused_until: u64,
-    /// The last period in which the balance was used up although a monthly payment was set up.
+    /// The last period in which the balance was used up although a payment was being collected.
     pub collection: Option<Collection>,
     /// When a notice last came due and ended the retention of data, or 0.
     pub deleted_at: u64,
 }
 
-/// A period in which the provider was collecting a monthly payment.
+/// A period in which the provider was collecting a monthly payment or a bank debit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Collection {
     /// Its start.
     pub from: u64,
     /// Its end, or `u64::MAX` while it lasts.
     pub until: u64,
-    /// The total of the monthly payments.
+    /// The debit, or the total of the monthly payments.
     pub amount: Money,
 }
 
@@ -141,10 +141,25 @@ impl Lifecycle {
         self.renewals.iter().any(Renewal::is_working)
     }
 
-    /// Records a deposit that its payer started at `started_at`. If the account had left by then,
-    /// the deposit asks for the service again.
-    pub fn request_return(&mut self, started_at: u64) {
+    /// Records a deposit that its payer started at `started_at`, and that settles at `now`. If the
+    /// account had left by then, the deposit asks for the service again. If the service has stopped
+    /// since, the provider was collecting it meanwhile.
+    pub fn record_deposit(&mut self, amount: Money, started_at: u64, now: u64) {
         self.is_return_requested |= self.left_at.is_some_and(|left_at| left_at <= started_at);
+        let is_late =
+            self.stopped.is_some_and(|stop| started_at < stop.at) && self.left_at.is_none();
+        if is_late
+            && self
+                .collection
+                .is_none_or(|period| period.until <= started_at)
+        {
+            let (from, until) = (started_at, now);
+            self.collection = Some(Collection {
+                from,
+                until,
+                amount,
+            });
+        }
     }
 
     /// Resumes the service at `now`. See [`Subscription::can_resume`].

@@ -87,6 +87,9 @@ pub struct Retention {
     notices: Vec<OpenNotice>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pass_deleted_at: Option<u64>,
+    /// When a carry space was replaced whose data already had its dates.
+    #[serde(default)]
+    replaced_at: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -277,7 +280,13 @@ impl Retention {
         self.pass_deleted_at = deletions.map(|it| it.at).max().or(self.pass_deleted_at);
         let open = |ending: Ending| {
             let existing = self.notices.iter().find(|open| open.notice.covers(ending));
-            let new_date = deletion_date(ending.at.max(now), retention_days).max(self.kept_until);
+            let is_reopened = ending.at <= self.replaced_at && now < self.replaced_at + DAY;
+            let start = if is_reopened {
+                ending.at
+            } else {
+                ending.at.max(now)
+            };
+            let new_date = deletion_date(start, retention_days).max(self.kept_until);
             OpenNotice {
                 notice: Notice {
                     cause: ending.cause,
@@ -298,6 +307,12 @@ impl Retention {
                 notice.delete_at = self.kept_until;
             }
         }
+    }
+
+    /// Records that the carry space was replaced at `now`. The passes of the new one reopen the notices
+    /// about data that was already offline, which must not give it a new retention.
+    pub fn carry_over(&mut self, now: u64) {
+        self.replaced_at = now;
     }
 
     /// Whether a deletion is so close that its final warning must have been sent by `now`.

@@ -25,6 +25,9 @@ use crate::hosting::approval_code;
 use crate::hosting::response::ApiError;
 use crate::hosting::service::{MAX_ATTEMPTS, Settlement};
 
+/// The spaces of a replaced carry space are kept for at least this long.
+const REPLACEMENT_SECONDS: u64 = 7 * 24 * 60 * 60;
+
 impl Handler {
     /// Attaches the carry space whose invite is in `body`.
     pub(super) async fn attach(
@@ -71,10 +74,11 @@ impl Handler {
             let Attachment {
                 mut subscription,
                 carry_space,
-                ..
+                replaces,
             } = match (attached.await?, &before) {
-                (Err(AttachError::NotPaid), Some(before)) => {
-                    return Err(self.payment_required(before, None, now).await);
+                (Err(AttachError::NotPaid), before) => {
+                    let payer = before.clone().unwrap_or_else(|| Subscription::new(id, now));
+                    return Err(self.payment_required(&payer, None, now).await);
                 }
                 (attached, _) => attached?,
             };
@@ -110,10 +114,21 @@ impl Handler {
             if is_unpaid {
                 self.limits.charge_free_sign_up().await?;
             }
+            // The data of a service that has ended already has its date, which the store honours.
+            let is_dated = before.as_ref().is_some_and(|it| {
+                let notice = |ending| it.lifecycle.retention.notice_for(ending);
+                it.lifecycle.ending().and_then(notice).is_some()
+            });
+            let mut delete_at = self.service.delete_at().await?;
+            if replaces.is_some() && is_dated {
+                subscription.lifecycle.retention.carry_over(now);
+                // The passes of the new carry space must have time to arrive.
+                delete_at = now + REPLACEMENT_SECONDS;
+            }
             let change = SubscriptionChange {
                 request: Some(&request),
                 space: Some(&NewSpace::from(&carry_space.constitution)),
-                delete_at: self.service.delete_at().await?,
+                delete_at,
                 ..SubscriptionChange::new(&subscription, expected_revision)
             };
             if self.service.store.write_subscription(&change).await? != WriteOutcome::Conflict {

@@ -3,7 +3,7 @@
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use limits::AddressKey;
-use minca_hosting::billing::Event;
+use minca_hosting::billing::{Event, Money, State};
 use minca_hosting::call::RouteError;
 use minca_hosting::payment::{PayError, PayRequest};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
@@ -80,10 +80,15 @@ impl Handler {
         };
         let quote = Box::pin(self.service.quote(&payer, None, now)).await?;
         // Several members may each pay part of a space's debt.
-        if let (SubscriptionId::Account(_), Some(needed)) = (id, quote.amount_due)
-            && !Box::pin(self.service.would_resume(&payer, request.amount, now)).await?
-        {
-            return Err(PayError::BelowDebt(needed).into());
+        if let SubscriptionId::Account(_) = id {
+            let balance = payer.ledger.balance();
+            let debt = Money::ZERO - balance.amount(now);
+            if (balance.state(now) == State::Lapsed && request.amount <= debt)
+                || !Box::pin(self.service.would_resume(&payer, request.amount, now)).await?
+            {
+                let needed = quote.amount_due.unwrap_or(debt.next_dollar());
+                return Err(PayError::BelowDebt(needed).into());
+            }
         }
         let is_enough = |(amount, _): &(_, _)| !request.is_monthly && request.amount >= *amount;
         let offer = quote.offer.filter(is_enough);
@@ -110,7 +115,7 @@ impl Handler {
             request,
             product: format!("{product} at {}", settings.name),
             note,
-            accepts_offer: offer.is_some(),
+            offer: offer.map(|(amount, _)| amount),
             success_url: format!("{}/host/paid", settings.url),
             cancel_url: format!("{}/host/paid?cancelled=1", settings.url),
         };

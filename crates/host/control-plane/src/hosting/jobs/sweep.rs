@@ -200,6 +200,8 @@ impl SubscriptionService {
         }
         let notices = subscription.lifecycle.retention.notices();
         let due = Vec::from_iter(notices.filter(|notice| notice.due_at() <= clocks.passed()));
+        let is_releasing =
+            (usage.retained()).any(|(_, at)| due.iter().any(|notice| notice.covers(at)));
         // A forecast is not enough: the service must have ended, except for an idle account.
         let ending = subscription.lifecycle.ending();
         let has_ended = (due.iter()).any(|notice| ending.is_some_and(|at| notice.covers(at)));
@@ -220,7 +222,7 @@ impl SubscriptionService {
             };
             let outcome = self.store.write_subscription(&change).await?;
             report.detached_subscriptions += u64::from(outcome == WriteOutcome::Written);
-        } else if !due.is_empty() {
+        } else if is_releasing {
             // Saving also checks that no payment has arrived since the review.
             subscription.lifecycle.deleted_at = clocks.passed();
             if !self.save(subscription).await? {

@@ -44,10 +44,8 @@ impl SubscriptionService {
             && !self.store.has_postings(id, postings).await?
         {
             self.update_lifecycle(id, |lifecycle| {
-                lifecycle.request_return(purpose.started_at);
-                if purpose.accepts_offer {
-                    lifecycle.accepted_charge = posting.event.amount();
-                }
+                lifecycle.record_deposit(posting.event.amount(), purpose.started_at, now);
+                lifecycle.accepted_charge = purpose.offer.unwrap_or(lifecycle.accepted_charge);
             })
             .await?;
         }

@@ -26,10 +26,10 @@ impl SubscriptionService {
     ) -> Result<Vec<StatedNotice>, StoreError> {
         let notices: Vec<_> = subscription.lifecycle.retention.notices().collect();
         let mut affected = Vec::new();
-        if notices
-            .iter()
-            .any(|notice| !notice.cause.affects_all_spaces())
-        {
+        // A service can resume without some of its spaces, which then keep its notice.
+        let has_ended = subscription.lifecycle.ending().is_some();
+        let is_partial = |notice: &Notice| !notice.cause.affects_all_spaces() || !has_ended;
+        if notices.iter().any(is_partial) {
             affected.extend(self.usage_of(subscription).await?.retained());
             for (space, limit) in self.shared_limits_of(subscription).await? {
                 let cause = Cause::SharedSpaceLimit;

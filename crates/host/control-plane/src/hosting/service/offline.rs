@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use minca_hosting::billing::Money;
 use minca_hosting::offline::{OfflineSpace, OfflineTariff, Quote};
 use minca_hosting::retention::Notice;
+use minca_hosting::review::PassChange;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use store::StoreError;
@@ -66,11 +67,46 @@ impl SubscriptionService {
         attaching: Option<&ContentId>,
         now: u64,
     ) -> Result<Settlement, StoreError> {
-        let spaces = self.paused_spaces(subscription, attaching, now).await?;
+        let mut spaces = self.paused_spaces(subscription, attaching, now).await?;
         if spaces.is_empty() {
             return Ok(Settlement::Settled);
         }
-        let measured = self.measure(subscription, now).await?;
+        let (measured, policy) = (self.measure(subscription, now).await?, self.policy());
+        let tariff = OfflineTariff::new(subscription, &policy, &measured.usage, &measured.limits);
+        let (optional, required): (Vec<_>, Vec<_>) =
+            spaces.iter().partition(|it| tariff.is_optional(it));
+        let carry_space = subscription.carry.as_ref().map(|carry| carry.space);
+        let is_covered = tariff.is_covered(&spaces, Money::ZERO);
+        if !is_covered
+            && !optional.is_empty()
+            && tariff.is_covered(&required, Money::ZERO)
+            && let (Some(ending), Some(carry_space)) =
+                (subscription.lifecycle.ending(), carry_space)
+        {
+            // They keep the service's notice, and later reviews resume those that the balance covers.
+            let withhold = |it: &OfflineSpace| {
+                (
+                    it.space,
+                    PassChange::Withhold {
+                        bytes: it.bytes,
+                        ending,
+                    },
+                )
+            };
+            let changes = Vec::from_iter(optional.iter().map(withhold));
+            self.store.change_passes(&carry_space, &changes, 0).await?;
+            return Ok(Settlement::Changed);
+        }
+        if let Some(new) =
+            attaching.filter(|new| is_covered && carry_space.is_some_and(|old| old != **new))
+        {
+            // The old carry space stays offline. Each space is charged for if the new one has its pass.
+            spaces = self.store.offline_spaces(new, now).await?;
+            spaces.retain(|it| it.is_paused);
+            if spaces.is_empty() {
+                return Ok(Settlement::Settled);
+            }
+        }
         self.settle(subscription, &measured, &spaces).await
     }
 
@@ -131,10 +167,12 @@ impl SubscriptionService {
         payment: Money,
         now: u64,
     ) -> Result<bool, StoreError> {
-        let spaces = self.paused_spaces(subscription, None, now).await?;
+        let mut spaces = self.paused_spaces(subscription, None, now).await?;
         let Measurement { usage, limits } = self.measure(subscription, now).await?;
         let policy = self.policy();
-        Ok(OfflineTariff::new(subscription, &policy, &usage, &limits).is_covered(&spaces, payment))
+        let tariff = OfflineTariff::new(subscription, &policy, &usage, &limits);
+        spaces.retain(|it| !tariff.is_optional(it));
+        Ok(tariff.is_covered(&spaces, payment))
     }
 
     /// The payment into a space's own balance that brings it back by the date of `notice`. The space
@@ -151,6 +189,7 @@ impl SubscriptionService {
         let offline = OfflineSpace {
             space: *space,
             bytes: self.store.stored_size(space).await?,
+            offline_at: notice.ends_at,
             since: notice.ends_at,
             until: notice.due_at(),
             is_paused: true,

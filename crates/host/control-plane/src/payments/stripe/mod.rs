@@ -31,7 +31,7 @@ const FUND_KEY: &str = "minca_fund";
 /// The metadata key for the host's DID. The reference host does not set it.
 const HOST_KEY: &str = "minca_host";
 
-/// The metadata key that marks a payment for spaces that are new to the subscription.
+/// The metadata key for the part of a payment that is for spaces that are new to the subscription.
 const OFFER_KEY: &str = "minca_offer";
 
 /// Clients abandon a `pay` request after 15 s.
@@ -220,7 +220,8 @@ impl PaymentProvider for Stripe {
             // That invoice has no metadata, so the payment counts only through its session.
             form.push(("invoice_creation[enabled]", "true"));
         }
-        form.extend(checkout.accepts_offer.then_some((&*offer_key, "accepted")));
+        let offer = checkout.offer.map(|amount| amount.to_string());
+        form.extend(offer.as_deref().map(|amount| (&*offer_key, amount)));
         form.extend((checkout.note.as_deref()).map(|note| ("custom_text[submit][message]", note)));
         let request = self.client.post(self.url("checkout/sessions")).form(&form);
         let session = self.send(request).await?;

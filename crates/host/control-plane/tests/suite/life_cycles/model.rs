@@ -66,7 +66,7 @@ struct Storage {
     online_at: u64,
     /// When it was first and last seen offline since then.
     offline: Option<(u64, u64)>,
-    /// Whether a fault, the operator or a monthly payment may have made that time free.
+    /// Whether a fault, the operator or a payment under way may have made that time free.
     is_excused: bool,
 }
 
@@ -228,15 +228,16 @@ impl Simulation {
         let free_bytes = policy
             .free_tier
             .map_or(0, |tier| (tier.account_bytes * 4).max(4 * MB));
-        let has_renewal = life.renewal.is_some();
+        let is_collecting = life.renewal.is_some() || life.debit.is_some();
         for (space, storage) in life.spaces.into_iter().zip(&mut life.storage) {
-            storage.is_excused |= life.is_suspended || has_renewal || life.checked.contains(&space);
+            storage.is_excused |=
+                life.is_suspended || is_collecting || life.checked.contains(&space);
             if !self.world.is_hosted(space).await {
                 storage.offline = Some((storage.offline.map_or(now(), |it| it.0), now()));
                 continue;
             }
             let offline = storage.offline.take().filter(|_| !storage.is_excused);
-            (storage.online_at, storage.is_excused) = (now(), has_renewal);
+            (storage.online_at, storage.is_excused) = (now(), is_collecting);
             if let Some((first, last)) = offline {
                 let seconds = (last - first).min(policy.retention_days * DAY);
                 life.owed_cents += self.cost(storage.bytes.saturating_sub(free_bytes), seconds);

@@ -31,6 +31,17 @@ async fn a_bank_debit_of_the_quoted_amount_keeps_the_data_although_it_settles_af
 }
 
 #[tokio::test]
+async fn a_bank_debit_that_began_before_the_lapse_ends_it_without_a_charge() {
+    let mut world = World::start(priced()).await;
+    let user = User::customer(&mut world, 5).await;
+    world.run_until(59).await;
+    let debit = (world.stripe).start_debit(&user.checkout(&world, 6, false).await.unwrap());
+    world.run_until(70).await;
+    world.deliver(&world.stripe.settle(&debit).events).await;
+    assert!(world.is_hosted(user.space).await && user.offline_cents(&world).await == 0);
+}
+
+#[tokio::test]
 async fn attempts_to_pay_postpone_a_deletion_for_a_bounded_time() {
     for (is_debit, deleted_on) in [(false, 95), (true, 140)] {
         let (mut world, user) = lapsed_customer().await;

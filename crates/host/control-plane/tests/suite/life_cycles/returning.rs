@@ -155,6 +155,80 @@ async fn a_new_subscriber_is_charged_only_after_choosing_to_pay() {
 }
 
 #[tokio::test]
+async fn an_accepted_offer_does_not_extend_to_a_space_that_is_joined_later() {
+    let (mut world, ada) = customer(100).await;
+    let small = User::sign_up(&mut world, 3, 100, MB / 2).await;
+    let bob = User::sign_up(&mut world, 2, 5, 0).await;
+    for user in [&ada, &small] {
+        user.leave(&world).await;
+    }
+    world.run_until(24).await;
+    world.set_pass(bob.carry_space, small.space, true).await;
+    let page = bob.checkout(&world, 50, false).await.unwrap();
+    world.set_pass(bob.carry_space, ada.space, true).await;
+    world.deliver(&world.stripe.complete(&page).events).await;
+    world.run_jobs().await;
+    assert!(world.is_hosted(small.space).await && !world.is_hosted(ada.space).await);
+    assert_eq!(bob.offline_cents(&world).await, 200);
+}
+
+#[tokio::test]
+async fn a_shared_space_that_others_have_left_does_not_keep_an_account_from_returning() {
+    for (policy, is_replaced) in [(priced(), false), (priced(), true), (free_tier(), true)] {
+        let mut world = World::start(policy.clone()).await;
+        let ada = User::sign_up(&mut world, 1, 100, 1).await;
+        let dollars = if policy.free_tier.is_some() { 0 } else { 5 };
+        let mut bob = User::sign_up(&mut world, 2, dollars, MB / 10).await;
+        world.set_pass(bob.carry_space, ada.space, true).await;
+        bob.leave(&world).await;
+        world.run_until(1).await;
+        world.resize(ada.space, 6 * MB).await;
+        ada.leave(&world).await;
+        world.run_until(20).await;
+        if is_replaced {
+            bob = User {
+                subscription: bob.subscription,
+                ..User::with_subscription(2, 9)
+            };
+        }
+        assert_eq!(bob.attach(&world).await, 200);
+        for space in [bob.space, ada.space] {
+            world.set_pass(bob.carry_space, space, true).await;
+        }
+        world.run_jobs().await;
+        assert!(world.is_hosted(bob.space).await && !world.is_hosted(ada.space).await);
+        assert!(bob.status(&world).await["amountDue"].is_u64());
+        world.run_until(36).await;
+        assert_eq!(
+            (world.deleted_on(bob.space), world.deleted_on(ada.space)),
+            (None, Some(33))
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_new_carry_space_gives_unpaid_data_no_new_date_and_pays_only_for_its_own_passes() {
+    for dollars in [0, 100] {
+        let mut world = World::start(free_tier()).await;
+        let user = User::sign_up(&mut world, 1, dollars, 6 * MB).await;
+        user.leave(&world).await;
+        let date = user.deletion_day(&world).await;
+        world.run_until(if dollars == 0 { 40 } else { 20 }).await;
+        let user = User {
+            subscription: user.subscription,
+            ..User::with_subscription(1, 9)
+        };
+        assert_eq!(user.attach(&world).await, 200);
+        if dollars == 0 {
+            world.set_pass(user.carry_space, user.space, true).await;
+            world.run_jobs().await;
+            assert_eq!(user.deletion_day(&world).await, date);
+        }
+        assert!(!world.is_hosted(user.space).await && user.offline_cents(&world).await == 0);
+    }
+}
+
+#[tokio::test]
 async fn a_new_subscriber_who_does_not_pay_hosts_the_space_once_it_is_deleted() {
     let (mut world, ada) = customer(100).await;
     ada.leave(&world).await;

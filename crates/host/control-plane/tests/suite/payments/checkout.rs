@@ -204,7 +204,7 @@ async fn a_silent_provider_times_out_before_the_client_does() {
         },
         product: String::new(),
         note: None,
-        accepts_offer: false,
+        offer: None,
         success_url: String::new(),
         cancel_url: String::new(),
     };

@@ -28,13 +28,13 @@ pub(crate) const OFFLINE: &str = "SELECT s.id, s.bytes + s.file_bytes - s.outsid
             SELECT s.id UNION ALL SELECT carry_space FROM passes
             WHERE space = s.id AND (NOT is_waiting OR ended_at IS NOT NULL)
         )), 0),
-        NOT wanted.is_waiting,
-        wanted.is_waiting AND (wanted.was_removed OR (
+        NOT selected.is_waiting,
+        selected.is_waiting AND (selected.was_removed OR (
             SELECT true FROM carry_spaces c
             WHERE c.account = (SELECT account FROM carry_spaces WHERE carry_space = $1) AND (
                 c.carry_space = (SELECT carry_space FROM subscriptions WHERE id = s.last_payer)
                 OR (SELECT NOT is_waiting OR ended_at IS NOT NULL FROM passes
-                    WHERE carry_space = c.carry_space AND key = wanted.key)
+                    WHERE carry_space = c.carry_space AND key = selected.key)
             ) LIMIT 1
         ) IS NULL)
     FROM (
@@ -42,7 +42,7 @@ pub(crate) const OFFLINE: &str = "SELECT s.id, s.bytes + s.file_bytes - s.outsid
         UNION ALL
         SELECT space, key, is_waiting, coalesce(end_cause, '') = 'removed' FROM passes
         WHERE carry_space = $1 AND NOT is_withdrawn
-    ) AS wanted INNER JOIN spaces s ON s.id = wanted.space
+    ) AS selected INNER JOIN spaces s ON s.id = selected.space
     WHERE s.offline_since <= $2 AND s.deleting_since IS NULL";
 
 const MARK_PAID: &str =
@@ -70,6 +70,7 @@ impl Store {
                 Ok(OfflineSpace {
                     space: row.get(0)?,
                     bytes: row.get(1)?,
+                    offline_at: row.get(2)?,
                     since: since + outage_end.saturating_sub(since.max(outage_start)),
                     until: row.get::<u64>(3)?.max(row.get(5)?),
                     is_paused: row.get(6)?,

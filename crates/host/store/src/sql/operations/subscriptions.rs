@@ -449,7 +449,7 @@ async fn write_change(
         if new.is_some() {
             // The passes of the new carry space then count as a return, and not as a new subscriber's.
             let sql = "UPDATE spaces SET last_payer = $2
-                WHERE id = ANY ($1) AND NOT is_hosted AND delete_at IS NOT NULL";
+                WHERE id = ANY ($1) AND NOT is_hosted";
             tx.execute(sql, &[&spaces, &subscription.id]).await?;
         }
     }

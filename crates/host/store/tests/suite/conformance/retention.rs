@@ -68,7 +68,7 @@ pub(crate) async fn an_ended_service_retains_its_spaces_until_it_resumes_or_is_d
     // The date that was stated outranks an earlier one from the caller.
     detach(store, 1, 10).await;
     for number in [1, 7] {
-        assert_eq!(delete_at(store, number).await, Some(31 * DAY));
+        assert_eq!(delete_at(store, number).await, Some(32 * DAY + DAY / 2));
     }
 }
 

@@ -409,6 +409,10 @@ async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
     store.subscriptions_of(&account).await.unwrap();
     store.subscriptions_retaining(&passed, 3).await.unwrap();
     store.apply_pause(&carry_space).await.unwrap();
+    store.offline_spaces(&carry_space, 1).await.unwrap();
+    store.pay_offline_time(&id, None, &[], 1).await.unwrap();
+    store.reader_keys(&carry_space).await.unwrap();
+    store.deleted_at(&id, 1).await.unwrap();
     store
         .set_readers(&passed, &[(account, true)].into())
         .await
