@@ -186,6 +186,14 @@ impl Session {
         lines_below(&device.root)
             .into_iter()
             .for_each(|line| *counts.entry(line).or_default() += 1);
+        // A change in the middle of a checkout is kept as a copy, with a warning.
+        for path in testkit::files_below(&device.root) {
+            if path.to_str().unwrap().contains(".unrecorded-") {
+                lines_below(&path)
+                    .iter()
+                    .for_each(|line| _ = counts.remove(line));
+            }
+        }
         counts.retain(|line, count| *count > 1 && !self.ambiguous.contains(line));
         assert!(counts.is_empty(), "duplicated: {counts:?}{}", context());
 
