@@ -219,7 +219,7 @@ async fn removal_keeps_covered_records_and_key_change_locks_the_member_out() {
         group
             .run_err(removed, &["sync"])
             .await
-            .contains("sync failed")
+            .contains("1 of 1 syncs failed")
     );
     assert!(!group.notes(removed).await.contains(&Some("new".to_owned())));
     // A member that was offline is also locked out, until another member's invite provides the key.
@@ -227,7 +227,7 @@ async fn removal_keeps_covered_records_and_key_change_locks_the_member_out() {
         group
             .run_err(remaining, &["sync"])
             .await
-            .contains("sync failed")
+            .contains("1 of 1 syncs failed")
     );
     let view = json_lines(&group.run(0, &["invite", "view", "--json"]).await).remove(0);
     let output = group
