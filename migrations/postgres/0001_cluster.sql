@@ -50,8 +50,8 @@ CREATE TABLE workers (
     address            text,
     version            text        NOT NULL,
     draining           boolean     NOT NULL DEFAULT false,
-    -- The worker takes no shards, because it cannot serve them or has yet to find that it can.
-    unhealthy          boolean     NOT NULL DEFAULT true,
+    -- A `Rank`. Shards go to the workers with the lowest. A new worker has the highest.
+    fault_rank         bigint      NOT NULL DEFAULT 2,
     open_spaces        bigint      NOT NULL,
     connections        bigint      NOT NULL,
     versions_committed bigint      NOT NULL,

@@ -30,7 +30,7 @@ CREATE TABLE workers (
     address            TEXT,
     version            TEXT    NOT NULL,
     draining           INTEGER NOT NULL DEFAULT 0,
-    unhealthy          INTEGER NOT NULL DEFAULT 1,
+    fault_rank         INTEGER NOT NULL DEFAULT 2,
     open_spaces        INTEGER NOT NULL,
     connections        INTEGER NOT NULL,
     versions_committed INTEGER NOT NULL,

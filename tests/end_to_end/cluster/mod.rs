@@ -7,6 +7,7 @@ mod device;
 mod load;
 mod nemesis;
 mod processes;
+mod staging;
 mod team;
 
 use std::time::Duration;

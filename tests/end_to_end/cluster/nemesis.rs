@@ -2,8 +2,8 @@
 //!
 //! A round begins with five faults: one cuts a worker off until its leases are taken over, three
 //! others overlap with it, and one changes the number of workers. Then the database has a fault, and
-//! then one worker or the bucket. Service must return after each of the three parts. Kinds are dealt
-//! from shuffled decks, so each occurs within six rounds.
+//! then one worker or the bucket, possibly intermittently or together with a fault of all workers. Service must return after each of the three parts. Kinds are dealt
+//! from shuffled decks, so each occurs within twelve rounds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use super::{log, until};
 pub const FAULTS_PER_ROUND: u64 = 7;
 
 /// Enough for every kind of fault.
-pub const MIN_FAULTS: u64 = 6 * FAULTS_PER_ROUND;
+pub const MIN_FAULTS: u64 = 12 * FAULTS_PER_ROUND;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -38,6 +38,12 @@ enum Fault {
     Database(DatabaseFault),
     /// A partition that lasts until the worker is unhealthy and the others serve its spaces.
     Lasting(&'static Fault),
+    /// The same, but the partition keeps ending and returning.
+    Intermittent(Route),
+    /// A lasting partition of one worker, while no worker has the bucket.
+    DuringBucketOutage(Route),
+    /// A lasting partition of one worker's bucket, during which the database fails over.
+    DuringFailover,
     DeleteObjects,
 }
 
@@ -58,7 +64,12 @@ const OTHER_FAULTS: [Fault; 6] = [
     Fault::Reset(Route::Bucket),
 ];
 
-const LASTING_FAULTS: [Fault; 4] = [
+const LASTING_FAULTS: [Fault; 9] = [
+    Fault::Intermittent(Route::Link),
+    Fault::Intermittent(Route::Postgres),
+    Fault::DuringBucketOutage(Route::Link),
+    Fault::DuringBucketOutage(Route::Postgres),
+    Fault::DuringFailover,
     Fault::Lasting(&Fault::Blackhole(Route::Link)),
     Fault::Lasting(&Fault::OneWay(Route::Link)),
     Fault::Lasting(&Fault::Reset(Route::Bucket)),
@@ -124,19 +135,10 @@ impl Nemesis {
             1 => Fault::DeleteObjects,
             _ => deal(&mut self.lasting_deck, &LASTING_FAULTS, &mut self.rng),
         };
-        if let Fault::Lasting(partition) = fault {
-            let victim = cluster[running[0]].process_name();
-            self.record(fault, &victim);
-            inject(cluster, *partition, running[0]).await;
-            until("a worker becomes unhealthy", async || {
-                audit.leases_of(&victim).await == 0
-            })
-            .await;
-            load.until_served().await;
-            heal(cluster, *partition, running[0]);
-        } else {
-            self.record(fault, "");
-            self.delete_objects(cluster).await;
+        self.record(fault, &cluster[running[0]].process_name());
+        match fault {
+            Fault::DeleteObjects => self.delete_objects(cluster).await,
+            _ => Box::pin(isolate(cluster, fault, &running, audit, load)).await,
         }
         self.until_recovered(cluster, load).await;
     }
@@ -154,7 +156,7 @@ impl Nemesis {
         load.until_served().await;
     }
 
-    /// Deletes objects as a lifecycle rule would. The missing lease is what starts a scrub early.
+    /// Deletes objects as a lifecycle rule would. The missing owner record is what starts a scrub early.
     async fn delete_objects(&mut self, cluster: &Cluster) {
         let bucket = cluster.bucket();
         let objects: Vec<_> = bucket.list(None).try_collect().await.unwrap();
@@ -165,7 +167,7 @@ impl Nemesis {
                 bucket.delete(key).await.unwrap();
             }
         }
-        bucket.delete(&backup::LEASE_KEY.into()).await.unwrap();
+        bucket.delete(&backup::OWNER_KEY.into()).await.unwrap();
     }
 
     async fn disturb_processes(&mut self, cluster: &mut Cluster, audit: &Audit) {
@@ -254,6 +256,56 @@ impl Nemesis {
                 + 1
         );
     }
+}
+
+/// Keeps up `fault` until the first of `workers` has no shards and the others serve its spaces.
+async fn isolate(
+    cluster: &mut Cluster,
+    fault: Fault,
+    workers: &[NodeId],
+    audit: &Audit,
+    load: &mut Load,
+) {
+    let (victim, name) = (workers[0], cluster[workers[0]].process_name());
+    let partition = match fault {
+        Fault::Lasting(partition) => *partition,
+        Fault::Intermittent(route) => Fault::Reset(route),
+        Fault::DuringBucketOutage(route) => {
+            workers
+                .iter()
+                .for_each(|id| cluster[*id].proxy(Route::Bucket).reset());
+            Fault::Blackhole(route)
+        }
+        _ => Fault::Reset(Route::Bucket),
+    };
+    inject(cluster, partition, victim).await;
+    if fault == Fault::DuringFailover {
+        Box::pin(DatabaseFault::Failover.run(cluster, load)).await;
+    }
+    let flap = async {
+        while let Fault::Intermittent(route) = fault {
+            tokio::time::sleep(Duration::from_secs(4)).await;
+            cluster[victim].proxy(route).heal();
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            cluster[victim].proxy(route).reset();
+        }
+        std::future::pending().await
+    };
+    let served = async {
+        until("a worker becomes unhealthy", async || {
+            audit.leases_of(&name).await == 0
+        })
+        .await;
+        load.until_served().await;
+    };
+    tokio::select! {
+        () = flap => {}
+        () = served => {}
+    }
+    heal(cluster, partition, victim);
+    workers
+        .iter()
+        .for_each(|id| cluster[*id].proxy(Route::Bucket).heal());
 }
 
 fn deal(deck: &mut Vec<Fault>, kinds: &[Fault], rng: &mut StdRng) -> Fault {

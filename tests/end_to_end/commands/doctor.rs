@@ -15,7 +15,7 @@ fn doctor(data: &Path, flags: &[&str], failing: &[&str]) -> String {
         .lines()
         .filter_map(|line| line.strip_prefix("fail  ")?.split("  ").next());
     assert_eq!(failed.collect::<Vec<_>>(), failing, "{text}");
-    assert_eq!(text.lines().count(), 12, "{text}");
+    assert_eq!(text.lines().count(), 13, "{text}");
     text
 }
 

@@ -2,9 +2,11 @@
 
 mod database_restore;
 mod deletion;
+
 mod kills;
 mod outages;
 mod ownership;
 mod repair;
 mod rollback;
 mod segments;
+mod single_host;

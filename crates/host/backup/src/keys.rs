@@ -36,8 +36,8 @@ pub(crate) const WRITERS: &str = "host/writers";
 /// Ledger entries, by subscription.
 pub(crate) const LEDGER: &str = "host/ledger";
 
-/// The last time at which the host was known to be running.
-pub(crate) const HEARTBEAT: &str = "host/heartbeat";
+/// The last time at which the host was known to be running, in an object named after that time.
+pub(crate) const HEARTBEATS: &str = "host/heartbeats";
 
 /// The reference host's balances, by subscription.
 pub(crate) const FUNDS: &str = "host/funds";
@@ -151,9 +151,6 @@ pub(crate) fn parse_space_document(name: &str) -> Option<ContentId> {
 
 /// Key of the owner record.
 pub const OWNER_KEY: &str = "host/owner.json";
-
-/// Key of the lease that a running installation holds on the bucket.
-pub const LEASE_KEY: &str = "host/lease.json";
 
 pub(crate) fn checkpoint(slot: u64) -> String {
     format!("{HOST}/checkpoint/{slot}")

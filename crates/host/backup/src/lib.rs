@@ -37,9 +37,10 @@ pub use error::BackupError;
 pub use files::{FILE_PART_BYTES, ListedFile, delete_dropped_files};
 pub use history::{HISTORY_PAGE_BYTES, HistoryError, Step, load_history};
 pub use host_bucket::{
-    BucketLease, CheckpointStatus, DeletionKind, DeletionLog, HostBucket, KnownServers,
+    BucketGuard, BucketProbe, CheckpointStatus, DeletionKind, DeletionLog, FolderIdentity,
+    HostBucket, Installation, LastRun, Site,
 };
-pub use keys::{FileLocation, LEASE_KEY, OWNER_KEY, WriterId};
+pub use keys::{FileLocation, OWNER_KEY, WriterId};
 pub use metadata::{OwnerRecord, SpaceMetadata, Writers, back_up_metadata, store_writer};
 pub use records::{
     Backup, Recipient, RecordCounts, RecordMode, RecordPass, Records, encrypt_document,

@@ -16,6 +16,7 @@ use prometheus::IntGauge;
 use store::{ClusterSnapshot, ProcessReport, Shard, Store, StoreError, Topic, WorkerInfo};
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
+use worker::Hysteresis;
 
 use crate::roles::{Connector, Health};
 use crate::telemetry::metrics_server::NotReady;
@@ -48,13 +49,20 @@ impl ShardMap {
     }
 }
 
-#[derive(Default)]
 struct Freshness {
     loaded_at: Option<Instant>,
     error: Option<String>,
-    /// Why devices are better served elsewhere, and since when there has been a reason.
-    isolation: Option<(&'static str, Instant)>,
+    /// Whether this front-end is unready because of its links.
+    isolation: Hysteresis,
+    /// Why it was last isolated.
+    cause: &'static str,
+    /// Whether another front-end served better then. If not, a wait would prolong the outage.
+    has_substitute: bool,
 }
+
+const NO_OWNER: &str = "no worker owns a shard: start one, or see `holdfast admin cluster`";
+const NO_LINK: &str =
+    "this front-end cannot reach workers that own shards; see `holdfast admin cluster`";
 
 pub(crate) struct ShardDirectory {
     store: Arc<Store>,
@@ -83,7 +91,13 @@ impl ShardDirectory {
             store,
             connector,
             map: RwLock::default(),
-            freshness: Mutex::default(),
+            freshness: Mutex::new(Freshness {
+                loaded_at: None,
+                error: None,
+                isolation: Hysteresis::new(max_age, max_age),
+                cause: NO_OWNER,
+                has_substitute: false,
+            }),
             max_age,
             changes: watch::Sender::new(()),
             refresh_requested: Notify::new(),
@@ -123,17 +137,7 @@ impl ShardDirectory {
                 return;
             }
         };
-        let isolation = self.isolation(&snapshot);
-        let mut freshness = self.freshness.lock();
-        let since = freshness
-            .isolation
-            .map_or_else(Instant::now, |(_, since)| since);
-        *freshness = Freshness {
-            loaded_at: Some(Instant::now()),
-            error: None,
-            isolation: isolation.map(|cause| (cause, since)),
-        };
-        drop(freshness);
+        self.observe(&snapshot);
         let map = ShardMap::new(&snapshot, self.store.shards());
         if *self.map.read() != map {
             *self.map.write() = map;
@@ -141,39 +145,41 @@ impl ShardDirectory {
         }
     }
 
-    /// Whether this front-end serves no shard, or fewer than another one does.
-    fn isolation(&self, snapshot: &ClusterSnapshot) -> Option<&'static str> {
+    /// Records whether this front-end serves no shard, or misses one that it is expected to reach.
+    fn observe(&self, snapshot: &ClusterSnapshot) {
         let own = ProcessReport {
             links: self.health.borrow().links.clone(),
             ..ProcessReport::default()
         };
-        let reached = snapshot.shards_reached_by(&own);
-        let owned = (0..self.store.shards()).filter_map(|shard| snapshot.owner(Shard(shard)));
-        let owned = owned.count();
-        (self.unreachable_shards).set(instrumentation::gauge_value(owned - reached));
-        let is_better = |other| snapshot.shards_reached_by(other) > reached;
-        if owned == 0 {
-            Some("no worker owns a shard: start one, or see `holdfast admin cluster`")
-        } else if reached == 0 || snapshot.fronts().any(is_better) {
-            Some(
-                "this front-end cannot reach workers that own shards; see `holdfast admin cluster`",
-            )
-        } else {
-            None
+        let owners = (0..self.store.shards()).filter_map(|shard| snapshot.owner(Shard(shard)));
+        let (reached, missed): (Vec<_>, Vec<_>) = owners
+            .map(|owner| owner.info.id)
+            .partition(|id| own.reaches(*id));
+        (self.unreachable_shards).set(instrumentation::gauge_value(missed.len()));
+        let is_faulty = (snapshot.reachable_workers().iter()).any(|id| missed.contains(id));
+        let is_isolated = is_faulty || reached.is_empty();
+        let is_better = |other: &ProcessReport| missed.iter().any(|id| other.reaches(*id));
+
+        let mut freshness = self.freshness.lock();
+        (freshness.loaded_at, freshness.error) = (Some(Instant::now()), None);
+        freshness.isolation.observe(is_isolated, false);
+        if is_isolated {
+            freshness.cause = if missed.is_empty() { NO_OWNER } else { NO_LINK };
+            freshness.has_substitute = snapshot.fronts().any(is_better);
+        } else if !freshness.has_substitute || snapshot.fronts().count() == 1 {
+            freshness.isolation.end_wait();
         }
     }
 
-    /// Fails once the map is older than `max_age`, or this front-end has been isolated for that long,
+    /// Fails once the map is older than `max_age`, or this front-end has recently been isolated for that long,
     /// so that new devices go to other front-ends. Shorter gaps only make handshakes wait.
     pub(crate) fn readiness(&self) -> Result<(), NotReady> {
         let freshness = self.freshness.lock();
         if (freshness.loaded_at).is_some_and(|at| at.elapsed() < self.max_age) {
-            return match freshness.isolation {
-                Some((cause, since)) if since.elapsed() > self.max_age => {
-                    Err(NotReady(cause.to_owned()))
-                }
-                _ => Ok(()),
-            };
+            if freshness.isolation.is_out() {
+                return Err(NotReady(freshness.cause.to_owned()));
+            }
+            return Ok(());
         }
         let cause = freshness
             .error

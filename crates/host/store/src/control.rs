@@ -227,7 +227,8 @@ impl Control {
             return Ok(None);
         };
         // Never cached: a pause does not wait for a worker whose registration has expired.
-        Ok((!store.pause_state().await?.is_paused).then_some(permit))
+        let is_refused = store.detector().is_unverified() || store.pause_state().await?.is_paused;
+        Ok((!is_refused).then_some(permit))
     }
 
     async fn set_paused(&self, is_paused: bool) -> Result<(), ControlError> {

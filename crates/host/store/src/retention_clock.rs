@@ -134,7 +134,7 @@ pub struct RetentionClock {
 
 impl RetentionClock {
     /// How often [`RetentionClock::read`] must be called for all running time to count.
-    pub const TICK: Duration = Duration::from_secs(30);
+    pub const TICK: Duration = Duration::from_secs(60);
 
     /// `system_clock` returns seconds since 1970.
     pub fn new(store: Arc<Store>, system_clock: fn() -> u64) -> RetentionClock {

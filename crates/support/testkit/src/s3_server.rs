@@ -2,8 +2,8 @@
 //! signatures, pagination and multipart uploads.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -40,6 +40,8 @@ struct ServerState {
     /// Number of upcoming requests to reject with `SlowDown`.
     throttled: AtomicUsize,
     requests: AtomicU64,
+    /// The lifecycle rules, if the bucket claims to be versioned.
+    versioning: OnceLock<&'static str>,
 }
 
 impl S3Server {
@@ -74,6 +76,7 @@ impl S3Server {
             auth,
             throttled: AtomicUsize::new(0),
             requests: AtomicU64::new(0),
+            versioning: OnceLock::new(),
         });
         tokio::spawn(accept(listener, s3, Arc::clone(&state)));
         S3Server {
@@ -94,6 +97,12 @@ impl S3Server {
     /// Rejects the next `requests` requests with `SlowDown`.
     pub fn throttle(&self, requests: usize) {
         self.state.throttled.store(requests, Ordering::SeqCst);
+    }
+
+    /// From now on, answers like a versioned bucket with these lifecycle `rules` in XML. It keeps no
+    /// versions.
+    pub fn claim_versioning(&self, rules: &'static str) {
+        self.state.versioning.set(rules).unwrap();
     }
 
     /// Number of requests received so far.
@@ -158,12 +167,28 @@ async fn serve(stream: TcpStream, s3: S3Service, state: Arc<ServerState>) {
         let throttled = state
             .throttled
             .fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement);
-        let s3 = s3.clone();
+        let (s3, rules) = (s3.clone(), state.versioning.get().copied());
         async move {
-            match throttled {
-                Ok(_) => Ok::<HttpResponse, HttpError>(slow_down()),
-                Err(_) => s3.call(request.map(Body::from)).await,
+            if throttled.is_ok() {
+                return Ok::<HttpResponse, HttpError>(slow_down());
             }
+            let asks_for_rules = request
+                .uri()
+                .query()
+                .is_some_and(|it| it.contains("lifecycle"));
+            let mut response = s3.call(request.map(Body::from)).await?;
+            match rules {
+                // The server has checked the signature, but lacks the operation.
+                Some(rules)
+                    if asks_for_rules
+                        && response.status() == hyper::StatusCode::NOT_IMPLEMENTED =>
+                {
+                    response = Response::new(Body::from(rules.to_owned()));
+                }
+                Some(_) => drop(response.headers_mut().insert("x-amz-version-id", 1.into())),
+                None => {}
+            }
+            Ok(response)
         }
     });
     // An error only means that the client disconnected.

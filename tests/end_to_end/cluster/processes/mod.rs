@@ -5,6 +5,7 @@
 mod account_life_cycle;
 mod billing_mail;
 mod console;
+mod copies;
 mod noisy_neighbours;
 mod one_host;
 mod prometheus;
@@ -29,6 +30,7 @@ use super::database_faults::DatabaseFault;
 use super::device::Device;
 use super::load::{Load, SPACES, assert_readable};
 use super::nemesis::{FAULTS_PER_ROUND, MIN_FAULTS, Nemesis};
+use super::staging::Staging;
 use super::team::{Team, subscribe};
 use super::{TIMEOUT, log, until};
 use crate::support::{BINARY, body, new_device, now};
@@ -67,6 +69,7 @@ async fn random_faults_break_no_invariant() {
         tasks.spawn(team.run(rounds.subscribe()));
     }
 
+    let staging = Staging::start(&mut cluster);
     let mut nemesis = Nemesis::new(seed, fronts, workers);
     let (mut receipts, mut redials, mut loads) = (Vec::new(), 0, 0);
     let all_rounds = Vec::from_iter(0..faults.div_ceil(FAULTS_PER_ROUND));
@@ -83,6 +86,7 @@ async fn random_faults_break_no_invariant() {
     }
     nemesis.assert_coverage(faults);
     drop(rounds);
+    assert!(staging.stop().await >= all_rounds.len());
 
     let mut teams = tasks.join_all().await;
     let requested = "(SELECT value::bigint FROM host_properties WHERE name = 'scrub_requested_at')";

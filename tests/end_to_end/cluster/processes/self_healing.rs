@@ -1,13 +1,19 @@
-//! A cluster routes around a worker that cannot serve, and tolerates processes whose settings differ.
+//! A cluster routes around a process that cannot serve, and tolerates processes whose settings differ.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use testkit::cluster::{Cluster, NodeId, Role, Route, SHARDS};
+use futures::future::join_all;
+use testkit::cluster::{Cluster, Node, NodeId, Role, Route, SHARDS};
 use testkit::{eventually, eventually_eq};
 
+use super::flush;
 use crate::cluster::device::Device;
 use crate::cluster::team::subscribe;
 use crate::support::{BINARY, Tenant, body, now, output_text, responds_with};
+
+/// The `lease-ttl` of a test cluster.
+const LEASE: Duration = Duration::from_secs(5);
 
 const OWNED: &str = "minca_host_shards_owned";
 
@@ -20,7 +26,7 @@ async fn start() -> (Cluster, NodeId, [NodeId; 2]) {
     (cluster, front, [a, b])
 }
 
-async fn is_unready(cluster: &Cluster, node: NodeId, cause: &str) -> bool {
+pub(super) async fn is_unready(cluster: &Cluster, node: NodeId, cause: &str) -> bool {
     responds_with(cluster[node].metrics_address(), "/ready", 503, cause).await
 }
 
@@ -48,11 +54,7 @@ async fn an_unreachable_worker_is_shown_and_gives_up_its_shards_until_it_is_reac
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fault_that_all_workers_share_is_an_outage_and_moves_nothing() {
     let (cluster, front, workers) = start().await;
-    let released = r#"minca_host_shard_lease_changes_total{event="released"}"#;
-    let moves = async || {
-        cluster[workers[0]].metric(released).await + cluster[workers[1]].metric(released).await
-    };
-    let before = moves().await;
+    let before = moves(&cluster, &workers).await;
     for id in workers {
         cluster[id].proxy(Route::Link).reset();
     }
@@ -67,13 +69,157 @@ async fn a_fault_that_all_workers_share_is_an_outage_and_moves_nothing() {
         cluster
             .run(front, "admin cluster")
             .await
-            .contains("Outage: Worker")
+            .contains("cannot reach 2 of 2 workers")
     );
-    assert_eq!(moves().await, before);
+    assert_eq!(moves(&cluster, &workers).await, before);
     for id in workers {
         cluster[id].proxy(Route::Link).heal();
     }
     eventually!(cluster[front].is_ready().await);
+}
+
+/// The number of shards that `workers` have handed over.
+async fn moves(cluster: &Cluster, workers: &[NodeId]) -> f64 {
+    let released = r#"minca_host_shard_lease_changes_total{event="released"}"#;
+    join_all(workers.iter().map(|id| cluster[*id].metric(released)))
+        .await
+        .into_iter()
+        .sum()
+}
+
+/// The first digits of the id of a node's worker, as `admin cluster` shows them.
+fn short_id(node: &Node) -> String {
+    node.log().split_once("Worker ").unwrap().1[..8].to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bucket_outage_moves_nothing_and_an_unreachable_worker_still_yields_during_it() {
+    let mut cluster = Cluster::new(BINARY, &["--bucket-flush-interval=1s"]);
+    let [front, a, b] = [Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
+    cluster.start_all(&[front, a, b]).await;
+    cluster.until_balanced().await;
+    let tenant = Tenant::add(cluster.command(front, "carry add").into_std());
+    let before = moves(&cluster, &[a, b]).await;
+    cluster[a].proxy(Route::Bucket).reset();
+    cluster[b].proxy(Route::Bucket).reset();
+    // Only one worker has work that fails.
+    tenant.write(&cluster[front].url(), "first").await;
+    for worker in [a, b] {
+        eventually!(cluster[worker].log().contains("cannot use the bucket"));
+    }
+    tokio::time::sleep(2 * LEASE).await;
+    assert_eq!(moves(&cluster, &[a, b]).await, before);
+    let doctor = cluster.command(front, "doctor").output().await.unwrap();
+    assert!(output_text(&doctor).contains("fail  backups"), "{doctor:?}");
+
+    cluster[a].proxy(Route::Link).blackhole();
+    eventually_eq!(cluster[b].metric(OWNED).await, f64::from(SHARDS));
+    tenant.write(&cluster[front].url(), "second").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_front_end_that_alone_cannot_reach_workers_becomes_unready_and_no_shard_moves() {
+    let (mut cluster, faulty, [a, b]) = start().await;
+    let [healthy, c] = [
+        cluster.add(Role::Front).await,
+        cluster.add(Role::Worker).await,
+    ];
+    cluster.until_balanced().await;
+    let before = moves(&cluster, &[a, b, c]).await;
+    for worker in [a, b] {
+        cluster[worker]
+            .proxy(Route::Link)
+            .reset_from(cluster[faulty].pid());
+    }
+    eventually!(is_unready(&cluster, faulty, "cannot reach workers").await);
+    tokio::time::sleep(LEASE).await;
+    let status = cluster.run(healthy, "admin cluster").await;
+    assert!(
+        status.contains("Outage: Front-end") && status.contains("cannot reach 2 of 3 workers"),
+        "{status}"
+    );
+    assert!(!status.contains(": Worker"), "{status}");
+    assert!(cluster[healthy].is_ready().await);
+    assert_eq!(moves(&cluster, &[a, b, c]).await, before);
+    for worker in [a, b] {
+        cluster[worker].proxy(Route::Link).heal();
+    }
+    eventually!(cluster[faulty].is_ready().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_of_two_processes_that_cannot_reach_each_other_takes_all_shards() {
+    let mut cluster = Cluster::new(BINARY, &[]);
+    let mut nodes = [Role::All; 2].map(|role| cluster.define(role));
+    cluster.start_all(&nodes).await;
+    cluster.until_balanced().await;
+    let tenant = Tenant::add(cluster.command(nodes[0], "carry add").into_std());
+    nodes
+        .iter()
+        .for_each(|id| cluster[*id].proxy(Route::Link).reset());
+    eventually!({
+        nodes.reverse();
+        cluster[nodes[0]].metric(OWNED).await == f64::from(SHARDS)
+    });
+    let [winner, loser] = nodes;
+    tokio::time::sleep(2 * LEASE).await;
+    assert!(cluster[winner].is_ready().await && !cluster[loser].is_ready().await);
+    tenant.write(&cluster[winner].url(), "served").await;
+    nodes
+        .iter()
+        .for_each(|id| cluster[*id].proxy(Route::Link).heal());
+    cluster.until_balanced().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_with_an_intermittent_link_or_database_stays_without_shards() {
+    let (cluster, _, [a, b]) = start().await;
+    for route in [Route::Link, Route::Postgres] {
+        let flap = async || {
+            // Each interruption is shorter than a lease, so none alone moves a shard.
+            cluster[a].proxy(route).reset();
+            tokio::time::sleep(LEASE * 4 / 5).await;
+            cluster[a].proxy(route).heal();
+            tokio::time::sleep(LEASE / 2).await;
+            cluster[b].metric(OWNED).await == f64::from(SHARDS)
+        };
+        eventually!(flap().await);
+        let before = moves(&cluster, &[b]).await;
+        assert!(flap().await && flap().await, "{route:?}");
+        assert_eq!(moves(&cluster, &[b]).await, before, "{route:?}");
+        cluster.until_balanced().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_that_cannot_write_segments_is_named_and_leaves_them_to_another() {
+    let mut cluster = Cluster::new(BINARY, &["--bucket-flush-interval=1s"]);
+    let [front, a, b] = [Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
+    cluster.start_all(&[front, a]).await;
+    let tenants = [(); 8].map(|()| Tenant::add(cluster.command(front, "carry add").into_std()));
+    cluster.start(b).await;
+    cluster.until_balanced().await;
+    cluster[a].proxy(Route::Bucket).reject_space_writes();
+    eventually!({
+        join_all(
+            tenants
+                .iter()
+                .map(async |it| it.write(&cluster[front].url(), "text").await),
+        )
+        .await;
+        tokio::time::sleep(LEASE / 2).await;
+        cluster[b].metric(OWNED).await == f64::from(SHARDS)
+    });
+    flush(&cluster, front).await;
+    tokio::time::sleep(2 * LEASE).await;
+    assert!(is_unready(&cluster, a, "bucket").await);
+    let status = cluster.run(front, "admin cluster").await;
+    assert!(
+        status.contains(&format!("Warning: Worker {}", short_id(&cluster[a]))),
+        "{status}"
+    );
+    cluster[a].proxy(Route::Bucket).heal();
+    cluster.until_balanced().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -216,85 +362,4 @@ async fn one_workers_allowlist_takes_nothing_away_and_a_completed_change_applies
     // One process that allows the account again is enough.
     restart(&mut cluster, front, &[]).await;
     eventually!(!cluster.run(front, &describe).await.contains("not hosted"));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_installation_or_bucket_is_refused_while_the_host_runs() {
-    let mut cluster = Cluster::new(BINARY, &[]);
-    let [node, other] = [Role::All; 2].map(|role| cluster.define(role));
-    cluster.start(node).await;
-    let tenant = Tenant::add(cluster.command(node, "carry add").into_std());
-    tenant.write(&cluster[node].url(), "kept").await;
-    cluster.stop(node).await;
-    cluster.run_sql("CREATE DATABASE empty");
-    cluster.run_sql("CREATE DATABASE copy TEMPLATE postgres");
-    cluster.start(node).await;
-    let run = async |arguments: &str, database: &str| {
-        let url = cluster
-            .database_url()
-            .replace("/postgres?", &format!("/{database}?"));
-        let mut command = cluster.command(other, arguments);
-        let output = command
-            .env("HOLDFAST_STORE_URL", url)
-            .output()
-            .await
-            .unwrap();
-        (output.status.success(), output_text(&output))
-    };
-
-    assert!(run("migrate", "empty").await.0);
-    for (command, database) in [
-        ("restore", "empty"),
-        ("verify --repair", "copy"),
-        ("serve", "copy"),
-    ] {
-        let (succeeded, text) = run(command, database).await;
-        assert!(
-            !succeeded && text.contains("another running installation"),
-            "{text}"
-        );
-    }
-    let (succeeded, text) = run("restore --dry-run", "missing").await;
-    assert!(
-        succeeded && text.contains("1 space with 1 version"),
-        "{text}"
-    );
-    let (succeeded, text) = run("serve --bucket-url=s3://backup/copy", "postgres").await;
-    assert!(!succeeded && text.contains("use another bucket"), "{text}");
-
-    // The host is unaffected, also after a restart.
-    let url = cluster.database_url().replace("/postgres?", "/empty?");
-    cluster.stop(node).await;
-    cluster.start(node).await;
-    assert_eq!(tenant.read(&cluster[node].url()).await, "kept");
-    cluster.assert_healthy();
-
-    // After a disaster, the lease expires and the same command works.
-    cluster.kill(node);
-    cluster
-        .run(other, &format!("restore --store-url={url}"))
-        .await;
-    cluster.set_flags(other, &[&format!("--store-url={url}")]);
-    cluster.start(other).await;
-    eventually_eq!(tenant.read(&cluster[other].url()).await, "kept");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_host_that_was_replaced_while_it_was_frozen_stops_using_the_bucket() {
-    let mut cluster = Cluster::new(BINARY, &[]);
-    let [old, new] = [Role::All; 2].map(|role| cluster.define(role));
-    cluster.start(old).await;
-    let tenant = Tenant::add(cluster.command(old, "carry add").into_std());
-    cluster.stop(old).await;
-    cluster.run_sql("CREATE DATABASE copy TEMPLATE postgres");
-    cluster.start(old).await;
-    cluster.pause(old);
-    let url = cluster.database_url().replace("/postgres?", "/copy?");
-    cluster.set_flags(new, &[&format!("--store-url={url}")]);
-    cluster.start(new).await;
-
-    cluster.resume(old);
-    eventually!(is_unready(&cluster, old, "another running installation").await);
-    tenant.write(&cluster[new].url(), "served").await;
-    assert!(!cluster[new].log().contains("taken over"));
 }

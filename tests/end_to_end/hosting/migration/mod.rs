@@ -149,12 +149,12 @@ async fn a_host_never_serves_an_incomplete_migration() {
     assert!(start_error(&host).await.contains("not imported yet"));
     std::fs::remove_file(host.object("host/wallet/spent/card:damaged")).unwrap();
 
-    // A folder in the heartbeat's place fails the conversion after the ledgers are written.
-    host.put("host/heartbeat/obstacle", "");
+    // A file in the place of the heartbeats' folder fails the conversion after the ledgers are written.
+    host.put("host/heartbeats", "");
     recovery::restore(&config, false).await.unwrap_err();
     assert!(host.object("host/ledger").exists());
     assert!(start_error(&host).await.contains("not imported yet"));
-    std::fs::remove_dir_all(host.object("host/heartbeat")).unwrap();
+    std::fs::remove_file(host.object("host/heartbeats")).unwrap();
 
     // `tamper` requires a changed row.
     let run = async |sql: &str| {

@@ -13,6 +13,7 @@ impl HostBucket {
     /// Starts a multipart upload. Returns its id, which any process can use to resume or abort it.
     /// The id is empty if the provider has no upload ids.
     pub async fn begin_upload(&self, location: &FileLocation) -> Result<String, BucketError> {
+        self.ensure_owner().await?;
         let path = self.objects().path(&keys::file(location));
         let result = self.objects().store().create_multipart(&path).await;
         result.map_err(|error| BucketError::from_request(error, &path))
@@ -57,6 +58,7 @@ impl HostBucket {
         upload_id: &str,
         parts: Vec<String>,
     ) -> Result<(), BucketError> {
+        self.ensure_owner().await?;
         let (path, upload_id) = (
             self.objects().path(&keys::file(location)),
             upload_id.to_owned(),
@@ -84,6 +86,7 @@ impl HostBucket {
         location: &FileLocation,
         upload_id: &str,
     ) -> Result<(), BucketError> {
+        self.ensure_owner().await?;
         let path = self.objects().path(&keys::file(location));
         let result = self
             .objects()

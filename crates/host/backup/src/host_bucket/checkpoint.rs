@@ -94,7 +94,9 @@ impl Checkpointer {
             }
             return Ok(self.store.check_counters().await?);
         }
-        Ok(bucket.write_slot(slot, checkpoint).await?)
+        bucket.write_slot(slot, checkpoint).await?;
+        (bucket.guard.iter()).for_each(|guard| guard.record_checkpoint(checkpoint));
+        Ok(())
     }
 }
 
@@ -120,8 +122,17 @@ impl CheckpointStatus {
 
     /// Whether the database is known to be older than the bucket. A damaged slot is no evidence.
     pub fn needs_recovery(&self) -> bool {
-        let mut checkpoints = self.slots.iter().flatten();
-        self.watermark.is_recovering || checkpoints.any(|found| *found > self.watermark.checkpoint)
+        self.watermark.is_recovering || self.is_ahead()
+    }
+
+    /// Whether the bucket has a checkpoint that the database lacks.
+    pub(super) fn is_ahead(&self) -> bool {
+        self.latest() > self.watermark.checkpoint
+    }
+
+    /// The bucket's latest intact checkpoint, or 0.
+    pub fn latest(&self) -> u64 {
+        self.slots.iter().flatten().copied().max().unwrap_or(0)
     }
 
     /// Whether the slot that follows the database's checkpoint is damaged. That slot is the first to
@@ -135,15 +146,15 @@ impl CheckpointStatus {
 
     /// The number of the database's checkpoints that are newer than any in the bucket.
     pub fn missing_checkpoints(&self) -> u64 {
-        let latest = self.slots.iter().flatten().copied().max().unwrap_or(0);
-        self.watermark.checkpoint.saturating_sub(latest)
+        self.watermark.checkpoint.saturating_sub(self.latest())
     }
 
     /// Records that a recovery is needed, unless one is in progress. Every running host restarts.
     pub async fn begin_recovery(&self, store: &Store) -> Result<(), BackupError> {
         if !self.watermark.is_recovering {
-            let latest = self.slots.iter().flatten().copied().max().unwrap_or(0);
-            store.begin_recovery(self.watermark.epoch, latest).await?;
+            store
+                .begin_recovery(self.watermark.epoch, self.latest())
+                .await?;
         }
         Ok(())
     }
@@ -192,6 +203,17 @@ impl HostBucket {
     pub(crate) async fn require_recovery(&self, database: Watermark) -> Result<(), BucketError> {
         let checkpoint = database.checkpoint + 1;
         self.write_slot(checkpoint % SLOTS, checkpoint).await
+    }
+
+    /// Whether the bucket has gone back to a state from before `checkpoint`. Usually takes one request.
+    pub(super) async fn has_lost_checkpoint(&self, checkpoint: u64) -> Result<bool, BucketError> {
+        let is_older = |found: &Option<u64>| found.is_some_and(|found| found < checkpoint);
+        if !is_older(&self.read_slot(checkpoint % SLOTS).await?) {
+            return Ok(false);
+        }
+        // A delayed write may have replaced that slot alone.
+        let slots = try_join_all((0..SLOTS).map(|slot| self.read_slot(slot))).await?;
+        Ok(slots.iter().all(is_older))
     }
 
     async fn confirm_reads_work(&self) -> Result<(), BucketError> {

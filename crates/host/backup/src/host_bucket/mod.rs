@@ -1,11 +1,13 @@
-//! The [`HostBucket`] handle. Changes are guarded by a lease and a checkpoint, and deletions are
-//! logged.
+//! The [`HostBucket`] handle. Each change checks the owner record and writes a checkpoint, and
+//! deletions are logged.
 //!
 //! The other modules add methods for their own kind of object.
 
 mod checkpoint;
 mod deletion_log;
-mod lease;
+mod guard;
+mod installation;
+mod probe;
 mod small_objects;
 
 use std::sync::Arc;
@@ -20,7 +22,9 @@ use checkpoint::Checkpointer;
 pub(crate) use bucket::{READ_ATTEMPTS, ReadOutcome};
 pub use checkpoint::CheckpointStatus;
 pub use deletion_log::{DeletionKind, DeletionLog};
-pub use lease::{BucketLease, KnownServers};
+pub use guard::{BucketGuard, LastRun};
+pub use installation::{FolderIdentity, Installation, Site};
+pub use probe::BucketProbe;
 pub(crate) use small_objects::{decode_with_checksum, encode_with_checksum};
 
 /// Larger objects are never read into memory.
@@ -31,7 +35,7 @@ pub(crate) const MAX_OBJECT_BYTES: u64 = 256 * 1024 * 1024;
 pub struct HostBucket {
     objects: bucket::Bucket,
     checkpointer: Option<Arc<Checkpointer>>,
-    lease: Option<Arc<BucketLease>>,
+    guard: Option<Arc<BucketGuard>>,
     deletions: DeletionLog,
 }
 
@@ -40,7 +44,7 @@ impl From<bucket::Bucket> for HostBucket {
         Self {
             objects,
             checkpointer: None,
-            lease: None,
+            guard: None,
             deletions: DeletionLog::default(),
         }
     }
@@ -68,17 +72,17 @@ impl HostBucket {
         self
     }
 
-    /// Makes every write and deletion fail while another installation holds `lease`.
+    /// Makes every write and deletion fail while another installation owns the bucket.
     #[must_use]
-    pub fn with_lease(mut self, lease: Arc<BucketLease>) -> Self {
-        self.lease = Some(lease);
+    pub fn with_guard(mut self, guard: Arc<BucketGuard>) -> Self {
+        self.guard = Some(guard);
         self
     }
 
-    /// Boxed, because a renewal writes to the bucket too.
-    fn ensure_lease(&self) -> BoxFuture<'_, Result<(), BucketError>> {
-        match &self.lease {
-            Some(lease) => Box::pin(lease.ensure()),
+    /// Boxed, because the guard may write to the bucket too.
+    pub(crate) fn ensure_owner(&self) -> BoxFuture<'_, Result<(), BucketError>> {
+        match &self.guard {
+            Some(guard) => Box::pin(guard.ensure()),
             None => Box::pin(async { Ok(()) }),
         }
     }
@@ -88,7 +92,7 @@ impl HostBucket {
     /// # Errors
     /// The store or the bucket failed, or the database was rolled back.
     pub async fn checkpoint(&self) -> Result<(), BucketError> {
-        self.ensure_lease().await?;
+        self.ensure_owner().await?;
         match &self.checkpointer {
             Some(checkpointer) => Box::pin(checkpointer.advance(self)).await,
             None => Ok(()),
@@ -121,12 +125,8 @@ impl HostBucket {
     }
 
     pub(crate) async fn put(&self, key: &str, bytes: impl Into<Bytes>) -> Result<(), BucketError> {
-        self.ensure_lease().await?;
-        let put = self.objects.put(key, bytes).await;
-        if let (Err(_), Some(lease)) = (&put, &self.lease) {
-            lease.record_failed_write();
-        }
-        put
+        self.ensure_owner().await?;
+        self.objects.put(key, bytes).await
     }
 
     /// Deletes an object. Succeeds if it does not exist.

@@ -1,5 +1,5 @@
-//! Reads of the small objects on which host-wide decisions depend: the checkpoints, the lease and the
-//! owner record. A faulty read must neither pass as valid nor be taken for damage.
+//! Reads of the small objects on which host-wide decisions depend: the checkpoints and the owner
+//! record. A faulty read must neither pass as valid nor be taken for damage.
 
 use bytes::{Buf, Bytes};
 use minca_record::content_id::ContentId;

@@ -1,43 +1,63 @@
 //! The heartbeat from which outages are detected (08 §18).
 
 use bytes::Bytes;
+use futures::TryStreamExt;
 use minca_hosting::document::BucketSecret;
 
 use crate::error::BucketError;
 use crate::host_bucket::{HostBucket, ReadOutcome};
-use crate::keys::HEARTBEAT;
+use crate::keys::HEARTBEATS;
 
-/// Size limit of the heartbeat. A larger object is not read.
+/// Size limit of a heartbeat. A larger object is not read.
 const MAX_DOCUMENT_BYTES: u64 = 1_024;
 
 impl HostBucket {
-    /// The last heartbeat, in seconds since 1970. `None` if it is missing or unreadable.
+    /// The last readable heartbeat, in seconds since 1970.
     pub async fn heartbeat(&self, secret: &BucketSecret) -> Result<Option<u64>, BucketError> {
-        let parse =
-            |sealed: Bytes| serde_json::from_slice(&secret.decrypt(HEARTBEAT, &sealed)?).ok();
-        Ok(
-            match self
-                .objects()
-                .get_parsed(HEARTBEAT, MAX_DOCUMENT_BYTES, parse)
-                .await?
-            {
-                ReadOutcome::Valid(at) => Some(at),
-                ReadOutcome::Missing | ReadOutcome::Corrupt => None,
-            },
-        )
+        for at in self.heartbeat_times().await?.into_iter().rev() {
+            let key = format!("{HEARTBEATS}/{at}");
+            let parse = |sealed: Bytes| secret.decrypt(&key, &sealed);
+            let read = self.objects().get_parsed(&key, MAX_DOCUMENT_BYTES, parse);
+            if matches!(read.await?, ReadOutcome::Valid(_)) {
+                return Ok(Some(at));
+            }
+        }
+        Ok(None)
     }
 
-    /// Records that the host is running at `now`, in seconds since 1970. `nonce` must be random and
-    /// never reused.
+    /// The times that the objects are named after, in ascending order.
+    async fn heartbeat_times(&self) -> Result<Vec<u64>, BucketError> {
+        let times = self
+            .objects()
+            .list_parsed(HEARTBEATS, |name, _| name.parse::<u64>().ok());
+        let mut times: Vec<u64> = times.try_collect().await?;
+        times.sort_unstable();
+        Ok(times)
+    }
+
+    /// Records that the host is running at `now`, in seconds since 1970, and deletes the other
+    /// heartbeats. `nonce` must be random and never reused.
     pub async fn put_heartbeat(
         &self,
         now: u64,
         secret: &BucketSecret,
         nonce: [u8; 12],
     ) -> Result<(), BucketError> {
-        let sealed = secret.encrypt(HEARTBEAT, now.to_string().as_bytes(), nonce);
+        // Each heartbeat has a new key, because a versioned bucket may limit the writes to one key.
+        let key = format!("{HEARTBEATS}/{now}");
+        let sealed = secret.encrypt(&key, &[], nonce);
         let sealed =
             sealed.map_err(|_| BucketError::InvalidDocument("the heartbeat is too large"))?;
-        self.put(HEARTBEAT, sealed).await
+        self.put(&key, sealed).await?;
+        for at in self
+            .heartbeat_times()
+            .await?
+            .into_iter()
+            .filter(|at| *at != now)
+        {
+            // No checkpoint is needed, because the deletion depends on no row.
+            self.objects().delete(&format!("{HEARTBEATS}/{at}")).await?;
+        }
+        Ok(())
     }
 }

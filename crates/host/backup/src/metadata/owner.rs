@@ -5,14 +5,16 @@ use serde::{Deserialize, Serialize};
 use store::Store;
 
 use crate::error::{BackupError, BucketError};
-use crate::host_bucket::{HostBucket, ReadOutcome, decode_with_checksum, encode_with_checksum};
+use crate::host_bucket::{
+    HostBucket, Installation, ReadOutcome, decode_with_checksum, encode_with_checksum,
+};
 use crate::keys::OWNER_KEY;
 
 /// The first checkpoint is only in the database, and failed or unfinished writes add a few more.
 const MAX_MISSING_CHECKPOINTS: u64 = 16;
 
 /// The contents of the owner record.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnerRecord {
     /// The kind of database.
     pub store: String,
@@ -20,6 +22,8 @@ pub struct OwnerRecord {
     pub database: String,
     /// The host's DID.
     pub host: String,
+    /// Which of the databases with that id is the original.
+    pub installation: Installation,
 }
 
 impl HostBucket {

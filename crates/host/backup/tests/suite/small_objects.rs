@@ -1,11 +1,13 @@
-//! Damage to the checkpoints, the lease or the owner record, and faulty reads of them, start no
+//! Damage to the checkpoints or the owner record, and faulty reads of them, start no
 //! host-wide action.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{BucketLease, HostBucket, KnownServers, LEASE_KEY, OWNER_KEY, OwnerRecord, Restore};
-use bucket::ReadOutcome;
+use backup::{
+    BucketGuard, FolderIdentity, HostBucket, LastRun, OWNER_KEY, OwnerRecord, Restore, Site,
+};
+use bucket::{BucketError, ReadOutcome};
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;
 use object_store::memory::InMemory;
@@ -74,15 +76,19 @@ impl Setup {
             .is_some()
     }
 
-    fn lease(&self) -> BucketLease {
+    /// The bucket behind a guard that checks before every change. `folder` identifies the database.
+    fn guarded(&self, folder: &str) -> HostBucket {
+        let site = Site {
+            folder: Some(FolderIdentity {
+                inode: folder.to_owned(),
+                mount: String::new(),
+            }),
+            ..Site::default()
+        };
         let (bucket, store) = (self.bucket.clone(), Arc::clone(&self.store));
-        BucketLease::new(
-            bucket,
-            store,
-            "machine".into(),
-            KnownServers::default(),
-            Duration::from_secs(60),
-        )
+        let guard = BucketGuard::new(bucket, store, site, LastRun::default(), Duration::ZERO);
+        let bucket = self.bucket.clone().with_guard(Arc::new(guard));
+        bucket.with_checkpoints(Arc::clone(&self.store), false)
     }
 
     async fn is_scrub_requested(&self) -> bool {
@@ -151,31 +157,52 @@ async fn lasting_faulty_reads_overwrite_no_checkpoint() {
 }
 
 #[tokio::test]
-async fn faulty_reads_of_the_lease_start_no_scrub_but_its_loss_does() {
+async fn faulty_reads_of_the_owner_record_start_no_scrub_but_its_loss_does() {
     let setup = Setup::new(0).await;
-    let lease = setup.lease();
-    lease.renew().await.unwrap();
+    let bucket = setup.guarded("original");
+    bucket.checkpoint().await.unwrap();
+    let record = setup.read(OWNER_KEY).await;
     setup.objects.corrupt_reads(FAULTY_READS);
-    lease.renew().await.unwrap();
+    bucket.checkpoint().await.unwrap();
     assert!(!setup.is_scrub_requested().await);
-    setup.bucket.objects().delete(LEASE_KEY).await.unwrap();
-    lease.renew().await.unwrap();
+    setup.bucket.objects().delete(OWNER_KEY).await.unwrap();
+    let refused = setup.guarded("copy").checkpoint().await;
+    assert!(matches!(refused, Err(BucketError::OtherOwner)));
+    bucket.checkpoint().await.unwrap();
+    assert!(setup.is_scrub_requested().await);
+    assert_eq!(setup.read(OWNER_KEY).await, record);
+}
+
+#[tokio::test]
+async fn a_bucket_that_goes_back_in_time_starts_a_scrub() {
+    let setup = Setup::new(0).await;
+    let bucket = setup.guarded("original");
+    for _ in 0..2 {
+        bucket.checkpoint().await.unwrap();
+    }
+    assert!(!setup.is_scrub_requested().await);
+    setup
+        .bucket
+        .objects()
+        .delete("host/checkpoint/2")
+        .await
+        .unwrap();
+    bucket.checkpoint().await.unwrap();
     assert!(setup.is_scrub_requested().await);
 }
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn a_damaged_lease_is_rewritten_and_is_not_another_installations() {
+async fn a_damaged_owner_record_is_rewritten_and_is_not_another_installations() {
     let setup = Setup::new(0).await;
-    let lease = setup.lease();
-    lease.renew().await.unwrap();
-    let altered = setup
-        .read(LEASE_KEY)
-        .await
-        .replace(r#""server":""#, r#""server":"x"#);
-    setup.write(LEASE_KEY, altered.clone()).await;
-    lease.renew().await.unwrap();
-    assert_ne!(setup.read(LEASE_KEY).await, altered);
+    let bucket = setup.guarded("original");
+    bucket.checkpoint().await.unwrap();
+    let record = setup.read(OWNER_KEY).await;
+    setup
+        .write(OWNER_KEY, record.replace(r#""run":""#, r#""run":"x"#))
+        .await;
+    bucket.checkpoint().await.unwrap();
+    assert_eq!(setup.read(OWNER_KEY).await, record);
     assert!(!setup.is_scrub_requested().await);
 }
 
@@ -187,6 +214,7 @@ async fn an_altered_owner_record_is_damaged_and_a_faulty_read_is_not() {
         store: "SQLite".into(),
         database: "first".into(),
         host: "did".into(),
+        ..OwnerRecord::default()
     };
     setup.bucket.put_owner(&owner).await.unwrap();
     setup.objects.corrupt_reads(FAULTY_READS);

@@ -24,6 +24,8 @@ pub struct BucketMetrics {
     bytes_written: IntCounter,
 }
 
+const OPERATIONS: [&str; 7] = ["get", "head", "put", "list", "delete", "copy", "multipart"];
+
 impl BucketMetrics {
     /// Creates and registers the metrics. Fails if a name is already registered.
     pub fn register(registry: &Registry) -> prometheus::Result<BucketMetrics> {
@@ -38,7 +40,7 @@ impl BucketMetrics {
                 "minca_host_bucket_operation_duration_seconds",
                 "Duration of object store operations, until the first response.",
             ),
-            &["get", "head", "put", "list", "delete", "copy", "multipart"],
+            &OPERATIONS,
         )?;
         let bytes = registry.counters(
             "minca_host_bucket_bytes_total",
@@ -50,6 +52,13 @@ impl BucketMetrics {
             bytes_read: bytes.with_label_values(&["read"]),
             bytes_written: bytes.with_label_values(&["write"]),
         })
+    }
+
+    /// The number of requests that have failed, or that their caller stopped waiting for.
+    pub fn failures(&self) -> u64 {
+        let count =
+            |name| self.operations.count(name, "error") + self.operations.count(name, "cancelled");
+        OPERATIONS.into_iter().map(count).sum()
     }
 }
 

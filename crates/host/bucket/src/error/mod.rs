@@ -35,13 +35,13 @@ pub enum BucketError {
     /// The database could not record the checkpoint that precedes a change. Worth retrying.
     #[error("the bucket was not changed because {0}")]
     Checkpoint(String),
-    /// Another installation holds the bucket's lease.
+    /// The owner record names another installation.
     #[error(
-        "another running installation uses this bucket with a different database server, so nothing \
-         was changed: stop it, or check `store.url` and the bucket settings. To test a backup, run \
-         `holdfast restore --dry-run`"
+        "another running installation may be using this bucket: its owner record names a different \
+         database, so nothing was changed. If this database is a copy, give it a bucket of its own. If \
+         it replaces the previous one, stop the previous host and run `holdfast bucket take-over`"
     )]
-    InUse,
+    OtherOwner,
     /// A thread that compares data panicked or was cancelled. It says nothing about the data.
     #[error("the check was interrupted by a bug or a shutdown, and its result is unknown")]
     CheckInterrupted,

@@ -148,6 +148,14 @@ impl Admin {
             let message = format!("this needs the role {required}, and your role is {role}");
             return Err(AdminError::new(StatusCode::FORBIDDEN, message));
         }
+        let is_change = required > Role::Viewer && !request.method().is_safe();
+        if is_change && !path.starts_with("/admin/cluster") && self.store.detector().is_unverified()
+        {
+            return Err(AdminError::unavailable(
+                "this process has not reached the bucket since it started, so its database may be out \
+                 of date and it accepts no changes: repair the bucket, or use another process",
+            ));
+        }
         request.extensions_mut().insert(self);
         Ok(())
     }

@@ -6,7 +6,7 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
-use store::{ClusterSnapshot, WorkerStatus};
+use store::{ClusterSnapshot, Rank, WorkerStatus};
 use utoipa::ToSchema;
 
 use super::Admin;
@@ -66,7 +66,7 @@ pub struct WorkerView {
     pub version: String,
     /// Whether it hands over its shards and acquires none.
     pub draining: bool,
-    /// Whether it takes no shards, because it cannot serve them and another worker can.
+    /// Whether it takes no shards, because another worker serves better.
     pub unhealthy: bool,
     /// Why it cannot serve shards.
     pub fault: Option<String>,
@@ -146,29 +146,50 @@ fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
     }
     for worker in &snapshot.workers {
         let (id, name) = (worker.info.id, &worker.info.name);
-        let cut_off = snapshot.fronts().filter(|front| !front.reaches(id)).count();
-        let link_fault =
-            (cut_off > 0).then(|| format!("{cut_off} of {fronts} front-ends cannot reach it"));
-        if let Some(fault) = snapshot.worker_fault(id).or(link_fault) {
-            let text = format!(
-                "Worker {:.8} ({name}) has a fault: {fault}.",
-                id.to_string()
-            );
-            let list = if owned(worker) > 0 {
+        if let Some((rank, fault)) = snapshot.worker_fault(id) {
+            let is_outage = rank == Rank::NoSync && owned(worker) > 0;
+            let list = if is_outage {
                 &mut outages
             } else {
                 &mut warnings
             };
-            list.push(text);
+            list.push(format!(
+                "Worker {:.8} ({name}) has a fault: {fault}.",
+                id.to_string()
+            ));
         }
     }
-    for (id, report) in &snapshot.processes {
-        if let Some(fault) = report
-            .fault
-            .as_ref()
+    let reachable = snapshot.reachable_workers();
+    for (id, report) in snapshot
+        .processes
+        .iter()
+        .filter(|(_, it)| it.links.is_some())
+    {
+        let subject = format!(
+            "Front-end {:.8} ({}) has a fault",
+            id.to_string(),
+            report.name
+        );
+        let missed = Vec::from_iter(reachable.iter().filter(|id| !report.reaches(**id)));
+        if !missed.is_empty() {
+            let is_outage = missed
+                .iter()
+                .any(|id| snapshot.shards_of(**id).next().is_some());
+            let list = if is_outage {
+                &mut outages
+            } else {
+                &mut warnings
+            };
+            let (missed, all) = (missed.len(), reachable.len());
+            list.push(format!(
+                "{subject}: it cannot reach {missed} of {all} workers."
+            ));
+        }
+        if let Some((_, fault)) = report
+            .worst_fault()
             .filter(|_| snapshot.worker(*id).is_none())
         {
-            warnings.push(format!("Front-end {} has a fault: {fault}.", report.name));
+            warnings.push(format!("{subject}: {fault}."));
         }
     }
     let differing = Vec::from_iter(snapshot.differing_settings()).join(", ");
@@ -191,7 +212,7 @@ impl WorkerView {
             version: info.version,
             draining: worker.is_draining,
             unhealthy: worker.is_unhealthy,
-            fault: snapshot.worker_fault(info.id),
+            fault: snapshot.worker_fault(info.id).map(|(_, cause)| cause),
             shards: snapshot.shards_of(info.id).map(|shard| shard.0).collect(),
             open_spaces: load.open_spaces,
             connections: load.connections,

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::{Extension, Request, State};
 use axum::http::{Method, StatusCode};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use axum::routing::{any, get};
 use limits::AddressKey;
@@ -69,8 +70,8 @@ pub fn routes(
     host_key: SigningKey,
     settings: &Settings,
 ) -> Router {
+    let handler = Arc::new(Handler::new(service, host_key, settings));
     Router::new()
-        .route(DESCRIPTION_PATH, any(describe))
         .route(
             reminders::CONFIRM_PATH,
             get(reminder_page).post(reminder_page),
@@ -78,9 +79,22 @@ pub fn routes(
         .route(reminders::STOP_PATH, get(reminder_page).post(reminder_page))
         .route(PAY_PATH, get(payment_page).post(payment_page))
         .route("/host/billing/webhook", any(receive_webhook))
+        .route_layer(from_fn_with_state(Arc::clone(&handler), require_verified))
+        .route(DESCRIPTION_PATH, any(describe))
         .route("/host", any(handle))
         .route("/host/{*call}", any(handle))
-        .with_state(Arc::new(Handler::new(service, host_key, settings)))
+        .with_state(handler)
+}
+
+async fn require_verified(
+    State(handler): State<Arc<Handler>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match handler.ensure_verified() {
+        Ok(()) => next.run(request).await,
+        Err(error) => respond(Err(error)),
+    }
 }
 
 async fn describe(State(handler): State<Arc<Handler>>, method: Method) -> Response {

@@ -88,6 +88,36 @@ pub(crate) async fn cost(run: Run, report: &mut Report) {
     );
 }
 
+/// Long enough for two rounds of the least frequent timer that sends requests.
+const UNUSED_SECONDS: f64 = 90.0 * 60.0;
+
+pub(crate) async fn unused(run: Run, report: &mut Report) {
+    let storage = Storage::new(run.backend);
+    let host = storage.serve(&[
+        "--hosting-enabled=true",
+        "--hosting-free=false",
+        "--billing-price-per-gb=1.50",
+    ]);
+    let written = || {
+        let io = std::fs::read_to_string(format!("/proc/{}/io", host.pid())).unwrap();
+        let line = io
+            .lines()
+            .find_map(|line| line.strip_prefix("write_bytes: "));
+        line.unwrap().parse::<f64>().unwrap()
+    };
+    sleep(IDLE_TIME).await;
+    let (metrics, bytes, seconds) = (host.metrics().await, written(), UNUSED_SECONDS * run.scale);
+    sleep(Duration::from_secs_f64(seconds)).await;
+    let per_day = |count: f64| count * 86_400.0 / seconds;
+    let requests = (host.metrics().await).since(&metrics, "minca_host_bucket_operations_total");
+    report.add("bucket requests a day", per_day(requests), AtMost(500.0));
+    report.add(
+        "MB written a day",
+        per_day(written() - bytes) / 1e6,
+        AtMost(50.0),
+    );
+}
+
 /// The PUTs and LISTs, and the statements, per space during `work`.
 async fn per_space(storage: &Storage, host: &Host, work: impl Future<Output = ()>) -> [f64; 2] {
     let (metrics, statements) = (host.metrics().await, storage.statements());

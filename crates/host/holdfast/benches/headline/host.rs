@@ -67,6 +67,7 @@ impl Storage {
             Some(server) => {
                 *server = Server::with_default_wal();
                 self.run("migrate");
+                self.run("bucket take-over");
             }
         }
     }
@@ -89,7 +90,8 @@ impl Storage {
 
     fn command(&self, name: &str) -> Command {
         let mut command = Command::new(binary());
-        command.arg(name).env("HOLDFAST_DATA", self.folder());
+        command.args(name.split(' '));
+        command.env("HOLDFAST_DATA", self.folder());
         if let Some(server) = &self.postgres {
             command.env("HOLDFAST_STORE_URL", server.url());
         }

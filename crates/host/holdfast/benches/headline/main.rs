@@ -69,6 +69,7 @@ const EXTENDED: &[Scenario] = &[
     scenario!(cluster::cluster, Postgres),
     scenario!(cluster::failover, Postgres),
     scenario!(nostr::nostr, Sqlite, Postgres),
+    scenario!(cost::unused, Sqlite),
     scenario!(soak::soak, Postgres),
 ];
 

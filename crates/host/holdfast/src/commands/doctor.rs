@@ -1,6 +1,6 @@
 //! `holdfast doctor`: runs the start-up checks without starting a host, one line each.
 //!
-//! It takes no lock or lease. Its only write is the bucket probe, which deletes its object.
+//! It takes no lock or lease. Its only writes are probes of the bucket, which delete their objects.
 
 use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
@@ -21,9 +21,9 @@ use server::roles::{HostError, check_settings, connect_to_worker, link_credentia
 use server::shared_settings::SharedSettings;
 use server::storage::bucket::CommandBucket;
 use server::storage::database::Database;
-use server::storage::ownership::{OpenMode, Ownership};
+use server::storage::ownership::{self, OpenMode, Ownership};
 use server::storage::{StorageError, data_folder, host_key};
-use store::Milestone;
+use store::{BucketHealth, Milestone};
 
 /// Longest time that one check may take.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -116,6 +116,7 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
                 "bucket",
                 "consistency",
                 "key",
+                "backups",
                 "clock",
                 "cluster",
             ] {
@@ -170,6 +171,10 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
     report.line(
         "key",
         with_timeout(Arc::clone(&storage).key(both_work)).await,
+    )?;
+    report.line(
+        "backups",
+        with_timeout(Arc::clone(&storage).backups()).await,
     )?;
     report.line("clock", with_timeout(Arc::clone(&storage).clock()).await)?;
     report.line(
@@ -360,10 +365,14 @@ async fn check_bucket(config: Arc<Config>) -> Result<(Finding, Option<CommandBuc
         opened.close().await;
         return Err(error.into());
     }
-    Ok((
-        Finding::Ok("put, get, list, multipart upload and delete work".to_owned()),
-        Some(opened),
-    ))
+    let text = "put, get, list, multipart upload and delete work";
+    let finding = match config.remote_bucket()? {
+        Some(remote) if let Some(warning) = remote.versioning_warning().await => {
+            Finding::Warn(warning)
+        }
+        _ => Finding::Ok(text.to_owned()),
+    };
+    Ok((finding, Some(opened)))
 }
 
 /// The database and the bucket, each if it exists and works.
@@ -384,6 +393,9 @@ impl Storage {
             .await?
             .check(&self.config, OpenMode::Serve)?;
         if let (Some(database), Some(opened)) = (&self.database, &self.bucket) {
+            let guard =
+                ownership::guard(&self.config, database, &opened.bucket, Default::default())?;
+            Box::pin(guard.verify()).await?;
             let status = opened.bucket.checkpoint_status(database.store()).await?;
             // `database` may be a snapshot from before a running host's latest checkpoint.
             let current = Database::open_unlocked(&self.config).await?;
@@ -415,6 +427,37 @@ impl Storage {
             (None, None) => Finding::Warn(format!(
                 "{path} is missing: unless this is a new host, restore it from your backup"
             )),
+        })
+    }
+
+    /// The probe cannot show this: a running process may have other access, and it writes other keys.
+    async fn backups(self: Arc<Self>) -> Result<Finding> {
+        let not_running = Finding::Ok("no running worker to check".to_owned());
+        let Some(database) = &self.database else {
+            return Ok(not_running);
+        };
+        let (store, mut shards) = (database.store(), Vec::new());
+        if !database.is_shared() && !store::is_folder_locked(&self.config.data)? {
+            return Ok(not_running);
+        }
+        let snapshot = store.cluster_snapshot().await?;
+        for (id, report) in &snapshot.processes {
+            let owned = Vec::from_iter(snapshot.shards_of(*id));
+            if let (BucketHealth::Failing(cause), false) = (&report.bucket, owned.is_empty()) {
+                bail!("the worker on {} cannot write them: {cause}", report.name);
+            }
+            shards.extend(owned);
+        }
+        let lag = store.backup_lag(&shards, 0).await?.flush;
+        ensure!(
+            lag <= self.config.worker().max_flush_lag(),
+            "a change has waited {} s for its backup; the host's log has the cause",
+            lag.as_secs()
+        );
+        Ok(if shards.is_empty() {
+            not_running
+        } else {
+            Finding::Ok("current".to_owned())
         })
     }
 
@@ -494,7 +537,7 @@ impl Storage {
                 differing.join(", ")
             )));
         }
-        if let Some(fault) = workers
+        if let Some((_, fault)) = workers
             .iter()
             .find_map(|it| snapshot.worker_fault(it.info.id))
         {

@@ -31,9 +31,7 @@ pub(super) async fn open_existing_database(config: &Config) -> Result<Database> 
 pub(super) async fn open_for_change(config: &Config) -> Result<Database> {
     let database = open_database(config).await?;
     let bucket = open_bucket(config).await?;
-    let known = backup::KnownServers::default();
-    ownership::wait_for_bucket(config, &database, &bucket, OpenMode::Serve, known).await?;
-    ownership::claim(config, &database, &bucket, OpenMode::Serve).await?;
+    ownership::open(config, &database, &bucket, OpenMode::Serve).await?;
     Ok(database)
 }
 

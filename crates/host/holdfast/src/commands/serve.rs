@@ -75,12 +75,12 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,
             _ = hangup.recv() => None,
-            failure = host.failure() => Some(failure),
+            failure = host.failure(&loaded.config) => Some(failure),
         };
         let restart = match failure {
             None if reload(&host, &loaded.config) => host.restart_for_secrets(&loaded.config),
             None => continue,
-            Some(Failure::Rollback) => host.restart(&loaded.config),
+            Some(Failure::Stale) => host.restart(&loaded.config),
             Some(Failure::Fatal(reason)) => {
                 tracing::error!(error = reason, "the host cannot continue");
                 break;

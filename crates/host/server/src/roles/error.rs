@@ -54,7 +54,7 @@ pub enum HostError {
     Tls(#[from] TlsConfigError),
     /// The advertised link address does not lead to this worker, or not yet.
     #[error(
-        "this worker cannot reach its own link port at {address}: {cause}; check `link.advertise` and `link.listen`"
+        "this worker cannot reach its own link port at {address}: {cause}; unless the machine is overloaded, check `link.advertise` and `link.listen`"
     )]
     LinkUnreachable { address: String, cause: String },
     /// The worker could not start.

@@ -1,24 +1,24 @@
-//! A process's part in its cluster: it reports its health and settings, follows the policy that
-//! results from everyone's, and keeps the lease on the bucket.
+//! A process's part in its cluster: it reports its health and settings, and follows the policy
+//! that results from everyone's.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use backup::BucketLease;
 use clock::unix_seconds;
 use instrumentation::gauge_value;
 use minca_hosting::policy::{Policy, SharedPolicy};
 use prometheus::IntGauge;
-use store::{Holder, ProcessReport, Store, StoreError, Topic};
+use store::{BucketHealth, Holder, ProcessReport, Store, StoreError, Topic};
 use tokio::sync::watch;
-use tokio::time::{Duration, Instant, sleep, timeout};
+use tokio::time::{Duration, Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::bucket_access::{BucketAccess, BucketMonitor};
+use super::metrics::Metrics;
 use crate::config::Config;
 use crate::shared_settings::SharedSettings;
-use crate::storage::StorageError;
 
-/// Bounds the requests of a stopping process, whose report and lease would otherwise expire.
+/// Bounds the requests of a stopping process, whose report would otherwise expire.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The machine's host name, which in Kubernetes is the pod's name.
@@ -31,6 +31,8 @@ pub(super) fn host_name() -> String {
 pub(crate) struct Health {
     /// See [`ProcessReport::links`].
     pub(crate) links: Option<BTreeSet<String>>,
+    /// See [`ProcessReport::bucket`].
+    pub(crate) bucket: BucketHealth,
     /// Returns why the worker's database operations are failing.
     pub(crate) database_fault: Option<Arc<dyn Fn() -> Option<String> + Send + Sync>>,
 }
@@ -38,30 +40,31 @@ pub(crate) struct Health {
 pub(super) struct Membership {
     store: Arc<Store>,
     id: Holder,
-    lease: Arc<BucketLease>,
     policy: Option<SharedPolicy>,
     health: watch::Sender<Health>,
     task: AbortOnDropHandle<()>,
 }
 
 impl Membership {
-    /// Publishes the first report, and starts the task that repeats it and renews `lease`.
-    /// `differing` counts the settings that differ.
+    /// Publishes the first report, and starts the task that repeats it and monitors the bucket.
     pub(super) async fn join(
         config: &Config,
         id: Holder,
         store: Arc<Store>,
-        lease: Arc<BucketLease>,
-        differing: IntGauge,
+        access: &BucketAccess,
+        metrics: &Metrics,
     ) -> Result<Membership, StoreError> {
         let (health, changes) = watch::channel(Health::default());
+        let (process, requests) = ((Arc::clone(&store), id), metrics.bucket.clone());
+        let monitor =
+            BucketMonitor::start(process, access, requests, config.lease_ttl, health.clone());
+        let monitor = Box::pin(monitor).await;
         let own = SharedSettings::new(config);
         let policy = own.policy_with(std::iter::empty()).map(SharedPolicy::from);
         let mut reporter = Reporter {
             store: Arc::clone(&store),
             id,
             ttl: config.lease_ttl,
-            lease: Arc::clone(&lease),
             health: changes,
             own_text: serde_json::to_string(&own).unwrap_or_default(),
             own,
@@ -70,18 +73,17 @@ impl Membership {
             applied: None,
             last: (ProcessReport::default(), Instant::now()),
             could_write: true,
-            differing,
+            interrupted_until: Instant::now(),
+            differing: metrics.differing_settings.clone(),
         };
         store.remove_process(id).await?;
         reporter.report().await?;
-        let renewals = keep_renewing(Arc::clone(&lease), config.lease_ttl / 3);
         let task = tokio::spawn(async move {
-            tokio::join!(reporter.run(), renewals);
+            tokio::join!(reporter.run(), monitor.run());
         });
         Ok(Membership {
             store,
             id,
-            lease,
             policy,
             health,
             task: AbortOnDropHandle::new(task),
@@ -97,44 +99,17 @@ impl Membership {
         self.health.clone()
     }
 
-    /// Whether another installation has taken over the bucket.
-    pub(super) fn has_lost_bucket(&self) -> bool {
-        self.lease.is_lost()
-    }
-
     pub(super) fn has_failed(&self) -> bool {
         self.task.is_finished()
     }
 
-    /// Removes the report. The last process also releases the bucket.
+    /// Removes the report.
     pub(super) async fn leave(self) {
         self.task.abort();
         let _ = self.task.await;
-        let leave = async {
-            self.store.remove_process(self.id).await?;
-            if self.store.process_settings().await?.is_empty() {
-                self.lease.release().await?;
-            }
-            Ok::<_, StorageError>(())
-        };
-        if let Ok(Err(error)) = timeout(LEAVE_TIMEOUT, leave).await {
-            tracing::debug!(%error, "the report and the bucket's lease are left to expire");
+        if let Ok(Err(error)) = timeout(LEAVE_TIMEOUT, self.store.remove_process(self.id)).await {
+            tracing::debug!(%error, "the report is left to expire");
         }
-    }
-}
-
-pub(super) async fn keep_renewing(lease: Arc<BucketLease>, interval: Duration) {
-    let mut had_fault = false;
-    loop {
-        sleep(interval).await;
-        // A failure of the database is reported elsewhere.
-        let _ = lease.renew().await;
-        match (lease.fault(), had_fault) {
-            (Some(error), false) => tracing::warn!(error, "cannot renew the lease in the bucket"),
-            (None, true) => tracing::info!("the lease in the bucket is renewed again"),
-            _ => continue,
-        }
-        had_fault = !had_fault;
     }
 }
 
@@ -142,7 +117,6 @@ struct Reporter {
     store: Arc<Store>,
     id: Holder,
     ttl: Duration,
-    lease: Arc<BucketLease>,
     health: watch::Receiver<Health>,
     own: SharedSettings,
     own_text: String,
@@ -155,6 +129,8 @@ struct Reporter {
     last: (ProcessReport, Instant),
     /// Whether the last [`Store::check_writable`] succeeded.
     could_write: bool,
+    /// Until then, the report shows that earlier ones were late.
+    interrupted_until: Instant,
     differing: IntGauge,
 }
 
@@ -179,8 +155,9 @@ impl Reporter {
             name: host_name(),
             links: health.links,
             fault: (database_fault.or(write_fault))
-                .or_else(|| self.lease.fault())
-                .or_else(|| self.hosting_fault()),
+                .or_else(|| self.hosting_fault())
+                .or_else(|| self.interruption()),
+            bucket: health.bucket,
             differing_settings: self.own.differences(self.others.iter().map(|it| &it.0)),
         };
         let store = &self.store;
@@ -214,6 +191,16 @@ impl Reporter {
         }
         self.could_write = fault.is_none();
         fault.map(|error| error.to_string())
+    }
+
+    /// A process cannot report while it is cut off from the database, so it reports that afterwards.
+    /// Only repeated interruptions add up to a lower rank.
+    fn interruption(&mut self) -> Option<String> {
+        if self.last.1.elapsed() > self.ttl * 2 / 3 {
+            self.interrupted_until = Instant::now() + self.ttl / 3;
+        }
+        (Instant::now() < self.interrupted_until)
+            .then(|| "its access to the database was just interrupted".to_owned())
     }
 
     /// A process that started without hosting has none of its services, so it cannot follow the others.

@@ -1,6 +1,7 @@
 //! One process of a host: starts the components of its role, and stops them in order.
 
 mod admin_server;
+mod bucket_access;
 mod error;
 mod front_role;
 mod membership;
@@ -66,8 +67,8 @@ pub struct Host {
 }
 
 impl Host {
-    /// Starts the configured role. On Postgres, waits out database and bucket outages, but
-    /// never waits for shards.
+    /// Starts the configured role. On Postgres, waits out an outage of the database, or of a bucket
+    /// that the host cannot start without. Never waits for shards.
     pub fn start(config: &Config, link: LinkKind) -> BoxFuture<'_, Result<Host, HostError>> {
         Box::pin(async move {
             check_settings(config)?;
@@ -277,7 +278,7 @@ impl Host {
             drop((self.admin_files, self.certificate));
             // After a rollback, the worker's answers may be wrong.
             let is_stale = self.services.database.store().detector().has_tripped()
-                || self.services.membership.has_lost_bucket();
+                || self.services.guard.is_lost();
             if let Some(front) = self.front.take_if(|_| is_stale) {
                 front.stop().await;
             }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use backup::{HostBucket, KnownServers};
+use backup::{HostBucket, LastRun};
 use instrumentation::Registry;
 use prometheus::IntCounter;
 use store::Holder;
@@ -20,7 +20,7 @@ pub(super) struct ProcessState {
     holder: Holder,
     link: LinkKind,
     rollbacks: IntCounter,
-    known_servers: KnownServers,
+    last_run: LastRun,
     start: Start,
 }
 
@@ -33,7 +33,7 @@ impl ProcessState {
                 "minca_host_database_rollbacks_total",
                 "Times the database was found to have lost commits.",
             )?,
-            known_servers: KnownServers::default(),
+            last_run: LastRun::default(),
             start: Start::First,
         })
     }
@@ -47,7 +47,7 @@ impl ProcessState {
         }
     }
 
-    /// The state for a restart that applies new secrets.
+    /// The state for a restart that no rollback has caused.
     pub(super) fn after_reload(&self) -> ProcessState {
         ProcessState {
             start: Start::First,
@@ -61,8 +61,8 @@ impl ProcessState {
         self.holder
     }
 
-    pub(super) fn known_servers(&self) -> KnownServers {
-        self.known_servers.clone()
+    pub(super) fn last_run(&self) -> LastRun {
+        self.last_run.clone()
     }
 
     pub(super) fn link(&self) -> LinkKind {
@@ -82,14 +82,21 @@ impl ProcessState {
         }
     }
 
-    /// Recovers the database if necessary. Returns the bucket with checkpoints enabled.
+    /// Recovers the database if necessary, unless it is unverified. Returns the bucket with checkpoints
+    /// enabled.
     pub(super) async fn recover(
         &self,
         config: &Config,
         database: &Database,
         bucket: HostBucket,
     ) -> Result<HostBucket, StorageError> {
-        let recovered = recovery::recover(config, database, &bucket).await;
+        let store = database.store();
+        let recovered = if store.detector().is_unverified() {
+            store.detector().arm(store.watermark().await?);
+            Ok(None)
+        } else {
+            recovery::recover(config, database, &bucket).await
+        };
         if let Some(restored) = recovered.map_err(StorageError::Recovery)? {
             self.rollbacks.inc_by(u64::from(self.start == Start::First));
             tracing::warn!(
@@ -102,13 +109,12 @@ impl ProcessState {
             );
         }
         if let Start::AfterRollback { was_paused: true } = self.start {
-            database.store().set_paused(true).await?;
+            store.set_paused(true).await?;
         }
-        let recovery = database.store();
-        if recovery.watermark().await?.checkpoint == 0 {
-            recovery.advance_checkpoint().await?;
+        if store.watermark().await?.checkpoint == 0 {
+            store.advance_checkpoint().await?;
         }
-        Ok(bucket.with_checkpoints(Arc::clone(recovery), database.is_shared()))
+        Ok(bucket.with_checkpoints(Arc::clone(store), database.is_shared()))
     }
 }
 

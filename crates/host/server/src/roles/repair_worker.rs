@@ -7,15 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use backup::{BucketLease, HostBucket, KnownServers};
+use backup::HostBucket;
 use control_plane::hosting::{LeaderJobs, SubscriptionService};
 use instrumentation::Registry;
 use minca_hosting::policy::Policy;
 use store::Holder;
-use tokio_util::task::AbortOnDropHandle;
 use worker::{Worker, WorkerConfig, WorkerMetrics};
 
-use super::membership::{host_name, keep_renewing};
+use super::membership::host_name;
 use crate::config::Config;
 use crate::random::random;
 use crate::storage::database::Database;
@@ -32,8 +31,6 @@ pub struct RepairWorker {
     worker: Worker,
     records: Arc<SubscriptionService>,
     leader_jobs: LeaderJobs,
-    lease: Arc<BucketLease>,
-    renewals: AbortOnDropHandle<()>,
     _link: link::FrontEnd,
 }
 
@@ -47,15 +44,9 @@ impl RepairWorker {
         database: &Database,
         bucket: HostBucket,
     ) -> Result<RepairWorker> {
-        let (store, mode) = (database.store(), OpenMode::Verify);
-        let lease =
-            ownership::wait_for_bucket(config, database, &bucket, mode, KnownServers::default());
-        let lease = Arc::new(lease.await?);
-        let (key, _) = ownership::claim(config, database, &bucket, mode).await?;
-        lease.renew().await?;
-        let renewals = keep_renewing(Arc::clone(&lease), config.lease_ttl / 3);
-        let renewals = AbortOnDropHandle::new(tokio::spawn(renewals));
-        let bucket = bucket.with_lease(Arc::clone(&lease));
+        let store = database.store();
+        let (guard, key) = ownership::open(config, database, &bucket, OpenMode::Verify).await?;
+        let bucket = bucket.with_guard(Arc::new(guard));
         // Repairs that are based on stale rows would damage the bucket.
         let has_recovered = recovery::recover(config, database, &bucket)
             .await?
@@ -97,8 +88,6 @@ impl RepairWorker {
             ),
             worker,
             records,
-            lease,
-            renewals,
             _link: link,
         })
     }
@@ -113,17 +102,13 @@ impl RepairWorker {
         self.has_recovered
     }
 
-    /// Hands the shards over to a host's workers, or else flushes them and releases the bucket.
+    /// Hands the shards over to a host's workers, or else flushes them.
     ///
     /// # Errors
     /// The bucket lacks something that the database has committed.
-    pub async fn stop(self, database: &Database) -> Result<()> {
+    pub async fn stop(self) -> Result<()> {
         self.leader_jobs.stop().await;
         let is_complete = self.worker.stop().await && self.records.flush_if_last().await;
-        drop(self.renewals);
-        if database.store().process_settings().await?.is_empty() {
-            self.lease.release().await?;
-        }
         ensure!(
             is_complete,
             "the last flush to the bucket is incomplete; run the command again"

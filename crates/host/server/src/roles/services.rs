@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use backup::{BucketLease, HostBucket};
-use bucket::BucketError;
+use backup::{BucketGuard, HostBucket};
 use clock::unix_seconds;
 use control_plane::admin::{AddressList, AdminContext, AdminToken};
 use control_plane::hosting::{Mailer, SubscriptionService};
@@ -17,22 +16,23 @@ use jobs::Runner;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::{Policy, SharedPolicy};
 use minca_record::signing::SigningKey;
-use store::{Control, Store};
+use store::Control;
 
+use super::bucket_access::BucketAccess;
 use super::membership::Membership;
 use super::metrics::Metrics;
 use super::operator::OperatorPorts;
 use super::process::ProcessState;
 use crate::config::Config;
 use crate::mail_store::DatabaseMailStore;
-use crate::storage::bucket::open_bucket;
+use crate::storage::StorageError;
 use crate::storage::database::{Database, open_reader, wait_for};
 use crate::storage::host_key::{self, KeyOrigin};
-use crate::storage::{StorageError, ownership};
 
 pub(super) struct Services {
     pub(super) database: Database,
     pub(super) bucket: HostBucket,
+    pub(super) guard: Arc<BucketGuard>,
     pub(super) key: SigningKey,
     pub(super) key_origin: KeyOrigin,
     pub(super) secret: Arc<BucketSecret>,
@@ -70,7 +70,7 @@ pub(super) async fn open_database(
 }
 
 impl Services {
-    /// Checks that key, database and bucket belong together, and recovers from a rollback.
+    /// Opens the bucket, joins the cluster and starts the services that every role has.
     pub(super) async fn start(
         config: &Config,
         process: &ProcessState,
@@ -79,30 +79,17 @@ impl Services {
         payments: Option<Arc<dyn PaymentProvider>>,
         metrics: &Metrics,
     ) -> Result<Services, StorageError> {
-        let bucket = open_bucket(config).await?;
-        let bucket = bucket.with_metrics(metrics.bucket.clone());
-        let (store, known) = (database.store(), process.known_servers());
-        let lease =
-            ownership::wait_for_bucket(config, &database, &bucket, process.purpose(), known).await;
-        // The probe explains a misconfigured bucket best.
-        if !matches!(
-            lease,
-            Err(StorageError::Bucket(BucketError::InUse) | StorageError::Ownership(_))
-        ) {
-            bucket.objects().probe().await?;
-        }
-        let lease = Arc::new(lease?.with_counter(metrics.outdated_bucket.clone()));
-        let (key, key_origin) =
-            ownership::claim(config, &database, &bucket, process.purpose()).await?;
-        lease.renew().await?;
-        let bucket = bucket.with_lease(Arc::clone(&lease));
-        let mut bucket = process.recover(config, &database, bucket).await?;
-        check_for_missing_checkpoints(store, &bucket, &lease).await?;
+        let (store, id) = (database.store(), process.holder());
+        let access = Box::pin(BucketAccess::open(config, process, &database, metrics)).await?;
+        let membership = Membership::join(config, id, Arc::clone(store), &access, metrics).await?;
+        let BucketAccess {
+            mut bucket,
+            guard,
+            key: (key, key_origin),
+        } = access;
         if let Some((worker, _)) = &metrics.worker {
             bucket = bucket.with_deletion_log(worker.deletions.clone());
         }
-        let (id, differing) = (process.holder(), metrics.differing_settings.clone());
-        let membership = Membership::join(config, id, Arc::clone(store), lease, differing).await?;
         let policy = membership.policy();
         let secret = host_key::read_bucket_secret(&config.host_key_file())?;
         let subscriptions = policy.clone().zip(config.hosting().ok().flatten());
@@ -139,6 +126,7 @@ impl Services {
             control: Control::new(Arc::clone(store)),
             database,
             bucket,
+            guard,
             key,
             key_origin,
             secret: Arc::new(secret),
@@ -191,21 +179,4 @@ impl Services {
         self.membership.leave().await;
         self.database.close().await;
     }
-}
-
-/// Notices a copy of the bucket that is outdated by less than one renewal of its lease.
-async fn check_for_missing_checkpoints(
-    store: &Store,
-    bucket: &HostBucket,
-    lease: &BucketLease,
-) -> Result<(), StorageError> {
-    // The first checkpoint is only in the database, and each process may be writing another.
-    let tolerance = 1 + store.cluster_snapshot().await?.processes.len() as u64;
-    let watermark = store.watermark().await?;
-    let status = bucket.checkpoint_status(store).await?;
-    if status.with_watermark(watermark).missing_checkpoints() > tolerance {
-        lease.report_outdated().await?;
-        bucket.checkpoint().await?;
-    }
-    Ok(())
 }

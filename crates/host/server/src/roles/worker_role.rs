@@ -21,7 +21,8 @@ use crate::telemetry::metrics_server::{NotReady, ReadyCheck};
 
 pub(super) struct WorkerRole {
     worker: Arc<Worker>,
-    leader_jobs: LeaderJobs,
+    /// `None` while the database is unverified, because these jobs delete, charge and send mail.
+    leader_jobs: Option<LeaderJobs>,
     subscriptions: Arc<SubscriptionService>,
     multiplexer: Multiplexer,
     link: Option<LinkServer>,
@@ -87,7 +88,8 @@ impl WorkerRole {
             Some(_) => LeaderJobs::start,
             None => LeaderJobs::start_without_hosting,
         };
-        let leader_jobs = start(Arc::clone(&subscriptions), worker.leadership(), job_metrics);
+        let leader_jobs = (!services.database.store().detector().is_unverified())
+            .then(|| start(Arc::clone(&subscriptions), worker.leadership(), job_metrics));
         Ok(WorkerRole {
             worker,
             leader_jobs,
@@ -124,7 +126,9 @@ impl WorkerRole {
 
     /// Stops the worker while the link is up. See [`Worker::stop`].
     pub(super) async fn hand_over(&self) -> bool {
-        self.leader_jobs.stop().await;
+        if let Some(jobs) = &self.leader_jobs {
+            jobs.stop().await;
+        }
         self.worker.stop().await && self.subscriptions.flush_if_last().await
     }
 

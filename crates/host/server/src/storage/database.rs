@@ -66,7 +66,9 @@ impl Database {
         data_folder::check(config)?;
         let to_error = |source| folder_error(config, source);
         let Some(options) = config.postgres()? else {
-            let store = Store::open_sqlite(&config.data).await.map_err(to_error)?;
+            let store = Store::open_sqlite_quiet(&config.data)
+                .await
+                .map_err(to_error)?;
             return Ok(Database::from_store(Arc::new(store), None, false));
         };
         let folder_lock = (!config.is_stateless()).then(|| lock_folder(&config.data));

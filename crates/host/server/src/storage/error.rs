@@ -108,7 +108,7 @@ impl StorageError {
         match self {
             StorageError::Store(error) => is_store_outage(error),
             StorageError::Bucket(error) => is_bucket_outage(error),
-            // Every attempt starts with the probe, which detects a misconfiguration.
+            // The probe tells an outage from a misconfiguration.
             StorageError::Probe(error) => error.is_transient,
             StorageError::Recovery(error) => match error.downcast_ref() {
                 Some(RestoreError::Store(error)) => is_store_outage(error),

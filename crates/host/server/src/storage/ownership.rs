@@ -1,21 +1,22 @@
 //! Checks that the host key, the database and the bucket belong together.
 //!
 //! A database gets a random id on first use, and the bucket records that id. Backups and standbys
-//! share the id; a database or bucket selected by a wrong setting does not. The bucket's lease
-//! then tells a copy of the database from the one that a running host uses.
+//! share the id; a database or bucket selected by a wrong setting does not. The [`BucketGuard`]
+//! then tells a copy of the database from the original.
 
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use backup::{BucketLease, HostBucket, KnownServers, OwnerRecord};
-use bucket::ReadOutcome;
+use backup::{BucketGuard, FolderIdentity, HostBucket, LastRun, OwnerRecord, Site};
+use bucket::{BucketError, ReadOutcome};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use minca_record::hex;
 use minca_record::signing::SigningKey;
-use store::{AcquireOutcome, Holder, Shard};
+use store::{AcquireOutcome, BucketHealth, Holder, Shard, Store};
 
+use super::bucket::OpenBucketError;
 use super::data_folder;
 use super::database::{Database, DatabaseError};
 use super::error::{OwnershipError, StorageError};
@@ -28,6 +29,9 @@ const DATABASE_ID_PROPERTY: &str = "database-id";
 
 /// How often a process checks whether another one has finished the first claim.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A bucket that takes longer than this for its first answer counts as unreachable.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The reason for opening the database and the bucket.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -166,82 +170,182 @@ impl Ownership {
     }
 }
 
-/// Waits until no other installation uses the bucket, and returns the lease, which is not taken yet.
-/// Call it before anything that writes to the bucket. It only reads.
+/// The guard for a process with these settings. Sends no request.
 ///
 /// # Errors
-/// Another installation is running, or [`Ownership::check`] fails.
-pub fn wait_for_bucket<'a>(
+/// The settings of the database or the bucket are invalid.
+pub fn guard(
+    config: &Config,
+    database: &Database,
+    bucket: &HostBucket,
+    last_run: LastRun,
+) -> Result<BucketGuard, StorageError> {
+    let name = match config.remote_bucket().map_err(OpenBucketError::from)? {
+        Some(remote) => format!("{}/{}", remote.name, remote.prefix),
+        // Unlike its path and its device, a folder's inode is the same wherever it is mounted.
+        None => std::fs::metadata(config.bucket_folder())
+            .map_or(0, |it| it.ino())
+            .to_string(),
+    };
+    let address = match config.postgres().map_err(DatabaseError::from)? {
+        Some(options) => options.address().map_err(DatabaseError::from)?,
+        None => config
+            .data
+            .canonicalize()
+            .unwrap_or_default()
+            .display()
+            .to_string(),
+    };
+    let folder = std::fs::metadata(&config.data)
+        .ok()
+        .filter(|_| !config.is_stateless())
+        .map(|folder| {
+            let boot =
+                std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+            let created = folder
+                .created()
+                .ok()
+                .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+            FolderIdentity {
+                inode: format!(
+                    "{} {}",
+                    folder.ino(),
+                    created.unwrap_or_default().as_nanos()
+                ),
+                mount: format!("{boot} {}", folder.dev()),
+            }
+        });
+    let site = Site {
+        bucket: name,
+        address,
+        folder,
+    };
+    let store = Arc::clone(database.store());
+    Ok(BucketGuard::new(
+        bucket.clone(),
+        store,
+        site,
+        last_run,
+        config.lease_ttl,
+    ))
+}
+
+/// Checks that no other installation owns the bucket. Only reads. Returns whether the bucket lacks
+/// checkpoints that the database has written to it.
+///
+/// # Errors
+/// [`BucketError::OtherOwner`], unless the settings or the host key are wrong too, or the database or
+/// the bucket failed.
+pub fn inspect<'a>(
     config: &'a Config,
     database: &'a Database,
     bucket: &'a HostBucket,
+    guard: &'a BucketGuard,
     purpose: OpenMode,
-    known: KnownServers,
-) -> BoxFuture<'a, Result<BucketLease, StorageError>> {
+) -> BoxFuture<'a, Result<bool, StorageError>> {
     Box::pin(async move {
-        let machine = if database.is_shared() {
-            String::new()
-        } else {
-            folder_identity(config)
-        };
-        let store = Arc::clone(database.store());
-        let lease = BucketLease::new(bucket.clone(), store, machine, known, config.lease_ttl);
-        if lease.is_contested().await? {
-            // A wrong setting is reported without a wait.
-            let found = Ownership::read(Some(database), Some(bucket)).await?;
+        let answer = tokio::time::timeout(ANSWER_TIMEOUT, bucket.get_owner()).await;
+        answer.map_err(|_| BucketError::Unavailable("a request timed out".to_owned()))??;
+        let found = Ownership::read(Some(database), Some(bucket)).await?;
+        if let Err(error) = guard.verify().await {
             found.check(config, purpose)?;
-            tracing::warn!(
-                "checking whether the installation that last used the bucket still runs"
-            );
+            host_key::open(&config.host_key_file(), &found.existing_data())?;
+            return Err(error.into());
         }
-        lease.wait_until_free().await?;
-        if database.is_shared() {
-            ensure_same_bucket(config, database, &lease).await?;
-        }
-        Ok(lease)
+        // The first checkpoint is only in the database, and each process may be writing another.
+        let store = database.store();
+        let tolerance = 1 + store.cluster_snapshot().await?.processes.len() as u64;
+        let watermark = store.watermark().await?;
+        let status = bucket
+            .checkpoint_status(store)
+            .await?
+            .with_watermark(watermark);
+        guard.record_checkpoint(status.latest());
+        Ok(status.missing_checkpoints() > tolerance)
     })
 }
 
-/// Fails if running processes use another bucket. If its folder has another path or it looks outdated,
-/// waits to see them renew its lease. The reports of killed processes expire meanwhile.
-async fn ensure_same_bucket(
+/// Fails if running processes use another bucket. If its folder has another path or it `is_outdated`,
+/// they must show that they write to it. The reports of killed processes expire meanwhile.
+pub(crate) async fn ensure_same_bucket(
     config: &Config,
-    database: &Database,
-    lease: &BucketLease,
+    store: &Store,
+    guard: &BucketGuard,
+    is_outdated: bool,
 ) -> Result<(), StorageError> {
-    let (own, started_at) = (SharedSettings::new(config), Instant::now());
-    let first = lease.current_renewal().await?;
+    let (own, started_at, mut challenge) = (SharedSettings::new(config), Instant::now(), None);
     loop {
         let is_last_attempt = started_at.elapsed() > 2 * config.lease_ttl;
-        let others = SharedSettings::of_running(database.store()).await?;
+        let others = SharedSettings::of_running(store).await?;
         if others.is_empty() {
             return Ok(());
+        } else if others.iter().all(|other| own.has_same_url(other)) {
+            // Processes that cannot write to the bucket leave it outdated, and cannot answer.
+            let reports = store.cluster_snapshot().await?.processes;
+            let is_failing = reports
+                .iter()
+                .all(|it| matches!(it.1.bucket, BucketHealth::Failing(_)));
+            let is_current = is_failing || (!is_outdated && guard.is_answered(0).await?);
+            if is_current && others.iter().any(|other| own.has_same_folder(other)) {
+                return Ok(());
+            }
+            match challenge {
+                None => challenge = Some(guard.challenge().await?),
+                Some(revision) if guard.is_answered(revision).await? => return Ok(()),
+                Some(_) => {}
+            }
         }
-        let renewal = lease.current_renewal().await?;
-        let is_shared = renewal != first || others.iter().any(|other| own.has_same_folder(other));
-        if renewal.is_some() && is_shared && others.iter().all(|other| own.has_same_url(other)) {
-            return Ok(());
-        } else if is_last_attempt {
+        if is_last_attempt {
             return Err(OwnershipError::OtherBucket.into());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Identifies the data folder until the machine restarts. Its lock admits one process, and every copy
-/// differs, even a snapshot of the whole machine.
-fn folder_identity(config: &Config) -> String {
-    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    let folder = std::fs::metadata(&config.data).ok();
-    format!("{boot} {:?}", folder.map(|it| (it.dev(), it.ino())))
+/// [`inspect`] and [`claim`] for a command. Returns the guard and the host key.
+pub fn open<'a>(
+    config: &'a Config,
+    database: &'a Database,
+    bucket: &'a HostBucket,
+    purpose: OpenMode,
+) -> BoxFuture<'a, Result<(BucketGuard, SigningKey), StorageError>> {
+    Box::pin(async move {
+        let guard = guard(config, database, bucket, LastRun::default())?;
+        let is_outdated = inspect(config, database, bucket, &guard, purpose).await?;
+        ensure_same_bucket(config, database.store(), &guard, is_outdated).await?;
+        let (key, _) = claim(config, database, bucket, &guard, purpose).await?;
+        Ok((guard, key))
+    })
+}
+
+/// `holdfast bucket take-over`: makes the configured database the bucket's owner, and waits until the
+/// previous owner's permission to write has expired. Returns false if it was the owner already.
+///
+/// # Errors
+/// The bucket or the host key belongs to another host, or the database or the bucket failed.
+pub async fn take_over(
+    config: &Config,
+    database: &Database,
+    bucket: &HostBucket,
+) -> Result<bool, StorageError> {
+    let found = Ownership::read(Some(database), Some(bucket)).await?;
+    found.check(config, OpenMode::Restore)?;
+    host_key::open(&config.host_key_file(), &found.existing_data())?;
+    let guard = guard(config, database, bucket, LastRun::default())?;
+    let has_changed = Box::pin(guard.take_over()).await?;
+    if has_changed {
+        tokio::time::sleep(config.lease_ttl).await;
+    }
+    Ok(has_changed)
 }
 
 /// Runs the checks, opens the host key (creating it for a new host) and ties the three together.
 /// Safe to repeat after a crash at any step.
-pub fn claim<'a>(
+pub(crate) fn claim<'a>(
     config: &'a Config,
     database: &'a Database,
     bucket: &'a HostBucket,
+    guard: &'a BucketGuard,
     purpose: OpenMode,
 ) -> BoxFuture<'a, Result<(SigningKey, KeyOrigin), StorageError>> {
     Box::pin(async move {
@@ -252,13 +356,13 @@ pub fn claim<'a>(
             if let AcquireOutcome::Acquired(lease) =
                 store.acquire_lease(Shard(0), holder, ttl).await?
             {
-                let claimed = check_and_record(config, database, bucket, purpose).await;
+                let claimed = check_and_record(config, database, bucket, guard, purpose).await;
                 store.release_lease(&lease).await?;
                 return claimed;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        check_and_record(config, database, bucket, purpose).await
+        check_and_record(config, database, bucket, guard, purpose).await
     })
 }
 
@@ -266,6 +370,7 @@ async fn check_and_record(
     config: &Config,
     database: &Database,
     bucket: &HostBucket,
+    guard: &BucketGuard,
     purpose: OpenMode,
 ) -> Result<(SigningKey, KeyOrigin), StorageError> {
     let found = Ownership::read(Some(database), Some(bucket)).await?;
@@ -290,12 +395,23 @@ async fn check_and_record(
             store: config.store_kind().to_owned(),
             database: id,
             host: did.clone(),
+            ..OwnerRecord::default()
         };
-        bucket.put_owner(&record).await?;
+        guard.claim(&record).await?;
     }
     if store.init_host_property(HOST_DID_PROPERTY, &did).await? != did {
         return Err(host_key::HostKeyError::OtherHost { path: key_file }.into());
     }
     data_folder::record_store(config).map_err(DatabaseError::from)?;
     Ok((key, origin))
+}
+
+/// Opens the host key of a database that has served before, without the bucket.
+pub(crate) async fn open_key(config: &Config, store: &Store) -> Result<SigningKey, StorageError> {
+    let did = store.host_property(HOST_DID_PROPERTY).await?;
+    let existing = ExistingData {
+        has_data: true,
+        did,
+    };
+    Ok(host_key::open_or_create(&config.host_key_file(), &existing, &random()?)?.0)
 }

@@ -1,7 +1,7 @@
 //! Runs a [`Restore`] on the database, bucket and host key that the settings name.
 
 use anyhow::{Result, bail};
-use backup::{HostBucket, KnownServers, Rehearsal, Restore, RestoreSummary};
+use backup::{HostBucket, Rehearsal, Restore, RestoreSummary};
 use futures::future::BoxFuture;
 use minca_hosting::policy::Policy;
 use store::{Holder, Shard};
@@ -33,9 +33,7 @@ async fn restore_into(config: &Config, database: &Database, all: bool) -> Result
     if bucket.is_empty().await? {
         bail!("the bucket is empty, so there is nothing to restore; check the bucket settings");
     }
-    let known = KnownServers::default();
-    ownership::wait_for_bucket(config, database, &bucket, OpenMode::Restore, known).await?;
-    ownership::claim(config, database, &bucket, OpenMode::Restore).await?;
+    ownership::open(config, database, &bucket, OpenMode::Restore).await?;
     let migration = Box::pin(prepare(config, database, &bucket)?.migrate()).await?;
     let restored = match &migration {
         Some(found) if !found.unreadable.is_empty() => RestoreSummary::default(),

@@ -31,6 +31,17 @@ pub struct WorkerLoad {
     pub versions_committed: u64,
 }
 
+/// How well a worker serves, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rank {
+    /// It has no known fault.
+    Healthy,
+    /// It syncs records, but can neither back them up nor transfer files.
+    NoBucket,
+    /// It cannot sync records.
+    NoSync,
+}
+
 /// A worker whose heartbeat has not expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerStatus {
@@ -40,7 +51,9 @@ pub struct WorkerStatus {
     pub load: WorkerLoad,
     /// Whether it should hand over its shards and acquire none.
     pub is_draining: bool,
-    /// Whether it takes no shards, because it cannot serve them or has yet to find that it can.
+    /// The rank that it has published. It follows the worker's faults with a delay.
+    pub rank: Rank,
+    /// Whether it takes no shards, because a worker that is not draining has a better rank.
     pub is_unhealthy: bool,
     /// Time until its heartbeat expires.
     pub expires_in: Duration,
@@ -63,17 +76,52 @@ pub struct ProcessReport {
     /// The ids, in hex, of the workers that its front-end is connected to. `None` without a
     /// front-end.
     pub links: Option<BTreeSet<String>>,
-    /// Why it cannot use the database or the bucket.
+    /// Why it cannot sync records.
     pub fault: Option<String>,
+    /// Whether it can use the bucket.
+    pub bucket: BucketHealth,
     /// The names of the shared settings in which another process differs from it.
     pub differing_settings: BTreeSet<String>,
 }
 
+/// The result of a process's latest test of the bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BucketHealth {
+    /// No request has failed recently, so no test has run.
+    #[default]
+    Untested,
+    /// The test passed.
+    Working,
+    /// The test failed, with this cause.
+    Failing(String),
+}
+
 impl ProcessReport {
+    /// The process's worst fault, as the rank that it leads to and its cause.
+    pub fn worst_fault(&self) -> Option<(Rank, String)> {
+        match (&self.fault, &self.bucket) {
+            (Some(cause), _) => Some((Rank::NoSync, cause.clone())),
+            (None, BucketHealth::Failing(cause)) => Some((Rank::NoBucket, cause.clone())),
+            (None, _) => None,
+        }
+    }
+
     /// Whether its front-end is connected to `worker`.
     pub fn reaches(&self, worker: Holder) -> bool {
         (self.links.as_ref()).is_some_and(|links| links.contains(&worker.to_string()))
     }
+}
+
+/// What tells a Postgres database from its copies. All fields are empty or 0 on SQLite.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ServerIdentity {
+    /// The cluster's system identifier, and the names of the database and the schema. Standbys and
+    /// file-level copies share it, and dumps do not.
+    pub lineage: String,
+    /// Increases with each promotion of a standby.
+    pub timeline: u64,
+    /// When the server was started. No copy shares it.
+    pub started_at: String,
 }
 
 /// An unexpired lease.
@@ -123,35 +171,73 @@ impl ClusterSnapshot {
         reports.filter(|report| report.links.is_some())
     }
 
-    /// The number of shards whose owner the process of `report` is connected to.
-    pub fn shards_reached_by(&self, report: &ProcessReport) -> usize {
-        let ids = self.workers.iter().map(|worker| worker.info.id);
-        let reached = ids.filter(|id| report.reaches(*id));
-        reached.map(|id| self.shards_of(id).count()).sum()
+    /// The unexpired report of a process.
+    pub fn report(&self, process: Holder) -> Option<&ProcessReport> {
+        let found = self.processes.iter().find(|(id, _)| *id == process);
+        found.map(|(_, report)| report)
     }
 
-    /// Why a worker cannot serve shards, according to the reports. `None` if it can, or if no
-    /// process reports at all.
-    ///
-    /// Front-ends count only in comparison with the worker that most of them reach, so that one
-    /// which is cut off from all workers does not make any look unreachable.
-    pub fn worker_fault(&self, worker: Holder) -> Option<String> {
-        let own = self.processes.iter().find(|(id, _)| *id == worker);
-        let Some((_, report)) = own else {
-            let cause = "it cannot write to the database; check the limit on connections";
-            return (!self.processes.is_empty()).then(|| cause.to_owned());
-        };
-        let reach = |id| self.fronts().filter(|front| front.reaches(id)).count();
-        let best = self.workers.iter().map(|it| reach(it.info.id)).max();
-        let (fronts, reached) = (self.fronts().count(), reach(worker));
-        report.fault.clone().or_else(|| {
-            (fronts > 0 && 2 * reached <= best.unwrap_or(0)).then(|| {
-                format!(
-                    "{} of {fronts} front-ends cannot reach it",
-                    fronts - reached
-                )
-            })
-        })
+    /// The workers that are expected to be reachable. At least one front-end reaches them all, unless
+    /// no front-end reaches any. A broken link to one of them is the front-end's fault, and a broken
+    /// link to another worker is that worker's fault.
+    pub fn reachable_workers(&self) -> Vec<Holder> {
+        // Applies a condition, unless no worker meets it.
+        fn prefer(workers: &mut Vec<Holder>, is_preferred: impl Fn(&Holder) -> bool) {
+            if workers.iter().any(&is_preferred) {
+                workers.retain(is_preferred);
+            }
+        }
+        let rank = |id: &Holder| self.own_fault(*id).map_or(Rank::Healthy, |(rank, _)| rank);
+        let mut workers = Vec::from_iter(self.workers.iter().map(|worker| worker.info.id));
+        prefer(&mut workers, |id| {
+            self.worker(*id).is_some_and(|it| !it.is_draining)
+        });
+        prefer(&mut workers, |id| rank(id) < Rank::NoSync);
+        let mut fronts = Vec::from_iter(self.fronts());
+        fronts.retain(|front| workers.iter().any(|id| front.reaches(*id)));
+        prefer(&mut workers, |id| {
+            2 * fronts.iter().filter(|front| front.reaches(*id)).count() >= fronts.len()
+        });
+        // In a partition, the best side wins. The order of the reports breaks a tie.
+        let best = fronts.into_iter().max_by_key(|front| {
+            let reached = || workers.iter().filter(|id| front.reaches(**id));
+            let shards: usize = reached().map(|id| self.shards_of(*id).count()).sum();
+            (
+                reached().any(|id| rank(id) == Rank::Healthy),
+                reached().count(),
+                shards,
+            )
+        });
+        prefer(&mut workers, |id| {
+            best.is_some_and(|front| front.reaches(*id))
+        });
+        workers
+    }
+
+    /// A worker's worst fault at this instant, as the rank that it leads to and its cause. `None` if it
+    /// has none, or if no process reports at all.
+    pub fn worker_fault(&self, worker: Holder) -> Option<(Rank, String)> {
+        let own = self.own_fault(worker);
+        let cut_off = self.fronts().filter(|front| !front.reaches(worker)).count();
+        if own.as_ref().is_some_and(|(rank, _)| *rank == Rank::NoSync)
+            || cut_off == 0
+            || self.reachable_workers().contains(&worker)
+        {
+            return own;
+        }
+        let cause = format!(
+            "{cut_off} of {} front-ends cannot reach it",
+            self.fronts().count()
+        );
+        Some((Rank::NoSync, cause))
+    }
+
+    fn own_fault(&self, worker: Holder) -> Option<(Rank, String)> {
+        let cause = "it cannot write to the database; check the limit on connections";
+        match self.report(worker) {
+            Some(report) => report.worst_fault(),
+            None => (!self.processes.is_empty()).then(|| (Rank::NoSync, cause.to_owned())),
+        }
     }
 
     /// The names of the shared settings on which the processes disagree.

@@ -30,7 +30,8 @@ pub use backup::{
 };
 pub use clock::ClockState;
 pub use cluster::{
-    ClusterSnapshot, LeaseStatus, ProcessReport, WorkerInfo, WorkerLoad, WorkerStatus,
+    BucketHealth, ClusterSnapshot, LeaseStatus, ProcessReport, Rank, ServerIdentity, WorkerInfo,
+    WorkerLoad, WorkerStatus,
 };
 pub use control::{ChangeKind, FlushStatus, PauseState, Scope, SpaceChange};
 pub use decision::{

@@ -28,6 +28,7 @@ pub struct Watermark {
 pub struct RollbackDetector {
     seen: Mutex<Counters>,
     has_tripped: AtomicBool,
+    is_unverified: AtomicBool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,6 +47,17 @@ impl RollbackDetector {
     pub fn arm(&self, watermark: Watermark) {
         self.record_checkpoint(to_integer(watermark.checkpoint));
         self.seen.lock().epoch = Some(to_integer(watermark.epoch));
+    }
+
+    /// Records that the database could not be compared with the bucket, for the life of this store.
+    pub fn set_unverified(&self) {
+        self.is_unverified.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the database may be older than the bucket without the process knowing. The process may
+    /// then sync records, but must do nothing that is irreversible.
+    pub fn is_unverified(&self) -> bool {
+        self.is_unverified.load(Ordering::Relaxed)
     }
 
     /// Whether a rollback was detected. The store must then be closed and reopened.

@@ -90,8 +90,6 @@ pub enum Milestone {
     ScrubRequest,
     /// The start of the current interval between scrubs of the host records.
     RecordScrub,
-    /// Not a time: the number of the last renewal of the lease in the bucket.
-    BucketRenewal,
 }
 
 impl Milestone {
@@ -104,7 +102,6 @@ impl Milestone {
             Milestone::Reconciliation => "reconciled_at",
             Milestone::ScrubRequest => "scrub_requested_at",
             Milestone::RecordScrub => "records_scrubbed_at",
-            Milestone::BucketRenewal => "bucket_renewal",
         }
     }
 }

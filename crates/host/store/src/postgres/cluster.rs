@@ -244,6 +244,14 @@ impl Coordinator for PostgresBackend {
         REMAINING
     }
 
+    fn report_sql(&self) -> Sql {
+        Sql::generated(format!(
+            "INSERT INTO processes (id, report, settings, expires_at)
+            VALUES ($1, $2, $3, clock_timestamp() + $4 * interval '1 millisecond')
+            ON CONFLICT (id) DO UPDATE {RENEW}, report = $2, settings = $3"
+        ))
+    }
+
     async fn notify(&self, topic: Topic) -> StoreResult<()> {
         let sql = Sql::generated(format!("SELECT {}", notify_sql(topic)));
         query::execute_pooled(&self.pool, Traffic::Read, sql, &[]).await?;

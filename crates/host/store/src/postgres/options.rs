@@ -69,6 +69,14 @@ impl PostgresOptions {
         Self { metrics, ..self }
     }
 
+    /// The hosts and ports at which the database is configured, for comparison. Has no credentials.
+    ///
+    /// # Errors
+    /// As for [`PostgresOptions::from_file`].
+    pub fn address(&self) -> Result<String, OpenError> {
+        self.connector.address()
+    }
+
     /// The time limit of one store operation.
     pub(super) fn operation_timeout(&self) -> Duration {
         MAX_OPERATION_TIMEOUT.min(self.lease * LEASES_PER_OPERATION)

@@ -205,6 +205,8 @@ pub(crate) trait Coordinator {
     async fn update_registry(&self, sql: &'static str, params: Params<'_>) -> StoreResult<bool>;
     /// An SQL expression for the milliseconds until a row of `leases` or `workers` expires.
     fn remaining_ttl_sql(&self) -> &'static str;
+    /// The upsert of process `$1`'s report `$2` and settings `$3`, which expire in `$4` milliseconds.
+    fn report_sql(&self) -> Sql;
     async fn notify(&self, topic: Topic) -> StoreResult<()>;
     fn listen(&self, topic: Topic, poll_interval: Duration) -> Listener;
 }

@@ -12,15 +12,17 @@ use crate::codec::to_milliseconds;
 use crate::error::StoreResult;
 use crate::model::{Holder, Lease, Listener, Shard, Topic, WorkerInfo, WorkerLoad};
 use crate::sql::backend::Coordinator;
+use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 
-// `clock_timestamp()` is rewritten to milliseconds since 1970, the unit of `expires_at`.
+// `clock_timestamp()` is rewritten to milliseconds since 1970, the unit of `expires_at`. Renewals
+// round it up to a multiple of `expiry_step`, and SQLite does not write a row that is unchanged.
 
 const IS_LIVE: &str = "SELECT 1 FROM workers WHERE id = $1 AND expires_at > clock_timestamp()";
 
 const REGISTER: &str = "INSERT INTO workers
         (expires_at, id, name, address, version, open_spaces, connections, versions_committed)
-    VALUES (clock_timestamp() + $1, $2, $3, $4, $5, $6, $7, $8)
+    VALUES ((clock_timestamp() + $1 + $9 - 1) / $9 * $9, $2, $3, $4, $5, $6, $7, $8)
     ON CONFLICT (id) DO UPDATE SET expires_at = excluded.expires_at,
         open_spaces = $6, connections = $7, versions_committed = $8";
 
@@ -31,28 +33,30 @@ const ACQUIRE: &str = "INSERT INTO leases (shard, holder, term, expires_at)
     WHERE holder IS NULL OR holder = $2 OR expires_at <= clock_timestamp()
     RETURNING term";
 
-const RENEW: &str = "UPDATE leases SET expires_at = clock_timestamp() + $4
+const RENEW: &str = "UPDATE leases SET expires_at = (clock_timestamp() + $4 + $5 - 1) / $5 * $5
     WHERE shard = $1 AND holder = $2 AND term = $3";
 
 const RELEASE: &str = "UPDATE leases SET holder = NULL, expires_at = 0
     WHERE shard = $1 AND holder = $2 AND term = $3";
 
-/// Returns whether the lease was current.
-async fn renew(
-    executor: impl SqliteExecutor<'_>,
-    lease: &Lease,
-    ttl: Duration,
-) -> StoreResult<bool> {
-    let params: Params = &[
-        &lease.shard,
-        &lease.holder,
-        &lease.term,
-        &to_milliseconds(ttl),
-    ];
-    Ok(query::execute(executor, RENEW.into(), params).await? == 1)
-}
-
 impl SqliteBackend {
+    /// Returns whether the lease was current.
+    async fn renew(
+        &self,
+        executor: impl SqliteExecutor<'_>,
+        lease: &Lease,
+        ttl: Duration,
+    ) -> StoreResult<bool> {
+        let params: Params = &[
+            &lease.shard,
+            &lease.holder,
+            &lease.term,
+            &to_milliseconds(ttl),
+            &to_milliseconds(self.expiry_step),
+        ];
+        Ok(query::execute(executor, RENEW.into(), params).await? == 1)
+    }
+
     fn notify_cluster_if(&self, has_changed: bool) -> bool {
         if has_changed {
             self.notifier.wake(Topic::Cluster);
@@ -81,11 +85,12 @@ impl Coordinator for SqliteBackend {
             &load.open_spaces,
             &load.connections,
             &load.versions_committed,
+            &to_milliseconds(self.expiry_step),
         ];
         query::execute(&mut *transaction, REGISTER.into(), params).await?;
         let mut renewed = Vec::new();
         for lease in leases {
-            if renew(&mut *transaction, lease, ttl).await? {
+            if self.renew(&mut *transaction, lease, ttl).await? {
                 renewed.push(*lease);
             }
         }
@@ -123,7 +128,7 @@ impl Coordinator for SqliteBackend {
     }
 
     async fn renew_lease(&self, lease: &Lease, ttl: Duration) -> StoreResult<bool> {
-        renew(&self.writer, lease, ttl).await
+        self.renew(&self.writer, lease, ttl).await
     }
 
     async fn release_leases(&self, leases: &[Lease]) -> StoreResult<bool> {
@@ -143,6 +148,15 @@ impl Coordinator for SqliteBackend {
 
     fn remaining_ttl_sql(&self) -> &'static str {
         "expires_at - clock_timestamp()"
+    }
+
+    fn report_sql(&self) -> Sql {
+        let step = to_milliseconds(self.expiry_step);
+        Sql::generated(format!(
+            "INSERT INTO processes (id, report, settings, expires_at)
+            VALUES ($1, $2, $3, (clock_timestamp() + $4 + {step} - 1) / {step} * {step})
+            ON CONFLICT (id) DO UPDATE SET report = $2, settings = $3, expires_at = excluded.expires_at"
+        ))
     }
 
     async fn notify(&self, topic: Topic) -> StoreResult<()> {

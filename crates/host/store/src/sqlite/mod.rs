@@ -58,6 +58,8 @@ struct SqliteBackend {
     readers: SqlitePool,
     /// The data folder's lock. `None` in a [`SqliteReader`].
     lock: Option<File>,
+    /// See [`Store::open_sqlite_quiet`](crate::Store::open_sqlite_quiet). At least a millisecond.
+    expiry_step: std::time::Duration,
     detector: RollbackDetector,
     notifier: Notifier,
 }

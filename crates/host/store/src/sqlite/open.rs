@@ -79,6 +79,17 @@ impl Store {
     pub fn open_sqlite(folder: &Path) -> BoxFuture<'_, Result<Store, OpenError>> {
         Box::pin(async move { SqliteBackend::open(folder).await.map(Store::new) })
     }
+
+    /// Like [`Store::open_sqlite`], but renewed leases and reports last until the next full ten minutes.
+    /// Most renewals then write nothing to the disk. For a process with one worker, whose leases the
+    /// folder's lock makes exclusive.
+    pub fn open_sqlite_quiet(folder: &Path) -> BoxFuture<'_, Result<Store, OpenError>> {
+        Box::pin(async move {
+            let mut backend = SqliteBackend::open(folder).await?;
+            backend.expiry_step = Duration::from_secs(600);
+            Ok(Store::new(backend))
+        })
+    }
 }
 
 impl SqliteBackend {
@@ -127,6 +138,7 @@ impl SqliteBackend {
             unchecked_writer,
             readers: readers.await.map_err(store_error)?,
             lock: Some(lock),
+            expiry_step: Duration::from_millis(1),
             detector: Default::default(),
             notifier: Default::default(),
         })

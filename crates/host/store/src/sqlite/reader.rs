@@ -86,6 +86,7 @@ impl SqliteReader {
             unchecked_writer: self.pool.clone(),
             readers: self.pool,
             lock: None,
+            expiry_step: std::time::Duration::from_millis(1),
             detector: Default::default(),
             notifier: Default::default(),
         })

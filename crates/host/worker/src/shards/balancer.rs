@@ -14,7 +14,7 @@ use futures::stream::FuturesUnordered;
 use instrumentation::gauge_value;
 use prometheus::{Histogram, IntGauge};
 use store::{
-    ClusterSnapshot, Holder, Lease, Listener, OperationKind, Shard, Store, StoreError, Topic,
+    ClusterSnapshot, Holder, Lease, Listener, OperationKind, Rank, Shard, Store, StoreError, Topic,
 };
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep, timeout};
@@ -145,7 +145,7 @@ impl Balancer {
     async fn timed_round(&mut self) -> Option<Round> {
         let (monitor, limit) = (Arc::clone(&self.monitor), self.table.ttl() / 3);
         let round = monitor.with_timeout(OperationKind::Lease, limit, self.round());
-        round.await.inspect_err(|_| self.health.reset()).ok()
+        round.await.ok()
     }
 
     async fn wait(&mut self, round: Option<Round>) {
@@ -160,15 +160,17 @@ impl Balancer {
     pub(super) async fn round(&mut self) -> Result<Round, StoreError> {
         let store = Arc::clone(&self.store);
         let mut snapshot = store.cluster_snapshot().await?;
-        self.update_members(&snapshot);
+        if self.heartbeat.take_has_lost_leases() {
+            self.health.record_takeover();
+        }
         if let Some(own) = snapshot.worker(self.id) {
-            let is_unhealthy = self.health.decide(&snapshot, own, &self.members);
-            if is_unhealthy != own.is_unhealthy {
-                store.set_unhealthy(self.id, is_unhealthy).await?;
+            let rank = self.health.decide(&snapshot, own);
+            if rank != own.rank {
+                store.set_rank(self.id, rank).await?;
                 snapshot = store.cluster_snapshot().await?;
-                self.update_members(&snapshot);
             }
         }
+        self.update_members(&snapshot);
         let unowned = snapshot
             .shards
             .iter()
@@ -211,7 +213,8 @@ impl Balancer {
         let expiries = leases.map(|lease| lease.expires_in).chain(workers);
         Ok(Round {
             is_settled: true,
-            next_in: expiries.min().unwrap_or(POLL_INTERVAL) + EXPIRY_MARGIN,
+            // The rank depends on frequent observations.
+            next_in: expiries.fold(self.table.ttl() / 3, Duration::min) + EXPIRY_MARGIN,
         })
     }
 
@@ -227,10 +230,15 @@ impl Balancer {
     /// After a database outage every registration has expired. The first worker to reconnect keeps
     /// the others as members for a grace period instead of taking their shards.
     fn update_members(&mut self, snapshot: &ClusterSnapshot) {
-        let keeps_expired = self.heartbeat.suspects_outage();
+        let (keeps_expired, previous) = (self.heartbeat.suspects_outage(), self.members.clone());
         self.members
             .retain(|id| keeps_expired && snapshot.worker(*id).is_none());
-        let active = snapshot.workers.iter().filter(|worker| worker.is_active());
+        // The expired workers may have a better rank than the best of the others.
+        let is_complete = self.members.is_empty();
+        let active = snapshot.workers.iter().filter(|worker| {
+            let was_member = previous.contains(&worker.info.id);
+            worker.is_active() && (is_complete || was_member || worker.rank == Rank::Healthy)
+        });
         self.members.extend(active.map(|worker| worker.info.id));
     }
 

@@ -1,162 +1,232 @@
-//! Decides whether this worker should take shards.
+//! Decides this worker's rank.
 //!
 //! Each worker decides only for itself and publishes the result, so that the assignment stays a pure
-//! function of the registry. A worker becomes unhealthy once it has had a fault for a whole lease
-//! period while another worker had none. A fault that all workers share therefore moves nothing, even
-//! if they recover from it at slightly different times.
+//! function of the registry. A fault lowers the rank only while another worker is known not to have it.
+//! A fault that all workers share therefore moves nothing.
 
 use prometheus::IntGauge;
-use store::{ClusterSnapshot, Holder, WorkerStatus};
+use store::{BucketHealth, ClusterSnapshot, Holder, Rank, WorkerStatus};
 use tokio::sync::watch;
-use tokio::time::{Duration, Instant};
+use tokio::time::Duration;
+
+use super::hysteresis::Hysteresis;
+
+/// The longest wait of a worker that keeps relapsing, in lease periods.
+const MAX_WAIT_PERIODS: u32 = 32;
 
 pub(super) struct Health {
-    delay: Duration,
-    /// Since when the published state has been the wrong one.
-    wrong_since: Option<Instant>,
-    /// Until then, the worker joins without a delay.
-    has_been_active: bool,
+    /// One entry for each rank that a fault leads to, from best to worst.
+    faults: [(Rank, Hysteresis); 2],
+    /// Until the worker has been healthy once, its rank follows its faults without a delay.
+    is_new: bool,
     cause: watch::Sender<Option<String>>,
     gauge: IntGauge,
 }
 
 impl Health {
-    /// `delay` is how long a fault, or its end, must last. `gauge` is 1 while unhealthy.
-    pub(super) fn new(delay: Duration, gauge: IntGauge) -> Health {
+    /// `period` is the duration of a lease. `gauge` is 1 while the worker takes no shards.
+    pub(super) fn new(period: Duration, gauge: IntGauge) -> Health {
+        let hysteresis = || Hysteresis::new(period, period * MAX_WAIT_PERIODS);
         Health {
-            delay,
-            wrong_since: None,
-            has_been_active: false,
+            faults: [Rank::NoBucket, Rank::NoSync].map(|rank| (rank, hysteresis())),
+            is_new: true,
             cause: watch::Sender::new(None),
             gauge,
         }
     }
 
-    /// Why the worker is unhealthy, while it is.
+    /// Why the worker takes no shards, while that is so.
     pub(super) fn cause(&self) -> watch::Receiver<Option<String>> {
         self.cause.subscribe()
     }
 
-    /// Call when the cluster could not be read: that time is evidence of nothing.
-    pub(super) fn reset(&mut self) {
-        self.wrong_since = None;
+    /// Records that other workers took this one's leases, so it alone had stopped serving.
+    pub(super) fn record_takeover(&mut self) {
+        self.faults[1].1.leave();
     }
 
-    /// Returns whether the worker `own` counts as unhealthy. `members` are the workers that shards
-    /// are assigned to.
-    pub(super) fn decide(
-        &mut self,
-        snapshot: &ClusterSnapshot,
-        own: &WorkerStatus,
-        members: &[Holder],
-    ) -> bool {
+    /// The rank that the worker `own` should publish.
+    pub(super) fn decide(&mut self, snapshot: &ClusterSnapshot, own: &WorkerStatus) -> Rank {
         let fault = snapshot.worker_fault(own.info.id);
-        let mut others = members.iter().filter(|id| **id != own.info.id).peekable();
-        let is_alone = others.peek().is_none();
-        let is_fit =
-            |id: &Holder| snapshot.worker(*id).is_some() && snapshot.worker_fault(*id).is_none();
-        let should_change = if own.is_unhealthy {
-            fault.is_none() || is_alone
-        } else {
-            fault.is_some() && others.any(is_fit)
+        let current = fault.as_ref().map_or(Rank::Healthy, |(rank, _)| *rank);
+        let others = || {
+            let others = snapshot.workers.iter();
+            others.filter(|it| it.info.id != own.info.id && !it.is_draining)
         };
-        self.has_been_active |= !own.is_unhealthy;
-        self.wrong_since = should_change.then(|| self.wrong_since.unwrap_or_else(Instant::now));
-        let is_urgent = own.is_unhealthy && (is_alone || !self.has_been_active);
-        let changes =
-            (self.wrong_since).is_some_and(|since| is_urgent || since.elapsed() >= self.delay);
-        let is_unhealthy = own.is_unhealthy != changes;
-        if changes {
-            self.reset();
-            if is_unhealthy {
-                tracing::warn!(
-                    cause = fault,
-                    "handing all shards to other workers until a fault ends"
-                );
-            } else if self.has_been_active {
-                tracing::info!("taking shards again");
+        let is_outranked = |rank| others().any(|it| it.rank < rank);
+        for (rank, state) in &mut self.faults {
+            let has_fault = current == *rank;
+            let is_shared =
+                has_fault && others().all(|it| proven_rank(snapshot, it.info.id) >= *rank);
+            state.observe(has_fault, is_shared);
+            if has_fault && self.is_new {
+                state.leave();
+            } else if current < *rank && (self.is_new || !is_outranked(*rank)) {
+                state.end_wait();
             }
         }
-        let cause = || fault.unwrap_or_else(|| "it is recovering from a fault".to_owned());
-        self.cause.send_replace(is_unhealthy.then(cause));
-        self.gauge.set(is_unhealthy.into());
-        is_unhealthy
+        let worst = self.faults.iter().rfind(|(_, state)| state.is_out());
+        let rank = worst.map_or(Rank::Healthy, |(rank, _)| *rank);
+        let cause = is_outranked(rank).then(|| match fault {
+            Some((_, cause)) => cause,
+            None => "it is recovering from a fault".to_owned(),
+        });
+        match (self.cause.send_replace(cause.clone()), &cause) {
+            _ if self.is_new => {}
+            (None, Some(cause)) => tracing::warn!(
+                cause,
+                "handing all shards to other workers until a fault ends"
+            ),
+            (Some(_), None) => tracing::info!("taking shards again"),
+            _ => {}
+        }
+        self.gauge.set(cause.is_some().into());
+        self.is_new &= rank != Rank::Healthy;
+        rank
     }
+}
+
+/// A worker's rank at this instant. An idle worker does not notice an outage of the bucket, so it counts
+/// as having the bucket only after a test.
+fn proven_rank(snapshot: &ClusterSnapshot, worker: Holder) -> Rank {
+    let has_bucket = (snapshot.report(worker)).is_some_and(|it| it.bucket == BucketHealth::Working);
+    let without_fault = if has_bucket {
+        Rank::Healthy
+    } else {
+        Rank::NoBucket
+    };
+    snapshot
+        .worker_fault(worker)
+        .map_or(without_fault, |(rank, _)| rank)
 }
 
 #[cfg(test)]
 mod tests {
     use store::{ProcessReport, WorkerInfo};
-    use tokio::time::advance;
 
+    use super::Rank::{Healthy, NoBucket, NoSync};
     use super::*;
 
-    const DELAY: Duration = Duration::from_secs(15);
-    const IDS: [Holder; 2] = [Holder([1; 16]), Holder([2; 16])];
+    const PERIOD: Duration = Duration::from_secs(15);
 
-    /// The first worker's decision, given which of the two have a fault.
-    fn decide(
-        state: &mut Health,
-        is_unhealthy: bool,
-        faults: [bool; 2],
-        members: &[Holder],
-    ) -> bool {
-        let mut snapshot = ClusterSnapshot::default();
-        for (id, has_fault) in IDS.into_iter().zip(faults) {
-            snapshot.workers.push(WorkerStatus {
-                info: WorkerInfo {
-                    id,
-                    name: String::new(),
-                    address: None,
-                    version: String::new(),
-                },
-                load: Default::default(),
-                is_draining: false,
-                is_unhealthy,
-                expires_in: DELAY,
-            });
-            let report = ProcessReport {
-                fault: has_fault.then(String::new),
-                ..ProcessReport::default()
+    /// Workers that decide once a second, and front-ends.
+    struct Cluster {
+        snapshot: ClusterSnapshot,
+        workers: Vec<Health>,
+    }
+
+    impl Cluster {
+        /// The workers have the ids below `workers`, and the front-ends the next ones. All links work.
+        async fn start(workers: u8, fronts: u8) -> Cluster {
+            let mut cluster = Cluster {
+                snapshot: ClusterSnapshot::default(),
+                workers: Vec::new(),
             };
-            snapshot.processes.push((id, report));
+            for index in 0..workers + fronts {
+                (cluster.snapshot.processes).push((Holder([index; 16]), ProcessReport::default()));
+            }
+            for index in 0..workers {
+                let gauge = IntGauge::new("unhealthy", "unhealthy").unwrap();
+                cluster.workers.push(Health::new(PERIOD, gauge));
+                cluster.snapshot.workers.push(WorkerStatus {
+                    info: WorkerInfo {
+                        id: Holder([index; 16]),
+                        name: String::new(),
+                        address: None,
+                        version: String::new(),
+                    },
+                    load: Default::default(),
+                    is_draining: false,
+                    rank: NoSync,
+                    is_unhealthy: false,
+                    expires_in: PERIOD,
+                });
+            }
+            for front in workers..workers + fronts {
+                cluster.link(front.into(), &Vec::from_iter(0..workers));
+            }
+            assert!(cluster.run(1).await.iter().all(|rank| *rank == Healthy));
+            cluster
         }
-        state.decide(&snapshot, &snapshot.workers[0], members)
-    }
 
-    fn state() -> Health {
-        Health::new(DELAY, IntGauge::new("unhealthy", "unhealthy").unwrap())
-    }
+        fn report(&mut self, process: usize) -> &mut ProcessReport {
+            &mut self.snapshot.processes[process].1
+        }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_shared_fault_moves_nothing_even_if_another_worker_recovers_first() {
-        let mut state = state();
-        for faults in [[true, true], [true, true], [true, false], [false, false]] {
-            assert!(!decide(&mut state, false, faults, &IDS));
-            advance(DELAY / 2).await;
-            assert!(!decide(&mut state, false, faults, &IDS));
-            advance(DELAY * 2 / 5).await;
+        fn link(&mut self, front: usize, workers: &[u8]) {
+            let ids = workers.iter().map(|index| Holder([*index; 16]).to_string());
+            self.report(front).links = Some(ids.collect());
+        }
+
+        /// Returns the ranks after `seconds`.
+        async fn run(&mut self, seconds: u32) -> Vec<Rank> {
+            for _ in 0..seconds {
+                tokio::time::advance(Duration::from_secs(1)).await;
+                for (index, health) in self.workers.iter_mut().enumerate() {
+                    let rank = health.decide(&self.snapshot, &self.snapshot.workers[index]);
+                    self.snapshot.workers[index].rank = rank;
+                }
+            }
+            self.snapshot.workers.iter().map(|it| it.rank).collect()
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_fault_and_its_end_take_effect_after_the_delay() {
-        let mut state = state();
-        assert!(!decide(&mut state, false, [true, false], &IDS));
-        advance(DELAY).await;
-        assert!(decide(&mut state, false, [true, false], &IDS));
-        // A fault of the other worker does not bring this one back.
-        advance(DELAY).await;
-        assert!(decide(&mut state, true, [true, true], &IDS[1..]));
-        assert!(decide(&mut state, true, [false, false], &IDS[1..]));
-        advance(DELAY).await;
-        assert!(!decide(&mut state, true, [false, false], &IDS[1..]));
+    fn failing() -> BucketHealth {
+        BucketHealth::Failing(String::new())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_new_worker_joins_at_once_if_it_is_fit_or_alone() {
-        assert!(decide(&mut state(), true, [true, false], &IDS[1..]));
-        assert!(!decide(&mut state(), true, [false, false], &IDS[1..]));
-        assert!(!decide(&mut state(), true, [true, false], &[]));
+    async fn a_fault_of_the_bucket_counts_only_while_another_worker_has_tested_it() {
+        let mut cluster = Cluster::start(2, 1).await;
+        cluster.report(0).bucket = failing();
+        assert_eq!(cluster.run(60).await, [Healthy; 2]);
+        cluster.report(1).bucket = failing();
+        assert_eq!(cluster.run(60).await, [Healthy; 2]);
+        cluster.report(1).bucket = BucketHealth::Working;
+        assert_eq!(cluster.run(14).await, [Healthy; 2]);
+        assert_eq!(cluster.run(1).await, [NoBucket, Healthy]);
+        cluster.report(0).bucket = BucketHealth::Working;
+        assert_eq!(cluster.run(14).await, [NoBucket, Healthy]);
+        assert_eq!(cluster.run(1).await, [Healthy; 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unreachable_worker_yields_to_one_that_only_lacks_the_bucket() {
+        let mut cluster = Cluster::start(2, 1).await;
+        (cluster.report(0).bucket, cluster.report(1).bucket) = (failing(), BucketHealth::Working);
+        assert_eq!(cluster.run(15).await, [NoBucket, Healthy]);
+        cluster.link(2, &[0]);
+        assert_eq!(cluster.run(15).await, [NoBucket, NoSync]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiting_worker_returns_at_once_when_no_other_is_better() {
+        let mut cluster = Cluster::start(2, 1).await;
+        cluster.link(2, &[1]);
+        assert_eq!(cluster.run(15).await, [NoSync, Healthy]);
+        cluster.link(2, &[0, 1]);
+        assert_eq!(cluster.run(2).await, [NoSync, Healthy]);
+        cluster.snapshot.workers[1].is_draining = true;
+        assert_eq!(cluster.run(1).await, [Healthy; 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broken_link_is_blamed_on_a_worker_only_if_no_front_end_can_be_blamed() {
+        let cases: [(&[&[u8]], _); 6] = [
+            (&[&[0, 1, 2], &[0]], [Healthy; 3]),
+            (&[&[0, 1, 2], &[0, 1], &[0, 2]], [Healthy; 3]),
+            (&[&[], &[]], [Healthy; 3]),
+            (&[&[0, 1, 2], &[1, 2], &[1, 2]], [NoSync, Healthy, Healthy]),
+            (&[&[0, 1], &[2]], [Healthy, Healthy, NoSync]),
+            (&[&[0], &[1], &[2]], [NoSync, NoSync, Healthy]),
+        ];
+        for (links, expected) in cases {
+            let mut cluster = Cluster::start(3, links.len() as u8).await;
+            for (front, workers) in links.iter().enumerate() {
+                cluster.link(3 + front, workers);
+            }
+            assert_eq!(cluster.run(20).await, expected, "{links:?}");
+            assert_eq!(cluster.run(200).await, expected, "{links:?}");
+        }
     }
 }

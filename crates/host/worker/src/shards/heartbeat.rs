@@ -27,6 +27,7 @@ struct History {
     last_success: Instant,
     /// When every other worker should have reconnected after an outage.
     grace_until: Instant,
+    has_lost_leases: bool,
 }
 
 impl Heartbeat {
@@ -41,6 +42,7 @@ impl Heartbeat {
         let history = Mutex::new(History {
             last_success: now,
             grace_until: now,
+            has_lost_leases: false,
         });
         Heartbeat {
             store,
@@ -86,6 +88,7 @@ impl Heartbeat {
             .count();
         let mut history = self.history.lock();
         if lost > 0 {
+            history.has_lost_leases = true;
             // The other workers could reach the database, so they need no grace period.
             tracing::warn!(
                 leases = lost,
@@ -96,6 +99,11 @@ impl Heartbeat {
         }
         history.last_success = sent;
         Ok(())
+    }
+
+    /// Whether another process has taken over a lease since the previous call.
+    pub(super) fn take_has_lost_leases(&self) -> bool {
+        std::mem::take(&mut self.history.lock().has_lost_leases)
     }
 
     /// Whether a database outage, rather than a crash, may be why other workers have expired.

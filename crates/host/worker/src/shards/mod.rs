@@ -10,10 +10,12 @@ mod assignment;
 mod balancer;
 mod health;
 mod heartbeat;
+mod hysteresis;
 mod leases;
 mod manager;
 mod table;
 
+pub use hysteresis::Hysteresis;
 pub(crate) use leases::{LeaseWatch, ShardGuard};
 pub(crate) use manager::{LeaseManager, ShutdownSteps};
 pub(crate) use table::LeaseTable;

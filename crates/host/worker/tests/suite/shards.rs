@@ -331,7 +331,11 @@ async fn shards_released_to_a_worker_that_stops_too_are_flushed() {
         .heartbeat(&successor, load, &[], HOUR)
         .await
         .unwrap();
-    cluster.store.set_unhealthy(id(2), false).await.unwrap();
+    cluster
+        .store
+        .set_rank(id(2), store::Rank::Healthy)
+        .await
+        .unwrap();
     eventually_eq!(host.metrics.unowned_shards.get(), 4);
     let stop_successor = async {
         eventually!(cluster.snapshot().await.workers[0].is_draining);

@@ -12,7 +12,7 @@ use std::io::Write;
 use std::ops::Index;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use minca_record::base64url;
@@ -182,6 +182,16 @@ impl Cluster {
         self.postgres.url()
     }
 
+    /// Copies the database to a new one on the same server, and returns the copy's URL.
+    pub fn copy_database(&self, name: &str) -> String {
+        self.run_sql(&format!("CREATE DATABASE {name}"));
+        let url = self
+            .database_url()
+            .replace("/postgres?", &format!("/{name}?"));
+        crate::postgres_server::copy_database(&self.database_url(), &url);
+        url
+    }
+
     /// Runs `sql` on the primary as the superuser.
     pub fn run_sql(&self, sql: &str) {
         match &self.postgres {
@@ -338,12 +348,16 @@ impl Cluster {
             self.nodes[id.0].signal("-TERM");
         }
         for id in ids {
-            let node = &mut self.nodes[id.0];
-            let process = node.process.as_mut().unwrap();
-            crate::eventually!(process.try_wait().unwrap().is_some());
-            let status = node.process.take().unwrap().wait().unwrap();
-            assert!(status.success(), "{} stopped with {status}", node.name);
+            let status = self.until_exited(*id).await;
+            assert!(status.success(), "{} stopped with {status}", self[*id].name);
         }
+    }
+
+    /// Waits until a running node's process has exited.
+    pub async fn until_exited(&mut self, id: NodeId) -> ExitStatus {
+        let process = self.nodes[id.0].process.as_mut().unwrap();
+        crate::eventually!(process.try_wait().unwrap().is_some());
+        self.nodes[id.0].process.take().unwrap().wait().unwrap()
     }
 
     /// Sends SIGKILL, if the node is running.

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
 
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, split};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -24,6 +24,10 @@ enum State {
     Blackhole,
     OneWay,
     Reset,
+    /// Like `Reset`, for the connections of one process.
+    ResetFrom(u32),
+    /// Closes a connection when an HTTP request to write outside `host/` arrives on it.
+    OnlyHostWrites,
 }
 
 /// Forwards connections to one server. Dropping it closes them.
@@ -69,6 +73,16 @@ impl Proxy {
         self.state.send_replace(State::Reset);
     }
 
+    /// Like [`Proxy::reset`], but only for the connections of the process `pid`.
+    pub fn reset_from(&self, pid: u32) {
+        self.state.send_replace(State::ResetFrom(pid));
+    }
+
+    /// In front of a bucket: fails the writes of segments and files until [`Proxy::heal`].
+    pub fn reject_space_writes(&self) {
+        self.state.send_replace(State::OnlyHostWrites);
+    }
+
     /// Ends the partition.
     pub fn heal(&self) {
         self.state.send_replace(State::Open);
@@ -82,10 +96,13 @@ impl Drop for Proxy {
 }
 
 async fn serve(client: TcpStream, upstream: Upstream, mut state: watch::Receiver<State>) {
+    let Ok(peer) = client.peer_addr() else { return };
     let mut forwarding = pin!(forward(client, upstream, state.clone()));
     loop {
         let current = *state.borrow_and_update();
-        if current == State::Reset {
+        if current == State::Reset
+            || matches!(current, State::ResetFrom(pid) if owns_port(pid, peer.port()))
+        {
             return;
         }
         tokio::select! {
@@ -94,6 +111,21 @@ async fn serve(client: TcpStream, upstream: Upstream, mut state: watch::Receiver
             _ = &mut forwarding, if current != State::Blackhole => return,
         }
     }
+}
+
+/// Whether the process has a TCP socket with this local port.
+fn owns_port(pid: u32, port: u16) -> bool {
+    let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let rows = sockets
+        .lines()
+        .map(|line| Vec::from_iter(line.split_whitespace()));
+    let rows = rows.filter(|row| row[1].ends_with(&format!(":{port:04X}")));
+    let names = Vec::from_iter(rows.map(|row| PathBuf::from(format!("socket:[{}]", row[9]))));
+    let mut files = std::fs::read_dir(format!("/proc/{pid}/fd"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    files.any(|file| std::fs::read_link(file.path()).is_ok_and(|name| names.contains(&name)))
 }
 
 async fn forward(
@@ -119,8 +151,22 @@ async fn relay(
 ) -> io::Result<()> {
     let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
         (split(client), split(server));
+    let filter = state.clone();
     let requests = async {
-        copy(&mut from_client, &mut to_server).await?;
+        let mut buffer = vec![0; 16 << 10];
+        while let count @ 1.. = from_client.read(&mut buffer).await? {
+            if *filter.borrow() == State::OnlyHostWrites && buffer.starts_with(b"PUT /") {
+                let head = String::from_utf8_lossy(&buffer[..count]);
+                if !head
+                    .lines()
+                    .next()
+                    .is_some_and(|line| line.contains("/host/"))
+                {
+                    return Err(io::ErrorKind::PermissionDenied.into());
+                }
+            }
+            to_server.write_all(&buffer[..count]).await?;
+        }
         to_server.shutdown().await
     };
     let replies = async {

@@ -26,6 +26,15 @@ impl Drop for WalReceiver {
     }
 }
 
+/// Loads a dump of the database at the URL `from` into the empty one at `to`.
+pub fn copy_database(from: &str, to: &str) {
+    let script = r#"set -o pipefail; "$0/pg_dump" "$1" | "$0/psql" -qo /dev/null -v ON_ERROR_STOP=1 -1 "$2""#;
+    run(Command::new("bash")
+        .args(["-c", script])
+        .arg(super::find_bin_dir())
+        .args([from, to]));
+}
+
 impl Server {
     /// Takes a base backup of the running server.
     pub fn base_backup(&self) {

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use crate::small_disk::SmallDisk;
 use tempfile::TempDir;
 
-pub use backup::WalReceiver;
+pub use backup::{WalReceiver, copy_database};
 pub use pgbouncer::PgBouncer;
 pub use shared::new_database;
 pub use tls::free_port;

@@ -6,6 +6,7 @@ mod http_client;
 mod listing;
 mod open;
 mod secret;
+mod versioning;
 
 pub use address::{AddressError, BucketAddress, CloudProvider, Endpoint, EndpointError};
 pub use secret::Secret;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use object_store::StaticCredentialProvider;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, AwsCredential};
 use object_store::azure::{AzureAccessKey, AzureCredential, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 
@@ -21,7 +21,11 @@ impl RemoteBucket {
                 region,
                 addressing,
                 key,
-            } => self.open_s3(region.as_deref(), *addressing, key.as_ref()),
+            } => Ok(Arc::new(self.open_s3(
+                region.as_deref(),
+                *addressing,
+                key.as_ref(),
+            )?)),
             ProviderConfig::Google { service_account } => {
                 self.open_google(service_account.as_ref())
             }
@@ -31,12 +35,12 @@ impl RemoteBucket {
         }
     }
 
-    fn open_s3(
+    pub(super) fn open_s3(
         &self,
         region: Option<&str>,
         addressing: Addressing,
         key: Option<&(Secret, Secret)>,
-    ) -> Result<Arc<dyn ObjectBackend>, OpenError> {
+    ) -> Result<AmazonS3, OpenError> {
         let mut builder = AmazonS3Builder::from_env()
             .with_client_options(http_client::client_options(self.allow_http))
             .with_http_connector(Connector::new(self.certificates.clone())?)
@@ -70,7 +74,7 @@ impl RemoteBucket {
             })?;
             builder = builder.with_credentials(Arc::new(credentials));
         }
-        Ok(Arc::new(builder.build().map_err(config_error)?))
+        builder.build().map_err(config_error)
     }
 
     fn open_google(

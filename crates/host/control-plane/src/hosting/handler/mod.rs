@@ -90,6 +90,14 @@ impl Handler {
         public_json(self.description.clone())
     }
 
+    /// Fails while the database may be older than the bucket. Only a status of service is safe then.
+    pub(super) fn ensure_verified(&self) -> Result<(), ApiError> {
+        if self.service.store.detector().is_unverified() {
+            return Err(ApiError::unavailable());
+        }
+        Ok(())
+    }
+
     /// Serves the page behind a link in a mail.
     pub(super) async fn reminder_page(
         &self,
@@ -114,6 +122,9 @@ impl Handler {
     ) -> Result<String, ApiError> {
         self.limits.charge_request(client)?;
         let is_read = request.method() == Method::GET;
+        if !is_read {
+            self.ensure_verified()?;
+        }
         let allowed = self.limits.check_failures(&client);
         let blocked = match allowed {
             Err(error) if !is_read => return Err(error),

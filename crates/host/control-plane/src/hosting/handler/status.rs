@@ -25,6 +25,9 @@ impl Handler {
         .unzip();
         let (host, bytes) = (self.key.did(), report.as_ref().map_or(0, |it| it.bytes));
         let mut status = Status::new(id, found.as_ref(), report.as_ref(), policy, host, now);
+        if matches!(status.state, State::None | State::Lapsed) {
+            self.ensure_verified()?;
+        }
         status.at = (service.clock)();
         status.taken_down = match id {
             SubscriptionId::Space(space) => {

@@ -1,8 +1,7 @@
 //! Detects outages, which are not charged (08 §18).
 //!
-//! The heartbeat is kept in the bucket, so that it also covers the time until a lost database is
-//! restored. An unavailable bucket therefore counts as an outage too. A second copy in the
-//! database keeps a rolled-back bucket from looking like an outage.
+//! The heartbeat is kept in the database, and less often in the bucket, so that it also covers the
+//! time until a lost database is restored. An unavailable bucket therefore counts as an outage too.
 
 use std::time::Duration;
 
@@ -14,6 +13,10 @@ use crate::hosting::service::{MAX_HEARTBEAT_GAP_SECONDS, PAGE_SIZE, Subscription
 
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
+/// The first heartbeat in each such period also goes to the bucket. With one more interval, the period
+/// is shorter than an outage.
+const BUCKET_PERIOD_SECONDS: u64 = 45 * 60;
+
 impl SubscriptionService {
     /// Writes the heartbeat, after recording any outage since the previous one in every ledger that
     /// was being charged. Safe to repeat, because an outage's key is its start.
@@ -22,8 +25,11 @@ impl SubscriptionService {
     /// If the bucket or the database fails.
     pub async fn heartbeat(&self) -> Result<(), Error> {
         let now = self.system_time().await?;
-        let in_bucket = self.bucket.heartbeat(&self.secret).await?;
         let in_database = self.store.milestone(Milestone::Heartbeat).await?;
+        if in_database.is_some_and(|at| at / BUCKET_PERIOD_SECONDS == now / BUCKET_PERIOD_SECONDS) {
+            return Ok(self.store.set_milestone(Milestone::Heartbeat, now).await?);
+        }
+        let in_bucket = self.bucket.heartbeat(&self.secret).await?;
         let previous = in_bucket.max(in_database).unwrap_or(now);
         let seconds = now.abs_diff(previous);
         if seconds > MAX_HEARTBEAT_GAP_SECONDS {

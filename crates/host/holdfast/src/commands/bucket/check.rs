@@ -31,6 +31,21 @@ pub async fn run(config: &Config, as_json: bool, out: &mut impl Write) -> Result
         })
         .await;
     opened.close().await;
+    if let Some(remote) = config.remote_bucket()?
+        && let Some(warning) = remote.versioning_warning().await
+    {
+        write_result = write_result.and_then(|()| {
+            if as_json {
+                writeln!(
+                    out,
+                    "{}",
+                    json!({ "check": "versioning", "passed": true, "warning": warning })
+                )
+            } else {
+                writeln!(out, "warning {warning}")
+            }
+        });
+    }
     write_result.context("cannot write to standard output")?;
     Ok(all_passed)
 }

@@ -1,4 +1,4 @@
-//! `holdfast bucket`: checks the bucket, and pauses or resumes its maintenance.
+//! `holdfast bucket`: checks the bucket, pauses or resumes its maintenance, or changes its owner.
 
 pub mod check;
 mod pause;
@@ -8,6 +8,9 @@ use clap::Subcommand;
 
 use super::output::print_line;
 use server::config::{Config, ConfigArgs};
+use server::storage::bucket::open_bucket;
+use server::storage::database::Database;
+use server::storage::ownership;
 
 /// Subcommands of `holdfast bucket`.
 #[derive(Subcommand)]
@@ -27,6 +30,11 @@ pub enum BucketCommand {
     Pause(ConfigArgs),
     /// Resume compaction, deletion and scrubbing in the bucket
     Resume(ConfigArgs),
+    /// Make the configured database the owner of the bucket, after a move or the loss of the database
+    ///
+    /// Stop the previous host first: it can no longer use the bucket afterwards. Never run this on a copy
+    /// of a database that is still in use.
+    TakeOver(ConfigArgs),
 }
 
 /// Runs the subcommand and prints its result. Returns false if a check failed.
@@ -38,6 +46,7 @@ pub async fn run(command: BucketCommand, config: &Config) -> Result<bool> {
         BucketCommand::Check { json, .. } => {
             return check::run(config, json, &mut std::io::stdout()).await;
         }
+        BucketCommand::TakeOver(_) => return Box::pin(take_over(config)).await.map(|()| true),
         BucketCommand::Pause(_) => (true, "paused until `holdfast bucket resume`"),
         BucketCommand::Resume(_) => (false, "resumed"),
     };
@@ -46,4 +55,17 @@ pub async fn run(command: BucketCommand, config: &Config) -> Result<bool> {
     }
     print_line(format!("Compaction, deletion and scrubbing are {state}."))?;
     Ok(true)
+}
+
+async fn take_over(config: &Config) -> Result<()> {
+    let database = Database::open(config).await?;
+    let has_changed =
+        async { ownership::take_over(config, &database, &open_bucket(config).await?).await };
+    let has_changed = has_changed.await;
+    database.close().await;
+    print_line(if has_changed? {
+        "This database now owns the bucket. Start the host, or run `holdfast restore` if the database is empty."
+    } else {
+        "This database can already use the bucket. Nothing was changed."
+    })
 }

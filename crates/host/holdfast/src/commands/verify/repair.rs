@@ -64,7 +64,7 @@ pub(super) async fn through_database(
         }
         // This worker has no port, so a host's devices could not reach its shards.
         if let Some(worker) = own.take_if(|_| !others.is_empty()) {
-            worker.stop(database).await?;
+            worker.stop().await?;
         } else if own.is_none() && others.is_empty() {
             let worker = Box::pin(RepairWorker::start(config, database, bucket.clone())).await?;
             recovered |= own.insert(worker).has_recovered();
@@ -77,7 +77,7 @@ pub(super) async fn through_database(
     };
     let finished = wait(status, out).await;
     let stopped = match own {
-        Some(worker) => worker.stop(database).await,
+        Some(worker) => worker.stop().await,
         None => Ok(()),
     };
     let report = Report::of_repair(finished?)?;

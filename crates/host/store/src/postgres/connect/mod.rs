@@ -85,6 +85,13 @@ impl Connector {
         })
     }
 
+    /// The hosts and ports in the connection string.
+    pub(super) fn address(&self) -> Result<String, OpenError> {
+        let info = self.source.parse()?;
+        let parts = ["host", "hostaddr", "port"].map(|name| info.get(name).unwrap_or_default());
+        Ok(parts.join(" "))
+    }
+
     /// Tries each address of each host once. Like libpq, stops at one that rejects the login.
     pub(super) async fn connect(&self, session: Session) -> Result<PgConnection, OpenError> {
         self.connect_as(session).await

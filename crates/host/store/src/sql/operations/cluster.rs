@@ -11,7 +11,7 @@ use crate::middleware::Operation;
 use crate::middleware::OperationKind::{self, Read};
 use crate::model::{
     AcquireOutcome, ClusterSnapshot, Holder, LeaderLease, Lease, LeaseStatus, Listener,
-    ProcessReport, Shard, Topic, WorkerInfo, WorkerLoad, WorkerStatus,
+    ProcessReport, Rank, Shard, Topic, WorkerInfo, WorkerLoad, WorkerStatus,
 };
 use crate::sql::Store;
 use crate::sql::backend::{Access, TransactionKind};
@@ -24,27 +24,18 @@ const STILL_LOCKED: &str = "a transaction of the shard's previous owner is still
 
 const MALFORMED_REPORT: &str = "a process's report is malformed";
 
-const REPORT: Sql = Sql::PerDatabase {
-    postgres: "INSERT INTO processes (id, report, settings, expires_at)
-        VALUES ($1, $2, $3, clock_timestamp() + $4 * interval '1 millisecond')
-        ON CONFLICT (id) DO UPDATE SET report = $2, settings = $3, renewed_at = DEFAULT,
-            expires_at = excluded.expires_at",
-    sqlite: "INSERT OR REPLACE INTO processes (id, report, settings, expires_at)
-        VALUES ($1, $2, $3, CAST(unixepoch('subsec') * 1000 AS INTEGER) + $4)",
-};
-
 /// A row with a shard is a lease, one with a term of -1 is a report, and the others are workers.
 fn snapshot_sql(remaining_ttl: &str) -> Sql {
     let text = format!(
         "SELECT id, {remaining_ttl}, NULL AS shard, 0 AS term,
             name, address, version, draining, open_spaces, connections, versions_committed,
-            unhealthy
+            fault_rank
         FROM workers
         UNION ALL
-        SELECT holder, {remaining_ttl}, shard, term, '', NULL, '', false, 0, 0, 0, false
+        SELECT holder, {remaining_ttl}, shard, term, '', NULL, '', false, 0, 0, 0, 0
         FROM leases WHERE shard >= 0 AND holder IS NOT NULL
         UNION ALL
-        SELECT id, {remaining_ttl}, NULL, -1, report, NULL, '', false, 0, 0, 0, false
+        SELECT id, {remaining_ttl}, NULL, -1, report, NULL, '', false, 0, 0, 0, 0
         FROM processes"
     );
     Sql::generated(text)
@@ -165,12 +156,12 @@ impl Store {
         })
     }
 
-    /// Sets whether a worker takes no shards because it cannot serve them.
-    pub fn set_unhealthy(&self, worker: Holder, is_unhealthy: bool) -> StoreFuture<'_, ()> {
-        let op = Operation::new("set_unhealthy", "cluster").with_kind(OperationKind::Lease);
+    /// Publishes a worker's rank. Does nothing if the worker is not registered.
+    pub fn set_rank(&self, worker: Holder, rank: Rank) -> StoreFuture<'_, ()> {
+        let op = Operation::new("set_rank", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
-            let sql = "UPDATE workers SET unhealthy = $2 WHERE id = $1";
-            let params: Params = &[&worker, &is_unhealthy];
+            let sql = "UPDATE workers SET fault_rank = $2 WHERE id = $1";
+            let params: Params = &[&worker, &(rank as u64)];
             self.backend.update_registry(sql, params).await.map(drop)
         })
     }
@@ -202,7 +193,9 @@ impl Store {
         self.run(op, async move {
             let report = serde_json::to_string(report).map_err(|_| corrupt(MALFORMED_REPORT))?;
             let params: Params = &[&id, &report, &settings, &to_milliseconds(ttl)];
-            self.write(REPORT, params).await.map(drop)
+            self.write(self.backend.report_sql(), params)
+                .await
+                .map(drop)
         })
     }
 
@@ -299,7 +292,12 @@ fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
                 version: row.get(6)?,
             },
             is_draining: row.get(7)?,
-            is_unhealthy: row.get(11)?,
+            rank: match row.get::<u64>(11)? {
+                0 => Rank::Healthy,
+                1 => Rank::NoBucket,
+                _ => Rank::NoSync,
+            },
+            is_unhealthy: false,
             load: WorkerLoad {
                 open_spaces: row.get(8)?,
                 connections: row.get(9)?,
@@ -307,6 +305,11 @@ fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
             },
             expires_in,
         });
+    }
+    let available = snapshot.workers.iter().filter(|worker| !worker.is_draining);
+    let best = available.map(|worker| worker.rank).min();
+    for worker in &mut snapshot.workers {
+        worker.is_unhealthy = best.is_some_and(|best| worker.rank > best);
     }
     snapshot.workers.sort_by_key(|worker| worker.info.id);
     snapshot.processes.sort_by_key(|(id, _)| *id);

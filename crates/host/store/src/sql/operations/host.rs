@@ -8,7 +8,7 @@ use minca_hosting::policy::Policy;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::OperationKind::{Commit, Read, Space};
 use crate::middleware::{Middleware, Operation};
-use crate::model::{LeaderLease, Totals};
+use crate::model::{LeaderLease, ServerIdentity, Totals};
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
@@ -69,11 +69,14 @@ const QUEUE_TOTALS: &str = "SELECT (SELECT count(*) FROM quota_notices),
         count(*) FILTER (WHERE is_stopped)
     FROM shared_space_limits";
 
-/// Copies and standbys of a database share its contents, but not this.
+/// Aurora has no WAL position to ask for, and its failovers lose nothing.
 const SERVER_IDENTITY: Sql = Sql::PerDatabase {
-    postgres: "SELECT concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), oid, current_schema())
-        FROM pg_database WHERE datname = current_database()",
-    sqlite: "SELECT ''",
+    postgres: "SELECT concat_ws(' ', system_identifier, current_database(), current_schema()),
+            CASE WHEN to_regproc('aurora_version') IS NULL
+                THEN left(pg_walfile_name(pg_current_wal_lsn()), 8) ELSE '' END,
+            extract(epoch FROM pg_postmaster_start_time())::text
+        FROM pg_control_system()",
+    sqlite: "SELECT '', '', ''",
 };
 
 /// Host-wide tables, each with rows that exist only while that table has some. Tables of a space's
@@ -98,11 +101,17 @@ const DEPENDENT_ROWS: [(&str, &str); 7] = [
 ];
 
 impl Store {
-    /// Identifies the running Postgres server and the database in it. The value changes with a
-    /// restart or failover, and differs in every copy. It is empty on SQLite.
-    pub fn server_identity(&self) -> StoreFuture<'_, String> {
+    /// Identifies the server that this store is connected to now, and the database in it.
+    pub fn server_identity(&self) -> StoreFuture<'_, ServerIdentity> {
         let op = Operation::new("server_identity", "cluster");
-        self.run(op, self.read_one(SERVER_IDENTITY, &[]))
+        self.run(op, async move {
+            let row: Row = self.read_one(SERVER_IDENTITY, &[]).await?;
+            Ok(ServerIdentity {
+                lineage: row.get(0)?,
+                timeline: u64::from_str_radix(row.get(1)?, 16).unwrap_or(0),
+                started_at: row.get(2)?,
+            })
+        })
     }
 
     /// The name of a host-wide table that is empty although other rows depend on it, as after

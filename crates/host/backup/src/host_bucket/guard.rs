@@ -1,0 +1,359 @@
+//! Keeps a process from changing a bucket that another installation owns.
+//!
+//! The guard reads the owner record before writes, and rewrites it only when the installation changes.
+//! The database has a copy of the record, which stands in for one that is missing or unreachable.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use prometheus::IntCounter;
+use store::Store;
+use tokio::time::{Duration, Instant, timeout};
+
+use super::installation::{Installation, Site};
+use super::{HostBucket, ReadOutcome};
+use crate::error::{BackupError, BucketError};
+use crate::metadata::OwnerRecord;
+
+/// The database's copy of the owner record, as JSON.
+const OWNER_PROPERTY: &str = "bucket-owner";
+
+/// A bucket that takes longer than this for a check counts as failing. Confirming damage takes 5 s.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// An idle process reads the record once in this many periods.
+const IDLE_PERIODS: u32 = 60;
+
+/// The run of the database server in which a process last owned the bucket. It outlives the process's
+/// guards, and clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct LastRun(Arc<Mutex<Option<String>>>);
+
+/// One process's permission to change the bucket.
+pub struct BucketGuard {
+    /// A handle that is not guarded.
+    bucket: HostBucket,
+    store: Arc<Store>,
+    site: Site,
+    last_run: LastRun,
+    period: Duration,
+    /// Locked during a check.
+    checking: tokio::sync::Mutex<()>,
+    status: Mutex<Status>,
+    /// The latest checkpoint that the bucket is known to have had. 0 if there is none.
+    checkpoint: AtomicU64,
+    outdated: Option<IntCounter>,
+}
+
+#[derive(Default)]
+struct Status {
+    /// When the last successful check began, and the record that it left.
+    confirmed: Option<(Instant, OwnerRecord)>,
+    refused_since: Option<Instant>,
+}
+
+/// The two copies of the owner record, as one process sees them.
+struct Reading {
+    own: Installation,
+    in_database: Option<OwnerRecord>,
+    in_bucket: ReadOutcome<OwnerRecord>,
+}
+
+impl Reading {
+    fn record(&self) -> Option<&OwnerRecord> {
+        match &self.in_bucket {
+            ReadOutcome::Valid(record) => Some(record),
+            _ => self.in_database.as_ref(),
+        }
+    }
+
+    fn database_revision(&self) -> u64 {
+        self.in_database
+            .as_ref()
+            .map_or(0, |it| it.installation.revision)
+    }
+}
+
+impl fmt::Debug for BucketGuard {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("BucketGuard")
+    }
+}
+
+impl BucketGuard {
+    /// Sends no request. A write is allowed within one `period` of a check.
+    pub fn new(
+        bucket: HostBucket,
+        store: Arc<Store>,
+        site: Site,
+        last_run: LastRun,
+        period: Duration,
+    ) -> BucketGuard {
+        BucketGuard {
+            bucket,
+            store,
+            site,
+            last_run,
+            period,
+            checking: tokio::sync::Mutex::default(),
+            status: Mutex::default(),
+            checkpoint: AtomicU64::new(0),
+            outdated: None,
+        }
+    }
+
+    /// Counts in `outdated` how often the bucket is found to be older than the database.
+    #[must_use]
+    pub fn with_counter(self, outdated: IntCounter) -> BucketGuard {
+        let outdated = Some(outdated);
+        BucketGuard { outdated, ..self }
+    }
+
+    /// Checks that this installation may use the bucket. Only reads.
+    ///
+    /// # Errors
+    /// [`BucketError::OtherOwner`], or the store or the bucket failed.
+    pub async fn verify(&self) -> Result<(), BackupError> {
+        self.admit(&self.read().await?).await
+    }
+
+    /// Whether the database says that this installation has owned this bucket. Sends no request to it.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn has_owned_bucket(&self) -> Result<bool, BackupError> {
+        let (own, in_database) = self.read_database().await?;
+        let last_run = self.last_run.0.lock().clone();
+        Ok(in_database.is_some_and(|OwnerRecord { installation, .. }| {
+            installation.bucket == own.bucket
+                && installation.admits(&own, last_run.as_deref(), false)
+        }))
+    }
+
+    /// Makes this installation the owner, and gives the record the other fields of `names`.
+    ///
+    /// # Errors
+    /// As for [`BucketGuard::verify`].
+    pub async fn claim(&self, names: &OwnerRecord) -> Result<(), BackupError> {
+        self.update(Some(names)).await
+    }
+
+    /// Makes this installation the owner, whichever was. Returns false if it already was.
+    ///
+    /// # Errors
+    /// The store or the bucket failed. Repeating the call is safe.
+    pub async fn take_over(&self) -> Result<bool, BackupError> {
+        let reading = self.read().await?;
+        match (self.admit(&reading).await, reading.record()) {
+            (Err(BackupError::Bucket(BucketError::OtherOwner)), Some(record)) => {
+                let installation = reading.own.clone();
+                self.write(
+                    &reading,
+                    OwnerRecord {
+                        installation,
+                        ..record.clone()
+                    },
+                )
+                .await?;
+                Ok(true)
+            }
+            (result, _) => result.map(|()| false),
+        }
+    }
+
+    /// Checks the bucket if the database has changed its server or its record, if the process was
+    /// frozen since `last_call`, or if it has been idle for long. Call it three times per period.
+    ///
+    /// # Errors
+    /// As for [`BucketGuard::verify`].
+    pub async fn maintain(&self, last_call: Instant) -> Result<(), BackupError> {
+        let (own, in_database) = self.read_database().await?;
+        let confirmed = self.status.lock().confirmed.clone();
+        if confirmed.is_some_and(|(at, record)| {
+            record.installation.run == own.run
+                && in_database == Some(record)
+                && last_call.elapsed() < self.period
+                && at.elapsed() < self.period * IDLE_PERIODS
+        }) {
+            return Ok(());
+        }
+        self.check_unless(|| false).await
+    }
+
+    /// Has the running processes rewrite the record in their bucket. Returns the revision to pass
+    /// to [`BucketGuard::is_answered`].
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn challenge(&self) -> Result<u64, BackupError> {
+        let mut record = self.read_database().await?.1.unwrap_or_default();
+        record.installation.revision += 1;
+        self.write_database(&record).await?;
+        Ok(record.installation.revision)
+    }
+
+    /// Whether this bucket has the revision that [`BucketGuard::challenge`] returned.
+    ///
+    /// # Errors
+    /// The bucket failed.
+    pub async fn is_answered(&self, revision: u64) -> Result<bool, BucketError> {
+        let found = self.bucket.get_owner().await?;
+        Ok(matches!(found, ReadOutcome::Valid(it) if it.installation.revision >= revision))
+    }
+
+    /// Whether another installation has owned the bucket for a whole period. A shorter refusal can
+    /// mean that this process has yet to follow a failover.
+    pub fn is_lost(&self) -> bool {
+        let refused_since = self.status.lock().refused_since;
+        refused_since.is_some_and(|since| since.elapsed() > self.period)
+    }
+
+    /// Schedules the repair of a bucket that lacks something which the host wrote.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn report_outdated(&self) -> Result<(), BackupError> {
+        self.store.request_scrub().await?;
+        self.outdated.iter().for_each(IntCounter::inc);
+        tracing::warn!(
+            "the bucket is older than the database, so all backups will be checked and completed; \
+             if this repeats, the processes use different buckets: check the bucket settings"
+        );
+        Ok(())
+    }
+
+    /// Records that the bucket has `checkpoint`. Later checks notice if it loses that.
+    pub fn record_checkpoint(&self, checkpoint: u64) {
+        self.checkpoint.fetch_max(checkpoint, Ordering::Relaxed);
+    }
+
+    /// Fails unless this installation is known to own the bucket, checking first if necessary.
+    pub(super) async fn ensure(&self) -> Result<(), BucketError> {
+        let is_confirmed = || {
+            let status = self.status.lock();
+            let is_recent = |(at, _): &(Instant, _)| at.elapsed() < self.period;
+            status.refused_since.is_none() && status.confirmed.as_ref().is_some_and(is_recent)
+        };
+        if is_confirmed() {
+            return Ok(());
+        }
+        Ok(self.check_unless(is_confirmed).await?)
+    }
+
+    async fn check_unless(&self, is_done: impl Fn() -> bool) -> Result<(), BackupError> {
+        if self.store.detector().is_unverified() {
+            let cause = "it has been unreachable since this process started";
+            return Err(BucketError::Unavailable(cause.to_owned()).into());
+        }
+        let check = async {
+            let _checking = self.checking.lock().await;
+            if is_done() {
+                return Ok(());
+            }
+            self.update(None).await
+        };
+        let timed_out = BucketError::Unavailable("reading its owner record timed out".to_owned());
+        timeout(CHECK_TIMEOUT, check)
+            .await
+            .unwrap_or(Err(timed_out.into()))
+    }
+
+    /// Checks the record, and brings both copies up to date.
+    async fn update(&self, names: Option<&OwnerRecord>) -> Result<(), BackupError> {
+        let started_at = Instant::now();
+        let reading = self.read().await?;
+        let admitted = self.admit(&reading).await;
+        if matches!(admitted, Err(BackupError::Bucket(BucketError::OtherOwner))) {
+            self.status.lock().refused_since.get_or_insert(started_at);
+        }
+        admitted?;
+        let checkpoint = self.checkpoint.load(Ordering::Relaxed);
+        if (matches!(reading.in_bucket, ReadOutcome::Missing) && reading.in_database.is_some())
+            || (checkpoint > 0 && self.bucket.has_lost_checkpoint(checkpoint).await?)
+        {
+            self.report_outdated().await?;
+            self.checkpoint.store(0, Ordering::Relaxed);
+        }
+        let is_starting = self.status.lock().confirmed.is_none();
+        let installation = match reading.record() {
+            Some(record) => record.installation.continued_by(&reading.own, is_starting),
+            None => reading.own.clone(),
+        };
+        let names = names.or(reading.record()).cloned().unwrap_or_default();
+        let record = self
+            .write(
+                &reading,
+                OwnerRecord {
+                    installation,
+                    ..names
+                },
+            )
+            .await?;
+        *self.last_run.0.lock() = Some(reading.own.run);
+        *self.status.lock() = Status {
+            confirmed: Some((started_at, record)),
+            refused_since: None,
+        };
+        Ok(())
+    }
+
+    async fn admit(&self, reading: &Reading) -> Result<(), BackupError> {
+        let Some(OwnerRecord { installation, .. }) = reading.record() else {
+            return Ok(());
+        };
+        let last_run = self.last_run.0.lock().clone();
+        let admits = |is_behind| installation.admits(&reading.own, last_run.as_deref(), is_behind);
+        if admits(true)
+            || (admits(reading.database_revision() < installation.revision)
+                && !self.bucket.checkpoint_status(&self.store).await?.is_ahead())
+        {
+            return Ok(());
+        }
+        Err(BucketError::OtherOwner.into())
+    }
+
+    /// Writes the copies that differ from `record`, the database's first. Returns it with its revision.
+    async fn write(
+        &self,
+        reading: &Reading,
+        mut record: OwnerRecord,
+    ) -> Result<OwnerRecord, BackupError> {
+        let revision = reading.record().map_or(0, |it| it.installation.revision);
+        record.installation.revision = revision.max(reading.database_revision())
+            + u64::from(reading.record() != Some(&record));
+        if reading.in_database.as_ref() != Some(&record) {
+            self.write_database(&record).await?;
+        }
+        if !matches!(&reading.in_bucket, ReadOutcome::Valid(found) if *found == record) {
+            self.bucket.put_owner(&record).await?;
+        }
+        Ok(record)
+    }
+
+    async fn write_database(&self, record: &OwnerRecord) -> Result<(), BackupError> {
+        let text = serde_json::json!(record).to_string();
+        Ok(self
+            .store
+            .set_host_property(OWNER_PROPERTY, Some(&text))
+            .await?)
+    }
+
+    /// Reads in the opposite order of the writes, so that the database never appears to be behind.
+    async fn read(&self) -> Result<Reading, BackupError> {
+        let in_bucket = self.bucket.get_owner().await?;
+        let (own, in_database) = self.read_database().await?;
+        Ok(Reading {
+            own,
+            in_database,
+            in_bucket,
+        })
+    }
+
+    async fn read_database(&self) -> Result<(Installation, Option<OwnerRecord>), BackupError> {
+        let own = Installation::new(&self.site, &self.store.server_identity().await?);
+        let text = self.store.host_property(OWNER_PROPERTY).await?;
+        Ok((own, text.and_then(|text| serde_json::from_str(&text).ok())))
+    }
+}

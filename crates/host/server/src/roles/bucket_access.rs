@@ -1,0 +1,195 @@
+//! A process's access to the bucket: the checks at start-up, and the test of the bucket after a failure.
+
+use std::sync::Arc;
+
+use backup::{BucketGuard, BucketProbe, HostBucket};
+use bucket::{BucketError, BucketMetrics};
+use minca_record::signing::SigningKey;
+use store::{BucketHealth, Holder, Store};
+use tokio::sync::watch;
+use tokio::time::{Duration, Instant, sleep_until, timeout};
+
+use super::membership::Health;
+use super::metrics::Metrics;
+use super::process::ProcessState;
+use crate::config::Config;
+use crate::storage::StorageError;
+use crate::storage::bucket::open_bucket;
+use crate::storage::database::Database;
+use crate::storage::host_key::KeyOrigin;
+use crate::storage::ownership;
+
+/// The bucket and the host key, which belong to the database.
+pub(super) struct BucketAccess {
+    /// A handle whose changes pass `guard` and write checkpoints.
+    pub(super) bucket: HostBucket,
+    pub(super) guard: Arc<BucketGuard>,
+    pub(super) key: (SigningKey, KeyOrigin),
+}
+
+impl BucketAccess {
+    /// Checks that key, database and bucket belong together, and recovers from a rollback. If the bucket
+    /// fails and this installation has used it before, marks the database as unverified instead.
+    pub(super) async fn open(
+        config: &Config,
+        process: &ProcessState,
+        database: &Database,
+        metrics: &Metrics,
+    ) -> Result<BucketAccess, StorageError> {
+        let bucket = open_bucket(config)
+            .await?
+            .with_metrics(metrics.bucket.clone());
+        let (store, purpose) = (database.store(), process.purpose());
+        let guard = ownership::guard(config, database, &bucket, process.last_run())?;
+        let guard = Arc::new(guard.with_counter(metrics.outdated_bucket.clone()));
+        let watermark = store.watermark().await?;
+        let has_served = watermark.checkpoint > 0 && guard.has_owned_bucket().await?;
+        let inspected = ownership::inspect(config, database, &bucket, &guard, purpose).await;
+        // The probe explains a misconfigured bucket best.
+        if !has_served && inspected.as_ref().err().is_none_or(is_bucket_failure) {
+            bucket.objects().probe().await?;
+        }
+        let (key, is_outdated) = match inspected {
+            Err(error) if has_served && !watermark.is_recovering && is_bucket_failure(&error) => {
+                tracing::error!(
+                    %error,
+                    "starting without the bucket: records sync, but files, backups, deletions, payments \
+                     and mail wait for it"
+                );
+                store.detector().set_unverified();
+                (
+                    (
+                        ownership::open_key(config, store).await?,
+                        KeyOrigin::Existing,
+                    ),
+                    false,
+                )
+            }
+            inspected => {
+                let is_outdated = inspected?;
+                ownership::ensure_same_bucket(config, store, &guard, is_outdated).await?;
+                (
+                    ownership::claim(config, database, &bucket, &guard, purpose).await?,
+                    is_outdated,
+                )
+            }
+        };
+        let bucket = bucket.with_guard(Arc::clone(&guard));
+        let bucket = process.recover(config, database, bucket).await?;
+        if is_outdated {
+            guard.report_outdated().await?;
+            // The checkpoint keeps the next start from reporting again. The monitor reports a failure.
+            let _ = timeout(config.lease_ttl, bucket.checkpoint()).await;
+        }
+        Ok(BucketAccess { bucket, guard, key })
+    }
+}
+
+/// Whether the bucket failed, as opposed to giving an answer that rules the start out.
+pub(super) fn is_bucket_failure(error: &StorageError) -> bool {
+    matches!(
+        error,
+        StorageError::Bucket(BucketError::Unavailable(_) | BucketError::Denied(_))
+    )
+}
+
+/// Keeps [`Health::bucket`] current. It sends no request while all real requests succeed.
+pub(super) struct BucketMonitor {
+    store: Arc<Store>,
+    id: Holder,
+    guard: Arc<BucketGuard>,
+    probe: BucketProbe,
+    metrics: BucketMetrics,
+    /// The failures that had been counted at the last test. `None` before the first.
+    failures: Option<u64>,
+    period: Duration,
+    health: watch::Sender<Health>,
+}
+
+impl BucketMonitor {
+    /// Runs the first test, so that a worker without the bucket never takes shards from a better one.
+    pub(super) async fn start(
+        (store, id): (Arc<Store>, Holder),
+        access: &BucketAccess,
+        metrics: BucketMetrics,
+        period: Duration,
+        health: watch::Sender<Health>,
+    ) -> BucketMonitor {
+        let (guard, probe) = (
+            Arc::clone(&access.guard),
+            BucketProbe::new(access.bucket.clone()),
+        );
+        let mut monitor = BucketMonitor {
+            store,
+            id,
+            guard,
+            probe,
+            metrics,
+            failures: None,
+            period,
+            health,
+        };
+        monitor.update().await;
+        monitor
+    }
+
+    /// Never returns.
+    pub(super) async fn run(mut self) {
+        let (guard, interval) = (Arc::clone(&self.guard), self.period / 3);
+        let maintain = async {
+            loop {
+                let last_call = Instant::now();
+                sleep_until(last_call + interval).await;
+                // A failed request starts a test, which reports the cause.
+                let _ = guard.maintain(last_call).await;
+            }
+        };
+        let test = async {
+            let mut started_at = Instant::now();
+            loop {
+                sleep_until(started_at + interval).await;
+                started_at = Instant::now();
+                self.update().await;
+            }
+        };
+        tokio::join!(maintain, test);
+    }
+
+    async fn update(&mut self) {
+        let was_failing = matches!(self.health.borrow().bucket, BucketHealth::Failing(_));
+        let mut next = BucketHealth::Untested;
+        if was_failing || self.failures != Some(self.metrics.failures()) || self.is_compared().await
+        {
+            next = match timeout(self.period / 2, self.probe.run()).await {
+                Ok(Ok(())) => BucketHealth::Working,
+                // The database failed, which says nothing about the bucket.
+                Ok(Err(BucketError::Checkpoint(_))) => return,
+                Ok(Err(error)) => BucketHealth::Failing(error.to_string()),
+                Err(_) => BucketHealth::Failing("requests to the bucket time out".to_owned()),
+            };
+            self.failures = Some(self.metrics.failures());
+        }
+        match (&next, was_failing) {
+            (BucketHealth::Failing(error), false) => {
+                tracing::warn!(error, "this process cannot use the bucket")
+            }
+            (BucketHealth::Working, true) => {
+                tracing::info!("this process can use the bucket again")
+            }
+            _ => {}
+        }
+        (self.health)
+            .send_if_modified(|it| std::mem::replace(&mut it.bucket, next.clone()) != next);
+    }
+
+    /// Whether another worker has shards but no bucket, and needs to know whether this one does better.
+    async fn is_compared(&self) -> bool {
+        let snapshot = timeout(self.period / 3, self.store.cluster_snapshot()).await;
+        let snapshot = snapshot.ok().and_then(Result::ok).unwrap_or_default();
+        snapshot.worker(self.id).is_some()
+            && snapshot.processes.iter().any(|(id, report)| {
+                matches!(report.bucket, BucketHealth::Failing(_))
+                    && snapshot.shards_of(*id).next().is_some()
+            })
+    }
+}

@@ -1,0 +1,125 @@
+//! Turns a fault that comes and goes into a stable decision to leave service, or to return to it.
+
+use tokio::time::{Duration, Instant};
+
+/// Time without the fault cancels this fraction of the time with it. A fault that is present more than a
+/// fifth of the time therefore adds up.
+const DECAY_DIVISOR: u32 = 4;
+
+/// A fault within this many waits of a return is a relapse.
+const RELAPSE_WAITS: u32 = 4;
+
+/// Whether a process is out of service because of one kind of fault.
+#[derive(Debug)]
+pub struct Hysteresis {
+    period: Duration,
+    max_wait: Duration,
+    /// How long the fault must be absent for a return.
+    wait: Duration,
+    /// The recent time with the fault.
+    total: Duration,
+    observed_at: Option<Instant>,
+    /// While out of service, when the fault was last seen.
+    failed_at: Option<Instant>,
+    returned_at: Option<Instant>,
+}
+
+impl Hysteresis {
+    /// A process in service. It leaves once its time with the fault adds up to `period`, and returns
+    /// after as long without it. Each relapse doubles that wait, up to `max_wait`.
+    pub fn new(period: Duration, max_wait: Duration) -> Hysteresis {
+        Hysteresis {
+            period,
+            max_wait,
+            wait: period,
+            total: Duration::ZERO,
+            observed_at: None,
+            failed_at: None,
+            returned_at: None,
+        }
+    }
+
+    /// Whether the process is out of service.
+    pub fn is_out(&self) -> bool {
+        self.failed_at.is_some()
+    }
+
+    /// Records whether the process has had the fault since the previous call. A fault that `is_shared`
+    /// with all others takes no process out of service, but keeps it out.
+    pub fn observe(&mut self, has_fault: bool, is_shared: bool) {
+        let now = Instant::now();
+        // A gap between observations shows nothing about the fault.
+        let elapsed = self.observed_at.replace(now).map(|at| now - at);
+        let elapsed = elapsed.filter(|it| *it < self.period).unwrap_or_default();
+        match self.failed_at {
+            Some(_) if has_fault => self.failed_at = Some(now),
+            Some(at) if now - at >= self.wait => {
+                (self.failed_at, self.returned_at) = (None, Some(now))
+            }
+            Some(_) => {}
+            None if has_fault && !is_shared => self.total += elapsed,
+            None => self.total = self.total.saturating_sub(elapsed / DECAY_DIVISOR),
+        }
+        if self.total >= self.period {
+            self.leave();
+        }
+    }
+
+    /// Takes the process out of service now.
+    pub fn leave(&mut self) {
+        let now = Instant::now();
+        if self.failed_at.replace(now).is_none() {
+            let is_relapse =
+                (self.returned_at).is_some_and(|at| now - at < self.wait * RELAPSE_WAITS);
+            self.wait = if is_relapse {
+                self.max_wait.min(self.wait * 2)
+            } else {
+                self.period
+            };
+        }
+        self.total = Duration::ZERO;
+    }
+
+    /// Returns the process to service without a wait. Call it when no other process serves better.
+    pub fn end_wait(&mut self) {
+        self.failed_at = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PERIOD: Duration = Duration::from_secs(15);
+
+    /// Observes once a second, and returns whether the process is out afterwards.
+    async fn run(state: &mut Hysteresis, seconds: u32, has_fault: bool) -> bool {
+        for _ in 0..seconds {
+            tokio::time::advance(Duration::from_secs(1)).await;
+            state.observe(has_fault, false);
+        }
+        state.is_out()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_intermittent_fault_adds_up_and_a_rare_one_does_not() {
+        let mut state = Hysteresis::new(PERIOD, PERIOD);
+        for _ in 0..20 {
+            assert!(!run(&mut state, 10, true).await && !run(&mut state, 50, false).await);
+        }
+        assert!(!run(&mut state, 12, true).await && !run(&mut state, 10, false).await);
+        for _ in 0..20 {
+            assert!(run(&mut state, 12, true).await && run(&mut state, 10, false).await);
+        }
+        assert!(!run(&mut state, 5, false).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_relapse_doubles_the_wait_until_the_process_has_served_for_long() {
+        let mut state = Hysteresis::new(PERIOD, 4 * PERIOD);
+        for (wait, in_service) in [(15, 1), (30, 1), (60, 1), (60, 240), (15, 1)] {
+            assert!(run(&mut state, 16, true).await && run(&mut state, wait - 1, false).await);
+            assert!(!run(&mut state, in_service, false).await);
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! A host on SQLite and S3: it is quiet when idle, starts without its bucket, and is told from its clone.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use minca_hosting::constants::SPACES_PATH;
+use minca_record::content_id::ContentId;
+use tempfile::TempDir;
+use testkit::s3_server::{BUCKET, OWNER, S3Server};
+use testkit::{eventually, eventually_eq};
+
+use crate::support::{
+    LOG, RunningHost, Tenant, expect_failure, expect_success, holdfast, http_get, responds_with,
+};
+
+struct Deployment {
+    s3: S3Server,
+    flags: Vec<String>,
+    data: PathBuf,
+    folder: TempDir,
+}
+
+impl Deployment {
+    async fn new() -> Deployment {
+        let (s3, folder) = (S3Server::start().await, tempfile::tempdir().unwrap());
+        let secret = folder.path().join("secret");
+        std::fs::write(&secret, OWNER.1).unwrap();
+        let flags = vec![
+            format!("--bucket-url=s3://{BUCKET}"),
+            format!("--bucket-endpoint={}", s3.endpoint()),
+            format!("--bucket-key-id={}", OWNER.0),
+            format!("--bucket-secret-file={}", secret.display()),
+            "--bucket-allow-http=true".to_owned(),
+            "--lease-ttl=5s".to_owned(),
+            "--hosting-enabled=true".to_owned(),
+        ];
+        Deployment {
+            s3,
+            flags,
+            data: folder.path().join("data"),
+            folder,
+        }
+    }
+
+    fn start(&self) -> RunningHost {
+        RunningHost::start(
+            &self.data,
+            &Vec::from_iter(self.flags.iter().map(String::as_str)),
+        )
+    }
+
+    fn command(&self, arguments: &str) -> Command {
+        let mut command = holdfast(&self.data, arguments);
+        command.args(&self.flags);
+        command
+    }
+}
+
+fn copy(from: &Path, to: &Path) {
+    expect_success(Command::new("cp").arg("-a").args([from, to]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_host_sends_no_requests_and_renews_its_leases_without_writing() {
+    let deployment = Deployment::new().await;
+    let _host = deployment.start();
+    let wal = deployment
+        .data
+        .join(format!("{}-wal", store::DATABASE_FILE));
+    let activity = || (deployment.s3.requests(), wal.metadata().unwrap().len());
+    // The jobs of the start end, and then several renewals pass.
+    eventually!({
+        let before = activity();
+        tokio::time::sleep(Duration::from_secs(11)).await;
+        activity() == before
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_clone_with_the_same_settings_is_refused_and_a_moved_folder_is_not() {
+    let mut deployment = Deployment::new().await;
+    let host = deployment.start();
+    let tenant = Tenant::add(deployment.command("carry add"));
+    tenant.write(&host.url, "kept").await;
+    assert!(host.stop());
+
+    let (path, moved) = (
+        deployment.data.clone(),
+        deployment.folder.path().join("moved"),
+    );
+    std::fs::rename(&path, &moved).unwrap();
+    copy(&moved, &path);
+    let mut clone = deployment.command("serve --listen=127.0.0.1:0 --metrics-listen=127.0.0.1:0");
+    deployment.data = moved;
+    let mut assert_refused =
+        || assert!(expect_failure(&mut clone).contains("`holdfast bucket take-over`"));
+    assert_refused();
+    let host = deployment.start();
+    assert_refused();
+    assert_eq!(tenant.read(&host.url).await, "kept");
+    assert!(host.stop());
+
+    deployment.data = path;
+    assert!(expect_success(&mut deployment.command("bucket take-over")).contains("now owns"));
+    assert_eq!(tenant.read(&deployment.start().url).await, "kept");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stale_host_syncs_without_its_bucket_does_nothing_final_and_recovers_when_it_returns() {
+    let deployment = Deployment::new().await;
+    let (database, backup) = (
+        deployment.data.join(store::DATABASE_FILE),
+        deployment.folder.path().join("backup"),
+    );
+    let host = deployment.start();
+    let tenant = Tenant::add(deployment.command("carry add"));
+    tenant.write(&host.url, "a").await;
+    assert!(host.stop());
+    copy(&database, &backup);
+    let host = deployment.start();
+    tenant.write(&host.url, "b").await;
+    assert!(host.stop());
+    copy(&backup, &database);
+
+    deployment.s3.throttle(usize::MAX);
+    let host = deployment.start();
+    tenant.write(&host.url, "c").await;
+    assert_eq!(tenant.read(&host.url).await, "a,c");
+    assert!(responds_with(host.metrics_address, "/ready", 200, "").await);
+    let unknown = format!("{SPACES_PATH}{}", ContentId::of(b"unknown"));
+    assert_eq!(http_get(host.address, &unknown).await.status, 503);
+    assert_eq!(
+        http_get(host.address, "/host/billing/webhook").await.status,
+        503
+    );
+    let remove = format!("carry remove --delete {}", tenant.space.id());
+    let refused = expect_failure(&mut deployment.command(&remove));
+    assert!(refused.contains("has not reached the bucket"), "{refused}");
+
+    deployment.s3.throttle(0);
+    let log = || std::fs::read_to_string(deployment.data.join(LOG)).unwrap();
+    eventually!(log().contains("rollback detected"));
+    eventually_eq!(tenant.read(&host.url).await, "a,b,c");
+    assert_eq!(http_get(host.address, &unknown).await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn doctor_and_the_bucket_check_warn_about_versioning_without_expiry() {
+    let rule = "<Rule><Status>Enabled</Status><NoncurrentVersionExpiration></NoncurrentVersionExpiration></Rule>";
+    let disabled = "<Rule><Status>Disabled</Status><NoncurrentVersionExpiration></NoncurrentVersionExpiration></Rule>";
+    for (rules, warns) in [(None, false), (Some(rule), false), (Some(disabled), true)] {
+        let deployment = Deployment::new().await;
+        rules
+            .into_iter()
+            .for_each(|rules| deployment.s3.claim_versioning(rules));
+        let text = expect_success(&mut deployment.command("doctor"));
+        assert_eq!(text.contains("versioned"), warns, "{text}");
+        if warns {
+            let output = deployment.command("bucket check").output().unwrap();
+            assert!(
+                String::from_utf8_lossy(&output.stdout).contains("no lifecycle rule"),
+                "{output:?}"
+            );
+        }
+    }
+}
