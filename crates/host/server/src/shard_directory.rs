@@ -52,12 +52,14 @@ impl ShardMap {
 struct Freshness {
     loaded_at: Option<Instant>,
     error: Option<String>,
-    /// Whether this front-end is unready because of its links.
+    /// Whether this front-end is unready because of its links or its own fault.
     isolation: Hysteresis,
     /// Why it was last isolated.
-    cause: &'static str,
+    cause: String,
     /// Whether another front-end served better then. If not, a wait would prolong the outage.
     has_substitute: bool,
+    /// Until the process has been without a fault once, a fault takes effect at once.
+    is_new: bool,
 }
 
 const NO_OWNER: &str = "no worker owns a shard: start one, or see `holdfast admin cluster`";
@@ -95,7 +97,8 @@ impl ShardDirectory {
                 loaded_at: None,
                 error: None,
                 isolation: Hysteresis::new(max_age, max_age),
-                cause: NO_OWNER,
+                cause: String::new(),
+                is_new: true,
                 has_substitute: false,
             }),
             max_age,
@@ -145,7 +148,8 @@ impl ShardDirectory {
         }
     }
 
-    /// Records whether this front-end serves no shard, or misses one that it is expected to reach.
+    /// Records whether this front-end serves no shard, misses one that it is expected to reach, or has a
+    /// fault that another front-end does not have.
     fn observe(&self, snapshot: &ClusterSnapshot) {
         let own = ProcessReport {
             links: self.health.borrow().links.clone(),
@@ -156,15 +160,30 @@ impl ShardDirectory {
             .map(|owner| owner.info.id)
             .partition(|id| own.reaches(*id));
         (self.unreachable_shards).set(instrumentation::gauge_value(missed.len()));
-        let is_faulty = (snapshot.reachable_workers().iter()).any(|id| missed.contains(id));
-        let is_isolated = is_faulty || reached.is_empty();
+        let expected = snapshot.reachable_workers();
+        let is_isolated = reached.is_empty() || expected.iter().any(|id| missed.contains(id));
         let is_better = |other: &ProcessReport| missed.iter().any(|id| other.reaches(*id));
 
         let mut freshness = self.freshness.lock();
         (freshness.loaded_at, freshness.error) = (Some(Instant::now()), None);
-        freshness.isolation.observe(is_isolated, false);
-        if is_isolated {
-            freshness.cause = if missed.is_empty() { NO_OWNER } else { NO_LINK };
+        let fault = snapshot.own_fault(self.connector.local_id());
+        freshness.is_new &= fault.is_some();
+        let fault = fault.filter(|(rank, _)| {
+            snapshot.processes.iter().any(|(id, other)| {
+                let fault = other.worst_fault();
+                let is_fitter = (freshness.is_new && fault.is_none())
+                    || snapshot.proven_rank(*id, fault) < *rank;
+                is_fitter && other.links.is_some() && expected.iter().all(|id| other.reaches(*id))
+            })
+        });
+        (freshness.isolation).observe(is_isolated || fault.is_some(), false);
+        if let Some((_, cause)) = fault {
+            (freshness.cause, freshness.has_substitute) = (cause, !freshness.is_new);
+            if freshness.is_new {
+                freshness.isolation.leave();
+            }
+        } else if is_isolated {
+            freshness.cause = if missed.is_empty() { NO_OWNER } else { NO_LINK }.to_owned();
             freshness.has_substitute = snapshot.fronts().any(is_better);
         } else if !freshness.has_substitute || snapshot.fronts().count() == 1 {
             freshness.isolation.end_wait();
@@ -177,7 +196,7 @@ impl ShardDirectory {
         let freshness = self.freshness.lock();
         if (freshness.loaded_at).is_some_and(|at| at.elapsed() < self.max_age) {
             if freshness.isolation.is_out() {
-                return Err(NotReady(freshness.cause.to_owned()));
+                return Err(NotReady(freshness.cause.clone()));
             }
             return Ok(());
         }

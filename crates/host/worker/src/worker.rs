@@ -303,6 +303,15 @@ impl Worker {
     /// Checks that heartbeats succeed and that the database is not failing persistently. A worker
     /// without shards is ready, unless it is unhealthy.
     pub fn readiness(&self) -> Result<(), String> {
+        self.database_readiness()?;
+        match self.manager.unhealthy_cause() {
+            Some(cause) => Err(format!("this worker takes no shards: {cause}")),
+            None => Ok(()),
+        }
+    }
+
+    /// Like [`Worker::readiness`], but also passes while the worker is unhealthy.
+    pub fn database_readiness(&self) -> Result<(), String> {
         if let Some(cause) = self.monitor.persistent_failure() {
             return Err(cause);
         }
@@ -312,10 +321,7 @@ impl Worker {
                 .cause()
                 .unwrap_or_else(|| "waiting to renew the database leases".to_owned()));
         }
-        match self.manager.unhealthy_cause() {
-            Some(cause) => Err(format!("this worker takes no shards: {cause}")),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     /// Why database operations have been failing for a while, if they have.

@@ -172,23 +172,16 @@ async fn serve(stream: TcpStream, s3: S3Service, state: Arc<ServerState>) {
             if throttled.is_ok() {
                 return Ok::<HttpResponse, HttpError>(slow_down());
             }
-            let asks_for_rules = request
-                .uri()
-                .query()
-                .is_some_and(|it| it.contains("lifecycle"));
-            let mut response = s3.call(request.map(Body::from)).await?;
-            match rules {
-                // The server has checked the signature, but lacks the operation.
-                Some(rules)
-                    if asks_for_rules
-                        && response.status() == hyper::StatusCode::NOT_IMPLEMENTED =>
-                {
-                    response = Response::new(Body::from(rules.to_owned()));
-                }
-                Some(_) => drop(response.headers_mut().insert("x-amz-version-id", 1.into())),
-                None => {}
-            }
-            Ok(response)
+            let query = request.uri().query().unwrap_or_default().to_owned();
+            let response = s3.call(request.map(Body::from)).await?;
+            // The server has checked the signature, but lacks these operations.
+            let body =
+                match rules.filter(|_| response.status() == hyper::StatusCode::NOT_IMPLEMENTED) {
+                    Some(rules) if query.contains("lifecycle") => rules,
+                    Some(_) if query.contains("versioning") => "<Status>Enabled</Status>",
+                    _ => return Ok(response),
+                };
+            Ok(Response::new(Body::from(body.to_owned())))
         }
     });
     // An error only means that the client disconnected.

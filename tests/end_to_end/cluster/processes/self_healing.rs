@@ -111,6 +111,7 @@ async fn a_bucket_outage_moves_nothing_and_an_unreachable_worker_still_yields_du
     assert_eq!(moves(&cluster, &[a, b]).await, before);
     let doctor = cluster.command(front, "doctor").output().await.unwrap();
     assert!(output_text(&doctor).contains("fail  backups"), "{doctor:?}");
+    assert!(!output_text(&doctor).contains("versioned"), "{doctor:?}");
 
     cluster[a].proxy(Route::Link).blackhole();
     eventually_eq!(cluster[b].metric(OWNED).await, f64::from(SHARDS));
@@ -148,6 +149,34 @@ async fn a_front_end_that_alone_cannot_reach_workers_becomes_unready_and_no_shar
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_that_starts_without_the_bucket_is_ready_unless_another_serves_better() {
+    let mut cluster = Cluster::new(BINARY, &[]);
+    let (good, worker) = (
+        cluster.add(Role::All).await,
+        cluster.add(Role::Worker).await,
+    );
+    let new = cluster.define(Role::All);
+    cluster[new].proxy(Route::Bucket).reset();
+    cluster.spawn(new);
+    eventually!(is_unready(&cluster, new, "bucket is unavailable").await);
+    // The only front-end stays ready, although its worker takes no shards.
+    cluster.stop(good).await;
+    eventually!(cluster[new].is_ready().await);
+    eventually_eq!(cluster[worker].metric(OWNED).await, f64::from(SHARDS));
+    // A rollout continues during an outage that all processes share.
+    cluster[worker].proxy(Route::Bucket).reset();
+    cluster[good].proxy(Route::Bucket).reset();
+    cluster.start(good).await;
+    cluster.until_balanced().await;
+    for node in [good, worker, new] {
+        cluster[node].proxy(Route::Bucket).heal();
+    }
+    eventually!(cluster[new].log().contains("the bucket has returned"));
+    eventually!(cluster[new].is_ready().await);
+    subscribe(&cluster[new]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_two_processes_that_cannot_reach_each_other_takes_all_shards() {
     let mut cluster = Cluster::new(BINARY, &[]);
     let mut nodes = [Role::All; 2].map(|role| cluster.define(role));
@@ -162,6 +191,7 @@ async fn one_of_two_processes_that_cannot_reach_each_other_takes_all_shards() {
         cluster[nodes[0]].metric(OWNED).await == f64::from(SHARDS)
     });
     let [winner, loser] = nodes;
+    eventually!(!cluster[loser].is_ready().await);
     tokio::time::sleep(2 * LEASE).await;
     assert!(cluster[winner].is_ready().await && !cluster[loser].is_ready().await);
     tenant.write(&cluster[winner].url(), "served").await;

@@ -131,7 +131,7 @@ impl CheckpointStatus {
     }
 
     /// The bucket's latest intact checkpoint, or 0.
-    pub fn latest(&self) -> u64 {
+    fn latest(&self) -> u64 {
         self.slots.iter().flatten().copied().max().unwrap_or(0)
     }
 
@@ -197,6 +197,16 @@ impl HostBucket {
             status.repair_slots(self).await?;
         }
         Ok(status)
+    }
+
+    /// Creates the slots that were never written. Any copy of the bucket then has all slots, so the host
+    /// notices if one is copied over the bucket. No host may be running.
+    pub async fn create_checkpoint_slots(&self) -> Result<(), BucketError> {
+        let create = async |slot| match self.read_slot(slot).await? {
+            Some(0) => self.write_slot(slot, 0).await,
+            _ => Ok(()),
+        };
+        try_join_all((0..SLOTS).map(create)).await.map(drop)
     }
 
     /// Makes the database older than the bucket, so that no host serves before a recovery completes.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use prometheus::IntCounter;
-use store::Store;
+use store::{Milestone, Store};
 use tokio::time::{Duration, Instant, timeout};
 
 use super::installation::{Installation, Site};
@@ -42,7 +42,7 @@ pub struct BucketGuard {
     /// Locked during a check.
     checking: tokio::sync::Mutex<()>,
     status: Mutex<Status>,
-    /// The latest checkpoint that the bucket is known to have had. 0 if there is none.
+    /// This process's latest checkpoint, until it is saved in the database. Otherwise 0.
     checkpoint: AtomicU64,
     outdated: Option<IntCounter>,
 }
@@ -140,27 +140,26 @@ impl BucketGuard {
         self.update(Some(names)).await
     }
 
-    /// Makes this installation the owner, whichever was. Returns false if it already was.
+    /// Makes this installation the owner, whichever was, and forgets the earlier addresses and machines.
+    /// Returns whether the record named another run, whose processes may still be writing.
     ///
     /// # Errors
     /// The store or the bucket failed. Repeating the call is safe.
     pub async fn take_over(&self) -> Result<bool, BackupError> {
         let reading = self.read().await?;
-        match (self.admit(&reading).await, reading.record()) {
-            (Err(BackupError::Bucket(BucketError::OtherOwner)), Some(record)) => {
-                let installation = reading.own.clone();
-                self.write(
-                    &reading,
-                    OwnerRecord {
-                        installation,
-                        ..record.clone()
-                    },
-                )
-                .await?;
-                Ok(true)
-            }
-            (result, _) => result.map(|()| false),
-        }
+        let Some(previous) = reading.record() else {
+            return Ok(false);
+        };
+        let installation = reading.own.clone();
+        self.write(
+            &reading,
+            OwnerRecord {
+                installation,
+                ..previous.clone()
+            },
+        )
+        .await?;
+        Ok(previous.installation.run != reading.own.run)
     }
 
     /// Checks the bucket if the database has changed its server or its record, if the process was
@@ -169,6 +168,7 @@ impl BucketGuard {
     /// # Errors
     /// As for [`BucketGuard::verify`].
     pub async fn maintain(&self, last_call: Instant) -> Result<(), BackupError> {
+        self.save_checkpoint().await?;
         let (own, in_database) = self.read_database().await?;
         let confirmed = self.status.lock().confirmed.clone();
         if confirmed.is_some_and(|(at, record)| {
@@ -210,23 +210,58 @@ impl BucketGuard {
         refused_since.is_some_and(|since| since.elapsed() > self.period)
     }
 
-    /// Schedules the repair of a bucket that lacks something which the host wrote.
+    /// Whether the bucket lacks its owner record, or a checkpoint that it has had. Only reads.
+    ///
+    /// # Errors
+    /// The store or the bucket failed.
+    pub async fn is_outdated(&self) -> Result<bool, BackupError> {
+        self.lacks_writes(&self.read().await?).await
+    }
+
+    /// Saves this process's latest checkpoint, so that any process notices if the bucket loses it. Call it
+    /// before the process stops.
     ///
     /// # Errors
     /// The store failed.
-    pub async fn report_outdated(&self) -> Result<(), BackupError> {
+    pub async fn save_checkpoint(&self) -> Result<(), BackupError> {
+        match self.checkpoint.swap(0, Ordering::Relaxed) {
+            0 => Ok(()),
+            latest => Ok(self
+                .store
+                .set_milestone(Milestone::BucketCheckpoint, latest)
+                .await?),
+        }
+    }
+
+    pub(super) fn record_checkpoint(&self, checkpoint: u64) {
+        self.checkpoint.fetch_max(checkpoint, Ordering::Relaxed);
+    }
+
+    async fn lacks_writes(&self, reading: &Reading) -> Result<bool, BackupError> {
+        let saved = self.store.milestone(Milestone::BucketCheckpoint).await?;
+        let checkpoint = self
+            .checkpoint
+            .load(Ordering::Relaxed)
+            .max(saved.unwrap_or(0));
+        Ok(
+            (matches!(reading.in_bucket, ReadOutcome::Missing) && reading.in_database.is_some())
+                || (checkpoint > 0 && self.bucket.has_lost_checkpoint(checkpoint).await?),
+        )
+    }
+
+    /// Schedules the repair of a bucket that lacks something which the host wrote.
+    async fn report_outdated(&self) -> Result<(), BackupError> {
         self.store.request_scrub().await?;
+        self.checkpoint.store(0, Ordering::Relaxed);
+        self.store
+            .set_milestone(Milestone::BucketCheckpoint, 0)
+            .await?;
         self.outdated.iter().for_each(IntCounter::inc);
         tracing::warn!(
             "the bucket is older than the database, so all backups will be checked and completed; \
              if this repeats, the processes use different buckets: check the bucket settings"
         );
         Ok(())
-    }
-
-    /// Records that the bucket has `checkpoint`. Later checks notice if it loses that.
-    pub fn record_checkpoint(&self, checkpoint: u64) {
-        self.checkpoint.fetch_max(checkpoint, Ordering::Relaxed);
     }
 
     /// Fails unless this installation is known to own the bucket, checking first if necessary.
@@ -269,12 +304,8 @@ impl BucketGuard {
             self.status.lock().refused_since.get_or_insert(started_at);
         }
         admitted?;
-        let checkpoint = self.checkpoint.load(Ordering::Relaxed);
-        if (matches!(reading.in_bucket, ReadOutcome::Missing) && reading.in_database.is_some())
-            || (checkpoint > 0 && self.bucket.has_lost_checkpoint(checkpoint).await?)
-        {
+        if self.lacks_writes(&reading).await? {
             self.report_outdated().await?;
-            self.checkpoint.store(0, Ordering::Relaxed);
         }
         let is_starting = self.status.lock().confirmed.is_none();
         let installation = match reading.record() {
@@ -304,6 +335,13 @@ impl BucketGuard {
             return Ok(());
         };
         let last_run = self.last_run.0.lock().clone();
+        // Two standbys of one primary can be promoted to the same timeline.
+        let mut installation = installation.clone();
+        if let Some(saved) = &reading.in_database
+            && reading.own.timeline == installation.timeline
+        {
+            installation.timeline = installation.timeline.min(saved.installation.timeline);
+        }
         let admits = |is_behind| installation.admits(&reading.own, last_run.as_deref(), is_behind);
         if admits(true)
             || (admits(reading.database_revision() < installation.revision)

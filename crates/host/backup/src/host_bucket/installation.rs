@@ -8,7 +8,7 @@ use store::ServerIdentity;
 
 /// The length of each list in the record. Processes may reach one database at different addresses, such as
 /// those of their own poolers.
-const MAX_ENTRIES: usize = 64;
+const MAX_ENTRIES: usize = 48;
 
 /// Where a process has its database and its bucket, according to its settings and its file system.
 #[derive(Clone, Debug, Default)]
@@ -39,11 +39,11 @@ pub struct Installation {
     pub(super) bucket: String,
     /// What only standbys and block-level copies share with the database.
     lineage: String,
-    timeline: u64,
+    pub(super) timeline: u64,
     /// One run of the database server, or of SQLite's machine. No copy shares it.
     pub(super) run: String,
-    /// The run that this one was assumed to have replaced in a restart.
-    replaced_run: Option<String>,
+    /// The earlier runs that were assumed to have ended in a restart, oldest first.
+    ended_runs: Vec<String>,
     /// The addresses at which the database has been used, oldest first.
     addresses: Vec<String>,
     /// The mounted data folders of the owner's processes, each with its address, oldest first.
@@ -70,7 +70,7 @@ impl Installation {
             run: hash(&[&lineage, started, &timeline]),
             lineage,
             timeline: server.timeline,
-            replaced_run: None,
+            ended_runs: Vec::new(),
             addresses: vec![hash(&[&site.address])],
             machines: Vec::from_iter(
                 site.folder
@@ -97,7 +97,7 @@ impl Installation {
             // The record was copied with its bucket, and says nothing about the copy.
             || self.bucket != own.bucket
             // That run has not ended, so the database that replaced it is a copy.
-            || self.replaced_run.as_ref() == Some(&own.run)
+            || self.ended_runs.contains(&own.run)
             // The owner's own process was moved to this server.
             || (last_run == Some(&self.run) && (has_lineage || !is_behind))
             // The same happened while that process was stopped.
@@ -109,26 +109,29 @@ impl Installation {
     /// written its details before, so that processes which disagree do not keep rewriting the record.
     pub(super) fn continued_by(&self, own: &Installation, is_starting: bool) -> Installation {
         // Nothing that was recorded by a clone, or for another bucket, may admit anyone later.
-        if self.replaced_run.as_ref() == Some(&own.run)
-            || (is_starting && self.bucket != own.bucket)
-        {
+        if self.ended_runs.contains(&own.run) || (is_starting && self.bucket != own.bucket) {
             return Installation {
                 revision: self.revision,
                 ..own.clone()
             };
         }
-        let mut next = self.clone();
+        let (mut next, mut ended) = (self.clone(), Vec::new());
         if self.run != own.run {
-            next.replaced_run = (own.timeline <= self.timeline).then(|| self.run.clone());
+            if own.lineage == self.lineage && own.timeline <= self.timeline {
+                ended.push(self.run.clone());
+            }
             (next.lineage, next.timeline, next.run) =
                 (own.lineage.clone(), own.timeline, own.run.clone());
         }
         for (list, entries) in [
             (&mut next.addresses, &own.addresses),
             (&mut next.machines, &own.machines),
+            (&mut next.ended_runs, &ended),
         ] {
             for entry in entries {
-                if !list.contains(entry) && (is_starting || list.len() < MAX_ENTRIES) {
+                if !list.contains(entry)
+                    && (is_starting || !ended.is_empty() || list.len() < MAX_ENTRIES)
+                {
                     list.push(entry.clone());
                     list.drain(..list.len().saturating_sub(MAX_ENTRIES));
                 }
@@ -241,7 +244,9 @@ mod tests {
             postgres("a", "db", 1, "monday"),
             postgres("a", "db", 1, "friday"),
         );
-        let taken = original.continued_by(&clone, true);
+        let taken = original
+            .continued_by(&postgres("a", "db", 1, "thursday"), true)
+            .continued_by(&clone, true);
         assert!(taken.admits(&original, None, true));
         let returned = taken.continued_by(&original, false);
         assert!(!returned.admits(&clone, Some(&clone.run), true));
@@ -249,5 +254,8 @@ mod tests {
         // A former primary that keeps running does not undo a failover.
         let promoted = original.continued_by(&postgres("a", "db", 2, "friday"), false);
         assert!(!promoted.admits(&original, Some(&original.run), true));
+        // Neither does the source of a logical replica undo the move.
+        let moved = original.continued_by(&postgres("b", "db", 1, "friday"), false);
+        assert!(!moved.admits(&original, None, true));
     }
 }

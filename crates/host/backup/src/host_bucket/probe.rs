@@ -8,6 +8,9 @@ use super::HostBucket;
 use crate::error::BucketError;
 use crate::keys;
 
+/// Many packets, because some network faults spare small requests.
+const OBJECT_BYTES: usize = 32 << 10;
+
 /// Writes, reads and deletes a segment and a file of a space that cannot exist. A fault that affects only
 /// some real spaces does not fail it, because another worker would not serve those better.
 pub struct BucketProbe {
@@ -41,8 +44,8 @@ impl BucketProbe {
         self.leftovers = vec![segment, file];
         let objects = self.bucket.objects();
         let tests = self.leftovers.iter().map(|key| async {
-            objects.put(key, "probe").await?;
-            objects.get(key, 0).await
+            objects.put(key, vec![0; OBJECT_BYTES]).await?;
+            objects.get(key, OBJECT_BYTES as u64).await
         });
         try_join_all(tests).await?;
         self.delete_leftovers().await

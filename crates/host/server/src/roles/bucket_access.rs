@@ -5,7 +5,7 @@ use std::sync::Arc;
 use backup::{BucketGuard, BucketProbe, HostBucket};
 use bucket::{BucketError, BucketMetrics};
 use minca_record::signing::SigningKey;
-use store::{BucketHealth, Holder, Store};
+use store::{BucketHealth, Store};
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep_until, timeout};
 
@@ -49,7 +49,7 @@ impl BucketAccess {
         if !has_served && inspected.as_ref().err().is_none_or(is_bucket_failure) {
             bucket.objects().probe().await?;
         }
-        let (key, is_outdated) = match inspected {
+        let key = match inspected {
             Err(error) if has_served && !watermark.is_recovering && is_bucket_failure(&error) => {
                 tracing::error!(
                     %error,
@@ -58,29 +58,18 @@ impl BucketAccess {
                 );
                 store.detector().set_unverified();
                 (
-                    (
-                        ownership::open_key(config, store).await?,
-                        KeyOrigin::Existing,
-                    ),
-                    false,
+                    ownership::open_key(config, store).await?,
+                    KeyOrigin::Existing,
                 )
             }
             inspected => {
-                let is_outdated = inspected?;
-                ownership::ensure_same_bucket(config, store, &guard, is_outdated).await?;
-                (
-                    ownership::claim(config, database, &bucket, &guard, purpose).await?,
-                    is_outdated,
-                )
+                inspected?;
+                ownership::ensure_same_bucket(config, store, &guard).await?;
+                ownership::claim(config, database, &bucket, &guard, purpose).await?
             }
         };
         let bucket = bucket.with_guard(Arc::clone(&guard));
         let bucket = process.recover(config, database, bucket).await?;
-        if is_outdated {
-            guard.report_outdated().await?;
-            // The checkpoint keeps the next start from reporting again. The monitor reports a failure.
-            let _ = timeout(config.lease_ttl, bucket.checkpoint()).await;
-        }
         Ok(BucketAccess { bucket, guard, key })
     }
 }
@@ -96,12 +85,12 @@ pub(super) fn is_bucket_failure(error: &StorageError) -> bool {
 /// Keeps [`Health::bucket`] current. It sends no request while all real requests succeed.
 pub(super) struct BucketMonitor {
     store: Arc<Store>,
-    id: Holder,
     guard: Arc<BucketGuard>,
     probe: BucketProbe,
     metrics: BucketMetrics,
     /// The failures that had been counted at the last test. `None` before the first.
     failures: Option<u64>,
+    failed_at: Option<Instant>,
     period: Duration,
     health: watch::Sender<Health>,
 }
@@ -109,7 +98,7 @@ pub(super) struct BucketMonitor {
 impl BucketMonitor {
     /// Runs the first test, so that a worker without the bucket never takes shards from a better one.
     pub(super) async fn start(
-        (store, id): (Arc<Store>, Holder),
+        store: Arc<Store>,
         access: &BucketAccess,
         metrics: BucketMetrics,
         period: Duration,
@@ -121,11 +110,11 @@ impl BucketMonitor {
         );
         let mut monitor = BucketMonitor {
             store,
-            id,
             guard,
             probe,
             metrics,
             failures: None,
+            failed_at: None,
             period,
             health,
         };
@@ -157,10 +146,16 @@ impl BucketMonitor {
 
     async fn update(&mut self) {
         let was_failing = matches!(self.health.borrow().bucket, BucketHealth::Failing(_));
-        let mut next = BucketHealth::Untested;
-        if was_failing || self.failures != Some(self.metrics.failures()) || self.is_compared().await
+        // One passed test does not show that a bucket with random errors works.
+        let is_in_doubt = (self.failed_at).is_some_and(|at| at.elapsed() < 2 * self.period);
+        let mut next = BucketHealth::Unknown;
+        if was_failing
+            || is_in_doubt
+            || self.failures != Some(self.metrics.failures())
+            || self.is_compared().await
         {
             next = match timeout(self.period / 2, self.probe.run()).await {
+                Ok(Ok(())) if is_in_doubt => BucketHealth::Unknown,
                 Ok(Ok(())) => BucketHealth::Working,
                 // The database failed, which says nothing about the bucket.
                 Ok(Err(BucketError::Checkpoint(_))) => return,
@@ -169,27 +164,28 @@ impl BucketMonitor {
             };
             self.failures = Some(self.metrics.failures());
         }
-        match (&next, was_failing) {
-            (BucketHealth::Failing(error), false) => {
-                tracing::warn!(error, "this process cannot use the bucket")
+        if let BucketHealth::Failing(error) = &next {
+            if !is_in_doubt {
+                tracing::warn!(error, "this process cannot use the bucket");
             }
-            (BucketHealth::Working, true) => {
-                tracing::info!("this process can use the bucket again")
-            }
-            _ => {}
+            self.failed_at = Some(Instant::now());
+        } else if !is_in_doubt && self.failed_at.take().is_some() {
+            tracing::info!("this process can use the bucket again");
         }
         (self.health)
             .send_if_modified(|it| std::mem::replace(&mut it.bucket, next.clone()) != next);
     }
 
-    /// Whether another worker has shards but no bucket, and needs to know whether this one does better.
+    /// Whether another process cannot use the bucket, and needs to know whether this one does better.
     async fn is_compared(&self) -> bool {
         let snapshot = timeout(self.period / 3, self.store.cluster_snapshot()).await;
-        let snapshot = snapshot.ok().and_then(Result::ok).unwrap_or_default();
-        snapshot.worker(self.id).is_some()
-            && snapshot.processes.iter().any(|(id, report)| {
-                matches!(report.bucket, BucketHealth::Failing(_))
-                    && snapshot.shards_of(*id).next().is_some()
-            })
+        let reports = snapshot
+            .ok()
+            .and_then(Result::ok)
+            .unwrap_or_default()
+            .processes;
+        reports
+            .iter()
+            .any(|(_, report)| matches!(report.bucket, BucketHealth::Failing(_)))
     }
 }

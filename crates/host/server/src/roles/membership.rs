@@ -19,7 +19,7 @@ use crate::config::Config;
 use crate::shared_settings::SharedSettings;
 
 /// Bounds the requests of a stopping process, whose report would otherwise expire.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The machine's host name, which in Kubernetes is the pod's name.
 pub(super) fn host_name() -> String {
@@ -55,9 +55,9 @@ impl Membership {
         metrics: &Metrics,
     ) -> Result<Membership, StoreError> {
         let (health, changes) = watch::channel(Health::default());
-        let (process, requests) = ((Arc::clone(&store), id), metrics.bucket.clone());
+        let (requests, ttl) = (metrics.bucket.clone(), config.lease_ttl);
         let monitor =
-            BucketMonitor::start(process, access, requests, config.lease_ttl, health.clone());
+            BucketMonitor::start(Arc::clone(&store), access, requests, ttl, health.clone());
         let monitor = Box::pin(monitor).await;
         let own = SharedSettings::new(config);
         let policy = own.policy_with(std::iter::empty()).map(SharedPolicy::from);

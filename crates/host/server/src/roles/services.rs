@@ -19,7 +19,7 @@ use minca_record::signing::SigningKey;
 use store::Control;
 
 use super::bucket_access::BucketAccess;
-use super::membership::Membership;
+use super::membership::{LEAVE_TIMEOUT, Membership};
 use super::metrics::Metrics;
 use super::operator::OperatorPorts;
 use super::process::ProcessState;
@@ -176,7 +176,9 @@ impl Services {
 
     pub(super) async fn stop(self) {
         self.jobs.stop().await;
-        self.membership.leave().await;
+        // A failure only makes the next start less likely to notice an outdated bucket.
+        let saved = tokio::time::timeout(LEAVE_TIMEOUT, self.guard.save_checkpoint());
+        let _ = tokio::join!(saved, self.membership.leave());
         self.database.close().await;
     }
 }

@@ -133,6 +133,11 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
+    /// The id of this process.
+    pub(crate) fn local_id(&self) -> Holder {
+        self.local_id
+    }
+
     pub(super) fn new(
         credentials: Credentials,
         local_id: Holder,

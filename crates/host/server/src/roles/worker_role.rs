@@ -115,9 +115,15 @@ impl WorkerRole {
         }
     }
 
-    pub(super) fn readiness(&self) -> ReadyCheck {
+    /// A process that `has_front` can serve devices through other workers, and its front-end decides.
+    pub(super) fn readiness(&self, has_front: bool) -> ReadyCheck {
+        let check = if has_front {
+            Worker::database_readiness
+        } else {
+            Worker::readiness
+        };
         let worker = Arc::clone(&self.worker);
-        Arc::new(move || worker.readiness().map_err(NotReady))
+        Arc::new(move || check(&worker).map_err(NotReady))
     }
 
     pub(super) fn has_failed(&self) -> bool {

@@ -14,7 +14,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use minca_record::hex;
 use minca_record::signing::SigningKey;
-use store::{AcquireOutcome, BucketHealth, Holder, Shard, Store};
+use store::{AcquireOutcome, Holder, Shard, Store};
 
 use super::bucket::OpenBucketError;
 use super::data_folder;
@@ -230,8 +230,7 @@ pub fn guard(
     ))
 }
 
-/// Checks that no other installation owns the bucket. Only reads. Returns whether the bucket lacks
-/// checkpoints that the database has written to it.
+/// Checks that no other installation owns the bucket. Only reads.
 ///
 /// # Errors
 /// [`BucketError::OtherOwner`], unless the settings or the host key are wrong too, or the database or
@@ -242,7 +241,7 @@ pub fn inspect<'a>(
     bucket: &'a HostBucket,
     guard: &'a BucketGuard,
     purpose: OpenMode,
-) -> BoxFuture<'a, Result<bool, StorageError>> {
+) -> BoxFuture<'a, Result<(), StorageError>> {
     Box::pin(async move {
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, bucket.get_owner()).await;
         answer.map_err(|_| BucketError::Unavailable("a request timed out".to_owned()))??;
@@ -252,26 +251,18 @@ pub fn inspect<'a>(
             host_key::open(&config.host_key_file(), &found.existing_data())?;
             return Err(error.into());
         }
-        // The first checkpoint is only in the database, and each process may be writing another.
-        let store = database.store();
-        let tolerance = 1 + store.cluster_snapshot().await?.processes.len() as u64;
-        let watermark = store.watermark().await?;
-        let status = bucket
-            .checkpoint_status(store)
-            .await?
-            .with_watermark(watermark);
-        guard.record_checkpoint(status.latest());
-        Ok(status.missing_checkpoints() > tolerance)
+        // A start needs the checkpoints too.
+        bucket.checkpoint_status(database.store()).await?;
+        Ok(())
     })
 }
 
-/// Fails if running processes use another bucket. If its folder has another path or it `is_outdated`,
+/// Fails if running processes use another bucket. If its folder has another path or it looks outdated,
 /// they must show that they write to it. The reports of killed processes expire meanwhile.
 pub(crate) async fn ensure_same_bucket(
     config: &Config,
     store: &Store,
     guard: &BucketGuard,
-    is_outdated: bool,
 ) -> Result<(), StorageError> {
     let (own, started_at, mut challenge) = (SharedSettings::new(config), Instant::now(), None);
     loop {
@@ -280,13 +271,8 @@ pub(crate) async fn ensure_same_bucket(
         if others.is_empty() {
             return Ok(());
         } else if others.iter().all(|other| own.has_same_url(other)) {
-            // Processes that cannot write to the bucket leave it outdated, and cannot answer.
-            let reports = store.cluster_snapshot().await?.processes;
-            let is_failing = reports
-                .iter()
-                .all(|it| matches!(it.1.bucket, BucketHealth::Failing(_)));
-            let is_current = is_failing || (!is_outdated && guard.is_answered(0).await?);
-            if is_current && others.iter().any(|other| own.has_same_folder(other)) {
+            let has_folder = others.iter().any(|other| own.has_same_folder(other));
+            if challenge.is_none() && has_folder && !guard.is_outdated().await? {
                 return Ok(());
             }
             match challenge {
@@ -311,15 +297,15 @@ pub fn open<'a>(
 ) -> BoxFuture<'a, Result<(BucketGuard, SigningKey), StorageError>> {
     Box::pin(async move {
         let guard = guard(config, database, bucket, LastRun::default())?;
-        let is_outdated = inspect(config, database, bucket, &guard, purpose).await?;
-        ensure_same_bucket(config, database.store(), &guard, is_outdated).await?;
+        inspect(config, database, bucket, &guard, purpose).await?;
+        ensure_same_bucket(config, database.store(), &guard).await?;
         let (key, _) = claim(config, database, bucket, &guard, purpose).await?;
         Ok((guard, key))
     })
 }
 
 /// `holdfast bucket take-over`: makes the configured database the bucket's owner, and waits until the
-/// previous owner's permission to write has expired. Returns false if it was the owner already.
+/// previous owner's permission to write has expired.
 ///
 /// # Errors
 /// The bucket or the host key belongs to another host, or the database or the bucket failed.
@@ -327,16 +313,15 @@ pub async fn take_over(
     config: &Config,
     database: &Database,
     bucket: &HostBucket,
-) -> Result<bool, StorageError> {
+) -> Result<(), StorageError> {
     let found = Ownership::read(Some(database), Some(bucket)).await?;
     found.check(config, OpenMode::Restore)?;
     host_key::open(&config.host_key_file(), &found.existing_data())?;
     let guard = guard(config, database, bucket, LastRun::default())?;
-    let has_changed = Box::pin(guard.take_over()).await?;
-    if has_changed {
+    if Box::pin(guard.take_over()).await? {
         tokio::time::sleep(config.lease_ttl).await;
     }
-    Ok(has_changed)
+    Ok(())
 }
 
 /// Runs the checks, opens the host key (creating it for a new host) and ties the three together.
@@ -398,6 +383,9 @@ async fn check_and_record(
             ..OwnerRecord::default()
         };
         guard.claim(&record).await?;
+        if found.did.is_none() && !found.bucket_has_data {
+            Box::pin(bucket.create_checkpoint_slots()).await?;
+        }
     }
     if store.init_host_property(HOST_DID_PROPERTY, &did).await? != did {
         return Err(host_key::HostKeyError::OtherHost { path: key_file }.into());

@@ -87,10 +87,10 @@ pub struct ProcessReport {
 /// The result of a process's latest test of the bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BucketHealth {
-    /// No request has failed recently, so no test has run.
+    /// No test was needed, or the recent tests disagree.
     #[default]
-    Untested,
-    /// The test passed.
+    Unknown,
+    /// The recent tests passed.
     Working,
     /// The test failed, with this cause.
     Failing(String),
@@ -190,7 +190,7 @@ impl ClusterSnapshot {
         let rank = |id: &Holder| self.own_fault(*id).map_or(Rank::Healthy, |(rank, _)| rank);
         let mut workers = Vec::from_iter(self.workers.iter().map(|worker| worker.info.id));
         prefer(&mut workers, |id| {
-            self.worker(*id).is_some_and(|it| !it.is_draining)
+            self.fronts().any(|front| front.reaches(*id))
         });
         prefer(&mut workers, |id| rank(id) < Rank::NoSync);
         let mut fronts = Vec::from_iter(self.fronts());
@@ -221,7 +221,7 @@ impl ClusterSnapshot {
         let cut_off = self.fronts().filter(|front| !front.reaches(worker)).count();
         if own.as_ref().is_some_and(|(rank, _)| *rank == Rank::NoSync)
             || cut_off == 0
-            || self.reachable_workers().contains(&worker)
+            || (cut_off < self.fronts().count() && self.reachable_workers().contains(&worker))
         {
             return own;
         }
@@ -232,11 +232,27 @@ impl ClusterSnapshot {
         Some((Rank::NoSync, cause))
     }
 
-    fn own_fault(&self, worker: Holder) -> Option<(Rank, String)> {
+    /// Like [`ClusterSnapshot::worker_fault`] for any process, and without its links.
+    pub fn own_fault(&self, process: Holder) -> Option<(Rank, String)> {
         let cause = "it cannot write to the database; check the limit on connections";
-        match self.report(worker) {
+        match self.report(process) {
             Some(report) => report.worst_fault(),
             None => (!self.processes.is_empty()).then(|| (Rank::NoSync, cause.to_owned())),
+        }
+    }
+
+    /// The rank that a process with this `fault` has proven. An idle process does not notice an outage of
+    /// the bucket, so it counts as having the bucket only after a test.
+    pub fn proven_rank(&self, process: Holder, fault: Option<(Rank, String)>) -> Rank {
+        match fault {
+            Some((rank, _)) => rank,
+            None if self
+                .report(process)
+                .is_some_and(|it| it.bucket == BucketHealth::Working) =>
+            {
+                Rank::Healthy
+            }
+            None => Rank::NoBucket,
         }
     }
 

@@ -90,6 +90,8 @@ pub enum Milestone {
     ScrubRequest,
     /// The start of the current interval between scrubs of the host records.
     RecordScrub,
+    /// Not a time: a recent checkpoint that is known to have reached the bucket.
+    BucketCheckpoint,
 }
 
 impl Milestone {
@@ -102,6 +104,7 @@ impl Milestone {
             Milestone::Reconciliation => "reconciled_at",
             Milestone::ScrubRequest => "scrub_requested_at",
             Milestone::RecordScrub => "records_scrubbed_at",
+            Milestone::BucketCheckpoint => "bucket_checkpoint",
         }
     }
 }

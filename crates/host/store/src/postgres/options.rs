@@ -69,7 +69,7 @@ impl PostgresOptions {
         Self { metrics, ..self }
     }
 
-    /// The hosts and ports at which the database is configured, for comparison. Has no credentials.
+    /// The configured hosts, ports and database name, for comparison. Has no credentials.
     ///
     /// # Errors
     /// As for [`PostgresOptions::from_file`].

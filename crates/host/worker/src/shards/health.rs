@@ -5,7 +5,7 @@
 //! A fault that all workers share therefore moves nothing.
 
 use prometheus::IntGauge;
-use store::{BucketHealth, ClusterSnapshot, Holder, Rank, WorkerStatus};
+use store::{ClusterSnapshot, Rank, WorkerStatus};
 use tokio::sync::watch;
 use tokio::time::Duration;
 
@@ -54,14 +54,24 @@ impl Health {
             others.filter(|it| it.info.id != own.info.id && !it.is_draining)
         };
         let is_outranked = |rank| others().any(|it| it.rank < rank);
+        let faults =
+            Vec::from_iter(others().map(|it| (it.info.id, snapshot.worker_fault(it.info.id))));
+        // Without a front-end, nothing shows whether a link has recovered.
+        let is_unobserved = !snapshot.processes.is_empty() && snapshot.fronts().next().is_none();
         for (rank, state) in &mut self.faults {
+            let is_pending = is_unobserved && *rank == Rank::NoSync && state.is_out();
             let has_fault = current == *rank;
-            let is_shared =
-                has_fault && others().all(|it| proven_rank(snapshot, it.info.id) >= *rank);
-            state.observe(has_fault, is_shared);
-            if has_fault && self.is_new {
+            let is_shared = faults
+                .iter()
+                .all(|(id, fault)| snapshot.proven_rank(*id, fault.clone()) >= *rank);
+            state.observe(has_fault || is_pending, is_shared);
+            // A worker that starts during an outage of the bucket is as good as the others.
+            let is_outage =
+                *rank == Rank::NoBucket && faults.iter().all(|(_, fault)| fault.is_some());
+            if has_fault && self.is_new && !is_outage {
                 state.leave();
-            } else if current < *rank && (self.is_new || !is_outranked(*rank)) {
+            } else if (self.is_new && current <= *rank) || (current < *rank && !is_outranked(*rank))
+            {
                 state.end_wait();
             }
         }
@@ -86,23 +96,9 @@ impl Health {
     }
 }
 
-/// A worker's rank at this instant. An idle worker does not notice an outage of the bucket, so it counts
-/// as having the bucket only after a test.
-fn proven_rank(snapshot: &ClusterSnapshot, worker: Holder) -> Rank {
-    let has_bucket = (snapshot.report(worker)).is_some_and(|it| it.bucket == BucketHealth::Working);
-    let without_fault = if has_bucket {
-        Rank::Healthy
-    } else {
-        Rank::NoBucket
-    };
-    snapshot
-        .worker_fault(worker)
-        .map_or(without_fault, |(rank, _)| rank)
-}
-
 #[cfg(test)]
 mod tests {
-    use store::{ProcessReport, WorkerInfo};
+    use store::{BucketHealth, Holder, ProcessReport, WorkerInfo};
 
     use super::Rank::{Healthy, NoBucket, NoSync};
     use super::*;
@@ -207,6 +203,29 @@ mod tests {
         cluster.link(2, &[0, 1]);
         assert_eq!(cluster.run(2).await, [NoSync, Healthy]);
         cluster.snapshot.workers[1].is_draining = true;
+        assert_eq!(cluster.run(1).await, [Healthy; 2]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unreachable_worker_keeps_its_rank_whatever_happens_to_the_others() {
+        let mut cluster = Cluster::start(2, 1).await;
+        cluster.link(2, &[1]);
+        assert_eq!(cluster.run(15).await, [NoSync, Healthy]);
+        cluster.report(1).fault = Some(String::new());
+        assert_eq!(cluster.run(60).await, [NoSync, Healthy]);
+        cluster.link(2, &[]);
+        assert_eq!(cluster.run(60).await, [NoSync, Healthy]);
+        (cluster.report(1).fault, cluster.report(2).links) = (None, None);
+        assert_eq!(cluster.run(60).await, [NoSync, Healthy]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_worker_without_the_bucket_joins_only_if_the_others_lack_it_too() {
+        let mut cluster = Cluster::start(2, 1).await;
+        cluster.workers[0].is_new = true;
+        cluster.report(0).bucket = failing();
+        assert_eq!(cluster.run(1).await, [NoBucket, Healthy]);
+        cluster.report(1).bucket = failing();
         assert_eq!(cluster.run(1).await, [Healthy; 2]);
     }
 

@@ -16,7 +16,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 impl RemoteBucket {
     /// A warning for the operator if the bucket is versioned, unless a lifecycle rule is known to expire
-    /// old versions. Writes and deletes one scratch object. `None` if that fails, and on Google, whose
+    /// old versions. May write and delete one scratch object. `None` if that fails, and on Google, whose
     /// responses do not show whether versioning is on.
     pub async fn versioning_warning(&self) -> Option<String> {
         if matches!(self.provider, ProviderConfig::Google { .. })
@@ -24,7 +24,7 @@ impl RemoteBucket {
         {
             return None;
         }
-        let finding = match self.lifecycle_rules().await {
+        let finding = match self.configuration("lifecycle").await {
             Ok(rules) if rules.split("</Rule>").any(expires_old_versions) => return None,
             Ok(_) => "no lifecycle rule expires old versions: add one",
             Err(_) => "its lifecycle rules cannot be read: check that one expires old versions",
@@ -36,6 +36,10 @@ impl RemoteBucket {
     }
 
     async fn is_versioned(&self) -> Result<bool> {
+        if let Ok(versioning) = self.configuration("versioning").await {
+            return Ok(versioning.contains("<Status>Enabled</Status>"));
+        }
+        // Without the permission to ask, a version id is the best evidence.
         let bucket = self.open()?;
         let key = format!(
             "{PROBE_PREFIX}/{:x}",
@@ -46,9 +50,9 @@ impl RemoteBucket {
         Ok(written.version.is_some_and(|version| version != "null"))
     }
 
-    /// The lifecycle configuration in XML, or an empty string if there is none. `object_store` has no
+    /// The configuration with this name, in XML, or an empty string if there is none. `object_store` has no
     /// such request, but can sign it.
-    async fn lifecycle_rules(&self) -> Result<String> {
+    async fn configuration(&self, name: &str) -> Result<String> {
         let ProviderConfig::S3 {
             region,
             addressing,
@@ -61,7 +65,7 @@ impl RemoteBucket {
         let mut request = HttpRequest::new(HttpRequestBody::empty());
         let (root, query) = (
             Path::default(),
-            SignedUrlOptions::new().with_query([("lifecycle", "")]),
+            SignedUrlOptions::new().with_query([(name, "")]),
         );
         let url = s3.signed_url_opts(
             request.method().clone(),

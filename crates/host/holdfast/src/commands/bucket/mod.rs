@@ -59,13 +59,12 @@ pub async fn run(command: BucketCommand, config: &Config) -> Result<bool> {
 
 async fn take_over(config: &Config) -> Result<()> {
     let database = Database::open(config).await?;
-    let has_changed =
+    let result =
         async { ownership::take_over(config, &database, &open_bucket(config).await?).await };
-    let has_changed = has_changed.await;
+    let result = result.await;
     database.close().await;
-    print_line(if has_changed? {
-        "This database now owns the bucket. Start the host, or run `holdfast restore` if the database is empty."
-    } else {
-        "This database can already use the bucket. Nothing was changed."
-    })
+    result?;
+    print_line(
+        "This database now owns the bucket. Start the host, or run `holdfast restore` if the database is empty.",
+    )
 }

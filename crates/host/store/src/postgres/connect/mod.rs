@@ -85,10 +85,11 @@ impl Connector {
         })
     }
 
-    /// The hosts and ports in the connection string.
+    /// The hosts, ports and database name in the connection string.
     pub(super) fn address(&self) -> Result<String, OpenError> {
         let info = self.source.parse()?;
-        let parts = ["host", "hostaddr", "port"].map(|name| info.get(name).unwrap_or_default());
+        let parts =
+            ["host", "hostaddr", "port", "dbname"].map(|name| info.get(name).unwrap_or_default());
         Ok(parts.join(" "))
     }
 
