@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use prometheus::IntCounter;
 use store::{Milestone, Store};
-use tokio::time::{Duration, Instant, timeout};
+use tokio::time::{Duration, Instant, sleep, timeout};
 
 use super::installation::{Installation, Site};
 use super::{HostBucket, ReadOutcome};
@@ -111,12 +111,26 @@ impl BucketGuard {
         BucketGuard { outdated, ..self }
     }
 
-    /// Checks that this installation may use the bucket. Only reads.
+    /// Checks that this installation may use the bucket. Only reads. If the database has the owner's
+    /// lineage, waits for up to `patience`, in which the owner's processes may record a restart or a failover.
     ///
     /// # Errors
     /// [`BucketError::OtherOwner`], or the store or the bucket failed.
-    pub async fn verify(&self) -> Result<(), BackupError> {
-        self.admit(&self.read().await?).await
+    pub async fn verify(&self, patience: Duration) -> Result<(), BackupError> {
+        let deadline = Instant::now() + patience;
+        loop {
+            let reading = self.read().await?;
+            let is_related =
+                (reading.record()).is_some_and(|it| it.installation.lineage == reading.own.lineage);
+            match self.admit(&reading).await {
+                Err(BackupError::Bucket(BucketError::OtherOwner))
+                    if is_related && Instant::now() < deadline =>
+                {
+                    sleep(self.period / 3).await;
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Whether the database says that this installation has owned this bucket. Sends no request to it.

@@ -38,7 +38,7 @@ pub struct Installation {
     /// The bucket that the record was written to.
     pub(super) bucket: String,
     /// What only standbys and block-level copies share with the database.
-    lineage: String,
+    pub(super) lineage: String,
     pub(super) timeline: u64,
     /// One run of the database server, or of SQLite's machine. No copy shares it.
     pub(super) run: String,

@@ -395,7 +395,7 @@ impl Storage {
         if let (Some(database), Some(opened)) = (&self.database, &self.bucket) {
             let guard =
                 ownership::guard(&self.config, database, &opened.bucket, Default::default())?;
-            Box::pin(guard.verify()).await?;
+            Box::pin(guard.verify(Duration::ZERO)).await?;
             let status = opened.bucket.checkpoint_status(database.store()).await?;
             // `database` may be a snapshot from before a running host's latest checkpoint.
             let current = Database::open_unlocked(&self.config).await?;

@@ -246,7 +246,8 @@ pub fn inspect<'a>(
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, bucket.get_owner()).await;
         answer.map_err(|_| BucketError::Unavailable("a request timed out".to_owned()))??;
         let found = Ownership::read(Some(database), Some(bucket)).await?;
-        if let Err(error) = guard.verify().await {
+        let patience = 2 * u32::from(database.is_shared()) * config.lease_ttl;
+        if let Err(error) = guard.verify(patience).await {
             found.check(config, purpose)?;
             host_key::open(&config.host_key_file(), &found.existing_data())?;
             return Err(error.into());
