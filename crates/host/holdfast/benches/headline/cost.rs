@@ -109,7 +109,7 @@ pub(crate) async fn unused(run: Run, report: &mut Report) {
     let (metrics, bytes, seconds) = (host.metrics().await, written(), UNUSED_SECONDS * run.scale);
     sleep(Duration::from_secs_f64(seconds)).await;
     let per_day = |count: f64| count * 86_400.0 / seconds;
-    let requests = (host.metrics().await).since(&metrics, "minca_host_bucket_operations_total");
+    let requests = (host.metrics().await).since(&metrics, "bucket_operations_total");
     report.add("bucket requests a day", per_day(requests), AtMost(500.0));
     report.add(
         "MB written a day",
