@@ -289,7 +289,7 @@ pub(crate) async fn ensure_same_bucket(
     }
 }
 
-/// [`inspect`] and [`claim`] for a command. Returns the guard and the host key.
+/// Runs the checks of a start for a command, and claims the bucket. Returns the guard and the host key.
 pub fn open<'a>(
     config: &'a Config,
     database: &'a Database,
