@@ -429,6 +429,8 @@ impl World {
             .set_milestone(Milestone::Heartbeat, host_time())
             .await
             .unwrap();
+        // A test may have made the bucket fail.
+        let _ = (self.bucket.put_heartbeat(host_time(), &secret(), [0; 12])).await;
     }
 
     /// Runs the jobs once a day until `day`, counted from the start.
