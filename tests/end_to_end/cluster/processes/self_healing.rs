@@ -22,6 +22,12 @@ async fn start() -> (Cluster, NodeId, [NodeId; 2]) {
     let mut cluster = Cluster::new(BINARY, &[]);
     let [front, a, b] = [Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
     cluster.start_all(&[front, a, b]).await;
+    // New workers share the shards even before a front-end has reached them.
+    cluster.run_sql(
+        "SET statement_timeout = '60s'; DO $$ BEGIN
+            WHILE EXISTS (SELECT FROM workers WHERE fault_rank > 0) LOOP PERFORM pg_sleep(0.1); END LOOP;
+        END $$",
+    );
     cluster.until_balanced().await;
     (cluster, front, [a, b])
 }
