@@ -366,7 +366,22 @@ fn frames() -> Vec<Vec<u8>> {
         ]
         .concat(),
         frame(0x88, &[0x03, 0xED]),
-        frame(0xC2, b"reserved"),
+        frame(0xA2, b"reserved"),
+        // Compressed messages: two examples of RFC 7692, one over the limit, and dynamic codes.
+        frame(0xC1, b"\xf2\x48\xcd\xc9\xc9\x07\x00"),
+        [
+            frame(0x42, b"\xf2\x48\x05\0\0\0\xff\xff"),
+            frame(0x80, b"\xca\xc9\xc9\x07\0"),
+        ]
+        .concat(),
+        frame(0xC2, &miniz_oxide::deflate::compress_to_vec(&[7; 601], 6)),
+        frame(
+            0xC2,
+            &miniz_oxide::deflate::compress_to_vec(
+                &Vec::from_iter((0..400_u32).map(|n| (n * n % 23) as u8)),
+                6,
+            ),
+        ),
         vec![0x82, 0x02, 0, 0],
         vec![0x82, 0xFF, 0, 0, 0, 0, 1, 0, 0, 0, 1, 2, 3, 4],
     ];

@@ -70,8 +70,8 @@ pub struct Limits {
     pub handshakes_per_address: usize,
     /// Rate limit on upgrades per address, enforced with `429`.
     pub connection_rate_per_address: Rate,
-    /// Rate limit on bytes per address, enforced by backpressure. Each message and control frame
-    /// counts 4 KiB extra.
+    /// Rate limit on bytes per address, enforced by backpressure. Each message, control frame and
+    /// compressed block counts 4 KiB extra, and inflated bytes count too.
     pub read_bytes: Rate,
     /// Maximum message size in bytes before admission. A larger one closes with `1009`.
     pub handshake_message: usize,
@@ -87,7 +87,7 @@ pub struct Limits {
     pub message_memory: usize,
     /// Budget in bytes for one address's buffered messages.
     pub message_memory_per_address: usize,
-    /// Maximum concurrent signature verifications.
+    /// Maximum concurrent signature verifications, and maximum concurrent compressions.
     pub signature_threads: usize,
 }
 
@@ -107,7 +107,8 @@ pub struct Timeouts {
     /// Time allowed for work in flight before a socket is closed with `1001`. Applies to the
     /// previous owner's output after a shard moves, and to accepted handshakes at shutdown.
     pub grace: Duration,
-    /// Interval between pings.
+    /// Silence in either direction after which the host pings. A peer that then stays silent for as
+    /// long again is dropped.
     pub ping: Duration,
     /// Timeout for receiving one message, extended by one second per 64 KiB received. The socket is
     /// dropped when it expires.
@@ -157,7 +158,7 @@ impl Default for Timeouts {
             hello: Duration::from_secs(10),
             handshake_wait: Duration::from_secs(60),
             grace: Duration::from_secs(2),
-            ping: Duration::from_secs(20),
+            ping: Duration::from_secs(35),
             receive: Duration::from_secs(120),
             send: Duration::from_secs(60),
             close: Duration::from_secs(5),

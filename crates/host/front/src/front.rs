@@ -228,9 +228,9 @@ async fn serve<S>(
     };
     permit.unassign();
     match upgrade {
-        Some((upgrade, Endpoint::Peer(target))) => {
+        Some((upgrade, Endpoint::Peer(request))) => {
             drop(permit);
-            connection::serve(upgrade, target, shared).await;
+            connection::serve(upgrade, request, shared).await;
         }
         // The socket keeps its permit, so that it takes no file descriptor from sync sockets.
         Some((upgrade, Endpoint::Mailbox(mailbox))) => {

@@ -38,6 +38,8 @@ pub(crate) struct Shared {
     pub(crate) mailbox: Option<Arc<Mailbox>>,
     /// One permit per concurrent signature verification.
     pub(crate) signature_threads: Semaphore,
+    /// One permit per concurrent compression.
+    pub(crate) compression_threads: Arc<Semaphore>,
     pub(crate) http_connections: Arc<HttpConnections>,
     pub(crate) phase: watch::Sender<Phase>,
     /// Set by [`FrontHandle::announce_shutdown`](crate::FrontHandle::announce_shutdown).
@@ -80,6 +82,7 @@ impl Shared {
                 ))
             }),
             signature_threads: Semaphore::new(limits.signature_threads.max(1)),
+            compression_threads: Arc::new(Semaphore::new(limits.signature_threads.max(1))),
             http_connections: Arc::new(HttpConnections::new(&limits)),
             phase: watch::Sender::new(Phase::Serving),
             is_stopping: AtomicBool::new(false),

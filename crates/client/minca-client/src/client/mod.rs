@@ -47,7 +47,7 @@ const HELLO_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The client pings a host that has been silent for this long, and gives up after the second period. Only the time
 /// that the client spends waiting counts, so long local work never looks like a dead connection.
-const PING_AFTER: Duration = Duration::from_secs(22);
+const PING_AFTER: Duration = Duration::from_secs(37);
 const MAX_SILENCE: Duration = Duration::from_secs(55);
 
 /// How long to wait for the host's close frame after sending ours (04 §4).

@@ -111,6 +111,8 @@ pub(crate) enum Event<'link> {
 enum Decoded {
     Message(Incoming),
     Control,
+    /// A step of inflating, with this cost in bytes. More steps may follow.
+    Inflated(usize),
     Incomplete,
 }
 
@@ -146,7 +148,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             socket: Socket::new(io, unread, limits.handshake_message),
             early_message: None,
             credit: 0,
-            heartbeat: Heartbeat::new(now, shared.timeouts.ping),
+            heartbeat: Heartbeat::new(now),
             receive_timer: None,
             send_timer: None,
             throttled_until: None,
@@ -183,6 +185,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
                 Decoded::Message(message) => return Ok(Event::Message(message)),
                 // More frames may already be buffered.
                 Decoded::Control => return Ok(Event::Woken),
+                Decoded::Inflated(cost) => {
+                    self.report_memory(in_flight);
+                    consume_budget_for(cost).await;
+                    return Ok(Event::Woken);
+                }
                 Decoded::Incomplete => {}
             }
         }
@@ -264,11 +271,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         if let Some(message) = self.early_message.take() {
             return Ok(Decoded::Message(message));
         }
-        let Some(incoming) = self.socket.next_incoming()? else {
+        let incoming = self.socket.next_incoming();
+        let cost = self.socket.decoder.take_cost();
+        let Some(incoming) = incoming? else {
             self.update_receive_timer(now);
-            return Ok(Decoded::Incomplete);
+            if cost == 0 && self.socket.is_drained() {
+                return Ok(Decoded::Incomplete);
+            }
+            self.heartbeat.record_pause(now);
+            self.charge(now, cost);
+            return Ok(Decoded::Inflated(cost));
         };
-        self.charge(now, MESSAGE_COST);
+        self.charge(now, MESSAGE_COST + cost);
         let metrics = &self.permit.metrics().messages;
         match incoming {
             Incoming::Ping(payload) => {
@@ -297,7 +311,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     fn record_read(&mut self, now: Instant, bytes: usize) {
-        self.heartbeat.record_activity(now);
+        self.heartbeat.record_read(now);
         self.charge(now, bytes);
         if let Some((_, receive_timer)) = &mut self.receive_timer {
             receive_timer.record_read(bytes);
@@ -314,6 +328,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     fn record_write(&mut self, now: Instant, sent: WriteProgress) {
+        self.heartbeat.record_write(now);
         if let Some(send_timer) = &mut self.send_timer {
             let min_rate = self.shared.limits.min_send_rate;
             send_timer.record_write(now, sent.bytes, self.shared.timeouts.send, min_rate);
@@ -327,7 +342,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
 
     /// Time under backpressure does not count against the peer's timeouts.
     fn record_pause(&mut self, now: Instant, duration: Duration) {
-        self.heartbeat.record_activity(now);
+        self.heartbeat.record_pause(now);
         if let Some((_, receive_timer)) = &mut self.receive_timer {
             receive_timer.record_pause(duration);
         }
@@ -371,7 +386,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     /// When to call [`check_timeouts`](Self::check_timeouts) next.
     fn next_deadline(&self, may_read: bool) -> Instant {
         let timeouts = &self.shared.timeouts;
-        let mut next = self.heartbeat.deadline();
+        let mut next = self.heartbeat.deadline(timeouts.ping);
         if let Some((_, timer)) = &self.receive_timer
             && may_read
         {

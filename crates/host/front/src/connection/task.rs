@@ -2,10 +2,11 @@
 
 use super::{closing, forward, handshake};
 use crate::connection::peer::{Disconnect, Peer};
-use crate::http::server::Upgrade;
+use crate::http::server::{PeerRequest, Upgrade};
 use crate::inbox::CloseCommand;
 use crate::routing::Route;
 use crate::shared::{Phase, Shared};
+use crate::websocket::compression::Compressor;
 use link::ToWorker;
 use minca_sync::close::Close;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
 /// Serves one socket from the `101` until it closes.
-pub(crate) async fn serve<S>(upgrade: Upgrade<S>, target: String, shared: Arc<Shared>)
+pub(crate) async fn serve<S>(upgrade: Upgrade<S>, request: PeerRequest, shared: Arc<Shared>)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -23,8 +24,13 @@ where
         upgrade.io,
         upgrade.unread,
     );
+    if request.is_compressed {
+        let threads = Arc::clone(&shared.compression_threads);
+        let compressor = Compressor::new(peer.permit.compression_turns(), threads);
+        peer.socket.enable_compression(compressor);
+    }
     tokio::select! {
-        () = run(&mut peer, target) => {}
+        () = run(&mut peer, request.target) => {}
         () = shared.reached(Phase::Stopped) => {}
     }
 }

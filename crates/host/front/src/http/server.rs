@@ -7,13 +7,14 @@ use crate::limits::sockets::{Rejection, SocketPermit};
 use crate::mailbox::Mailbox;
 use crate::metrics::HandshakeResult;
 use crate::shared::{Phase, Shared};
+use crate::websocket::compression::negotiate;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::routing::get;
 use http::header::{
     CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, SEC_WEBSOCKET_ACCEPT,
-    SEC_WEBSOCKET_VERSION, UPGRADE,
+    SEC_WEBSOCKET_EXTENSIONS, SEC_WEBSOCKET_VERSION, UPGRADE,
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -57,10 +58,18 @@ pub(crate) struct Upgrade<S> {
 
 /// The protocol of an upgraded connection.
 pub(crate) enum Endpoint {
-    /// Sync, at `/peer`. Contains the request's target, as sent.
-    Peer(String),
+    /// Sync, at `/peer`.
+    Peer(PeerRequest),
     /// The relay mailbox, at `/`.
     Mailbox(Arc<Mailbox>),
+}
+
+/// What an upgrade at `/peer` asked for.
+pub(crate) struct PeerRequest {
+    /// The request's target, as sent.
+    pub(crate) target: String,
+    /// Whether `permessage-deflate` was negotiated.
+    pub(crate) is_compressed: bool,
 }
 
 /// State passed from the request handler to its connection.
@@ -268,13 +277,24 @@ impl Connection {
     fn upgrade(&self, request: &http::request::Parts) -> Response<Body> {
         let target = request.uri.path_and_query();
         let target = target.map_or("", |target| target.as_str());
+        let extension = negotiate(&request.headers).filter(|_| request.uri.path() == "/peer");
+        let peer = || PeerRequest {
+            target: target.to_owned(),
+            is_compressed: extension.is_some(),
+        };
         let (endpoint, label) = match (request.uri.path(), &self.shared.mailbox) {
-            ("/peer", _) => (Endpoint::Peer(target.to_owned()), "peer"),
+            ("/peer", _) => (Endpoint::Peer(peer()), "peer"),
             ("/", Some(mailbox)) => (Endpoint::Mailbox(Arc::clone(mailbox)), "mailbox"),
             _ => return refusal(StatusCode::NOT_FOUND),
         };
         let mut response = self.upgrade_to(endpoint, request);
         response.extensions_mut().insert(RouteLabel(label));
+        if let Some(extension) = extension
+            && response.status() == StatusCode::SWITCHING_PROTOCOLS
+        {
+            let headers = response.headers_mut();
+            headers.insert(SEC_WEBSOCKET_EXTENSIONS, extension);
+        }
         response
     }
 

@@ -73,6 +73,7 @@ struct AddressUsage {
 struct AddressLimits {
     handshakes: Arc<Semaphore>,
     verifications: Arc<Semaphore>,
+    compressions: Arc<Semaphore>,
     read_bytes: Mutex<Throttle>,
 }
 
@@ -262,6 +263,7 @@ impl AddressUsage {
             address_limits: Arc::new(AddressLimits {
                 handshakes: Arc::new(Semaphore::new(limits.handshakes_per_address)),
                 verifications: Arc::new(Semaphore::new(limits.signature_threads.max(1))),
+                compressions: Arc::new(Semaphore::new(limits.signature_threads.max(1))),
                 read_bytes: Mutex::new(Throttle::new(limits.read_bytes, now)),
             }),
         }
@@ -305,6 +307,11 @@ impl SocketPermit {
     ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
         let verifications = Arc::clone(&self.address_limits.verifications);
         async move { verifications.acquire_owned().await.ok() }
+    }
+
+    /// The address's places in the queue for the threads that compress.
+    pub(crate) fn compression_turns(&self) -> Arc<Semaphore> {
+        Arc::clone(&self.address_limits.compressions)
     }
 
     /// Charges input to the address. If that overdraws a limit, returns when to read again.

@@ -1,6 +1,8 @@
 //! Ping scheduling and dead peer detection (04 §7.3).
 //!
-//! Any received byte counts as activity, because a long frame can delay a pong.
+//! The host pings when either side has been silent for an interval. Its own silence counts, because
+//! clients and proxies close a connection on which nothing arrives. Any received byte answers a
+//! ping, because a long frame can delay a pong.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -12,129 +14,119 @@ pub(crate) enum HeartbeatAction {
     Wait,
     /// Send a ping.
     Ping,
-    /// The peer has been silent for two pings; drop the socket.
+    /// The peer has sent nothing for an interval after a ping; drop the socket.
     Dead,
 }
 
-/// The times of a socket's pings and last activity.
+/// The times of a socket's last activity and ping.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Heartbeat {
-    next_ping: Instant,
-    last_ping: Option<Instant>,
-    second_last_ping: Option<Instant>,
-    last_activity: Instant,
+    last_read: Instant,
+    last_write: Instant,
+    last_ping: Instant,
+    awaits_answer: bool,
 }
 
 impl Heartbeat {
-    pub(crate) fn new(now: Instant, interval: Duration) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self {
-            next_ping: now + interval,
-            last_ping: None,
-            second_last_ping: None,
-            last_activity: now,
+            last_read: now,
+            last_write: now,
+            last_ping: now,
+            awaits_answer: false,
         }
     }
 
-    /// Called when bytes arrive, and while the host is not reading.
-    pub(crate) fn record_activity(&mut self, now: Instant) {
-        self.last_activity = now;
+    pub(crate) fn record_read(&mut self, now: Instant) {
+        self.last_read = now;
+        self.awaits_answer = false;
+    }
+
+    pub(crate) fn record_write(&mut self, now: Instant) {
+        self.last_write = now;
+    }
+
+    /// Records that the host was not reading until `now`, and so could not see an answer.
+    pub(crate) fn record_pause(&mut self, now: Instant) {
+        self.record_read(now);
     }
 
     /// When to call [`tick`](Self::tick) next.
-    pub(crate) fn deadline(&self) -> Instant {
-        self.next_ping
+    pub(crate) fn deadline(&self, interval: Duration) -> Instant {
+        self.last_read.min(self.last_write).max(self.last_ping) + interval
     }
 
     pub(crate) fn tick(&mut self, now: Instant, interval: Duration) -> HeartbeatAction {
-        if now < self.next_ping {
+        if now < self.deadline(interval) {
             return HeartbeatAction::Wait;
         }
-        if self
-            .second_last_ping
-            .is_some_and(|ping| self.last_activity < ping)
-        {
+        if self.awaits_answer {
             return HeartbeatAction::Dead;
         }
-        self.second_last_ping = self.last_ping;
-        self.last_ping = Some(now);
-        self.next_ping = now + interval;
+        self.last_ping = now;
+        // A peer that is sending is alive, and has a full interval of silence before it must answer.
+        self.awaits_answer = now >= self.last_read + interval;
         HeartbeatAction::Ping
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::HeartbeatAction::{Dead, Ping, Wait};
     use super::*;
 
-    const INTERVAL: Duration = Duration::from_secs(20);
+    const INTERVAL: Duration = Duration::from_secs(35);
 
-    fn at(start: Instant, seconds: u64) -> Instant {
-        start + Duration::from_secs(seconds)
-    }
-
-    #[test]
-    fn a_silent_socket_is_dead_after_two_unanswered_pings() {
+    /// The actions during 150 s, when `act` runs before each second's tick.
+    fn actions(act: impl Fn(&mut Heartbeat, u64, Instant)) -> Vec<(u64, HeartbeatAction)> {
         let start = Instant::now();
-        let mut heartbeat = Heartbeat::new(start, INTERVAL);
-        assert_eq!(
-            heartbeat.tick(at(start, 19), INTERVAL),
-            HeartbeatAction::Wait
-        );
-        assert_eq!(
-            heartbeat.tick(at(start, 20), INTERVAL),
-            HeartbeatAction::Ping
-        );
-        assert_eq!(
-            heartbeat.tick(at(start, 40), INTERVAL),
-            HeartbeatAction::Ping
-        );
-        assert_eq!(
-            heartbeat.tick(at(start, 59), INTERVAL),
-            HeartbeatAction::Wait
-        );
-        assert_eq!(
-            heartbeat.tick(at(start, 60), INTERVAL),
-            HeartbeatAction::Dead
-        );
-    }
-
-    #[test]
-    fn activity_delays_the_timeout_by_two_pings() {
-        let start = Instant::now();
-        let mut heartbeat = Heartbeat::new(start, INTERVAL);
-        assert_eq!(
-            heartbeat.tick(at(start, 20), INTERVAL),
-            HeartbeatAction::Ping
-        );
-        assert_eq!(
-            heartbeat.tick(at(start, 40), INTERVAL),
-            HeartbeatAction::Ping
-        );
-        heartbeat.record_activity(at(start, 41));
-        for ping in [60, 80] {
-            assert_eq!(
-                heartbeat.tick(at(start, ping), INTERVAL),
-                HeartbeatAction::Ping
-            );
-        }
-        assert_eq!(
-            heartbeat.tick(at(start, 100), INTERVAL),
-            HeartbeatAction::Dead
-        );
-    }
-
-    #[test]
-    fn activity_every_two_intervals_prevents_the_timeout() {
-        let start = Instant::now();
-        let mut heartbeat = Heartbeat::new(start, INTERVAL);
-        for ping in 1..100 {
-            assert_eq!(
-                heartbeat.tick(at(start, ping * 20), INTERVAL),
-                HeartbeatAction::Ping
-            );
-            if ping % 2 == 0 {
-                heartbeat.record_activity(at(start, ping * 20 + 1));
+        let mut heartbeat = Heartbeat::new(start);
+        let mut actions = Vec::new();
+        for second in 1..=150 {
+            let now = start + Duration::from_secs(second);
+            act(&mut heartbeat, second, now);
+            match heartbeat.tick(now, INTERVAL) {
+                Wait => {}
+                Ping => actions.push((second, Ping)),
+                Dead => return [actions, vec![(second, Dead)]].concat(),
             }
         }
+        actions
+    }
+
+    #[test]
+    fn a_silent_peer_is_dead_after_two_intervals_even_if_the_host_sends() {
+        assert_eq!(actions(|_, _, _| {}), [(35, Ping), (70, Dead)]);
+        let sending = actions(|heartbeat, _, now| heartbeat.record_write(now));
+        assert_eq!(sending, [(35, Ping), (70, Dead)]);
+    }
+
+    #[test]
+    fn a_peer_whose_hellos_are_answered_is_never_pinged() {
+        let actions = actions(|heartbeat, second, now| {
+            if second % 30 == 0 {
+                heartbeat.record_read(now);
+                heartbeat.record_write(now);
+            }
+        });
+        assert_eq!(actions, []);
+    }
+
+    #[test]
+    fn a_silent_host_pings_during_an_upload_and_during_backpressure() {
+        let pings = [(35, Ping), (70, Ping), (105, Ping), (140, Ping)];
+        assert_eq!(actions(|beat, _, now| beat.record_read(now)), pings);
+        assert_eq!(actions(|beat, _, now| beat.record_pause(now)), pings);
+    }
+
+    #[test]
+    fn a_late_answer_restarts_the_timeout() {
+        let actions = actions(|heartbeat, second, now| {
+            heartbeat.record_write(now);
+            if second == 69 {
+                heartbeat.record_read(now);
+            }
+        });
+        assert_eq!(actions, [(35, Ping), (104, Ping), (139, Dead)]);
     }
 }

@@ -1,10 +1,13 @@
 //! A poll-based WebSocket over a byte stream. An idle socket holds no buffers.
 
 use crate::inbox::Inbox;
+use crate::websocket::compression::{Compressor, is_compressible};
 use crate::websocket::frame::{
-    Decoder, FrameError, Incoming, close_frame, data_frame_header, ping_frame, pong_frame,
+    Decoder, FrameError, Incoming, close_frame, compressed_frame_header, data_frame_header,
+    ping_frame, pong_frame,
 };
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
@@ -27,6 +30,10 @@ pub(crate) struct Socket<S> {
     unread: Vec<u8>,
     unread_offset: usize,
     writing: Option<OutgoingFrame>,
+    /// Set if the peer accepts compressed messages.
+    compressor: Option<Compressor>,
+    /// The next frame to write, while it is being compressed.
+    compressing: Option<BoxFuture<'static, OutgoingFrame>>,
     /// The payload of the latest unanswered ping (RFC 6455 §5.5.3).
     pong: Option<Bytes>,
     is_ping_queued: bool,
@@ -42,14 +49,34 @@ struct OutgoingFrame {
     header: Bytes,
     payload: Bytes,
     written: usize,
-    /// Whether the payload came from the inbox.
-    from_worker: bool,
+    /// The uncompressed size, if the payload came from the inbox.
+    message: Option<usize>,
+}
+
+impl OutgoingFrame {
+    fn new(header: Bytes, payload: Bytes, message: Option<usize>) -> Self {
+        Self {
+            header,
+            payload,
+            written: 0,
+            message,
+        }
+    }
+
+    /// Returns this frame compressed, or unchanged if that fails.
+    async fn compressed(self, kind: Data, compressor: Compressor) -> Self {
+        let Some(payload) = compressor.compress(self.payload.clone()).await else {
+            return self;
+        };
+        let header = compressed_frame_header(kind, payload.len());
+        Self::new(header, payload, self.message)
+    }
 }
 
 /// The result of one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WriteProgress {
-    /// Bytes written.
+    /// Bytes written. A message's last write includes the bytes that compression saved.
     pub(crate) bytes: usize,
     /// The size of the worker's message that this write completed, if any.
     pub(crate) message: Option<usize>,
@@ -65,6 +92,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             unread,
             unread_offset: 0,
             writing: None,
+            compressor: None,
+            compressing: None,
             pong: None,
             is_ping_queued: false,
             texts: VecDeque::new(),
@@ -75,9 +104,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         }
     }
 
-    /// Decodes the next buffered message or control frame.
+    /// Enables `permessage-deflate` in both directions.
+    pub(crate) fn enable_compression(&mut self, compressor: Compressor) {
+        self.decoder.accept_compressed();
+        self.compressor = Some(compressor);
+    }
+
+    /// Decodes the next buffered message or control frame, or runs one step of inflating.
     pub(crate) fn next_incoming(&mut self) -> Result<Option<Incoming>, FrameError> {
-        if self.unread.is_empty() {
+        if self.is_drained() {
             return Ok(None);
         }
         let mut used = 0;
@@ -134,7 +169,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
 
     /// Whether all buffered input is decoded.
     pub(crate) fn is_drained(&self) -> bool {
-        self.unread.is_empty()
+        self.unread.is_empty() && !self.decoder.is_inflating()
     }
 
     /// Ready after a write. Pending if the stream is full or there is no output.
@@ -143,8 +178,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         cx: &mut Context<'_>,
         inbox: &Inbox,
     ) -> Poll<io::Result<WriteProgress>> {
-        if self.writing.is_none() {
-            self.writing = self.next_frame(inbox);
+        if self.writing.is_none() && self.compressing.is_none() {
+            self.start_next_frame(inbox);
+        }
+        if let Some(compressing) = &mut self.compressing
+            && let Poll::Ready(frame) = compressing.as_mut().poll(cx)
+        {
+            (self.writing, self.compressing) = (Some(frame), None);
         }
         let Some(frame) = &mut self.writing else {
             if !self.is_flushed {
@@ -170,22 +210,30 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 message: None,
             }));
         }
-        let message = frame.from_worker.then_some(frame.payload.len());
+        let message = frame.message;
+        let saved = message.map_or(0, |size| size.saturating_sub(frame.payload.len()));
         self.writing = None;
         Poll::Ready(Ok(WriteProgress {
-            bytes: written,
+            bytes: written + saved,
             message,
         }))
     }
 
+    fn start_next_frame(&mut self, inbox: &Inbox) {
+        match (self.next_frame(inbox), &self.compressor) {
+            (Some(frame), Some(compressor))
+                if frame.message.is_some() && is_compressible(&frame.payload) =>
+            {
+                let compressing = frame.compressed(self.inbox_frames, compressor.clone());
+                self.compressing = Some(Box::pin(compressing));
+            }
+            (frame, _) => self.writing = frame,
+        }
+    }
+
     /// Pongs and pings precede queued messages, and a close frame follows them.
     fn next_frame(&mut self, inbox: &Inbox) -> Option<OutgoingFrame> {
-        let control_frame = |header| OutgoingFrame {
-            header,
-            payload: Bytes::new(),
-            written: 0,
-            from_worker: false,
-        };
+        let control_frame = |header| OutgoingFrame::new(header, Bytes::new(), None);
         if let Some(payload) = self.pong.take() {
             return Some(control_frame(pong_frame(&payload)));
         }
@@ -193,20 +241,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             return Some(control_frame(ping_frame()));
         }
         if let Some(payload) = self.texts.pop_front() {
-            return Some(OutgoingFrame {
-                header: data_frame_header(Data::Text, payload.len()),
-                payload,
-                written: 0,
-                from_worker: false,
-            });
+            let header = data_frame_header(Data::Text, payload.len());
+            return Some(OutgoingFrame::new(header, payload, None));
         }
         if let Some(payload) = inbox.next_outgoing() {
-            return Some(OutgoingFrame {
-                header: data_frame_header(self.inbox_frames, payload.len()),
-                payload,
-                written: 0,
-                from_worker: true,
-            });
+            let (kind, size) = (self.inbox_frames, payload.len());
+            let header = data_frame_header(kind, size);
+            return Some(OutgoingFrame::new(header, payload, Some(size)));
         }
         self.close.take().map(control_frame)
     }
@@ -214,6 +255,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Whether there is unwritten output, excluding the inbox.
     pub(crate) fn has_output(&self) -> bool {
         self.writing.is_some()
+            || self.compressing.is_some()
             || self.pong.is_some()
             || self.is_ping_queued
             || !self.texts.is_empty()
@@ -238,7 +280,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.close = Some(close_frame(code));
     }
 
-    /// Discards queued output, except a partially written frame.
+    /// Discards queued output, except a frame that is being compressed or written.
     pub(crate) fn discard_output(&mut self) {
         self.pong = None;
         self.is_ping_queued = false;

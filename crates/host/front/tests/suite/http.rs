@@ -126,12 +126,12 @@ async fn malformed_upgrades_are_refused() {
 }
 
 #[tokio::test]
-async fn extensions_and_subprotocols_are_not_negotiated() {
+async fn unknown_extensions_and_subprotocols_are_not_negotiated() {
     let host = Host::start(|_| {}).await;
     let request = upgrade_request("/peer").replace(
         "Host: host",
         "Host: host\r\nOrigin: https://elsewhere\r\nCookie: a=b\r\nAuthorization: Basic eDp5\r\n\
-         Sec-WebSocket-Extensions: permessage-deflate\r\nSec-WebSocket-Protocol: chat",
+         Sec-WebSocket-Extensions: x-webkit-deflate-frame\r\nSec-WebSocket-Protocol: chat",
     );
     let mut stream = TcpStream::connect(host.address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();

@@ -6,6 +6,7 @@
     reason = "test code"
 )]
 
+mod compression;
 mod framing;
 mod handshake;
 mod http;

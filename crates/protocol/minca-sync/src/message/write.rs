@@ -181,6 +181,14 @@ pub fn write_file_bytes(
     out.extend_from_slice(b"\"}");
 }
 
+/// Whether `message` is a data message with the payload of [`write_file_bytes`]. It recognises only
+/// this crate's own output, and reads only the start.
+pub fn is_file_message(message: &[u8]) -> bool {
+    const MARKER: &[u8] = br#","type":"file","id":"#;
+    let start = &message[..message.len().min(160)];
+    start.windows(MARKER.len()).any(|window| window == MARKER)
+}
+
 /// Writes the `file-done` that ends the reply to a `want-file`.
 pub fn write_file_done(out: &mut Vec<u8>, id: RequestId, file: &FileId, missing: &[Part]) {
     begin_file_message(out, "file-done", id, file);

@@ -1,7 +1,8 @@
 //! Incremental frame decoder. Checks size limits before buffering.
 
-use super::MAX_CONTROL_PAYLOAD;
+use super::inflate::{Inflater, TRAILER};
 use super::utf8::Utf8Validator;
+use super::{MAX_CONTROL_PAYLOAD, RSV1};
 use bytes::Bytes;
 use std::io::Cursor;
 use tungstenite::protocol::frame::FrameHeader;
@@ -16,6 +17,9 @@ const INITIAL_CAPACITY: usize = 4 << 10;
 /// At this size the full length is reserved, because copying larger buffers would block the thread
 /// for milliseconds.
 const FULL_RESERVE_THRESHOLD: usize = 1 << 20;
+
+/// The most bytes that one call of [`Decoder::feed`] inflates.
+const MAX_INFLATE_STEP: usize = 16 << 10;
 
 /// A complete message or a control frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,13 +39,14 @@ pub(crate) enum Incoming {
 /// Invalid input from a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
-    /// A violation of RFC 6455, including reserved bits and unmasked frames.
+    /// A violation of RFC 6455 or 7692, including reserved bits, unmasked frames and invalid
+    /// compressed data.
     #[error("invalid WebSocket frame")]
     Protocol,
     /// A text message or close reason is not valid UTF-8.
     #[error("text message is not valid UTF-8")]
     NotUtf8,
-    /// A message over the limit.
+    /// A message over the limit, after inflating.
     #[error("message exceeds the size limit")]
     TooBig,
 }
@@ -52,6 +57,9 @@ pub(crate) struct Decoder {
     max_message_size: usize,
     keep_text: bool,
     keep_binary: bool,
+    accepts_compressed: bool,
+    /// The cost of inflating since the last [`take_cost`](Self::take_cost).
+    cost: usize,
     header: [u8; MAX_HEADER_LEN],
     header_len: usize,
     frame: Option<OpenFrame>,
@@ -82,6 +90,51 @@ struct OpenMessage {
     announced_len: usize,
     buffer: Vec<u8>,
     utf8: Utf8Validator,
+    /// Set if the message is compressed.
+    inflater: Option<Box<Inflater>>,
+    /// Whether its final frame has arrived in full.
+    is_complete: bool,
+}
+
+impl OpenMessage {
+    /// Makes room for `needed` more bytes. The message can grow by at most `max_growth` bytes.
+    fn reserve(&mut self, needed: usize, max_growth: usize) {
+        let buffer = &mut self.buffer;
+        if buffer.capacity() - buffer.len() >= needed {
+            return;
+        }
+        // Double the capacity, so that many small frames do not each reallocate.
+        let additional = if buffer.len() + needed < FULL_RESERVE_THRESHOLD {
+            (buffer.len() + 2 * needed)
+                .max(INITIAL_CAPACITY)
+                .min(FULL_RESERVE_THRESHOLD - buffer.len())
+        } else {
+            max_growth
+        };
+        buffer.reserve_exact(additional.min(max_growth));
+    }
+
+    fn is_inflating(&self) -> bool {
+        self.inflater.as_deref().is_some_and(Inflater::has_work)
+    }
+
+    /// Runs one step of the inflater, and returns its cost.
+    fn inflate(&mut self, limit: usize) -> Result<usize, FrameError> {
+        // One byte beyond the limit shows that the message exceeds it.
+        let max_growth = limit.saturating_add(1).saturating_sub(self.buffer.len());
+        let room = (self.buffer.len())
+            .clamp(INITIAL_CAPACITY, MAX_INFLATE_STEP)
+            .min(max_growth);
+        self.reserve(room, max_growth);
+        let Some(inflater) = &mut self.inflater else {
+            return Ok(0);
+        };
+        let cost = inflater.step(&mut self.buffer, room);
+        if self.buffer.len() > limit {
+            return Err(FrameError::TooBig);
+        }
+        cost
+    }
 }
 
 impl Decoder {
@@ -91,12 +144,29 @@ impl Decoder {
             max_message_size: limit,
             keep_text: true,
             keep_binary: true,
+            accepts_compressed: false,
+            cost: 0,
             header: [0; MAX_HEADER_LEN],
             header_len: 0,
             frame: None,
             message: None,
             control: Vec::new(),
         }
+    }
+
+    /// Accepts messages that are compressed with `permessage-deflate`, each on its own.
+    pub(crate) fn accept_compressed(&mut self) {
+        self.accepts_compressed = true;
+    }
+
+    /// Whether [`feed`](Self::feed) has work to do without more input.
+    pub(crate) fn is_inflating(&self) -> bool {
+        self.message.as_ref().is_some_and(OpenMessage::is_inflating)
+    }
+
+    /// The cost of inflating since the previous call, in bytes of the rate limit.
+    pub(crate) fn take_cost(&mut self) -> usize {
+        std::mem::take(&mut self.cost)
     }
 
     /// Sets the size limit in bytes, and stops buffering text.
@@ -110,8 +180,10 @@ impl Decoder {
         self.max_message_size = usize::MAX;
         self.keep_text = false;
         self.keep_binary = false;
+        self.message.take_if(|message| message.is_complete);
         if let Some(message) = &mut self.message {
             message.buffer = Vec::new();
+            message.inflater = None;
             message.is_text = false;
         }
     }
@@ -130,10 +202,11 @@ impl Decoder {
     /// untouched pages are not resident.
     pub(crate) fn buffered_bytes(&self) -> usize {
         self.message.as_ref().map_or(0, |open| {
+            let inflater = open.inflater.as_deref().map_or(0, Inflater::memory);
             if open.buffer.len() < FULL_RESERVE_THRESHOLD {
-                open.buffer.capacity()
+                inflater + open.buffer.capacity()
             } else {
-                open.buffer.len()
+                inflater + open.buffer.len()
             }
         })
     }
@@ -147,14 +220,21 @@ impl Decoder {
     }
 
     /// Consumes `input` up to the end of one message or control frame, unmasking in place and
-    /// advancing `used`. Errors are final, except that a discarding decoder can continue after
-    /// [`FrameError::TooBig`].
+    /// advancing `used`. It also returns after each step of inflating, and must be called again while
+    /// [`is_inflating`](Self::is_inflating). Errors are final, except that a discarding decoder can
+    /// continue after [`FrameError::TooBig`].
     pub(crate) fn feed(
         &mut self,
         input: &mut [u8],
         used: &mut usize,
     ) -> Result<Option<Incoming>, FrameError> {
         loop {
+            if let Some(message) = &mut self.message
+                && message.is_inflating()
+            {
+                self.cost += message.inflate(self.max_message_size)?;
+                return self.finish_message();
+            }
             if self.frame.is_none() {
                 self.read_header(&input[*used..], used)?;
             }
@@ -197,7 +277,8 @@ impl Decoder {
 
     /// Rejects errors that are visible in a partial header.
     fn validate_partial_header(&self) -> Result<(), FrameError> {
-        let reserved = self.header_len > 0 && self.header[0] & 0x70 != 0;
+        let allowed = if self.accepts_compressed { RSV1 } else { 0 };
+        let reserved = self.header_len > 0 && self.header[0] & 0x70 & !allowed != 0;
         let unmasked = self.header_len > 1 && self.header[1] & 0x80 == 0;
         if reserved || unmasked {
             return Err(FrameError::Protocol);
@@ -206,7 +287,9 @@ impl Decoder {
     }
 
     fn open_frame(&mut self, header: &FrameHeader, length: u64) -> Result<(), FrameError> {
-        if header.rsv1 || header.rsv2 || header.rsv3 {
+        let starts_message = matches!(header.opcode, OpCode::Data(Data::Text | Data::Binary));
+        let may_be_compressed = self.accepts_compressed && starts_message;
+        if (header.rsv1 && !may_be_compressed) || header.rsv2 || header.rsv3 {
             return Err(FrameError::Protocol);
         }
         let mask = header.mask.ok_or(FrameError::Protocol)?;
@@ -216,7 +299,10 @@ impl Decoder {
                 return Err(FrameError::Protocol);
             }
             OpCode::Control(kind) => (FrameKind::Control(kind), Ok(())),
-            OpCode::Data(kind) => (FrameKind::Data, self.start_data_frame(kind, remaining)),
+            OpCode::Data(kind) => (
+                FrameKind::Data,
+                self.start_data_frame(kind, header.rsv1, remaining),
+            ),
         };
         self.frame = Some(OpenFrame {
             kind,
@@ -228,18 +314,29 @@ impl Decoder {
     }
 
     /// Checks a data frame against the message size limit before buffering it.
-    fn start_data_frame(&mut self, kind: Data, length: usize) -> Result<(), FrameError> {
+    fn start_data_frame(
+        &mut self,
+        kind: Data,
+        is_compressed: bool,
+        length: usize,
+    ) -> Result<(), FrameError> {
         match (kind, &self.message) {
             (Data::Continue, Some(_)) | (Data::Text | Data::Binary, None) => {}
             _ => return Err(FrameError::Protocol),
         }
         let message = self.message.get_or_insert_with(|| OpenMessage {
-            is_text: kind == Data::Text,
+            // A discarding decoder neither inflates nor validates.
+            is_text: kind == Data::Text && self.keep_binary,
             announced_len: 0,
             buffer: Vec::new(),
             utf8: Utf8Validator::default(),
+            inflater: (is_compressed && self.keep_binary).then(Inflater::new),
+            is_complete: false,
         });
-        let allowed = self.max_message_size.saturating_sub(message.announced_len);
+        // Compression can make a message slightly larger. Its inflated size is checked later.
+        let factor = if message.inflater.is_some() { 2 } else { 1 };
+        let limit = self.max_message_size.saturating_mul(factor);
+        let allowed = limit.saturating_sub(message.announced_len);
         message.announced_len = message.announced_len.saturating_add(length);
         if length > allowed {
             return Err(FrameError::TooBig);
@@ -255,6 +352,10 @@ impl Decoder {
         let Some(message) = &mut self.message else {
             return Ok(());
         };
+        if let Some(inflater) = &mut message.inflater {
+            inflater.push(part);
+            return Ok(());
+        }
         if message.is_text && !message.utf8.feed(part) {
             return Err(FrameError::NotUtf8);
         }
@@ -266,27 +367,15 @@ impl Decoder {
         if !keep {
             return Ok(());
         }
-        let buffer = &mut message.buffer;
-        if buffer.capacity() - buffer.len() < part.len() {
-            // Double the capacity, so that many small frames do not each reallocate. Stop at the
-            // end of the final frame, or at the limit if more frames follow.
-            let max_growth = if frame.is_final {
-                part.len() + frame.remaining
-            } else {
-                self.max_message_size
-                    .saturating_sub(buffer.len())
-                    .max(part.len())
-            };
-            let additional = if buffer.len() + part.len() < FULL_RESERVE_THRESHOLD {
-                (buffer.len() + 2 * part.len())
-                    .max(INITIAL_CAPACITY)
-                    .min(FULL_RESERVE_THRESHOLD - buffer.len())
-            } else {
-                max_growth
-            };
-            buffer.reserve_exact(additional.min(max_growth));
-        }
-        buffer.extend_from_slice(part);
+        // Stop at the end of the final frame, or at the limit if more frames follow.
+        let max_growth = if frame.is_final {
+            part.len() + frame.remaining
+        } else {
+            let remaining = self.max_message_size.saturating_sub(message.buffer.len());
+            remaining.max(part.len())
+        };
+        message.reserve(part.len(), max_growth);
+        message.buffer.extend_from_slice(part);
         Ok(())
     }
 
@@ -295,17 +384,35 @@ impl Decoder {
             let payload = std::mem::take(&mut self.control);
             return control_frame(kind, payload).map(Some);
         }
-        if !frame.is_final {
-            return Ok(None);
+        if let Some(message) = &mut self.message
+            && frame.is_final
+        {
+            message.is_complete = true;
+            if let Some(inflater) = &mut message.inflater {
+                inflater.push(&TRAILER);
+            }
         }
-        let Some(message) = self.message.take() else {
+        self.finish_message()
+    }
+
+    /// Returns the message if all of it has arrived and is inflated.
+    fn finish_message(&mut self) -> Result<Option<Incoming>, FrameError> {
+        let is_done = |message: &mut OpenMessage| message.is_complete && !message.is_inflating();
+        let Some(mut message) = self.message.take_if(is_done) else {
             return Ok(None);
         };
-        if message.is_text && !message.utf8.is_complete() {
-            return Err(FrameError::NotUtf8);
+        if message.is_text {
+            // Uncompressed text was validated as it arrived.
+            let is_valid = message.inflater.is_none() || message.utf8.feed(&message.buffer);
+            if !is_valid || !message.utf8.is_complete() {
+                return Err(FrameError::NotUtf8);
+            }
+            if !self.keep_text {
+                message.buffer.clear();
+            }
         }
         let mut buffer = message.buffer;
-        // A fragmented message may have excess capacity.
+        // A fragmented or compressed message may have excess capacity.
         buffer.shrink_to_fit();
         let bytes = Bytes::from(buffer);
         Ok(Some(if message.is_text {

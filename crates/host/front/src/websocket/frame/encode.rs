@@ -1,6 +1,6 @@
-//! Frame encoder. Output is never masked, fragmented or compressed.
+//! Frame encoder. Output is never masked or fragmented.
 
-use super::MAX_CONTROL_PAYLOAD;
+use super::{MAX_CONTROL_PAYLOAD, RSV1};
 use bytes::Bytes;
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
@@ -18,6 +18,13 @@ fn write_header(opcode: OpCode, payload_len: usize, out: &mut Vec<u8>) {
 pub(crate) fn data_frame_header(kind: Data, payload_len: usize) -> Bytes {
     let mut out = Vec::with_capacity(10);
     write_header(OpCode::Data(kind), payload_len, &mut out);
+    out.into()
+}
+
+/// Like [`data_frame_header`], for a compressed message (RFC 7692 §6).
+pub(crate) fn compressed_frame_header(kind: Data, payload_len: usize) -> Bytes {
+    let mut out = Vec::from(data_frame_header(kind, payload_len));
+    out[0] |= RSV1;
     out.into()
 }
 

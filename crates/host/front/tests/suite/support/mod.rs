@@ -387,7 +387,7 @@ impl Client {
         Self::request(address, &upgrade_request(target)).await
     }
 
-    async fn request(address: SocketAddr, request: &str) -> Self {
+    pub async fn request(address: SocketAddr, request: &str) -> Self {
         Self::upgrade_stream(TcpStream::connect(address).await.unwrap(), request).await
     }
 
@@ -401,7 +401,9 @@ impl Client {
         assert!(head.starts_with("HTTP/1.1 101"), "{head}");
         let lower = head.to_lowercase();
         assert!(lower.contains("sec-websocket-accept: s3pplmbitxaq9kygzzhzrbk+xoo="));
-        assert!(!lower.contains("sec-websocket-extensions"));
+        let accepted = "sec-websocket-extensions: permessage-deflate; \
+            server_no_context_takeover; client_no_context_takeover\r\n";
+        assert_eq!(lower.contains(accepted), request.contains("deflate"));
         assert!(!lower.contains("sec-websocket-protocol"));
         client
     }
