@@ -36,6 +36,8 @@ struct Life {
     dispute: Option<(Value, i64)>,
     /// The checkout page of the monthly payment, and when it is next charged.
     renewal: Option<(String, u64)>,
+    /// Whether Stripe has cancelled it since the last reconciliation. The host may not know that yet.
+    is_newly_cancelled: bool,
     /// A bank debit that is under way, and when it settles.
     debit: Option<(Payment, u64)>,
     /// Whether the subscriber leaves and returns in order to save money.
@@ -66,6 +68,8 @@ struct Storage {
     online_at: u64,
     /// When it was first and last seen offline since then.
     offline: Option<(u64, u64)>,
+    /// Its size at that time. An upload can follow a return before the next check.
+    offline_bytes: u64,
     /// Whether a fault, the operator or a payment under way may have made that time free.
     is_excused: bool,
 }
@@ -96,6 +100,7 @@ impl Simulation {
             refundable: Vec::new(),
             dispute: None,
             renewal: None,
+            is_newly_cancelled: false,
             debit: None,
             is_saver: self.rng.random_bool(0.2),
             storage: Default::default(),
@@ -228,23 +233,28 @@ impl Simulation {
         let free_bytes = policy
             .free_tier
             .map_or(0, |tier| (tier.account_bytes * 4).max(4 * MB));
-        let is_collecting = life.renewal.is_some() || life.debit.is_some();
+        let is_collecting =
+            life.renewal.is_some() || life.is_newly_cancelled || life.debit.is_some();
         for (space, storage) in life.spaces.into_iter().zip(&mut life.storage) {
             storage.is_excused |=
                 life.is_suspended || is_collecting || life.checked.contains(&space);
             if !self.world.is_hosted(space).await {
                 storage.offline = Some((storage.offline.map_or(now(), |it| it.0), now()));
+                storage.offline_bytes = storage.bytes;
                 continue;
             }
             let offline = storage.offline.take().filter(|_| !storage.is_excused);
             (storage.online_at, storage.is_excused) = (now(), is_collecting);
             if let Some((first, last)) = offline {
                 let seconds = (last - first).min(policy.retention_days * DAY);
-                life.owed_cents += self.cost(storage.bytes.saturating_sub(free_bytes), seconds);
+                life.owed_cents +=
+                    self.cost(storage.offline_bytes.saturating_sub(free_bytes), seconds);
                 let charged = life.user.offline_cents(&self.world).await;
                 assert!(
                     charged as f64 + 1.0 >= life.owed_cents,
-                    "read back for free: seed {}, day {}, after {:?}",
+                    "{} paid {charged} of {:.0} cents for reading back: seed {}, day {}, after {:?}",
+                    life.user.address,
+                    life.owed_cents,
                     self.seed,
                     day(now()),
                     life.history
@@ -272,7 +282,10 @@ impl Simulation {
             let (stripe, mut next_at) = (&self.world.stripe, now() + MONTH);
             match self.rng.random_range(0..4) {
                 _ if stripe.is_paused(&checkout) => {}
-                0 => return self.notify(life, vec![stripe.cancel(&checkout)]).await,
+                0 => {
+                    life.is_newly_cancelled = true;
+                    return self.notify(life, vec![stripe.cancel(&checkout)]).await;
+                }
                 1 => {
                     next_at = now() + 7 * DAY;
                     self.notify(life, vec![stripe.fail_renewal(&checkout)])
@@ -415,6 +428,12 @@ impl Simulation {
                 spaces.retain(|space| paragraph.contains(&space.to_string()[..8]));
                 if spaces.is_empty() {
                     spaces = self.spaces_in_service(life).await;
+                    // A final warning about the whole account also covers its withheld spaces, from its date.
+                    let withheld = life.spaces.into_iter().filter(|it| !spaces.contains(it));
+                    for space in withheld.filter(|_| date <= mail.received_at + 7 * DAY) {
+                        let at = mail.received_at.max(date - 3 * DAY);
+                        life.warned.entry(space).or_default().push(at);
+                    }
                 }
                 life.state(&spaces, date);
                 for space in spaces
@@ -584,6 +603,7 @@ impl Simulation {
                 let is_harmless = ["reconciliation", "bounces", "mail outage"].contains(&fault);
                 for life in &mut lives {
                     life.note(fault);
+                    life.is_newly_cancelled &= fault != "reconciliation";
                     (life.storage.iter_mut()).for_each(|it| it.is_excused |= !is_harmless);
                 }
                 self.check(&mut lives).await;
