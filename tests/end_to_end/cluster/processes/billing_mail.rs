@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clock::unix_seconds;
 use serde_json::Value;
-use testkit::cluster::{Cluster, NodeId, Role};
+use testkit::cluster::{Cluster, NodeId, Role, Route};
 use testkit::raw_client::http;
 use testkit::smtp_server::{ReceivedMail, Security, SmtpServer};
 use testkit::stripe_server::{Payment, SECRET_KEY, StripeServer, WEBHOOK_SECRET, deliver};
@@ -203,6 +203,44 @@ async fn is_served(device: &Path, space: &str) -> bool {
             false
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_host_that_starts_without_its_bucket_sends_no_mail_and_leaves_stripe_alone() {
+    let mut service = Service::start(true).await;
+    let (url, folder) = (service.url(), tempfile::tempdir().unwrap());
+    let alice = folder.path().join("alice");
+    let notes = create_account(&alice, "Notes").await;
+    member(&alice, &["host", "use", &url]).await;
+    service.pay(&alice, &["900", "--monthly"]).await;
+    service.subscribe_to_reminders(&alice, ALICE, &[]).await;
+    let nodes = [service.workers, service.fronts].concat();
+    service.cluster.stop_all(&nodes).await;
+
+    // A verified host answers this allowlist with a mail, and pauses the monthly payment.
+    let allowlist = format!("--hosting-accounts={}", testkit::signer::key(1).did());
+    for node in &nodes {
+        service.cluster.set_flags(*node, &[&allowlist]);
+        service.cluster[*node].proxy(Route::Bucket).blackhole();
+    }
+    let mails = service.mails(ALICE).await.len();
+    service.stripe.take_requests();
+    service.cluster.start_all(&nodes).await;
+    service.cluster.until_balanced().await;
+    assert!(is_served(&alice, &notes).await);
+    // Several review intervals and polls of the mail queue.
+    tokio::time::sleep(std::time::Duration::from_secs(10)).await;
+    assert_eq!(service.mails(ALICE).await.len(), mails);
+    assert_eq!(service.stripe.take_requests().len(), 0);
+
+    for node in &nodes {
+        service.cluster[*node].proxy(Route::Bucket).heal();
+    }
+    service.expect_mail(ALICE, "has ended").await;
+    until("a request to Stripe", async || {
+        !service.stripe.take_requests().is_empty()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
