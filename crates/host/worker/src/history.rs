@@ -31,6 +31,13 @@ impl HistoryLoader {
         size.access.bytes > HISTORY_PAGE_BYTES as u64
     }
 
+    /// The memory that loading needs in addition to the finished history, in bytes. A page is copied
+    /// while it is read, unpacked and parsed, and it can be one version of the maximum size.
+    pub(crate) fn peak_bytes(size: &LoadSize) -> usize {
+        let bytes = usize::try_from(size.access.bytes).unwrap_or(usize::MAX);
+        4 * bytes.min(link::MAX_MESSAGE_BYTES)
+    }
+
     /// Reads a space's state, with its access versions if they fit one page.
     pub(crate) async fn read(
         &self,

@@ -17,6 +17,13 @@ const BASE_MEMORY: u64 = 50 * MIB;
 /// A smaller message budget would never admit a message of the maximum size.
 pub(super) const MIN_MESSAGE_MEMORY: u64 = link::MAX_MESSAGE_BYTES as u64 + MIB;
 
+/// Spare memory up to this size is divided by [`Budget::percent`], and the rest by
+/// [`Budget::per_device_group`].
+const SMALL_HOST_MEMORY: u64 = 1_024 * MIB;
+
+/// The number of connected devices, each with its own open space, in [`Budget::per_device_group`].
+const DEVICE_GROUP: u64 = 10_000;
+
 /// Descriptors for the runtime, SQLite, listeners, probes and connections being rejected.
 const BASE_DESCRIPTORS: u64 = 96;
 
@@ -96,6 +103,10 @@ struct Budget {
     floor: u64,
     /// Its share of the memory that remains after the floors and the explicit settings.
     percent: u64,
+    /// What [`DEVICE_GROUP`] further devices need, in units of the setting.
+    per_device_group: u64,
+    /// Whether the derived value may exceed the documented default.
+    is_unbounded: bool,
     get: fn(&Config) -> u64,
     set: fn(&mut Config, u64),
 }
@@ -110,6 +121,8 @@ const BUDGETS: [Budget; 6] = [
         link_bytes: 2,
         floor: MIN_MESSAGE_MEMORY,
         percent: 40,
+        per_device_group: 1_400 * DEVICE_GROUP,
+        is_unbounded: false,
         get: |config| config.limits.message_memory,
         set: |config, value| config.limits.message_memory = value,
     },
@@ -120,6 +133,8 @@ const BUDGETS: [Budget; 6] = [
         link_bytes: 0,
         floor: 8 * MIB,
         percent: 22,
+        per_device_group: 36_000 * DEVICE_GROUP,
+        is_unbounded: true,
         get: |config| config.space_memory,
         set: |config, value| config.space_memory = value,
     },
@@ -130,6 +145,8 @@ const BUDGETS: [Budget; 6] = [
         link_bytes: 0,
         floor: 10 * MIB + 10 * MIB / 4,
         percent: 8,
+        per_device_group: 10 * MIB,
+        is_unbounded: false,
         // Includes the cache.
         get: |config| {
             config
@@ -141,11 +158,14 @@ const BUDGETS: [Budget; 6] = [
     },
     Budget {
         key: "limits.sockets",
-        worker_bytes: 25_000,
+        // `space-memory` counts the rest of a connection.
+        worker_bytes: 6_000,
         front_bytes: 25_000,
         link_bytes: 0,
         floor: 256,
         percent: 20,
+        per_device_group: DEVICE_GROUP,
+        is_unbounded: true,
         get: |config| config.limits.sockets.into(),
         set: |config, value| config.limits.sockets = saturate(value),
     },
@@ -156,6 +176,8 @@ const BUDGETS: [Budget; 6] = [
         link_bytes: 0,
         floor: 128,
         percent: 4,
+        per_device_group: DEVICE_GROUP / 16,
+        is_unbounded: false,
         get: |config| config.limits.http_connections.into(),
         set: |config, value| config.limits.http_connections = saturate(value),
     },
@@ -167,6 +189,8 @@ const BUDGETS: [Budget; 6] = [
         link_bytes: 0,
         floor: 1,
         percent: 6,
+        per_device_group: 1,
+        is_unbounded: false,
         get: |config| config.verify_threads().into(),
         set: |config, value| config.verify_threads = Some(saturate(value)),
     },
@@ -199,7 +223,7 @@ fn memory_needed(config: &Config, value: impl Fn(&Budget) -> u64) -> u64 {
 }
 
 impl LoadedConfig {
-    /// Lowers defaults until they fit `resources`, and reports on each limit by name. Explicit
+    /// Derives the defaults from `resources`, and reports on each limit by name. Explicit
     /// settings are kept, except that connections never exceed the descriptor limit.
     pub fn fit(
         &mut self,
@@ -233,9 +257,16 @@ impl LoadedConfig {
         let shares: u64 = budgets(&self.config)
             .map(|(budget, _)| budget.percent)
             .sum();
+        let small = spare.min(SMALL_HOST_MEMORY);
+        let group_bytes: u64 = budgets(&self.config)
+            .map(|(budget, unit_bytes)| budget.per_device_group * unit_bytes)
+            .sum();
+        let devices = (spare - small) / (group_bytes / DEVICE_GROUP + 1);
         for (budget, unit_bytes) in budgets(&self.config) {
-            let derived = budget.floor + spare / shares * budget.percent / unit_bytes;
-            if self.is_default(budget.key) && derived < (budget.get)(&self.config) {
+            let growth = devices.saturating_mul(budget.per_device_group) / DEVICE_GROUP;
+            let derived = budget.floor + small / shares * budget.percent / unit_bytes + growth;
+            let is_allowed = budget.is_unbounded || derived < (budget.get)(&self.config);
+            if self.is_default(budget.key) && is_allowed {
                 (budget.set)(&mut self.config, derived);
             }
         }
@@ -282,14 +313,16 @@ impl LoadedConfig {
         }
         let overrides_operator =
             (!default_sockets && sockets < wanted_sockets) || (!default_http && http < wanted_http);
-        Ok(if overrides_operator || sockets < wanted_sockets / 2 {
+        // A large machine is not expected to use all of its memory for sockets.
+        let expected = wanted_sockets.min(Config::default().limits.sockets);
+        Ok(if overrides_operator || sockets < expected / 2 {
             LimitReport::Insufficient(text)
         } else {
             LimitReport::Sufficient(text)
         })
     }
 
-    /// Keeps one address or space from taking all of a lowered budget.
+    /// Keeps one address or space from taking all of a derived budget.
     fn fit_tenant_shares(&mut self) {
         let sockets = self.config.limits.sockets;
         if self.is_default("limits.sockets-per-address") {
@@ -391,13 +424,26 @@ mod tests {
     }
 
     #[test]
-    fn a_large_machine_keeps_the_documented_defaults() {
-        let (config, _) = fit(&[], 65_536, u64::MAX, 16);
+    fn sockets_and_spaces_grow_with_the_machine_and_the_other_budgets_do_not() {
+        let (config, problems) = fit(&[], 131_072, u64::MAX, 16);
         let defaults = Config::default();
-        assert_eq!(config.verify_threads(), 16);
-        assert_eq!(
-            (config.limits, config.files, config.sync),
-            (defaults.limits, defaults.files, defaults.sync)
+        assert_eq!((config.verify_threads(), &problems[..]), (16, ""));
+        assert!(config.limits.sockets > 1_000_000 && config.space_memory > 50 << 30);
+        assert_eq!(config.limits.message_memory, defaults.limits.message_memory);
+        assert_eq!((config.files, config.sync), (defaults.files, defaults.sync));
+        // The usual limit on descriptors is no fault of a large machine.
+        assert_eq!(fit(&[], 131_072, 20_000, 16).1, "");
+    }
+
+    #[test]
+    fn a_worker_with_6_gib_admits_100_000_devices_with_their_own_spaces() {
+        let (config, problems) = fit(&["--role=worker"], 6 << 10, 1_024, 2);
+        assert_eq!(problems, "");
+        assert!(config.limits.sockets > 100_000, "{}", config.limits.sockets);
+        assert!(
+            config.space_memory > 100_000 * (35 << 10),
+            "{}",
+            config.space_memory
         );
     }
 

@@ -27,6 +27,7 @@ use super::storage::{LoadedSpace, MeasuredSpace, Rejection};
 use super::task::SpaceTask;
 use crate::accounts::MemoryShare;
 use crate::config::WorkerConfig;
+use crate::history::HistoryLoader;
 use crate::hosting::UserTracker;
 use crate::metrics::WorkerMetrics;
 use crate::shards::{LeaseWatch, ShardGuard};
@@ -137,7 +138,10 @@ impl SpaceOpener {
             if bytes > config.max_space_bytes() {
                 return Err(Rejection::TooLarge.into());
             }
-            let mut memory = measured.account.request_memory(bytes);
+            // A large reservation must not wait for all other spaces to close.
+            let with_peak = bytes.saturating_add(HistoryLoader::peak_bytes(&measured.size));
+            let reserved = with_peak.min(config.space_memory / 2).max(bytes);
+            let mut memory = measured.account.request_memory(reserved);
             waiters
                 .wait_for(&mut memory, inputs, config.memory_wait_timeout)
                 .await?;

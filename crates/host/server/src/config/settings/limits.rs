@@ -22,10 +22,11 @@ table! {
         pub http_connections: u32,
 
         /// Maximum open WebSockets. A further one evicts an unfinished handshake, or else
-        /// gets HTTP 503, or close code 1013 from a worker
+        /// gets HTTP 503, or close code 1013 from a worker [default: derived from the memory limit]
         #[arg(
             value_name = "COUNT",
             default_value = Limits::default().sockets.to_string(),
+            hide_default_value = true,
             value_parser = units::positive()
         )]
         pub sockets: u32,
@@ -93,8 +94,8 @@ table! {
         )]
         pub handshake_timeout: Duration,
 
-        /// Interval between WebSocket pings. A peer that is silent for two intervals is
-        /// disconnected
+        /// Silence on a WebSocket, in either direction, after which the host pings. A peer that is
+        /// silent for two intervals is disconnected
         #[arg(
             value_name = "DURATION",
             default_value = format_duration(Timeouts::default().ping),

@@ -100,9 +100,11 @@ table! {
 
         /// Memory budget for all open spaces. When it is exhausted, idle spaces are evicted, and
         /// then devices wait for their space to open
+        /// [default: derived from the memory limit]
         #[arg(
             value_name = "SIZE",
             default_value = format_size(WorkerConfig::default().space_memory as u64),
+            hide_default_value = true,
             value_parser = units::budget()
         )]
         pub space_memory: u64,
