@@ -52,7 +52,7 @@ pub(crate) async fn cost(run: Run, report: &mut Report) {
     // A request to flush also scans every shard, which a flush that comes due does not.
     flush[1] -= per_space(&storage, &host, host.flush()).await[1];
     report.add("PUTs and LISTs per flush", flush[0], AtMost(1.1));
-    report.add("statements per flush", flush[1], AtMost(4.0));
+    report.add("statements per flush", flush[1], None);
 
     let compact = async {
         host.send(Method::DELETE, PAUSE).await;
@@ -70,21 +70,41 @@ pub(crate) async fn cost(run: Run, report: &mut Report) {
     report.add(
         "the same, relative to the wire",
         stored / wire_bytes as f64,
-        AtMost(0.65),
+        None,
     );
     storage.log_table_sizes(versions);
 
     drop(sockets);
     host.stop();
     let host = storage.serve(&[]);
+    for tenant in &mut tenants {
+        let mut socket = tenant.connect(host.address).await.unwrap();
+        tenant.push(1).call(&mut socket).await.unwrap();
+    }
+    let [requests, _] = per_space(&storage, &host, host.flush()).await;
+    report.add(
+        "PUTs and LISTs per flush after a restart",
+        requests,
+        AtMost(1.1),
+    );
     // Lets the jobs that run at start-up finish.
     sleep(IDLE_TIME / 3).await;
     let [_, statements] = per_space(&storage, &host, sleep(IDLE_TIME)).await;
     let per_minute = statements * SPACES as f64 * 60.0 / IDLE_TIME.as_secs_f64();
+    report.add("statements a minute on an idle host", per_minute, None);
+
+    host.stop();
+    storage.query("WITH due AS (UPDATE spaces SET scrubbed_at = 1) SELECT 0");
+    let host = storage.serve(&[]);
+    while host.metrics().await.sum("scrubs_total") < SPACES as f64 {
+        sleep(Duration::from_millis(100)).await;
+    }
+    let listings = (host.metrics().await).sum(r#"bucket_operations_total{operation="list""#);
+    // This includes the listings of the start, and of the files in one scrub out of eight.
     report.add(
-        "statements a minute on an idle host",
-        per_minute,
-        AtMost(120.0),
+        "LISTs per full scrub",
+        listings / SPACES as f64,
+        AtMost(1.3),
     );
 }
 

@@ -9,6 +9,7 @@
     reason = "a benchmark"
 )]
 
+mod capacity;
 mod client;
 mod cluster;
 mod cost;
@@ -65,6 +66,7 @@ const HEADLINE: &[Scenario] = &[
 
 /// Scenarios that take minutes each, and run only if named.
 const EXTENDED: &[Scenario] = &[
+    scenario!(capacity::capacity, Postgres),
     scenario!(large::large, Sqlite, Postgres),
     scenario!(cluster::cluster, Postgres),
     scenario!(cluster::failover, Postgres),
@@ -87,6 +89,9 @@ struct Arguments {
     /// Folder for the results, one CSV file per scenario
     #[arg(long, default_value = concat!(env!("CARGO_TARGET_TMPDIR"), "/bench"))]
     output: PathBuf,
+    /// Passed by the scenario `capacity` to its load generators.
+    #[arg(long, hide = true)]
+    generate: Option<String>,
     /// Passed by Cargo.
     #[arg(long, hide = true)]
     bench: bool,
@@ -130,6 +135,10 @@ fn select(argument: &str) -> Vec<(&'static Scenario, Backend)> {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if let Some(arguments) = &arguments.generate {
+        capacity::generate(arguments).await;
+        return ExitCode::SUCCESS;
+    }
     let mut names: Vec<_> = arguments.scenarios.iter().map(String::as_str).collect();
     if names.is_empty() {
         names.extend(HEADLINE.iter().map(|scenario| scenario.0));

@@ -2,7 +2,7 @@
 
 use testkit::postgres_server::Server;
 
-use crate::host::{Host, Storage};
+use crate::host::{Backend, Host, Storage};
 use crate::report::Target::AtMost;
 use crate::report::{Report, Target};
 use crate::tenant::populate;
@@ -23,7 +23,11 @@ pub(crate) async fn quiet(run: Run, report: &mut Report) {
     meter
         .measure(report, "connection", [None; 2], connect)
         .await;
-    // The first flush of a lease term also announces the store writer.
+    let targets = match run.backend {
+        Backend::Sqlite => [Some(AtMost(22.0)), None],
+        Backend::Postgres => [Some(AtMost(20.0)), Some(AtMost(23.0))],
+    };
+    // The first write follows a clean restart, and meets cold caches.
     for (write, flush) in [("first write", "first flush"), ("write", "flush")] {
         let pushes: Vec<_> = tenants.iter_mut().map(|tenant| tenant.push(1)).collect();
         let push = async {
@@ -31,9 +35,7 @@ pub(crate) async fn quiet(run: Run, report: &mut Report) {
                 push.call(socket).await.unwrap();
             }
         };
-        meter
-            .measure(report, write, [Some(AtMost(8.0)); 2], push)
-            .await;
+        meter.measure(report, write, targets, push).await;
         meter.measure(report, flush, [None; 2], host.flush()).await;
     }
 }

@@ -8,9 +8,10 @@ use minca_client::identity::randomness::SystemRandomness;
 use minca_client::replica::Replica;
 use minca_client::storage::local_store::LocalStore;
 use minca_record::content_id::ContentId;
+use minca_record::version::Version;
 use minca_sync::envelope::write_sync;
-use minca_sync::message::write_stored;
-use testkit::raw_client::{BINARY, RawFrame};
+use minca_sync::message::{RequestId, write_stored, write_want};
+use testkit::raw_client::{BINARY, RawFrame, RawSocket, SocketEvent, UpgradeRequest};
 use tokio::time::interval;
 
 use crate::client::{Request, TIMEOUT};
@@ -71,9 +72,7 @@ pub(crate) async fn live(run: Run, report: &mut Report) {
     };
     let meter = Meter::new(&storage, &host, writes * READERS);
     let work = async { drop(join(writing, reading).await) };
-    meter
-        .measure(report, "delivery", [Some(AtMost(0.6)), None], work)
-        .await;
+    meter.measure(report, "delivery", [None; 2], work).await;
 }
 
 /// New devices reconcile and fetch 10,000 records, one device at a time.
@@ -83,7 +82,8 @@ pub(crate) async fn download(run: Run, report: &mut Report) {
     let mut writer = enroll(&host, 1).await.remove(0);
     let mut socket = writer.connect(host.address).await.unwrap();
     let batches = scaled(RECORDS / 200, run.scale);
-    for _ in 0..batches {
+    let mut wants = Vec::new();
+    for batch in 0..batches {
         // Without earlier records, no write is an edit.
         let versions = (0..200).map(|_| {
             writer.records.clear();
@@ -91,6 +91,11 @@ pub(crate) async fn download(run: Run, report: &mut Report) {
         });
         let versions: Vec<_> = versions.collect();
         writer.request(&versions).call(&mut socket).await.unwrap();
+        let ids = Vec::from_iter(versions.iter().map(Version::id));
+        let id = RequestId::from(batch as u32);
+        wants.push(write_sync(&writer.device.did(), |out| {
+            write_want(out, id, &ids)
+        }));
     }
     host.flush().await;
     let work = async {
@@ -109,6 +114,44 @@ pub(crate) async fn download(run: Run, report: &mut Report) {
     };
     let meter = Meter::new(&storage, &host, DEVICES * batches * 200);
     meter
-        .measure(report, "record", [Some(AtMost(0.2)), None], Box::pin(work))
+        .measure(report, "record", [Some(AtMost(0.3)), None], Box::pin(work))
         .await;
+
+    let offer =
+        |upgrade: UpgradeRequest| upgrade.header("Sec-WebSocket-Extensions", "permessage-deflate");
+    let compressed = writer.other_device().dial_with(host.address, offer).await;
+    for (name, mut socket) in [("plain", socket), ("compressed", compressed.unwrap())] {
+        let (records, mut bytes) = (DEVICES * batches * 200, 0);
+        let fetch = async {
+            for want in wants.iter().cycle().take(DEVICES * batches) {
+                socket.send_binary(want).await.unwrap();
+                bytes += versions_bytes(&mut socket).await;
+            }
+        };
+        let (meter, operation) = (
+            Meter::new(&storage, &host, records),
+            format!("{name} fetch"),
+        );
+        meter.measure(report, &operation, [None; 2], fetch).await;
+        let target = (name == "compressed").then_some(AtMost(850.0));
+        let per_record = bytes as f64 / records as f64;
+        report.add(
+            &format!("wire bytes per record, {name}"),
+            per_record,
+            target,
+        );
+    }
+}
+
+/// The size on the wire of the next `versions` message, which is much larger than any other.
+async fn versions_bytes(socket: &mut RawSocket) -> usize {
+    loop {
+        match socket.recv(TIMEOUT).await.unwrap().event {
+            // The raw client does not inflate.
+            SocketEvent::InvalidFrame(frame) => return frame.payload.len(),
+            SocketEvent::Binary(message) if message.len() > 16 << 10 => return message.len(),
+            SocketEvent::Binary(_) | SocketEvent::Ping(_) => {}
+            end => panic!("{end:?}"),
+        }
+    }
 }

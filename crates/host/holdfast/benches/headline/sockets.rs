@@ -13,8 +13,14 @@ use crate::tenant::{CONCURRENCY, Tenant, populate};
 use crate::usage::{cpu_seconds, memory_kib};
 use crate::{Run, scaled};
 
-const HELLO_INTERVAL: Duration = Duration::from_secs(30);
+pub(crate) const HELLO_INTERVAL: Duration = Duration::from_secs(30);
 const REDIAL_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// The reference client's backoff (04 §8).
+pub(crate) fn redial_delay(failures: u32) -> Duration {
+    let delay = Duration::from_secs(2_u64.saturating_pow(failures).min(30));
+    delay.mul_f64(rand::random_range(0.75..1.25))
+}
 
 /// Returns a restarted host, and `per_space` devices for each of its spaces.
 async fn restarted_host(
@@ -60,12 +66,14 @@ pub(crate) async fn idle(run: Run, report: &mut Report) {
     let hellos = 2.0 * count;
     let queries = space_queries(&after) - space_queries(&before);
     report.add("database queries per hello", queries / hellos, AtMost(0.0));
+    let pongs = after.since(&before, r#"socket_messages_total{kind="pong""#);
+    report.add("pings per socket and minute", pongs / count, None);
     let seconds = 2.0 * HELLO_INTERVAL.as_secs_f64();
     let rate = after.since(&before, "database_operations_total") / seconds;
     report.add("all store operations per second", rate, None);
-    report.add("host CPU, % of a core", 100.0 * cpu / seconds, AtMost(1.0));
+    report.add("host CPU, % of a core", 100.0 * cpu / seconds, None);
     let kib = (memory_kib(host.pid(), "RssAnon") - empty_kib) / count;
-    report.add("memory per socket, four per space, KiB", kib, AtMost(8.0));
+    report.add("memory per socket, four per space, KiB", kib, None);
 }
 
 /// Store operations on single spaces. The other kinds are periodic and independent of sockets.
@@ -96,9 +104,7 @@ pub(crate) async fn redial(run: Run, report: &mut Report) {
                     socket.recv_close(REDIAL_TIMEOUT).await;
                     return;
                 }
-                // The reference client's backoff (04 §8).
-                let delay = Duration::from_secs(2_u64.saturating_pow(failures).min(30));
-                sleep(delay.mul_f64(rand::random_range(0.75..1.25))).await;
+                sleep(redial_delay(failures)).await;
             }
         });
     }

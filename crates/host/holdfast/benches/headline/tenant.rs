@@ -163,11 +163,20 @@ impl Tenant {
 
     /// Connects, completes the handshake and sends `who`.
     pub(crate) async fn dial(&self, host: SocketAddr) -> Result<RawSocket, String> {
+        self.dial_with(host, |upgrade| upgrade).await
+    }
+
+    /// Like [`Tenant::dial`], with a changed upgrade request.
+    pub(crate) async fn dial_with(
+        &self,
+        host: SocketAddr,
+        change: impl FnOnce(UpgradeRequest) -> UpgradeRequest,
+    ) -> Result<RawSocket, String> {
         let space = self.space.id().to_string();
         let tcp = TcpSocket::new_v4().unwrap();
         tcp.bind((self.source, 0).into()).unwrap();
         let stream = tcp.connect(host).await.map_err(|e| e.to_string())?;
-        let upgrade = UpgradeRequest::for_space(&space);
+        let upgrade = change(UpgradeRequest::for_space(&space));
         let opened = RawSocket::open_on(stream, &upgrade, TIMEOUT).await;
         let mut socket = opened.map_err(|e| e.to_string())?;
         let (key, nonce) = (self.device.key(), Nonce(rand::random()));

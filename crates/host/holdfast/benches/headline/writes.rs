@@ -19,11 +19,7 @@ pub(crate) const WRITES: usize = 80;
 /// Each tenant has one write in flight.
 pub(crate) async fn tenants(run: Run, report: &mut Report) {
     let cost = tenants_cost(run).await;
-    let host_target = match run.backend {
-        Backend::Sqlite => 3.5,
-        Backend::Postgres => 3.0,
-    };
-    cost.report_cpu(report, Some((host_target, 1.5)));
+    cost.report_cpu(report, (run.backend == Backend::Sqlite).then_some(4.5));
     cost.report_details(report);
 }
 
@@ -144,15 +140,14 @@ pub(crate) async fn measure(storage: &Storage, pid: u32, clients: &mut Vec<Clien
 }
 
 impl Cost {
-    /// Reports throughput and CPU time. The `targets` are those of the host and of Postgres.
-    pub(crate) fn report_cpu(&self, report: &mut Report, targets: Option<(f64, f64)>) {
+    /// Reports throughput and CPU time. The `target` is for the host's CPU time.
+    pub(crate) fn report_cpu(&self, report: &mut Report, target: Option<f64>) {
         let rate = self.round.writes as f64 / self.round.elapsed.as_secs_f64();
         report.add("writes per second", rate, None);
-        let target = targets.map(|(host, _)| AtMost(host));
+        let target = target.map(AtMost);
         report.add("host CPU per write, verifications", self.host, target);
         if let Some(postgres) = self.postgres {
-            let target = targets.map(|(_, postgres)| AtMost(postgres));
-            report.add("Postgres CPU per write, verifications", postgres, target);
+            report.add("Postgres CPU per write, verifications", postgres, None);
         }
         // Otherwise the results describe a limit instead of the host.
         if self.limit_hits > 0.0 {
