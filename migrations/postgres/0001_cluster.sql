@@ -33,6 +33,8 @@ CREATE TABLE leases (
     -- NULL after a release.
     holder     bytea       CHECK (octet_length(holder) = 16),
     term       bigint      NOT NULL,
+    -- The earliest term whose store writers may be used again. Every term since has ended with a handover.
+    writer_term bigint     NOT NULL DEFAULT 0,
     -- A lease renewed in the future counts as expired: the clock has been set back since.
     renewed_at timestamptz NOT NULL DEFAULT clock_timestamp(),
     expires_at timestamptz NOT NULL

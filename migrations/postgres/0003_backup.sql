@@ -31,13 +31,15 @@ CREATE TABLE removed_versions (
     PRIMARY KEY (space, id)
 );
 
--- This host's store writers: one per space and lease term.
+-- This host's store writers, each with the last lease term that used it.
 CREATE TABLE store_writers (
     space        bigint  NOT NULL,
     term         bigint  NOT NULL,
     last_counter bigint  NOT NULL DEFAULT 0,
     -- Whether `host/writers/…` in the bucket lists it.
     announced    boolean NOT NULL DEFAULT false,
+    -- Whether later terms must not use it, because a request of its term may still take effect.
+    is_closed    boolean NOT NULL DEFAULT false,
     writer       bytea   NOT NULL CHECK (octet_length(writer) = 16),
     PRIMARY KEY (space, term),
     UNIQUE (space, writer)

@@ -21,6 +21,7 @@ CREATE TABLE leases (
     shard      INTEGER PRIMARY KEY,
     holder     BLOB CHECK (length(holder) = 16),
     term       INTEGER NOT NULL,
+    writer_term INTEGER NOT NULL DEFAULT 0,
     expires_at INTEGER NOT NULL
 ) STRICT;
 

@@ -30,6 +30,7 @@ CREATE TABLE store_writers (
     writer       BLOB    NOT NULL CHECK (length(writer) = 16),
     last_counter INTEGER NOT NULL DEFAULT 0,
     announced    INTEGER NOT NULL DEFAULT 0 CHECK (announced IN (0, 1)),
+    is_closed    INTEGER NOT NULL DEFAULT 0 CHECK (is_closed IN (0, 1)),
     PRIMARY KEY (space, term),
     UNIQUE (space, writer)
 ) STRICT, WITHOUT ROWID;

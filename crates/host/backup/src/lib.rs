@@ -51,9 +51,9 @@ pub use restore::{
     restore_records, settle_unknown_space,
 };
 pub use scrub::{
-    Difference, FileFault, Findings, Inconsistency, InconsistencyKind, Repair, RepairOutcome,
-    RepairSource, ScrubCursor, ScrubPosition, ScrubReport, ScrubResult, ScrubThrottle, Scrubber,
-    SegmentFault, scrub_space, space_digest,
+    Checked, Difference, FileFault, Findings, Inconsistency, InconsistencyKind, Repair,
+    RepairOutcome, RepairSource, ScrubCursor, ScrubPosition, ScrubReport, ScrubResult,
+    ScrubThrottle, Scrubber, SegmentFault, Survey, scrub_space, survey_space,
 };
 pub use segments::{
     Compaction, CompactionStats, FlushBacklog, FlushPolicy, FlushStats, ListedSegment,

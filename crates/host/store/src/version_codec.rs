@@ -163,27 +163,56 @@ pub(crate) fn id_of_damaged(row: &Row, index: usize) -> ContentId {
 /// Decodes a version's id, collection, key, envelope, note, body and `body_bytes`, starting at column
 /// `first`. A damaged row yields [`StoredVersion::damaged`], so that the read of other rows continues.
 pub(crate) fn decode_version(space: &ContentId, row: &Row, first: usize) -> StoredVersion {
-    decode_intact(space, row, first)
-        .unwrap_or_else(|| StoredVersion::damaged(id_of_damaged(row, first)))
+    let bytes = |index| row.get::<Option<&[u8]>>(first + index).ok();
+    let columns = || {
+        Some(VersionColumns {
+            id: row.get(first).ok()?,
+            collection: row.collection_name(first + 1).ok()?,
+            key: bytes(2)??,
+            envelope: bytes(3)??,
+            note: bytes(4)?,
+            body: bytes(5)?,
+            body_bytes: row.get(first + 6).ok()?,
+        })
+    };
+    let version = columns().and_then(|columns| decode_intact(space, columns));
+    version.unwrap_or_else(|| StoredVersion::damaged(id_of_damaged(row, first)))
 }
 
-fn decode_intact(space: &ContentId, row: &Row, first: usize) -> Option<StoredVersion> {
-    let bytes = |index| row.get::<Option<&[u8]>>(first + index).ok();
-    let id: ContentId = row.get(first).ok()?;
-    let collection = row.collection_name(first + 1).ok()?;
-    let (key, envelope) = (unpack_key(bytes(2)??), bytes(3)??);
-    let proof = bytes(4)?.map(decode_note);
+/// The stored columns of a version, with its collection's name and its note.
+pub(crate) struct VersionColumns<'a> {
+    pub(crate) id: ContentId,
+    pub(crate) collection: String,
+    pub(crate) key: &'a [u8],
+    pub(crate) envelope: &'a [u8],
+    pub(crate) note: Option<&'a [u8]>,
+    pub(crate) body: Option<&'a [u8]>,
+    pub(crate) body_bytes: u64,
+}
+
+/// Unpacks a version. `None` if a checksum does not match, or if its body is missing.
+pub(crate) fn decode_intact(
+    space: &ContentId,
+    columns: VersionColumns<'_>,
+) -> Option<StoredVersion> {
+    let VersionColumns {
+        id,
+        collection,
+        envelope,
+        body_bytes,
+        ..
+    } = columns;
+    let (key, proof) = (unpack_key(columns.key), columns.note.map(decode_note));
     let decode = |context: Context<'_>, covered: &[&[u8]]| {
         Some(unpack(strip_checksum(envelope, covered)?, context))
     };
     let envelope =
         with_envelope_context([&id, space], &collection, &key, proof.as_deref(), decode)?;
-    let body = match bytes(5)? {
+    let body = match columns.body {
         Some(body) => Some(decode_body(&id, body)?),
         None => None,
     };
     // Without this check, a version whose body was lost would pass for a stub.
-    let body_bytes: u64 = row.get(first + 6).ok()?;
     (body.is_some() || body_bytes == 0).then_some(StoredVersion {
         id,
         collection,

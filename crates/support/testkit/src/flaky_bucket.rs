@@ -84,6 +84,8 @@ struct State {
     put_fault_count: usize,
     /// The result of the previous read, used to return the wrong object's data.
     last_read: Bytes,
+    /// The prefix of each listing so far.
+    listings: Vec<String>,
     /// Number of times each random fault was injected.
     fault_counts: BTreeMap<&'static str, usize>,
 }
@@ -230,6 +232,7 @@ impl<S: ObjectStore + MultipartStore + ?Sized> FlakyBucket<S> {
             put_faults: Vec::new(),
             put_fault_count: 0,
             last_read: Bytes::new(),
+            listings: Vec::new(),
             fault_counts: BTreeMap::new(),
         };
         FlakyBucket {
@@ -298,6 +301,11 @@ impl<S: ObjectStore + MultipartStore + ?Sized> FlakyBucket<S> {
     /// Injects `fault` into every PUT whose key contains `pattern`, until [`FlakyBucket::release`].
     pub fn break_puts(&self, pattern: &str, fault: PutFault) {
         self.state().put_faults.push((pattern.to_owned(), fault));
+    }
+
+    /// The prefixes of the listings since the previous call.
+    pub fn take_listings(&self) -> Vec<String> {
+        std::mem::take(&mut self.state().listings)
     }
 
     /// The number of PUTs affected by [`FlakyBucket::break_puts`].
@@ -521,6 +529,9 @@ impl<S: ObjectStore + MultipartStore + ?Sized> ObjectStore for FlakyBucket<S> {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.state()
+            .listings
+            .push(prefix.map(Path::to_string).unwrap_or_default());
         let (bucket, prefix) = (self.clone(), prefix.cloned());
         stream::once(async move { stream::iter(bucket.list_all(prefix).await) })
             .flatten()

@@ -1,6 +1,6 @@
 //! Store writers and their markers (05 §16.2, 08 §14.4).
 //!
-//! Each lease term writes a space's objects under a new store writer. A marker identifies the
+//! A takeover starts a new store writer for a space's objects. A marker identifies the
 //! writer as the host's own, and the host deletes only its own writers' objects. The marker also has
 //! the space's revision, which tells whether the writer's objects are older than a tombstone.
 

@@ -6,10 +6,10 @@
 use serde::{Deserialize, Serialize};
 use store::ScrubEnd;
 
-use super::ScrubPosition;
 use super::findings::Findings;
 use super::repair::RepairOutcome;
 use super::report::{InconsistencyKind, ScrubReport};
+use super::{Checked, ScrubPosition};
 
 /// Enough for a rebuild, a restore, the repair of the bucket, and a check. The next scrub continues.
 const MAX_PASSES: u32 = 5;
@@ -28,6 +28,8 @@ pub struct ScrubCursor {
     is_attempted: bool,
     /// Whether this pass has found that a quarantined copy may still be needed.
     needs_copies: bool,
+    /// What the survey before this pass has checked.
+    checked: Checked,
 }
 
 /// What a scrub found in a space that was not intact.
@@ -52,6 +54,11 @@ impl ScrubCursor {
         self.position
     }
 
+    /// What this pass need not check.
+    pub fn checked(&self) -> Checked {
+        self.checked
+    }
+
     /// Whether this pass has found nothing so far.
     pub fn is_clean(&self) -> bool {
         self.current.is_empty()
@@ -73,7 +80,7 @@ impl ScrubCursor {
             Some(next) if !is_interrupted => self.position = next,
             _ if self.is_attempted && !self.is_last_pass() => {
                 let passes = self.passes + 1;
-                self.restart();
+                self.restart(Checked::default());
                 self.passes = passes;
             }
             _ => return false,
@@ -82,11 +89,12 @@ impl ScrubCursor {
     }
 
     /// Begins the first pass again, and keeps the findings.
-    pub fn restart(&mut self) {
+    pub fn restart(&mut self, checked: Checked) {
         let mut earlier = std::mem::take(&mut self.earlier);
         earlier.merge(&self.current);
         *self = ScrubCursor {
             earlier,
+            checked,
             ..ScrubCursor::default()
         };
     }

@@ -48,6 +48,9 @@ impl Scrubber<'_> {
     /// Without its marker, a restore would not recognize a store writer's objects as the host's.
     async fn check_writers(&mut self) -> Result<(), BackupError> {
         let (store, space) = (self.store, self.space);
+        if self.checked.markers && store.tombstones(&[*space]).await?.is_empty() {
+            return Ok(());
+        }
         // A marker is written before the objects, so read in the opposite order.
         let segments = store.segment_keys(space).await?;
         let mut used: BTreeSet<_> = segments.iter().map(|segment| segment.writer).collect();

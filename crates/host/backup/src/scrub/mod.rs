@@ -9,13 +9,13 @@
 
 mod checker;
 mod cursor;
-mod digest;
 mod files;
 mod findings;
 mod metadata;
 mod repair;
 mod report;
 mod segments;
+mod survey;
 mod versions;
 
 use std::collections::HashSet;
@@ -33,12 +33,12 @@ use crate::keys::{OWNER_KEY, WriterId};
 use checker::VersionChecker;
 
 pub use cursor::{ScrubCursor, ScrubResult};
-pub use digest::space_digest;
 pub use findings::{Difference, Findings};
 pub use repair::{Repair, RepairOutcome};
 pub use report::{
     FileFault, Inconsistency, InconsistencyKind, RepairSource, ScrubReport, SegmentFault,
 };
+pub use survey::{Checked, Survey, survey_space};
 
 /// What a request or a signature check counts as; see [`ScrubThrottle::bytes_per_second`].
 const REQUEST_BYTES: u64 = 64 << 10;
@@ -116,6 +116,7 @@ pub struct Scrubber<'a> {
     cost: u64,
     /// Loaded by the first step that validates versions.
     checker: Option<Arc<VersionChecker>>,
+    checked: Checked,
     /// The findings of the current step.
     report: ScrubReport,
 }
@@ -136,8 +137,14 @@ impl<'a> Scrubber<'a> {
             started_at: Instant::now(),
             cost: 0,
             checker: None,
+            checked: Checked::default(),
             report: ScrubReport::default(),
         }
+    }
+
+    /// Omits the listings that a [survey](survey_space) has made unnecessary.
+    pub fn after_survey(self, checked: Checked) -> Scrubber<'a> {
+        Scrubber { checked, ..self }
     }
 
     /// Scrubs from `position` until [`ScrubThrottle::slice_bytes`] are used up; see
@@ -247,6 +254,7 @@ impl<'a> Scrubber<'a> {
             ScrubPosition::Coverage(after) => self.check_coverage(after).await,
             ScrubPosition::Segments(writer, counter) => self.check_segment((writer, counter)).await,
             ScrubPosition::Files(after) => self.check_next_file(after).await,
+            ScrubPosition::UnrecordedFiles if self.checked.files => Ok(None),
             ScrubPosition::UnrecordedFiles => {
                 self.check_unrecorded_files(row, None).await.map(|()| None)
             }

@@ -15,7 +15,7 @@ use super::report::{InconsistencyKind, RepairSource, SegmentFault};
 use super::{ScrubPosition, Scrubber};
 use crate::error::{BackupError, BucketError};
 use crate::keys::WriterId;
-use crate::segments::{SegmentEntry, encode_version, unrecorded_segments};
+use crate::segments::{SegmentEntry, UnrecordedSegments, encode_version, unrecorded_segments};
 
 /// Ids per store query.
 const PAGE_SIZE: usize = 10_000;
@@ -129,7 +129,11 @@ impl Scrubber<'_> {
     /// Finds the versions that only unrecorded segments or quarantined copies have.
     pub(super) async fn check_unrestored(&mut self, row: &KeptSpace) -> Result<(), BackupError> {
         let (store, space) = (self.store, self.space);
-        let unrecorded = unrecorded_segments(store, self.bucket, space).await?;
+        let unrecorded = if self.checked.segments {
+            UnrecordedSegments::default()
+        } else {
+            unrecorded_segments(store, self.bucket, space).await?
+        };
         self.report.redundant_segments = unrecorded.redundant;
         // Another restore would get no further than the last one, unless a device has sent something.
         let unrestorable = row.unrestorable_segments.as_ref();

@@ -1,30 +1,55 @@
-//! A digest of a space's counters and object metadata, which shows that it is unchanged without reading
-//! its versions or objects.
+//! The start of a scrub: one listing of a space's objects, which can show that the space is unchanged,
+//! and spares the later steps their own listings.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
 use minca_record::hash::sha256;
 use object_store::{ObjectMeta, ObjectStoreExt};
+use serde::{Deserialize, Serialize};
 use store::{KeptSpace, Store};
 
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 use crate::keys;
 
-/// Changes with any write to the space, if it loses rows, and if any of its objects is added, replaced
-/// or deleted. Different values of `salt` give different digests.
+/// The result of [`survey_space`].
+#[derive(Clone, Copy, Debug)]
+pub struct Survey {
+    /// Changes with any write to the space, if it loses rows, and if any of its objects is added, replaced
+    /// or deleted.
+    pub digest: i64,
+    /// What the scrub's first pass need not check again.
+    pub checked: Checked,
+}
+
+/// The checks that a survey has made. The default is none.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Checked {
+    /// Every store writer that has segments also has a marker.
+    pub(super) markers: bool,
+    /// Every listed segment has a row.
+    pub(super) segments: bool,
+    /// The space references no file, and the survey found none or did not look.
+    pub(super) files: bool,
+}
+
+/// Digests a space's counters and object metadata. Different values of `salt` give different digests.
 ///
-/// It takes one listing, two if the space has files, and a HEAD for the metadata backup and for each
-/// store writer that has segments.
-pub async fn space_digest(
+/// It takes one listing, and a HEAD for the metadata backup and for each store writer that has
+/// segments. It lists the files too if the space references any, or if `seeks_orphans`.
+///
+/// # Errors
+/// The store or the bucket failed.
+pub async fn survey_space(
     store: &Store,
     bucket: &HostBucket,
     space: &ContentId,
     row: &KeptSpace,
     salt: u64,
-) -> Result<i64, BackupError> {
+    seeks_orphans: bool,
+) -> Result<Survey, BackupError> {
     let segments = store.segment_keys(space).await?;
     let lacks_rows = store.lacks_rows(space).await?;
     let KeptSpace {
@@ -49,26 +74,41 @@ pub async fn space_digest(
             "{location} {size} {e_tag:?} {last_modified}"
         )));
     };
-    let files = (row.file_refs > 0).then(|| keys::files(space));
-    for folder in files.into_iter().chain([keys::space(space)]) {
-        let mut objects = bucket.objects().list(&folder);
+    let mut checked = Checked {
+        markers: true,
+        segments: true,
+        files: row.file_refs == 0,
+    };
+    if !checked.files || seeks_orphans {
+        let mut objects = bucket.objects().list(&keys::files(space));
         while let Some(object) = objects.try_next().await? {
+            checked.files = false;
             add(object);
         }
+    }
+    let recorded = segments
+        .iter()
+        .map(|it| keys::segment(space, &it.writer, &it.name));
+    let recorded: HashSet<_> = recorded.map(|key| bucket.objects().path(&key)).collect();
+    let mut objects = bucket.objects().list(&keys::space(space));
+    while let Some(object) = objects.try_next().await? {
+        checked.segments &= recorded.contains(&object.location);
+        add(object);
     }
     let writers: BTreeSet<_> = segments.iter().map(|segment| segment.writer).collect();
     let markers = writers
         .iter()
         .map(|writer| keys::writer_marker(space, writer));
-    for key in markers.chain([keys::space_metadata(space)]) {
+    let metadata = keys::space_metadata(space);
+    for key in markers.chain([metadata.clone()]) {
         let path = bucket.objects().path(&key);
         let found = bucket.objects().store().head(&path).await;
         match found.map_err(|error| BucketError::from_request(error, &path)) {
-            Err(BucketError::NotFound) => {}
+            Err(BucketError::NotFound) => checked.markers &= key == metadata,
             found => add(found?),
         }
     }
-    Ok(digest)
+    Ok(Survey { digest, checked })
 }
 
 fn hash(text: &str) -> i64 {

@@ -43,7 +43,7 @@ pub struct FlushBacklog {
     pub is_metadata_pending: bool,
 }
 
-/// This host's store writer for one space and lease term (05 §16.2, 08 §14.4).
+/// This host's store writer for one space (05 §16.2, 08 §14.4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreWriter {
     /// The id, which appears in the bucket as 32 hex digits.

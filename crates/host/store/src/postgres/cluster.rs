@@ -74,6 +74,7 @@ fn acquire_sql() -> String {
             FROM available
         ), updated AS (
             UPDATE leases l SET holder = CASE WHEN is_own OR is_new THEN $1 END,
+                writer_term = CASE WHEN is_own OR holder IS NULL THEN writer_term ELSE term + 1 END,
                 term = term + is_new::int, renewed_at = DEFAULT, expires_at = {expiry}
             FROM attempts a WHERE l.shard = a.shard
             RETURNING l.shard, term, is_new, holder
@@ -228,11 +229,13 @@ impl Coordinator for PostgresBackend {
             .await
     }
 
-    async fn release_leases(&self, leases: &[Lease]) -> StoreResult<bool> {
+    async fn release_leases(&self, leases: &[Lease], is_handover: bool) -> StoreResult<bool> {
         let (shards, holders, terms) = lease_columns(leases);
-        let sql =
-            format!("UPDATE leases l SET holder = NULL, expires_at = clock_timestamp() {LISTED}");
-        self.coordinate(notifying(&sql), &[&shards, &holders, &terms])
+        let sql = format!(
+            "UPDATE leases l SET holder = NULL, expires_at = clock_timestamp(),
+                writer_term = CASE WHEN $4 THEN writer_term ELSE l.term + 1 END {LISTED}"
+        );
+        self.coordinate(notifying(&sql), &[&shards, &holders, &terms, &is_handover])
             .await
     }
 

@@ -4,10 +4,10 @@ use sqlx::{AssertSqlSafe, PgConnection};
 
 use super::copy;
 use super::error::{batch_rejection, store_error};
-use super::query::{PgQuery, as_bytes, bind_array};
+use super::query::{PgQuery, as_bytes, bind_array, bind_scalar};
 use crate::error::StoreResult;
 use crate::sql::backend::WriteError;
-use crate::sql::list::{ListStatement, ROWS, names};
+use crate::sql::list::{Binding, ListStatement, ROWS, names};
 use crate::sql::param::SqlType;
 use crate::sql::row::Row;
 
@@ -21,7 +21,8 @@ pub(super) async fn fetch(
     connection: &mut PgConnection,
     statement: &ListStatement<'_>,
 ) -> StoreResult<Vec<Row>> {
-    let query = bind(text(statement, &mut 0), &[statement]);
+    let binding = Binding::of([statement]);
+    let query = bind(text(statement, binding, &mut 0), binding, &[statement]);
     let rows = query.fetch_all(connection).await.map_err(store_error)?;
     Ok(rows.into_iter().map(Row::Postgres).collect())
 }
@@ -31,7 +32,7 @@ pub(super) async fn write(
     connection: &mut PgConnection,
     statements: &[ListStatement<'_>],
 ) -> Result<(), WriteError> {
-    let (mut combined, mut texts, mut parameters) = (Vec::new(), Vec::new(), 0);
+    let mut combined = Vec::new();
     for statement in statements.iter().filter(|statement| statement.len > 0) {
         if let Some(table) = statement.inserts_into
             && (statement.len >= MIN_COPY_ROWS || blob_bytes(statement) >= MIN_COPY_BYTES)
@@ -40,12 +41,16 @@ pub(super) async fn write(
             copied.map_err(write_error)?;
             continue;
         }
-        let text = text(statement, &mut parameters);
-        texts.push(format!("write_{} AS ({text})", combined.len()));
         combined.push(statement);
     }
     if !combined.is_empty() {
-        let query = bind(format!("WITH {} SELECT", texts.join(", ")), &combined);
+        let (binding, mut parameters) = (Binding::of(combined.iter().copied()), 0);
+        let texts = combined.iter().enumerate().map(|(index, statement)| {
+            let text = text(statement, binding, &mut parameters);
+            format!("write_{index} AS ({text})")
+        });
+        let text = format!("WITH {} SELECT", Vec::from_iter(texts).join(", "));
+        let query = bind(text, binding, &combined);
         query.execute(connection).await.map_err(write_error)?;
     }
     Ok(())
@@ -61,8 +66,8 @@ fn blob_bytes(statement: &ListStatement<'_>) -> usize {
 }
 
 /// The statement's text, with its parameters numbered after the `parameters` before it.
-fn text(statement: &ListStatement<'_>, parameters: &mut usize) -> String {
-    let arrays = statement.columns.iter().map(|column| {
+fn text(statement: &ListStatement<'_>, binding: Binding, parameters: &mut usize) -> String {
+    let columns = statement.columns.iter().map(|column| {
         *parameters += 1;
         let element = match column.sql_type {
             SqlType::Bool => "boolean",
@@ -71,23 +76,32 @@ fn text(statement: &ListStatement<'_>, parameters: &mut usize) -> String {
             SqlType::Text => "text",
             SqlType::Bytes => "bytea",
         };
-        format!("${parameters}::{element}[]")
+        match binding {
+            Binding::Scalars => format!("${parameters}::{element}"),
+            Binding::Arrays => format!("${parameters}::{element}[]"),
+        }
     });
-    let arrays = arrays.collect::<Vec<_>>().join(", ");
-    let rows = format!(
-        "unnest({arrays}) AS requested ({})",
-        names(&statement.columns)
+    let (columns, names) = (
+        Vec::from_iter(columns).join(", "),
+        names(&statement.columns),
     );
+    let rows = match binding {
+        Binding::Scalars => format!("(SELECT {columns}) AS requested ({names})"),
+        Binding::Arrays => format!("unnest({columns}) AS requested ({names})"),
+    };
     let sql = statement.sql.clone().for_postgres();
     sql.as_str().replace(ROWS, &rows)
 }
 
-fn bind(text: String, statements: &[&ListStatement<'_>]) -> PgQuery {
+fn bind(text: String, binding: Binding, statements: &[&ListStatement<'_>]) -> PgQuery {
     let mut query = sqlx::query(AssertSqlSafe(text));
     for statement in statements {
         for column in &statement.columns {
             let values: Vec<_> = (0..statement.len).map(|row| column.value(row)).collect();
-            query = bind_array(query, column.sql_type, &values);
+            query = match (binding, &values[..]) {
+                (Binding::Scalars, [value]) => bind_scalar(query, column.sql_type, value),
+                _ => bind_array(query, column.sql_type, &values),
+            };
         }
     }
     query

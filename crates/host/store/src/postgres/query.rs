@@ -66,14 +66,20 @@ fn build(sql: Sql, params: Params<'_>) -> PgQuery {
     params
         .iter()
         .fold(query, |query, param| match param.to_param() {
-            Param::Scalar(SqlType::Bool, value) => query.bind(as_bool(&value)),
-            Param::Scalar(SqlType::Integer, value) => query.bind(as_integer(&value)),
-            Param::Scalar(SqlType::Text, value) => query.bind(as_text(&value)),
-            Param::Scalar(SqlType::Bytes, value) => query.bind(as_bytes(&value)),
-            Param::Scalar(SqlType::Int32, value) => query.bind(as_int32(&value)),
+            Param::Scalar(sql_type, value) => bind_scalar(query, sql_type, &value),
             Param::Array(sql_type, values) => bind_array(query, sql_type, &values),
             Param::Repeated(Repeated { space, count }) => query.bind(vec![space; count]),
         })
+}
+
+pub(super) fn bind_scalar(query: PgQuery, sql_type: SqlType, value: &Value<'_>) -> PgQuery {
+    match sql_type {
+        SqlType::Bool => query.bind(as_bool(value)),
+        SqlType::Int32 => query.bind(as_int32(value)),
+        SqlType::Integer => query.bind(as_integer(value)),
+        SqlType::Text => query.bind(as_text(value)),
+        SqlType::Bytes => query.bind(as_bytes(value)),
+    }
 }
 
 pub(super) fn bind_array(query: PgQuery, sql_type: SqlType, values: &[Value<'_>]) -> PgQuery {

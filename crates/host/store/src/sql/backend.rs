@@ -45,6 +45,8 @@ pub(crate) enum Access {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TransactionKind {
     Plain,
+    /// Writes batches, and ends with [`BackendTransaction::commit_counted`].
+    Commit,
     /// Takes the reference lock in shared mode.
     ChangeReferences,
     /// Takes the reference lock exclusively, so it needs no locks on carry spaces.
@@ -199,7 +201,7 @@ pub(crate) trait Coordinator {
     /// Returns whether the lease was current.
     async fn renew_lease(&self, lease: &Lease, ttl: Duration) -> StoreResult<bool>;
     /// Returns whether any of the leases was current.
-    async fn release_leases(&self, leases: &[Lease]) -> StoreResult<bool>;
+    async fn release_leases(&self, leases: &[Lease], is_handover: bool) -> StoreResult<bool>;
     /// Runs a statement on `workers`, and notifies [`Topic::Cluster`] if it changes a row. Returns
     /// whether it did.
     async fn update_registry(&self, sql: &'static str, params: Params<'_>) -> StoreResult<bool>;

@@ -53,20 +53,65 @@ impl BackupChange {
     }
 }
 
-/// The store writer of the term, whether an earlier term had one, whether the requested writer exists,
-/// and the name of the requested segment.
-const LOOKUP: &str = "SELECT requested.position, w.writer, w.last_counter, w.announced,
-        (SELECT true FROM store_writers earlier
-            WHERE earlier.space = requested.space AND earlier.term < requested.term LIMIT 1) IS NOT NULL,
+/// Whether the term of `requested` may go on using `w`, the store writer of an earlier term. A row in
+/// `replaced_segments`, or a file that is being deleted, shows a request that may still take effect.
+macro_rules! may_inherit_writer {
+    () => {
+        "w.announced AND NOT w.is_closed
+        AND w.term >= (SELECT writer_term FROM leases WHERE shard = requested.shard)
+        AND (SELECT true FROM replaced_segments pending WHERE pending.space = w.space LIMIT 1) IS NULL
+        AND (SELECT true FROM files dropped
+            WHERE dropped.space = w.space AND dropped.stage >= 3 AND dropped.stage <> 3 LIMIT 1) IS NULL"
+    };
+}
+pub(crate) use may_inherit_writer;
+
+/// Joins `w`: the last store writer up to the term of `requested`.
+macro_rules! join_last_writer {
+    () => {
+        " LEFT JOIN store_writers w ON w.space = requested.space AND w.term = (
+            SELECT used.term FROM store_writers used
+            WHERE used.space = requested.space AND used.term <= requested.term ORDER BY used.term DESC LIMIT 1)"
+    };
+}
+pub(crate) use join_last_writer;
+
+/// The last store writer, whether the term may use it, whether the requested writer exists, the name of
+/// the requested segment, and whether the space had an earlier store writer.
+const LOOKUP: &str = concat!(
+    "SELECT requested.position, w.writer, w.last_counter, w.announced,
+        CASE WHEN w.term = requested.term THEN true ELSE ",
+    may_inherit_writer!(),
+    " END,
         (SELECT true FROM store_writers named
             WHERE named.space = requested.space AND named.writer = requested.writer) IS NOT NULL,
         (SELECT name FROM segments g WHERE g.space = requested.space
-            AND g.writer = requested.writer AND g.counter = requested.counter)
-    FROM $rows LEFT JOIN store_writers w ON w.space = requested.space AND w.term = requested.term";
+            AND g.writer = requested.writer AND g.counter = requested.counter),
+        (SELECT true FROM store_writers earlier
+            WHERE earlier.space = requested.space AND earlier.term < requested.term LIMIT 1) IS NOT NULL,
+        w.term
+    FROM $rows",
+    join_last_writer!()
+);
 
 const UPDATE_WRITERS: &str = "UPDATE store_writers AS w
     SET last_counter = greatest(w.last_counter, requested.counter), announced = w.announced OR requested.announced
     FROM $rows WHERE w.space = requested.space AND w.writer = requested.writer";
+
+const INHERIT_WRITERS: &str = "UPDATE store_writers AS w SET term = requested.term
+    FROM $rows WHERE w.space = requested.space AND w.writer = requested.writer";
+
+const CLOSE_WRITERS: &str = "UPDATE store_writers AS w SET is_closed = true
+    FROM $rows WHERE w.space = requested.space AND w.term < requested.term AND NOT w.is_closed";
+
+/// Closes the store writers before the given term of each space. It must accompany the removal of the rows
+/// that show an unfinished request.
+pub(super) fn close_writers(spaces: &[(i64, u64)]) -> ListStatement<'_> {
+    List::of(spaces)
+        .with("space", |(space, _)| *space)
+        .with("term", |(_, term)| *term)
+        .statement(CLOSE_WRITERS)
+}
 
 const QUEUE_DELETION: &str = "INSERT INTO replaced_segments (space, writer, counter, name)
     SELECT * FROM $rows WHERE true ON CONFLICT DO NOTHING";
@@ -134,6 +179,7 @@ type WriterKey = (i64, [u8; 16]);
 #[derive(Default)]
 struct Writes<'a> {
     new_writers: Vec<(i64, u64, [u8; 16])>,
+    inherited_writers: Vec<(i64, u64, [u8; 16])>,
     /// The highest new counter of each store writer, and whether it has been announced.
     writers: Vec<(WriterKey, (u64, bool))>,
     segments: Vec<(i64, &'a SegmentRow)>,
@@ -142,7 +188,8 @@ struct Writes<'a> {
     retired: Vec<(i64, SegmentKey)>,
     flushed: Vec<(i64, ContentId)>,
     dropped: Vec<(i64, ContentId)>,
-    compacted: Vec<i64>,
+    /// With the lease's term.
+    compacted: Vec<(i64, u64)>,
     spaces: Vec<SpaceWrite>,
 }
 
@@ -183,6 +230,7 @@ fn lookup<'a>(requests: &'a [(i64, &'a Request)]) -> ListStatement<'a> {
     List::of(requests)
         .with_position()
         .with("space", |(space, _)| *space)
+        .with("shard", |(_, request)| request.lease.shard)
         .with("term", |(_, request)| request.lease.term)
         .with("writer", |(_, request)| request.change.key().0)
         .with("counter", |(_, request)| request.change.key().1)
@@ -198,22 +246,32 @@ impl<'a> Writes<'a> {
         };
         match &request.change {
             BackupChange::Writer(new_id) => {
-                let stored: Option<[u8; 16]> = found.get(1)?;
-                let writer = StoreWriter {
-                    id: stored.unwrap_or(*new_id),
-                    last_counter: found.get::<Option<u64>>(2)?.unwrap_or(0),
-                    announced: found.get::<Option<bool>>(3)? == Some(true),
+                let term = request.lease.term;
+                let writer = if found.get::<Option<bool>>(4)? == Some(true) {
+                    let writer = StoreWriter {
+                        id: found.get(1)?,
+                        last_counter: found.get(2)?,
+                        announced: found.get(3)?,
+                    };
+                    if found.get::<u64>(8)? < term {
+                        self.inherited_writers.push((space, term, writer.id));
+                    }
+                    writer
+                } else {
+                    self.new_writers.push((space, term, *new_id));
+                    StoreWriter {
+                        id: *new_id,
+                        last_counter: 0,
+                        announced: false,
+                    }
                 };
                 // An earlier store writer may have uploaded segments without recording them.
-                if !writer.announced && found.get(4)? {
+                if !writer.announced && found.get(7)? {
                     self.spaces.push(SpaceWrite {
                         needs_compaction: true,
                         needs_listing: true,
                         ..unchanged
                     });
-                }
-                if stored.is_none() {
-                    self.new_writers.push((space, request.lease.term, *new_id));
                 }
                 return Ok(Some(writer));
             }
@@ -249,7 +307,7 @@ impl<'a> Writes<'a> {
                 self.dropped.extend(dropped.iter().map(|id| (space, *id)));
             }
             BackupChange::Compacted => {
-                self.compacted.push(space);
+                self.compacted.push((space, request.lease.term));
                 self.spaces.push(SpaceWrite {
                     is_compacted: true,
                     ..unchanged
@@ -271,13 +329,11 @@ impl<'a> Writes<'a> {
     }
 
     /// The statements of which none reads a row that another writes.
-    fn statements(&self) -> [ListStatement<'_>; 8] {
+    fn statements(&self) -> [ListStatement<'_>; 10] {
         [
-            List::of(&self.new_writers)
-                .with("space", |(space, ..)| *space)
-                .with("term", |(_, term, _)| *term)
-                .with("writer", |(.., writer)| writer)
-                .insert_into("store_writers"),
+            writer_list(&self.new_writers).insert_into("store_writers"),
+            writer_list(&self.inherited_writers).statement(INHERIT_WRITERS),
+            close_writers(&self.compacted),
             List::of(&self.writers)
                 .with("space", |((space, _), _)| *space)
                 .with("writer", |((_, writer), _)| writer)
@@ -299,7 +355,7 @@ impl<'a> Writes<'a> {
             key_list(&self.retired).statement(QUEUE_DELETION),
             id_list(&self.dropped).delete_from("removed_versions"),
             List::of(&self.compacted)
-                .with("space", |space| *space)
+                .with("space", |(space, _)| *space)
                 .delete_from("replaced_segments"),
         ]
     }
@@ -318,6 +374,13 @@ impl<'a> Writes<'a> {
                 .statement(UPDATE_SPACES),
         ]
     }
+}
+
+fn writer_list(rows: &[(i64, u64, [u8; 16])]) -> List<'_, (i64, u64, [u8; 16])> {
+    List::of(rows)
+        .with("space", |(space, ..)| *space)
+        .with("term", |(_, term, _)| *term)
+        .with("writer", |(.., writer)| writer)
 }
 
 fn key_list(rows: &[(i64, SegmentKey)]) -> List<'_, (i64, SegmentKey)> {

@@ -90,6 +90,8 @@ pub(crate) use postgres_span_items;
 pub(crate) enum Sql {
     /// Postgres syntax that [`SQLITE_REWRITES`] can translate.
     Portable(Cow<'static, str>),
+    /// Text that both databases understand as it is.
+    Standard(String),
     /// Both receive the same parameters and return the same columns. The SQLite text may have
     /// several statements, in place of a Postgres `WITH` that writes to several tables.
     PerDatabase {
@@ -107,6 +109,7 @@ impl Sql {
     pub(crate) fn for_postgres(self) -> SqlStr {
         match self {
             Sql::Portable(text) => to_sql_str(text),
+            Sql::Standard(text) => to_sql_str(text.into()),
             Sql::PerDatabase { postgres, .. } => postgres.into_sql_str(),
         }
     }
@@ -121,6 +124,7 @@ impl Sql {
                 cached.unwrap_or_else(insert).into_sql_str()
             }
             Sql::Portable(text) => to_sql_str(rewrite(&text).into()),
+            Sql::Standard(text) => to_sql_str(text.into()),
             Sql::PerDatabase { sqlite, .. } => sqlite.into_sql_str(),
         }
     }

@@ -3,12 +3,35 @@
 //! In a statement's text, `$rows` stands for the list, as a table named `requested`. Postgres
 //! receives one array per column. SQLite receives a JSON array of rows, in which each text or byte
 //! string is a range of a second parameter, so that nothing is escaped or hex-encoded.
+//! A single row is bound as [scalars](Binding::Scalars) instead.
 
 use super::dialect::Sql;
 use super::param::{Scalar, SqlType, Value};
 
 /// The placeholder for the list.
 pub(crate) const ROWS: &str = "$rows";
+
+/// How the lists of one call are passed to the database.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Binding {
+    /// One parameter per column. Postgres then opens only one partition of each table.
+    Scalars,
+    Arrays,
+}
+
+impl Binding {
+    /// Scalars if no list has several rows. A choice per list would multiply the combined statements
+    /// that a connection keeps prepared.
+    pub(crate) fn of<'s, 'a: 's>(
+        statements: impl IntoIterator<Item = &'s ListStatement<'a>>,
+    ) -> Binding {
+        if statements.into_iter().all(|statement| statement.len == 1) {
+            Binding::Scalars
+        } else {
+            Binding::Arrays
+        }
+    }
+}
 
 /// Builds a [`ListStatement`] from projections of `rows`.
 pub(crate) struct List<'a, R> {
@@ -95,7 +118,7 @@ impl<'a, R> List<'a, R> {
         let sql = format!("INSERT INTO {table} ({names}) SELECT * FROM {ROWS}");
         ListStatement {
             inserts_into: Some(table),
-            ..self.statement(Sql::generated(sql))
+            ..self.statement(Sql::Standard(sql))
         }
     }
 
@@ -103,7 +126,7 @@ impl<'a, R> List<'a, R> {
     pub(crate) fn delete_from(self, table: &'static str) -> ListStatement<'a> {
         let names = names(&self.columns);
         let sql = format!("DELETE FROM {table} WHERE ({names}) IN (SELECT * FROM {ROWS})");
-        self.statement(Sql::generated(sql))
+        self.statement(Sql::Standard(sql))
     }
 }
 

@@ -29,14 +29,16 @@ const REGISTER: &str = "INSERT INTO workers
 const ACQUIRE: &str = "INSERT INTO leases (shard, holder, term, expires_at)
     VALUES ($1, $2, 1, clock_timestamp() + $3)
     ON CONFLICT (shard) DO UPDATE SET holder = $2, expires_at = excluded.expires_at,
-        term = term + (holder IS NULL OR expires_at <= clock_timestamp())
+        term = term + (holder IS NULL OR expires_at <= clock_timestamp()),
+        writer_term = iif(holder IS NOT NULL AND expires_at <= clock_timestamp(), term + 1, writer_term)
     WHERE holder IS NULL OR holder = $2 OR expires_at <= clock_timestamp()
     RETURNING term";
 
 const RENEW: &str = "UPDATE leases SET expires_at = (clock_timestamp() + $4 + $5 - 1) / $5 * $5
     WHERE shard = $1 AND holder = $2 AND term = $3";
 
-const RELEASE: &str = "UPDATE leases SET holder = NULL, expires_at = 0
+const RELEASE: &str =
+    "UPDATE leases SET holder = NULL, expires_at = 0, writer_term = iif($4, writer_term, term + 1)
     WHERE shard = $1 AND holder = $2 AND term = $3";
 
 impl SqliteBackend {
@@ -131,10 +133,10 @@ impl Coordinator for SqliteBackend {
         self.renew(&self.writer, lease, ttl).await
     }
 
-    async fn release_leases(&self, leases: &[Lease]) -> StoreResult<bool> {
+    async fn release_leases(&self, leases: &[Lease], is_handover: bool) -> StoreResult<bool> {
         let mut was_any_current = false;
         for lease in leases {
-            let params: Params = &[&lease.shard, &lease.holder, &lease.term];
+            let params: Params = &[&lease.shard, &lease.holder, &lease.term, &is_handover];
             let released = query::execute(&self.writer, RELEASE.into(), params).await?;
             was_any_current |= self.notify_cluster_if(released == 1);
         }

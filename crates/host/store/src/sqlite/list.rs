@@ -1,14 +1,14 @@
-//! Runs list statements on SQLite. Each is one call to the connection's thread.
+//! Runs list statements on SQLite. The statements of one `write` take one call to the connection's thread.
 
 use std::fmt::Write;
 
 use sqlx::{AssertSqlSafe, SqliteConnection, SqliteExecutor};
 
 use super::error::{batch_rejection, store_error};
-use super::query::SqliteQuery;
+use super::query::{SqliteQuery, bind};
 use crate::error::StoreResult;
 use crate::sql::backend::WriteError;
-use crate::sql::list::{ListStatement, ROWS};
+use crate::sql::list::{Binding, ListStatement, ROWS};
 use crate::sql::param::{SqlType, Value};
 use crate::sql::row::Row;
 
@@ -16,7 +16,7 @@ pub(super) async fn fetch(
     executor: impl SqliteExecutor<'_>,
     statement: &ListStatement<'_>,
 ) -> StoreResult<Vec<Row>> {
-    let rows = build(statement).fetch_all(executor).await;
+    let rows = build(&[statement]).fetch_all(executor).await;
     let rows = rows.map_err(store_error)?;
     Ok(rows.into_iter().map(Row::Sqlite).collect())
 }
@@ -25,37 +25,75 @@ pub(super) async fn write(
     connection: &mut SqliteConnection,
     statements: &[ListStatement<'_>],
 ) -> Result<(), WriteError> {
-    for statement in statements.iter().filter(|statement| statement.len > 0) {
-        if let Err(error) = build(statement).execute(&mut *connection).await {
-            return Err(match batch_rejection(&error) {
-                Some(reason) => WriteError::Rejected(reason),
-                None => WriteError::Store(store_error(error)),
-            });
-        }
+    let statements = Vec::from_iter(statements.iter().filter(|statement| statement.len > 0));
+    if statements.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    let result = build(&statements).execute(connection).await;
+    result
+        .map(drop)
+        .map_err(|error| match batch_rejection(&error) {
+            Some(reason) => WriteError::Rejected(reason),
+            None => WriteError::Store(store_error(error)),
+        })
 }
 
-/// The statement's text. `?1` is the JSON array, in which a string takes two elements: its 1-based
-/// offset in `?2` and its length.
-pub(super) fn text(statement: &ListStatement<'_>) -> String {
+/// The statement's text, with its parameters numbered after the `parameters` before it.
+///
+/// With arrays, the first parameter is the JSON array. A string takes two of its elements: its 1-based
+/// offset in the second parameter, and its length.
+pub(super) fn text(
+    statement: &ListStatement<'_>,
+    binding: Binding,
+    parameters: &mut usize,
+) -> String {
+    let (json, strings) = (*parameters + 1, *parameters + 2);
     let mut elements = (0..).map(|index| format!("value ->> {index}"));
     let mut next = || elements.next().unwrap_or_default();
-    let columns = statement.columns.iter().map(|column| {
-        let value = match column.sql_type {
-            SqlType::Bool | SqlType::Int32 | SqlType::Integer => next(),
-            SqlType::Bytes => format!("substr(?2, {}, {})", next(), next()),
-            SqlType::Text => format!("CAST(substr(?2, {}, {}) AS TEXT)", next(), next()),
-        };
-        format!("{value} AS {}", column.name)
-    });
+    let columns = statement
+        .columns
+        .iter()
+        .zip(json..)
+        .map(|(column, parameter)| {
+            let value = match (binding, column.sql_type) {
+                (Binding::Scalars, _) => format!("${parameter}"),
+                (_, SqlType::Bool | SqlType::Int32 | SqlType::Integer) => next(),
+                (_, SqlType::Bytes) => format!("substr(${strings}, {}, {})", next(), next()),
+                (_, SqlType::Text) => {
+                    format!("CAST(substr(${strings}, {}, {}) AS TEXT)", next(), next())
+                }
+            };
+            format!("{value} AS {}", column.name)
+        });
     let columns = columns.collect::<Vec<_>>().join(", ");
-    let rows = format!("(SELECT {columns} FROM jsonb_each(?1) AS element) AS requested");
+    let (count, source) = match binding {
+        Binding::Scalars => (statement.columns.len(), String::new()),
+        Binding::Arrays => (2, format!(" FROM jsonb_each(${json}) AS element")),
+    };
+    *parameters += count;
+    let rows = format!("(SELECT {columns}{source}) AS requested");
     let sql = statement.sql.clone().for_sqlite();
     sql.as_str().replace(ROWS, &rows)
 }
 
-fn build(statement: &ListStatement<'_>) -> SqliteQuery {
+fn build(statements: &[&ListStatement<'_>]) -> SqliteQuery {
+    let (binding, mut parameters) = (Binding::of(statements.iter().copied()), 0);
+    let texts = statements
+        .iter()
+        .map(|it| text(it, binding, &mut parameters));
+    let query = sqlx::query(AssertSqlSafe(Vec::from_iter(texts).join(";")));
+    statements
+        .iter()
+        .fold(query, |query, statement| match binding {
+            Binding::Scalars => {
+                let columns = statement.columns.iter();
+                columns.fold(query, |query, column| bind(query, &column.value(0)))
+            }
+            Binding::Arrays => bind_arrays(query, statement),
+        })
+}
+
+fn bind_arrays(query: SqliteQuery, statement: &ListStatement<'_>) -> SqliteQuery {
     // `substr` of an empty blob is NULL, so `strings` starts with padding.
     let (mut json, mut strings) = (String::from("["), vec![0]);
     for row in 0..statement.len {
@@ -80,6 +118,5 @@ fn build(statement: &ListStatement<'_>) -> SqliteQuery {
         json.push(']');
     }
     json.push(']');
-    let query = sqlx::query(AssertSqlSafe(text(statement)));
     query.bind(json).bind(strings)
 }

@@ -101,10 +101,7 @@ impl Backend for SqliteBackend {
         kind: TransactionKind,
         fence: Option<Fence<'_>>,
     ) -> StoreResult<Box<dyn BackendTransaction + 'a>> {
-        let leases = fence.map_or(&[][..], |fence| fence.leases);
-        Ok(Box::new(
-            SqliteTransaction::begin(self, kind, leases).await?,
-        ))
+        Ok(Box::new(SqliteTransaction::begin(self, kind, fence).await?))
     }
 
     async fn fetch_list(&self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>> {

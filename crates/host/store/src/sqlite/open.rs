@@ -148,7 +148,10 @@ impl SqliteBackend {
 /// Removes the previous process's registration and leases: the folder lock proves that it has
 /// exited. The terms stay, so that the next ones are higher.
 async fn end_leases(writer: &SqlitePool) -> Result<(), sqlx::Error> {
-    sqlx::query("UPDATE leases SET holder = NULL, expires_at = 0; DELETE FROM workers; DELETE FROM processes")
+    sqlx::query(
+        "UPDATE leases SET holder = NULL, expires_at = 0, writer_term = term + 1 WHERE holder IS NOT NULL;
+        DELETE FROM workers; DELETE FROM processes",
+    )
         .execute(writer)
         .await?;
     Ok(())

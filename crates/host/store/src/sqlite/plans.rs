@@ -6,6 +6,7 @@ use sqlx::{AssertSqlSafe, Row, SqlitePool};
 use super::{SqliteBackend, list, read, transaction};
 use crate::sql::commit;
 use crate::sql::dialect::Sql;
+use crate::sql::list::{Binding, ListStatement};
 use crate::sql::operations::{
     attachments, audit, backup, compaction, decisions, erasure, files, hosting_state, ledger,
     mailbox, offline, passes, prune, quarantine, quota, recipients, records, references, restore,
@@ -127,7 +128,6 @@ async fn statements_read_only_the_requested_rows() {
         read::ITEMS,
         read::RUNS,
         read::UNFLUSHED,
-        read::VERSIONS,
         recipients::BY_SUBSCRIPTION,
         recipients::PAGE,
         recipients::REMOVE,
@@ -177,6 +177,7 @@ async fn statements_read_only_the_requested_rows() {
         erasure::PLANNED_SPACES,
         attachments::PAUSE_INPUTS,
         passes::UNCLAIMED_BY_KEY,
+        transaction::BEGIN_COMMIT,
         transaction::SPACES,
         versions::ACCESS_IDS,
         versions::BODIES,
@@ -204,12 +205,19 @@ async fn statements_read_only_the_requested_rows() {
         subscriptions::DELETE_EXPIRED_REQUESTS,
         versions::OPEN,
     ];
-    let mut lists = commit::map_statements(list::text);
-    lists.extend(crate::sql::backup_writes::map_statements(list::text));
+    let mut lists = Vec::new();
+    let texts: [fn(&ListStatement<'_>) -> String; 2] = [
+        |statement| list::text(statement, Binding::Arrays, &mut 0),
+        |statement| list::text(statement, Binding::Scalars, &mut 0),
+    ];
+    for text in texts {
+        lists.extend(commit::map_statements(text));
+        lists.extend(crate::sql::backup_writes::map_statements(text));
+        lists.push(text(&versions::read_statement(&[])));
+    }
     // A plain insert reads nothing. Its plan lists a search for the table's children, which runs
     // only while a foreign key is violated.
     lists.retain(|sql| !(sql.starts_with("INSERT") && sql.ends_with("AS requested")));
-    lists.push(list::text(&versions::read_statement(&[])));
     for sql in single_text
         .map(Sql::from)
         .into_iter()
@@ -222,6 +230,10 @@ async fn statements_read_only_the_requested_rows() {
             "{sql:?}"
         );
     }
+    // This scans only the requested versions, to add up their sizes.
+    let mut steps = unbounded_steps(&backend.writer, read::VERSIONS).await;
+    steps.retain(|step| !step.starts_with("SCAN (subquery") && step != "SCAN measured");
+    assert_eq!(steps, [""; 0]);
     // This sorts only the subscriptions that host one space, to lock them in order.
     let steps = unbounded_steps(&backend.writer, reviews::POSTPONE_BY_SPACE).await;
     assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);

@@ -78,7 +78,7 @@ fn build_row(sql: SqlStr, params: &[Param<'_>], index: usize) -> SqliteQuery {
         })
 }
 
-fn bind(query: SqliteQuery, value: &Value<'_>) -> SqliteQuery {
+pub(super) fn bind(query: SqliteQuery, value: &Value<'_>) -> SqliteQuery {
     match value {
         Value::Null => query.bind(None::<i64>),
         Value::Bool(value) => query.bind(*value),

@@ -1,27 +1,25 @@
 //! Bulk reads: runs, items and versions.
 //!
-//! Fetching a row from the connection's thread costs several times more than decoding it, so runs
-//! and items are concatenated into one string per request. Versions are streamed until the size
-//! limit is reached.
+//! Fetching a row from the connection's thread costs several times more than decoding it, so runs,
+//! items and requested versions are concatenated into one row per request. Unflushed versions are
+//! streamed until the size limit is reached.
 
 use data_encoding::HEXUPPER;
-use futures::{TryStream, TryStreamExt};
+use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
 use minca_sync::item::Item;
 use minca_sync::run::{Run, Span};
 use minca_sync::shallow::Depth;
 use rows::StoredVersion;
 use sqlx::SqlitePool;
-use sqlx::sqlite::SqliteRow;
 
 use super::error::store_error;
 use super::json::{ids_json, spans_json, texts_json};
-use super::open::ROWS_READ_AHEAD;
-use crate::codec::{decode_item_key, item, sums};
+use crate::codec::{decode_item_key, item, sums, to_limit};
 use crate::error::{StoreError, StoreResult, corrupt};
-use crate::sql::collection_name::escape;
+use crate::sql::collection_name::{escape, unescape};
 use crate::sql::row::{Row, group_by_position};
-use crate::version_codec::decode_version;
+use crate::version_codec::{VersionColumns, decode_intact, decode_version};
 
 pub(super) const RUNS: &str = "SELECT requested.key, (
         SELECT group_concat(hex(r.first) || hex(r.sum) || hex(r.shallow) || r.items) FROM runs r
@@ -53,15 +51,30 @@ pub(super) const ITEMS: &str =
     CROSS JOIN requested
     WHERE s.id = ?1";
 
-/// `json_each` yields rows in rowid order, so nothing is sorted and reading can stop early.
+/// The requested versions that fit into `?3` bytes, and always the first. The first column lists
+/// [`LAYOUT_FIELDS`] numbers for each version: its position, `body_bytes`, and the lengths of its values
+/// in the other columns, or -1 for NULL. Those columns concatenate the values in the same order.
 pub(super) const VERSIONS: &str =
-    "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes, v.no
-    FROM json_each(?2) AS requested
-    CROSS JOIN spaces s ON s.id = ?1
-    CROSS JOIN versions v ON v.space = s.space AND v.id = unhex(requested.value)
+    "SELECT group_concat(concat_ws(',', measured.position, v.body_bytes,
+            ifnull(octet_length(c.name), -1), length(v.key), length(v.envelope),
+            ifnull(length(n.bytes), -1), ifnull(length(v.body), -1))),
+        CAST(group_concat(c.name, '') AS BLOB), CAST(group_concat(v.key, '') AS BLOB),
+        CAST(group_concat(v.envelope, '') AS BLOB), CAST(group_concat(n.bytes, '') AS BLOB),
+        CAST(group_concat(v.body, '') AS BLOB)
+    FROM (
+        SELECT v.no, requested.rowid AS position, count(*) OVER list AS nth,
+            total(v.stub_bytes + v.body_bytes) OVER list AS bytes
+        FROM json_each(?2) AS requested
+        CROSS JOIN spaces s ON s.id = ?1
+        CROSS JOIN versions v ON v.space = s.space AND v.id = unhex(requested.value)
+        WINDOW list AS (ORDER BY requested.rowid ROWS UNBOUNDED PRECEDING)
+    ) AS measured
+    CROSS JOIN versions v ON v.no = measured.no
     LEFT JOIN collections c ON c.space = v.space AND c.collection = v.collection
     LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
-    ORDER BY requested.rowid";
+    WHERE measured.bytes <= ?3 OR measured.nth = 1";
+
+const LAYOUT_FIELDS: usize = 7;
 
 /// During a restore, skips the versions that were read from the bucket.
 pub(super) const UNFLUSHED: &str =
@@ -160,65 +173,62 @@ pub(super) async fn versions(
     ids: &[ContentId],
     max_bytes: usize,
 ) -> StoreResult<Vec<StoredVersion>> {
-    let mut collector = VersionCollector::new(*space, max_bytes);
-    let mut reader = readers.acquire().await.map_err(store_error)?;
-    // Each chunk fits into the read-ahead buffer, where the end of the statement takes one slot.
-    // With a full buffer, the connection's thread would be woken for every row.
-    for ids in ids.chunks(ROWS_READ_AHEAD - 1) {
-        let rows = sqlx::query(VERSIONS)
-            .bind(space.digest().as_slice())
-            .bind(ids_json(ids))
-            .fetch(&mut *reader);
-        if !collector.collect(rows).await? {
-            break;
-        }
+    let query = sqlx::query(VERSIONS)
+        .bind(space.digest().as_slice())
+        .bind(ids_json(ids))
+        .bind(to_limit(max_bytes));
+    let row = Row::Sqlite(query.fetch_one(readers).await.map_err(store_error)?);
+    let layout = row.get::<Option<&str>>(0)?.into_iter();
+    let layout = layout.flat_map(|list| list.split(',').map(parse_integer));
+    let layout = layout.collect::<StoreResult<Vec<_>>>()?;
+    let mut columns = [&[][..]; 5];
+    for (column, index) in columns.iter_mut().zip(1..) {
+        *column = row.get::<Option<&[u8]>>(index)?.unwrap_or_default();
     }
-    Ok(collector.versions.into_iter().map(|(_, it)| it).collect())
+    let mut versions = Vec::with_capacity(layout.len() / LAYOUT_FIELDS);
+    for &[position, body_bytes, ref lengths @ ..] in layout.as_chunks::<LAYOUT_FIELDS>().0 {
+        let id = usize::try_from(position).ok().and_then(|it| ids.get(it));
+        let id = *id.ok_or_else(malformed_list)?;
+        let [name, key, envelope, note, body] = std::array::from_fn(|index| {
+            columns[index].split_off(..usize::try_from(lengths[index]).ok()?)
+        });
+        let decode = || {
+            let columns = VersionColumns {
+                id,
+                collection: unescape(&String::from_utf8_lossy(name?)),
+                key: key?,
+                envelope: envelope?,
+                note,
+                body,
+                body_bytes: body_bytes.try_into().ok()?,
+            };
+            decode_intact(space, columns)
+        };
+        versions.push((
+            position,
+            decode().unwrap_or_else(|| StoredVersion::damaged(id)),
+        ));
+    }
+    versions.sort_by_key(|(position, _)| *position);
+    Ok(versions.into_iter().map(|(_, it)| it).collect())
 }
 
+/// The unflushed versions that fit into `max_bytes`, and always the first, each with its number.
 pub(super) async fn unflushed_versions(
     readers: &SqlitePool,
     space: &ContentId,
     max_bytes: usize,
 ) -> StoreResult<Vec<(i64, StoredVersion)>> {
-    let mut collector = VersionCollector::new(*space, max_bytes);
     let query = sqlx::query(UNFLUSHED).bind(space.digest().as_slice());
-    collector.collect(query.fetch(readers)).await?;
-    Ok(collector.versions)
-}
-
-/// Collects versions and their numbers up to a size limit, and always the first.
-struct VersionCollector {
-    space: ContentId,
-    versions: Vec<(i64, StoredVersion)>,
-    bytes: usize,
-    max_bytes: usize,
-}
-
-impl VersionCollector {
-    fn new(space: ContentId, max_bytes: usize) -> VersionCollector {
-        VersionCollector {
-            space,
-            versions: Vec::new(),
-            bytes: 0,
-            max_bytes,
+    let (mut rows, mut versions, mut bytes) = (query.fetch(readers), Vec::new(), 0);
+    while let Some(row) = rows.try_next().await.map_err(store_error)? {
+        let row = Row::Sqlite(row);
+        let version = decode_version(space, &row, 0);
+        bytes += version.stored_bytes();
+        if bytes > max_bytes && !versions.is_empty() {
+            break;
         }
+        versions.push((row.get(7)?, version));
     }
-
-    /// Returns false if it stopped at a version that exceeds the limit.
-    async fn collect(
-        &mut self,
-        mut rows: impl TryStream<Ok = SqliteRow, Error = sqlx::Error> + Unpin,
-    ) -> StoreResult<bool> {
-        while let Some(row) = rows.try_next().await.map_err(store_error)? {
-            let row = Row::Sqlite(row);
-            let version = decode_version(&self.space, &row, 0);
-            self.bytes += version.stored_bytes();
-            if self.bytes > self.max_bytes && !self.versions.is_empty() {
-                return Ok(false);
-            }
-            self.versions.push((row.get(7)?, version));
-        }
-        Ok(true)
-    }
+    Ok(versions)
 }

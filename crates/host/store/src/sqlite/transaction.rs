@@ -5,25 +5,38 @@ use std::collections::HashSet;
 use async_trait::async_trait;
 use minca_record::content_id::ContentId;
 use sqlx::pool::PoolConnection;
-use sqlx::{Sqlite, SqlitePool, Transaction};
+use sqlx::{Row as _, Sqlite, SqlitePool, Transaction};
 
 use super::error::store_error;
 use super::{SqliteBackend, list, query};
 use crate::error::{StoreError, StoreResult};
 use crate::model::{Lease, RollbackDetector, Shard};
 use crate::sql::backend::{
-    BackendTransaction, LockedSpace, LockedSpaces, TransactionKind, WriteError,
+    BackendTransaction, Fence, LockedSpace, LockedSpaces, TransactionKind, WriteError,
 };
 use crate::sql::dialect::Sql;
 use crate::sql::list::ListStatement;
 use crate::sql::param::Params;
 use crate::sql::row::{self, Row};
 
-/// Selects [`LockedSpace`]s.
-pub(super) const SPACES: &str = "SELECT s.id, space, shard, may_open, is_carry_space,
-        (SELECT coalesce(max(no), 0) FROM versions), last_collection, last_account, last_note,
-        file_refs
-    FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id";
+/// Selects the [`LockedSpace`]s with the ids `$1`.
+macro_rules! select_spaces {
+    () => {
+        "SELECT s.id, space, shard, may_open, is_carry_space,
+            (SELECT coalesce(max(no), 0) FROM versions), last_collection, last_account, last_note, file_refs
+        FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id"
+    };
+}
+
+pub(super) const SPACES: &str = select_spaces!();
+
+/// Selects [`SPACES`]. Then increments and returns the shard's write count, if the lease is current.
+pub(super) const BEGIN_COMMIT: &str = concat!(
+    select_spaces!(),
+    "; INSERT INTO shard_writes (shard, writes)
+    SELECT shard, 1 FROM leases WHERE shard = $2 AND holder = $3 AND term = $4
+    ON CONFLICT (shard) DO UPDATE SET writes = writes + 1 RETURNING writes"
+);
 
 /// Takes the write lock at once. Upgrading a read transaction would fail after any other write.
 pub(super) async fn begin(writer: &SqlitePool) -> StoreResult<Transaction<'static, Sqlite>> {
@@ -44,7 +57,17 @@ pub(super) async fn commit_counted(
     let writes = sqlx::query_scalar(sql)
         .bind(shard.0)
         .fetch_one(&mut *transaction);
-    let writes: i64 = writes.await.map_err(store_error)?;
+    let writes = writes.await.map_err(store_error)?;
+    commit_with_count(transaction, detector, shard, writes).await
+}
+
+/// Commits a transaction that has raised the shard's write count to `writes`.
+async fn commit_with_count(
+    transaction: Transaction<'_, Sqlite>,
+    detector: &RollbackDetector,
+    shard: Shard,
+    writes: i64,
+) -> StoreResult<()> {
     detector.ensure(writes > detector.writes(shard))?;
     transaction.commit().await.map_err(store_error)?;
     detector.record_writes(shard, writes);
@@ -54,16 +77,20 @@ pub(super) async fn commit_counted(
 pub(super) struct SqliteTransaction<'a> {
     inner: Transaction<'static, Sqlite>,
     detector: &'a RollbackDetector,
+    /// The rows of the fence's spaces, if they were read together with the lease.
+    fenced_spaces: Option<Vec<Row>>,
+    /// The shard's write count, if it was incremented together with the lease.
+    writes: Option<i64>,
     /// The regular writer, reserved while `inner` runs on the unchecked one.
     _idle_writer: Option<PoolConnection<Sqlite>>,
 }
 
 impl<'a> SqliteTransaction<'a> {
-    /// Begins a transaction during which `leases` stay current.
+    /// Begins a transaction during which the fence's leases stay current.
     pub(super) async fn begin(
         backend: &'a SqliteBackend,
         kind: TransactionKind,
-        leases: &[Lease],
+        fence: Option<Fence<'_>>,
     ) -> StoreResult<SqliteTransaction<'a>> {
         let (pool, _idle_writer) = match kind {
             TransactionKind::DeleteVersions => {
@@ -73,6 +100,16 @@ impl<'a> SqliteTransaction<'a> {
             _ => (&backend.writer, None),
         };
         let mut inner = begin(pool).await?;
+        let (mut fenced_spaces, mut writes) = (None, None);
+        let mut leases = fence.map_or(&[][..], |fence| fence.leases);
+        // One call instead of three, because each call wakes the connection's thread.
+        if let (TransactionKind::Commit, Some(fence), [lease]) = (kind, fence, leases) {
+            let params: Params = &[&fence.spaces, &lease.shard, &lease.holder, &lease.term];
+            let mut rows = query::fetch(&mut *inner, BEGIN_COMMIT.into(), params).await?;
+            let count = rows.pop_if(|row| matches!(row, Row::Sqlite(row) if row.len() == 1));
+            writes = Some(count.ok_or(StoreError::Fenced)?.get(0)?);
+            (fenced_spaces, leases) = (Some(rows), &[]);
+        }
         for lease in leases {
             let sql = "SELECT term FROM leases WHERE shard = $1 AND holder = $2 AND term = $3";
             let params: Params = &[&lease.shard, &lease.holder, &lease.term];
@@ -86,6 +123,8 @@ impl<'a> SqliteTransaction<'a> {
         Ok(SqliteTransaction {
             inner,
             detector: &backend.detector,
+            fenced_spaces,
+            writes,
             _idle_writer,
         })
     }
@@ -114,7 +153,11 @@ impl BackendTransaction for SqliteTransaction<'_> {
     }
 
     async fn fenced_spaces(&mut self, spaces: &[ContentId]) -> StoreResult<LockedSpaces> {
-        let rows: Vec<LockedSpace> = row::all(self.fetch(SPACES.into(), &[&spaces]).await?)?;
+        let rows = match self.fenced_spaces.take() {
+            Some(rows) => rows,
+            None => self.fetch(SPACES.into(), &[&spaces]).await?,
+        };
+        let rows: Vec<LockedSpace> = row::all(rows)?;
         Ok(rows.into_iter().map(|row| (row.id, row)).collect())
     }
 
@@ -128,9 +171,13 @@ impl BackendTransaction for SqliteTransaction<'_> {
 
     /// SQLite has one shard.
     async fn commit_counted(self: Box<Self>, leases: &[Lease]) -> StoreResult<()> {
-        match leases.first() {
-            Some(lease) => commit_counted(self.inner, self.detector, lease.shard).await,
-            None => self.commit().await,
+        let detector = self.detector;
+        match (leases.first(), self.writes) {
+            (Some(lease), Some(writes)) => {
+                commit_with_count(self.inner, detector, lease.shard, writes).await
+            }
+            (Some(lease), None) => commit_counted(self.inner, detector, lease.shard).await,
+            (None, _) => self.commit().await,
         }
     }
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use backup::{
-    InconsistencyKind, RepairSource, ScrubCursor, ScrubPosition, ScrubReport, ScrubThrottle,
-    Settlement, listed_spaces, settle_unknown_space, space_digest,
+    Checked, InconsistencyKind, RepairSource, ScrubCursor, ScrubPosition, ScrubReport,
+    ScrubThrottle, Settlement, listed_spaces, settle_unknown_space, survey_space,
 };
 use futures::{StreamExt, TryStreamExt};
 use jobs::{Error, Job, Next, Queue, Runner};
@@ -32,6 +32,9 @@ const MAX_SLICE_BYTES: u64 = 256 << 20;
 /// The scrubs that an unchanged space skips in a row. Only damage that changes no count, size or
 /// entity tag waits for the next one, and both copies would have to suffer it to lose data.
 const MAX_SKIPPED: i32 = 7;
+
+/// A space that references no file is searched for orphaned files once in this many intervals.
+const ORPHAN_SEARCH_INTERVALS: u64 = 8;
 
 /// A scrub serves only the requests of earlier seconds, so it may have to wait for the next second.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -276,11 +279,14 @@ impl Scrubber {
                 return Box::pin(self.continue_scrub(lease, space, started_at, cursor)).await;
             }
             _ if times.now == times.requested_at => return Ok(Next::After(CLOCK_POLL_INTERVAL)),
-            None if self.skip_if_unchanged(lease, &space, &row, times).await? => {
-                self.repairer.count(Outcome::Skipped);
-                return Ok(Next::Done);
-            }
-            _ => cursor.restart(),
+            None => match self.survey(lease, &space, &row, times).await? {
+                Some(checked) => cursor.restart(checked),
+                None => {
+                    self.repairer.count(Outcome::Skipped);
+                    return Ok(Next::Done);
+                }
+            },
+            Some(_) => cursor.restart(Checked::default()),
         }
         let cursor = serde_json::to_string(&cursor)?;
         store
@@ -289,24 +295,26 @@ impl Scrubber {
         Ok(Next::Continue)
     }
 
-    async fn skip_if_unchanged(
+    /// Returns what the survey has checked, or `None` if the space is unchanged and its scrub is skipped.
+    async fn survey(
         &self,
         lease: &Lease,
         space: &ContentId,
         row: &KeptSpace,
         times: Times,
-    ) -> Result<bool, StoreError> {
+    ) -> Result<Option<Checked>, StoreError> {
         let Repairer { store, bucket, .. } = &*self.repairer;
+        let turn = times.now / self.interval.as_secs().max(1) + u64::from(space.digest()[0]);
+        let is_requested = row.schedule.scrubbed_at <= times.requested_at && times.requested_at > 0;
+        let seeks_orphans = is_requested || turn.is_multiple_of(ORPHAN_SEARCH_INTERVALS);
         // A request to scrub everything changes every digest.
-        match space_digest(store, bucket, space, row, times.requested_at).await {
-            Ok(digest) => {
-                store
-                    .skip_scrub(lease, space, digest, MAX_SKIPPED, times.now)
-                    .await
-            }
-            // The scrub finds out whether one object or the whole bucket fails.
-            Err(_) => Ok(false),
-        }
+        let survey = survey_space(store, bucket, space, row, times.requested_at, seeks_orphans);
+        // After a failure, the scrub finds out whether one object or the whole bucket fails.
+        let Ok(survey) = survey.await else {
+            return Ok(Some(Checked::default()));
+        };
+        let is_skipped = store.skip_scrub(lease, space, survey.digest, MAX_SKIPPED, times.now);
+        Ok((!is_skipped.await?).then_some(survey.checked))
     }
 
     /// Checks one slice, repairs its findings, and saves the cursor or the result.
@@ -335,7 +343,10 @@ impl Scrubber {
             bytes_per_second: self.bytes_per_second,
             slice_bytes: (self.bytes_per_second.saturating_mul(SLICE_SECONDS)).min(MAX_SLICE_BYTES),
         };
-        let slice = backup::Scrubber::new(store, bucket, &space, throttle).slice(cursor.position());
+        let scrubber = backup::Scrubber::new(store, bucket, &space, throttle);
+        let slice = scrubber
+            .after_survey(cursor.checked())
+            .slice(cursor.position());
         let Some(report) = self.pause.unless_paused(slice).await else {
             return Ok(Next::Continue);
         };

@@ -191,7 +191,7 @@ impl Balancer {
         }
         let plan = self.plan(&snapshot);
         if !plan.release.is_empty() {
-            store.release_leases(&plan.release).await?;
+            store.hand_over_leases(&plan.release).await?;
         }
         if !plan.acquire.is_empty() {
             let (sent, ttl) = (Instant::now(), self.table.ttl());

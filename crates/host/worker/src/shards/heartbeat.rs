@@ -125,7 +125,7 @@ impl Heartbeat {
             self.table.remove(lease, "released");
         }
         let requests = async {
-            self.store.release_leases(&leases).await?;
+            self.store.hand_over_leases(&leases).await?;
             self.store.deregister(self.worker.id).await
         };
         let requests = self

@@ -7,6 +7,7 @@ use crate::support::{TestWorker, acquire_lease, files, objects, open};
 use backup::{HostBucket, ScrubThrottle, scrub_space};
 use bucket::FolderStore;
 use minca_record::constitution::Constitution;
+use testkit::flaky_bucket::FlakyBucket;
 use testkit::signer::{Draft, VersionSigner, key, space};
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
@@ -84,6 +85,48 @@ async fn a_space_is_scrubbed_in_the_background_and_its_age_reported() {
     eventually!(scrubs(&host, "ok") >= 2);
     assert_eq!(scrubs(&host, "damaged") + scrubs(&host, "error"), 0);
     eventually!(host.metrics.oldest_scrub.get() < 600);
+    assert!(host.stop().await.0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_scrub_lists_the_segments_once_and_the_markers_never() {
+    let (folder, space, _) = populate().await;
+    let bucket = FlakyBucket::without_faults(objects(&folder).await);
+    let host =
+        TestWorker::start_with_bucket(folder, config(), "db", Arc::new(bucket.clone())).await;
+    run_sql(&host, "UPDATE spaces SET scrubbed_at = 1").await;
+    let (_, store, folder) = host.stop().await;
+    store.close().await;
+    let host =
+        TestWorker::start_with_bucket(folder, config(), "db", Arc::new(bucket.clone())).await;
+    eventually_eq!(scrubs(&host, "ok"), 1);
+    let mut listings = bucket.take_listings();
+    listings.retain(|prefix| prefix.contains(&space.id().to_string()));
+    // In one week out of eight, the files are listed too.
+    listings.retain(|prefix| !prefix.starts_with("files/"));
+    assert_eq!(listings.len(), 1, "{listings:?}");
+    assert!(host.stop().await.0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_after_a_clean_restart_adds_no_marker_and_no_compaction() {
+    let (folder, space, mut founder) = populate().await;
+    let mut host = TestWorker::restart(folder, config(), "db").await;
+    host.front.join(1, space.id(), key(1).did()).await;
+    host.front
+        .push(1, &founder.write(&Draft::first("later", "text")))
+        .await;
+    host.front.next_stored(1).await;
+    host.control.flush().await.unwrap();
+    let (store, id) = (&host.store.handle, space.id());
+    let due = store
+        .spaces_to_compact(store.shard_of(&id), Duration::ZERO, 9)
+        .await;
+    assert_eq!(due.unwrap(), []);
+    let bucket = HostBucket::new(objects(&host.folder).await, "").unwrap();
+    assert_eq!(bucket.marked_writers(&id).await.unwrap().len(), 1);
+    let report = scrub_space(store, &bucket, &id).await.unwrap().unwrap();
+    assert_eq!((report.inconsistencies, report.versions), (vec![], 21));
     assert!(host.stop().await.0);
 }
 

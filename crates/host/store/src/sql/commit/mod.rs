@@ -66,7 +66,7 @@ async fn begin<'a>(
     store: &'a Store,
     fence: Fence<'_>,
 ) -> StoreResult<(Transaction<'a>, LockedSpaces)> {
-    let inner = store.backend.begin(TransactionKind::Plain, Some(fence));
+    let inner = store.backend.begin(TransactionKind::Commit, Some(fence));
     let mut tx = Transaction::new(inner.await?, store);
     let locked = tx.fenced_spaces(fence.spaces).await?;
     Ok((tx, locked))

@@ -287,7 +287,9 @@ impl Store {
         )
     }
 
-    /// The space's store writer for this lease's term. Creates it with `new_id` if there is none.
+    /// The space's store writer for this lease's term. After a [handover](Self::hand_over_leases), that
+    /// is the previous term's, unless one of its requests may still take effect. Otherwise a new one is
+    /// created with `new_id`.
     pub fn store_writer<'a>(
         &'a self,
         lease: &'a Lease,

@@ -80,7 +80,17 @@ impl Store {
     pub fn release_leases<'a>(&'a self, leases: &'a [Lease]) -> StoreFuture<'a, ()> {
         let op = Operation::new("release_leases", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
-            self.backend.release_leases(leases).await?;
+            self.backend.release_leases(leases, false).await?;
+            Ok(())
+        })
+    }
+
+    /// Like [`Self::release_leases`], but the next owner keeps the [store writers](Self::store_writer).
+    /// The caller must start no further bucket request under these leases.
+    pub fn hand_over_leases<'a>(&'a self, leases: &'a [Lease]) -> StoreFuture<'a, ()> {
+        let op = Operation::new("release_leases", "cluster").with_kind(OperationKind::Lease);
+        self.run(op, async move {
+            self.backend.release_leases(leases, true).await?;
             Ok(())
         })
     }
@@ -131,7 +141,7 @@ impl Store {
     pub fn release_lease<'a>(&'a self, lease: &'a Lease) -> StoreFuture<'a, ()> {
         let op = Operation::new("release_lease", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
-            let is_current = self.backend.release_leases(&[*lease]).await?;
+            let is_current = self.backend.release_leases(&[*lease], false).await?;
             is_current.then_some(()).ok_or(StoreError::Fenced)
         })
     }

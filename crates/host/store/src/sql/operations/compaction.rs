@@ -10,7 +10,7 @@ use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Backup, Read};
 use crate::model::{Lease, SegmentKey, SegmentReplacement, Shard};
 use crate::sql::Store;
-use crate::sql::backup_writes::BackupChange;
+use crate::sql::backup_writes::{BackupChange, join_last_writer, may_inherit_writer};
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 
@@ -40,9 +40,13 @@ const REPLACED_SEGMENTS: &str = "SELECT g.writer, g.counter, g.name
     WHERE s.id = $1 ORDER BY g.writer, g.counter, g.name";
 
 /// Until a term has its own store writer, nothing has recorded that it is a takeover.
-const NEEDS_LISTING: &str = "SELECT needs_listing OR NOT coalesce(
-        (SELECT announced FROM store_writers w WHERE w.space = s.space AND w.term = $2), false)
-    FROM spaces s WHERE s.id = $1";
+const NEEDS_LISTING: &str = concat!(
+    "SELECT needs_listing OR NOT coalesce(CASE WHEN w.term = requested.term THEN w.announced ELSE ",
+    may_inherit_writer!(),
+    " END, false)
+    FROM (SELECT space, shard, needs_listing, $2 AS term FROM spaces WHERE id = $1) AS requested",
+    join_last_writer!()
+);
 
 /// Rewriting segments (05 §16.4).
 impl Store {

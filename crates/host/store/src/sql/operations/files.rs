@@ -14,6 +14,7 @@ use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Backup, Read};
 use crate::model::{DroppedFile, FetchingSpace, FileUpload, KeptFile, Lease, Shard, StoredFile};
 use crate::sql::Store;
+use crate::sql::backup_writes::close_writers;
 use crate::sql::commit::files::{Stage, counted_bytes};
 use crate::sql::dialect::Sql;
 use crate::sql::param::{Params, Repeated, column};
@@ -598,6 +599,9 @@ impl Store {
                 &column(files, |file| file.size),
             ];
             tx.execute_batch(FINISH_DELETING, columns).await?;
+            // The previous owner's DELETE must not hit a new upload of the same file.
+            tx.fetch_rows(&close_writers(&[(number, lease.term)]))
+                .await?;
             add_file_bytes(&mut tx, number, 0).await?;
             tx.commit().await
         })

@@ -29,7 +29,8 @@ const BEGIN_RECOVERY: &str = "INSERT INTO watermark AS w (one, checkpoint, epoch
 
 /// The next holder gets a new term, and with it store writers whose counters were never used.
 /// The condition makes Postgres lock the rows in shard order, as heartbeats do.
-const REVOKE_LEASES: &str = "UPDATE leases SET holder = NULL WHERE shard >= 0";
+const REVOKE_LEASES: &str =
+    "UPDATE leases SET holder = NULL, writer_term = term + 1 WHERE shard >= 0";
 
 /// Includes spaces that are not hosted, in case they are hosted again.
 const INVALIDATE_SHARD: [&str; 2] = [

@@ -27,7 +27,7 @@ fn key(segment: &SegmentRow) -> SegmentKey {
     }
 }
 
-async fn spaces_to_compact(store: &Store) -> Vec<ContentId> {
+pub(super) async fn spaces_to_compact(store: &Store) -> Vec<ContentId> {
     let shard = store.shard_of(&space(1));
     let spaces = store.spaces_to_compact(shard, Duration::ZERO, 9).await;
     spaces.unwrap()

@@ -2,8 +2,9 @@
 
 use minca_record::content_id::ContentId;
 use rows::Batch;
-use store::{SegmentKey, SegmentRow, Store, StoreError};
+use store::{SegmentKey, SegmentReplacement, SegmentRow, Store, StoreError};
 
+use super::compaction::spaces_to_compact;
 use super::model::{commit, insert_batch, stored, stub, version};
 use super::{holder, host_space, lease_for, lease_for_holder, space};
 
@@ -207,6 +208,108 @@ pub(crate) async fn spaces_are_flushed_oldest_first(store: &Store) {
     assert_eq!(
         store.spaces_to_flush(lease.shard, 10).await.unwrap(),
         expected
+    );
+}
+
+/// Hands the shard over, and returns the new lease.
+async fn hand_over(store: &Store, lease: &store::Lease, space: ContentId) -> store::Lease {
+    store.hand_over_leases(&[*lease]).await.unwrap();
+    lease_for_holder(store, space, holder(lease.term as u8 + 1)).await
+}
+
+/// The term's store writer, which is announced. A new one has an id that repeats the term.
+async fn announced_writer(store: &Store, lease: &store::Lease, space: &ContentId) -> u8 {
+    let writer = store
+        .store_writer(lease, space, [lease.term as u8; 16])
+        .await
+        .unwrap();
+    store
+        .mark_writer_announced(lease, space, writer.id)
+        .await
+        .unwrap();
+    writer.id[0]
+}
+
+pub(crate) async fn a_handover_keeps_the_store_writer_and_needs_no_listing(store: &Store) {
+    let (space_id, first) = host_space(store, 1).await;
+    store.store_writer(&first, &space_id, WRITER).await.unwrap();
+    announced_writer(store, &first, &space_id).await;
+    store
+        .record_segment(&first, &space_id, &segment(1, &[]))
+        .await
+        .unwrap();
+    // The second owner writes nothing.
+    let second = hand_over(store, &first, space_id).await;
+    let third = hand_over(store, &second, space_id).await;
+    assert!(!store.needs_listing(&third, &space_id).await.unwrap());
+    let kept = store
+        .store_writer(&third, &space_id, [9; 16])
+        .await
+        .unwrap();
+    assert_eq!(
+        (kept.id, kept.last_counter, kept.announced),
+        (WRITER, 1, true)
+    );
+    assert_eq!(store.store_writers(&space_id).await.unwrap(), [WRITER]);
+    assert_eq!(spaces_to_compact(store).await, []);
+}
+
+pub(crate) async fn a_store_writer_with_a_request_in_doubt_is_not_kept(store: &Store) {
+    let (space_id, mut lease) = host_space(store, 1).await;
+    for is_compacted_first in [false, true] {
+        announced_writer(store, &lease, &space_id).await;
+        let uploading = SegmentReplacement {
+            old: vec![SegmentKey::from(&segment(1, &[]))],
+            ..SegmentReplacement::default()
+        };
+        store
+            .replace_segments(&lease, &space_id, &uploading)
+            .await
+            .unwrap();
+        lease = hand_over(store, &lease, space_id).await;
+        assert!(store.needs_listing(&lease, &space_id).await.unwrap());
+        if is_compacted_first {
+            store.mark_compacted(&lease, &space_id).await.unwrap();
+        }
+        assert_eq!(
+            announced_writer(store, &lease, &space_id).await,
+            lease.term as u8
+        );
+    }
+    // The next owner finishes the deletion of a file.
+    lease = hand_over(store, &lease, space_id).await;
+    store
+        .finish_deleting_files(&lease, &space_id, &[])
+        .await
+        .unwrap();
+    assert_eq!(
+        announced_writer(store, &lease, &space_id).await,
+        lease.term as u8
+    );
+}
+
+pub(crate) async fn no_store_writer_outlives_an_expiry_or_a_recovery(store: &Store) {
+    let (space_id, lease) = host_space(store, 1).await;
+    announced_writer(store, &lease, &space_id).await;
+    store
+        .renew_lease(&lease, std::time::Duration::ZERO)
+        .await
+        .unwrap();
+    let taken_over = lease_for_holder(store, space_id, holder(20)).await;
+    // A later handover does not make the first term's store writer usable again.
+    let lease = hand_over(store, &taken_over, space_id).await;
+    assert_eq!(
+        announced_writer(store, &lease, &space_id).await,
+        lease.term as u8
+    );
+
+    store.hand_over_leases(&[lease]).await.unwrap();
+    let epoch = store.watermark().await.unwrap().epoch;
+    store.begin_recovery(epoch, 0).await.unwrap();
+    let lease = lease_for_holder(store, space_id, holder(21)).await;
+    assert_eq!(
+        announced_writer(store, &lease, &space_id).await,
+        lease.term as u8
     );
 }
 
