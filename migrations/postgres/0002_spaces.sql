@@ -295,6 +295,11 @@ BEGIN
     END LOOP;
 END $$;
 
+-- A publication with `publish_via_partition_root` uses the parents' identities instead.
+ALTER TABLE versions REPLICA IDENTITY USING INDEX versions_key;
+ALTER TABLE records REPLICA IDENTITY USING INDEX records_key;
+ALTER TABLE notes REPLICA IDENTITY USING INDEX notes_key;
+
 -- Versions that arrived before a dependency. They are not acknowledged, summed, served or backed
 -- up.
 CREATE TABLE waiting (

@@ -10,3 +10,4 @@ mod repair;
 mod rollback;
 mod segments;
 mod single_host;
+mod sqlite_disk;

@@ -277,7 +277,7 @@ impl Worker {
                 accounts,
             };
             let jobs = Jobs::start(setup, &config, &metrics).await;
-            jobs.spawn_probe(monitor.clone(), stores.spaces);
+            jobs.spawn_database_jobs(monitor.clone(), stores.spaces);
             let tasks = Tasks {
                 router: tokio::spawn(router_task.run(from_front)),
                 to_front,

@@ -45,7 +45,7 @@ pub struct Migrated {
 ///
 /// # Errors
 /// [`OpenError::Shards`] if the database has a different number of shards;
-/// [`OpenError::InUse`] if a migration would break running workers;
+/// [`OpenError::Encoding`]; [`OpenError::InUse`] if a migration would break running workers;
 /// [`StoreError::UnknownSchema`] if its schema is newer and incompatible; connection errors.
 pub fn migrate(
     options: &PostgresOptions,
@@ -58,6 +58,7 @@ pub fn migrate(
             ..options.session()
         };
         let mut connection = options.connector.connect(session).await?;
+        super::open::check_encoding(&mut connection).await?;
         let from = database_version(&mut connection).await?;
         if from > 0 && has_breaking_migration(from) && has_live_leases(&mut connection).await? {
             return Err(OpenError::InUse);

@@ -54,6 +54,12 @@ pub enum OpenError {
         /// The actual value.
         found: String,
     },
+    /// The database cannot store every name that the protocol allows.
+    #[error(
+        "the database's encoding is {0}, but must be UTF8; create another with `createdb --encoding UTF8 \
+         --template template0`"
+    )]
+    Encoding(String),
     /// A pending migration is incompatible with the running release.
     #[error(
         "this upgrade is incompatible with the running release and cannot be rolled back: stop all holdfast processes, back up the database, then migrate again"
@@ -92,6 +98,7 @@ impl Store {
         Box::pin(async move {
             let mut connection = options.connector.connect(options.session()).await?;
             let checks = async {
+                check_encoding(&mut connection).await?;
                 check_settings(&mut connection).await?;
                 check_schema(&mut connection).await?;
                 let shards = read_shards(&mut connection).await?;
@@ -109,6 +116,21 @@ impl Store {
             }))
         })
     }
+}
+
+/// Refuses a database that is not in UTF-8.
+pub(super) async fn check_encoding(connection: &mut PgConnection) -> Result<(), OpenError> {
+    let row = connection
+        .fetch_one(sqlx::raw_sql("SHOW server_encoding"))
+        .await;
+    let encoding: String = row
+        .map_err(connect_failed)?
+        .try_get(0)
+        .map_err(store_error)?;
+    if encoding == "UTF8" {
+        return Ok(());
+    }
+    Err(OpenError::Encoding(encoding))
 }
 
 /// Checks the durability settings in one round trip. Every new connection is checked, because a

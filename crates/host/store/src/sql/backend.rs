@@ -151,7 +151,16 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
         fence: Option<Fence<'_>>,
     ) -> StoreResult<Box<dyn BackendTransaction + 'a>>;
 
+    /// Whether the disk has room for `bytes` of new data, besides a reserve. Only a local disk can be measured.
+    async fn has_room(&self, _bytes: u64) -> bool {
+        true
+    }
+
     // These implement the store methods of the same names.
+
+    async fn reclaim_disk(&self) -> StoreResult<()> {
+        Ok(())
+    }
 
     async fn runs(
         &self,

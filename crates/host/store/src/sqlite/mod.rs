@@ -4,6 +4,7 @@
 //! connections read concurrently, each statement from its own WAL snapshot.
 
 mod cluster;
+mod disk;
 mod error;
 #[cfg(test)]
 mod full_disk_tests;
@@ -49,6 +50,8 @@ const PROBE: [&str; 3] = [
     "DELETE FROM host_properties WHERE name = 'probe'",
 ];
 
+const RECLAIM_TIMEOUT_AT_CLOSE: std::time::Duration = std::time::Duration::from_secs(2);
+
 struct SqliteBackend {
     /// A single connection.
     writer: SqlitePool,
@@ -60,6 +63,7 @@ struct SqliteBackend {
     lock: Option<File>,
     /// See [`Store::open_sqlite_quiet`](crate::Store::open_sqlite_quiet). At least a millisecond.
     expiry_step: std::time::Duration,
+    disk: disk::DiskState,
     detector: RollbackDetector,
     notifier: Notifier,
 }
@@ -87,12 +91,16 @@ impl Backend for SqliteBackend {
     async fn fetch(&self, access: Access, sql: Sql, params: Params<'_>) -> StoreResult<Vec<Row>> {
         let pool = match access {
             Access::Read | Access::Coordination => &self.readers,
-            Access::Write => &self.writer,
+            Access::Write => {
+                self.protect_reserve().await;
+                &self.writer
+            }
         };
         query::fetch(pool, sql, params).await
     }
 
     async fn execute(&self, sql: Sql, params: Params<'_>) -> StoreResult<u64> {
+        self.protect_reserve().await;
         query::execute(&self.writer, sql, params).await
     }
 
@@ -101,7 +109,18 @@ impl Backend for SqliteBackend {
         kind: TransactionKind,
         fence: Option<Fence<'_>>,
     ) -> StoreResult<Box<dyn BackendTransaction + 'a>> {
-        Ok(Box::new(SqliteTransaction::begin(self, kind, fence).await?))
+        self.protect_reserve().await;
+        let transaction = SqliteTransaction::begin(self, kind, fence).await?;
+        self.disk.record_change();
+        Ok(Box::new(transaction))
+    }
+
+    async fn has_room(&self, bytes: u64) -> bool {
+        self.has_room_after_reclaim(bytes).await
+    }
+
+    async fn reclaim_disk(&self) -> StoreResult<()> {
+        self.reclaim_if_due().await
     }
 
     async fn fetch_list(&self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>> {
@@ -155,6 +174,8 @@ impl Backend for SqliteBackend {
     }
 
     async fn close(&self) {
+        // The next start continues after a failure or a timeout.
+        let _ = tokio::time::timeout(RECLAIM_TIMEOUT_AT_CLOSE, self.reclaim_if_due()).await;
         // Readers first, because the last connection to close checkpoints the WAL.
         self.readers.close().await;
         self.unchecked_writer.close().await;

@@ -10,10 +10,13 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use minca_sync::run::MAX_RUN_ITEMS;
 use sqlx::migrate::Migrator;
-use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
+use sqlx::sqlite::{
+    SqliteAutoVacuum, SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous,
+};
 use sqlx::{ConnectOptions, Connection, SqliteConnection, SqlitePool};
 
 use super::SqliteBackend;
+use super::disk::DiskState;
 use super::error::store_error;
 use crate::error::{StoreError, StoreResult};
 use crate::sql::{Store, schema};
@@ -118,10 +121,22 @@ impl SqliteBackend {
             // Where flushing a file does not flush the drive (macOS), ask for both.
             .pragma("fullfsync", "1");
         // Connect once directly, because the pools would retry a failure until they time out.
-        let mut first = options.connect().await.map_err(store_error)?;
+        // `auto_vacuum` can be chosen only for an empty file, and setting it later would write.
+        let is_new = !folder
+            .join(DATABASE_FILE)
+            .metadata()
+            .is_ok_and(|file| file.len() > 0);
+        let mut first_options = options.clone();
+        if is_new {
+            first_options = first_options.auto_vacuum(SqliteAutoVacuum::Incremental);
+        }
+        let mut first = first_options.connect().await.map_err(store_error)?;
         check_settings(&mut first, true).await?;
         first.close().await.map_err(store_error)?;
-        let writer_options = options.clone().pragma("cache_size", WRITER_CACHE);
+        let writer_options = options
+            .clone()
+            .pragma("cache_size", WRITER_CACHE)
+            .pragma("secure_delete", "ON");
         let writer_options = writer_options.row_buffer_size(WRITER_ROWS_READ_AHEAD);
         let writer = pool(1, true).connect_with(writer_options);
         let writer = writer.await.map_err(store_error)?;
@@ -129,8 +144,11 @@ impl SqliteBackend {
         let migrated = schema::tolerant(&MIGRATIONS).run(&writer).await;
         migrated.map_err(|error| schema::error(error, store_error))?;
         end_leases(&writer).await.map_err(store_error)?;
-        let unchecked_writer =
-            pool(1, false).connect_lazy_with(options.clone().foreign_keys(false));
+        let bulk_options = options
+            .clone()
+            .foreign_keys(false)
+            .pragma("secure_delete", "FAST");
+        let unchecked_writer = pool(1, false).connect_lazy_with(bulk_options);
         let reader_options = options.pragma("query_only", "1");
         let readers = pool(READERS, true).connect_with(reader_options);
         Ok(SqliteBackend {
@@ -138,6 +156,7 @@ impl SqliteBackend {
             unchecked_writer,
             readers: readers.await.map_err(store_error)?,
             lock: Some(lock),
+            disk: DiskState::new(folder),
             expiry_step: Duration::from_millis(1),
             detector: Default::default(),
             notifier: Default::default(),

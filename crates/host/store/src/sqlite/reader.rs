@@ -11,6 +11,7 @@ use rows::StoredVersion;
 use sqlx::SqlitePool;
 use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
 
+use super::disk::DiskState;
 use super::error::store_error;
 use super::open::{BUSY_TIMEOUT, DATABASE_FILE, OpenError, ROWS_READ_AHEAD, check_schema};
 use super::{SqliteBackend, query};
@@ -42,6 +43,7 @@ const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.b
 pub struct SqliteReader {
     /// A single connection, in a transaction that is never committed.
     pool: SqlitePool,
+    disk: DiskState,
 }
 
 impl SqliteReader {
@@ -76,7 +78,8 @@ impl SqliteReader {
             .await
             .map_err(store_error)?;
         check_schema(&pool).await?;
-        Ok(SqliteReader { pool })
+        let disk = DiskState::new(folder);
+        Ok(SqliteReader { pool, disk })
     }
 
     /// Converts the reader into a store on which every write fails.
@@ -86,6 +89,7 @@ impl SqliteReader {
             unchecked_writer: self.pool.clone(),
             readers: self.pool,
             lock: None,
+            disk: self.disk,
             expiry_step: std::time::Duration::from_millis(1),
             detector: Default::default(),
             notifier: Default::default(),

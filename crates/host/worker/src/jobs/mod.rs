@@ -63,6 +63,9 @@ use scrub::Scrubber;
 /// How long shutdown waits for running compaction and deletion steps before cancelling them.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
+/// How long deleted contents stay in SQLite's files.
+const RECLAIM_INTERVAL: Duration = Duration::from_secs(15);
+
 /// The longest time for which backups are skipped after the bucket was found to be down.
 const MAX_BREAKER_COOLDOWN: Duration = Duration::from_secs(10);
 
@@ -292,8 +295,14 @@ impl Jobs {
         }
     }
 
-    /// Starts the monitor's write probe. `store` must not report to `monitor`.
-    pub(crate) fn spawn_probe(&self, monitor: Arc<StoreMonitor>, store: Arc<Store>) {
+    /// Starts the monitor's write probe, and the reclaiming of disk space. `store` must not report to `monitor`.
+    pub(crate) fn spawn_database_jobs(&self, monitor: Arc<StoreMonitor>, store: Arc<Store>) {
+        self.maintenance.spawn_periodic(
+            Job::new("reclaim_disk"),
+            RECLAIM_INTERVAL,
+            Arc::clone(&store),
+            |store| async move { Ok(store.reclaim_disk().await?) },
+        );
         self.maintenance.spawn_periodic(
             Job::new("database_probe"),
             monitor.probe_interval(),

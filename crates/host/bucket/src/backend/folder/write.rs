@@ -6,11 +6,18 @@ use std::io::{self, IoSlice};
 use bytes::Bytes;
 use rustix::io::Errno;
 
+const MAX_SMALL_OBJECT_BYTES: u64 = 16 << 10;
+
 /// Writes the buffers consecutively, starting at `offset`, and returns the end offset.
 ///
 /// # Errors
 /// Any I/O error. Some data may already have been written.
 pub(super) fn write_all_at(file: &File, buffers: &[&Bytes], mut offset: u64) -> io::Result<u64> {
+    // The database may share the volume. Small objects, such as the record of a deletion, may use all of it.
+    let bytes: u64 = buffers.iter().map(|buffer| buffer.len() as u64).sum();
+    if bytes > MAX_SMALL_OBJECT_BYTES && bytes > durable_fs::room_for_backups(file) {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
     let buffers = buffers.iter().filter(|buffer| !buffer.is_empty());
     let mut buffers: Vec<IoSlice<'_>> = buffers.map(|buffer| IoSlice::new(buffer)).collect();
     let mut remaining = &mut buffers[..];

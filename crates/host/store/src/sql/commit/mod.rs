@@ -46,6 +46,16 @@ pub(super) async fn commit(
         spaces: &column(batches, |batch| batch.space),
         lock_policy,
     };
+    // A batch that frees bodies by deleting their records may use the disk's reserve.
+    let only_deletes = |batch: &Batch| {
+        let is_paired = batch.inserts.len() <= batch.drop_bodies.len();
+        is_paired && !batch.inserts.is_empty() && batch.inserts.iter().all(|it| it.deleted)
+    };
+    let growing = batches.iter().filter(|entry| !only_deletes(&entry.batch));
+    match growing.map(|entry| entry.batch.bytes()).sum() {
+        0 => {}
+        bytes => store.ensure_room(bytes).await?,
+    }
     let (mut tx, mut locked) = begin(store, fence).await?;
     let mut results = Vec::with_capacity(batches.len());
     for wave in waves(batches) {

@@ -365,6 +365,8 @@ impl Store {
     ) -> StoreFuture<'a, bool> {
         let op = Operation::new("begin_file_upload", "files").with_kind(Backup);
         self.run(op, async move {
+            // A folder bucket usually shares the volume, and files must leave it room for backups.
+            self.ensure_room(0).await?;
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let key: Params = &[&number, &file.id, &file.size];
             let state: Option<UploadState> = tx.fetch_optional(UPLOAD_STATE, key).await?;

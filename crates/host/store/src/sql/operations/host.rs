@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use minca_hosting::policy::Policy;
 
-use crate::error::{StoreFuture, StoreResult};
+use crate::error::{StoreError, StoreFuture, StoreResult};
 use crate::middleware::OperationKind::{Commit, Read, Space};
 use crate::middleware::{Middleware, Operation};
 use crate::model::{LeaderLease, ServerIdentity, Totals};
@@ -13,6 +13,11 @@ use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row::{self, Row};
+
+const PROBE_BYTES: u64 = 128 << 10;
+
+const DISK_FULL: &str = "the data folder's disk is full, except for a reserve for reads and deletions; \
+    free space, delete a space, or grow the volume";
 
 /// The no-op update makes `RETURNING` yield an existing row.
 const INIT_PROPERTY: &str = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
@@ -185,7 +190,25 @@ impl Store {
     /// Checks that the database accepts new data, by writing and deleting 128 KiB. Needs no lease.
     pub fn probe(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("probe", "probe").with_kind(Commit);
-        self.run(op, self.backend.probe())
+        self.run(op, async move {
+            self.ensure_room(PROBE_BYTES).await?;
+            self.backend.probe().await
+        })
+    }
+
+    /// Fails unless the disk has room for `bytes` of new data.
+    pub(in crate::sql) async fn ensure_room(&self, bytes: u64) -> StoreResult<()> {
+        let has_room = self.backend.has_room(bytes).await;
+        has_room
+            .then_some(())
+            .ok_or_else(|| StoreError::Unavailable(DISK_FULL.to_owned()))
+    }
+
+    /// On SQLite, removes deleted contents from the files and returns their space to the disk. It does
+    /// little if nothing has changed, so call it often. Postgres has its own vacuum.
+    pub fn reclaim_disk(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("reclaim_disk", "maintenance");
+        self.run(op, self.backend.reclaim_disk())
     }
 
     /// Waits until everything that was read so far is as durable as the database is configured for.

@@ -82,6 +82,7 @@ impl Store {
         self.run(op, async move {
             let NewMail { post, source, ttl } = mail;
             let (id, size) = (sha256(post.blob.as_bytes()), mail.size());
+            self.ensure_room(size as u64).await?;
             let (mut tx, total_bytes) = self.lock_mailbox().await?;
             let blobs: Vec<(bool, bool)> = tx
                 .fetch_all(TOPIC_BLOBS, &[&post.topic, &id, source, &now])

@@ -293,14 +293,17 @@ impl Store {
     ) -> StoreFuture<'a, bool> {
         let op = Operation::new("delete_rows", "maintenance").with_kind(Space);
         self.run(op, async move {
+            // Each deleted row can add several pages to the WAL, so a nearly full disk takes small steps.
+            let has_room = self.backend.has_room(ROWS_PER_DELETE * 4_096).await;
+            let rows = ROWS_PER_DELETE / if has_room { 1 } else { 100 };
             let kind = TransactionKind::DeleteVersions;
             let (mut tx, number) = self.begin_for_space_as(kind, lease, space).await?;
             let mut deleted = 0;
             let statements = SPACE_TABLES.map(delete_rows_sql);
             for sql in statements.into_iter().chain([DELETE_CONSTITUTION]) {
-                let remaining = ROWS_PER_DELETE - deleted;
+                let remaining = rows - deleted;
                 deleted += tx.execute(sql, &[&number, &remaining]).await?;
-                if deleted >= ROWS_PER_DELETE {
+                if deleted >= rows {
                     break;
                 }
             }

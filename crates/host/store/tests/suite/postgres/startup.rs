@@ -199,6 +199,68 @@ async fn a_role_that_does_not_own_the_database_can_migrate_it() {
 
 #[tokio::test]
 #[ignore = "needs Postgres"]
+async fn a_database_that_is_not_in_utf8_is_refused_by_name() {
+    let server = Server::start();
+    for encoding in ["WIN1252", "LATIN1", "SQL_ASCII"] {
+        server.run_sql(&format!(
+            "CREATE DATABASE \"{encoding}\" ENCODING '{encoding}' LOCALE 'C' TEMPLATE template0"
+        ));
+        let url = server.url().replace("/postgres?", &format!("/{encoding}?"));
+        let options = PostgresOptions::new(&url, 4, AN_HOUR).unwrap();
+        let migrated = migrate(&options, None).await.unwrap_err();
+        for error in [
+            migrated,
+            Store::open_postgres(&options).await.err().unwrap(),
+        ] {
+            let expected = format!("encoding is {encoding}, but must be UTF8");
+            assert!(error.to_string().contains(&expected), "{error}");
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres"]
+async fn logical_replication_through_the_partition_roots_applies_updates() {
+    let (primary, replica) = (
+        Server::with_settings(&["wal_level=logical"]),
+        Server::start(),
+    );
+    for server in [&primary, &replica] {
+        migrate(&options(server), Some(1)).await.unwrap();
+    }
+    primary.run_sql(
+        "CREATE PUBLICATION everything FOR ALL TABLES WITH (publish_via_partition_root = true)",
+    );
+    replica.run_sql(&format!(
+        "CREATE SUBSCRIPTION everything CONNECTION '{}' PUBLICATION everything WITH (copy_data = false)",
+        primary.url()
+    ));
+    let store = open_store(&options(&primary)).await;
+    let (space_id, lease) = host_space(&store, 1).await;
+    commit(
+        &store,
+        &lease,
+        space_id,
+        insert_batch((0..3).map(version).collect()),
+    )
+    .await;
+    primary.run_sql(
+        "INSERT INTO notes (space, note, sha256, bytes) VALUES (0, 0, sha256(''), '');
+        INSERT INTO records (space, key, current) VALUES (0, '', 0)",
+    );
+    primary.run_sql(
+        "UPDATE versions SET seq = 7; UPDATE records SET first = 7; UPDATE notes SET bytes = '7'",
+    );
+    let is_applied = "SELECT EXISTS (SELECT FROM versions WHERE seq = 7)
+        AND EXISTS (SELECT FROM records WHERE first = 7) AND EXISTS (SELECT FROM notes WHERE bytes = '7')";
+    SqlSession::connect(&replica)
+        .await
+        .wait_until(is_applied)
+        .await;
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres"]
 async fn a_server_with_unsafe_durability_settings_is_refused() {
     let Fixture { store, server } = setup().await;
     drop(store);

@@ -1,0 +1,127 @@
+//! Returns freed pages to the disk, erases deleted contents, and keeps a reserve of free space.
+//!
+//! The writer overwrites what it deletes. Bulk deletions leave whole pages as they are, so that they
+//! need little room in the WAL, and the vacuum then overwrites or truncates those pages. Earlier copies
+//! stay in the database file and the WAL until the next checkpoint.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use sqlx::AssertSqlSafe;
+
+use super::SqliteBackend;
+use super::error::store_error;
+use super::open::BUSY_TIMEOUT;
+use crate::error::StoreResult;
+
+const PAGE_BYTES: u64 = 4_096;
+
+/// The pages that one step of the vacuum frees. It writes several pages to the WAL for each.
+const VACUUM_PAGES: std::ops::RangeInclusive<u64> = 16..=2_048;
+
+/// Writers wait while a checkpoint waits for readers, so it gives up early and is tried again later.
+const CHECKPOINT_WAIT: Duration = Duration::from_millis(100);
+
+/// An idle host's leases and heartbeats delete nothing, so they are checkpointed only this often.
+const IDLE_INTERVAL: Duration = Duration::from_secs(3_600);
+
+/// When the disk needs reclaiming.
+#[derive(Debug)]
+pub(super) struct DiskState {
+    wal: std::path::PathBuf,
+    /// Whether a transaction may have deleted something since the last complete reclaim.
+    has_changes: AtomicBool,
+    reclaimed_at: Mutex<Instant>,
+}
+
+impl DiskState {
+    /// The previous process may have crashed before it reclaimed.
+    pub(super) fn new(folder: &std::path::Path) -> DiskState {
+        DiskState {
+            wal: folder.join(format!("{}-wal", super::DATABASE_FILE)),
+            has_changes: AtomicBool::new(true),
+            reclaimed_at: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Call it while holding the writer, so that a concurrent reclaim cannot miss the change.
+    pub(super) fn record_change(&self) {
+        self.has_changes.store(true, Ordering::Relaxed);
+    }
+}
+
+impl SqliteBackend {
+    /// The bytes that new data may take. A checkpoint may add the whole WAL to the database file.
+    fn room(&self) -> u64 {
+        let room = self
+            .lock
+            .as_ref()
+            .map_or(u64::MAX, durable_fs::room_for_data);
+        room.saturating_sub(self.disk.wal.metadata().map_or(0, |wal| wal.len()))
+    }
+
+    /// See [`Backend::has_room`](crate::sql::backend::Backend::has_room).
+    pub(super) async fn has_room_after_reclaim(&self, bytes: u64) -> bool {
+        // Rows and indexes take more than their contents, in the WAL and again in the database file.
+        let needed = bytes.saturating_mul(4);
+        if self.room() > needed {
+            return true;
+        }
+        // The caller's own write reports a failure of the database.
+        let _ = self.reclaim_step().await;
+        self.room() > needed
+    }
+
+    /// Empties the WAL if it has reached the reserve. Call it before any write: the automatic checkpoint
+    /// comes too late for a small volume, and needs room itself.
+    pub(super) async fn protect_reserve(&self) {
+        self.has_room_after_reclaim(0).await;
+    }
+
+    /// See [`Store::reclaim_disk`](crate::Store::reclaim_disk).
+    pub(super) async fn reclaim_if_due(&self) -> StoreResult<()> {
+        let is_due = self.disk.has_changes.load(Ordering::Relaxed)
+            || self.disk.reclaimed_at.lock().elapsed() >= IDLE_INTERVAL
+            || self.room() == 0;
+        while is_due && self.lock.is_some() && self.reclaim_step().await? {}
+        Ok(())
+    }
+
+    /// Frees some pages and empties the WAL. Returns whether another step can free more.
+    async fn reclaim_step(&self) -> StoreResult<bool> {
+        let mut writer = self.writer.acquire().await.map_err(store_error)?;
+        let [wait, usual_wait] = [CHECKPOINT_WAIT, BUSY_TIMEOUT].map(|wait| wait.as_millis());
+        let pages =
+            (self.room() / PAGE_BYTES / 8).clamp(*VACUUM_PAGES.start(), *VACUUM_PAGES.end());
+        // The first checkpoint makes room for the vacuum, if the disk is nearly full.
+        let checkpoint = "PRAGMA wal_checkpoint(TRUNCATE)";
+        let sql = format!(
+            "PRAGMA busy_timeout = {wait}; {checkpoint}; PRAGMA incremental_vacuum({pages}); {checkpoint};
+            PRAGMA busy_timeout = {usual_wait}"
+        );
+        if let Err(error) = sqlx::raw_sql(AssertSqlSafe(sql))
+            .execute(&mut *writer)
+            .await
+        {
+            // The connection still has the short timeout.
+            writer.close_on_drop();
+            return Err(store_error(error));
+        }
+        let free_pages = sqlx::query_scalar(
+            "SELECT freelist_count FROM pragma_freelist_count, pragma_auto_vacuum WHERE auto_vacuum > 0",
+        );
+        let free_pages: Option<i64> = free_pages
+            .fetch_optional(&mut *writer)
+            .await
+            .map_err(store_error)?;
+        // A reader of an older snapshot prevents the checkpoint.
+        let is_checkpointed = !self.disk.wal.metadata().is_ok_and(|wal| wal.len() > 0);
+        let has_more = free_pages.is_some_and(|pages| pages > 0);
+        if is_checkpointed && !has_more {
+            self.disk.has_changes.store(false, Ordering::Relaxed);
+            *self.disk.reclaimed_at.lock() = Instant::now();
+        }
+        Ok(is_checkpointed && has_more)
+    }
+}

@@ -1,0 +1,137 @@
+//! A host on SQLite erases what it deletes, gives the space back, and survives a full disk.
+
+use std::path::Path;
+use std::process::Command;
+
+use clock::UnixTime;
+use minca_client::replica::Replica;
+use minca_record::constitution::Visibility;
+use minca_record::url::NodeUrl;
+use testkit::eventually;
+use testkit::small_disk::SmallDisk;
+
+use crate::support::{
+    LOG, Process, RunningHost, Tenant, add_space, body, expect_success, holdfast,
+    new_account_with_space, new_device, responds_with, try_sync,
+};
+
+/// The contents of the database file and its WAL.
+fn database_bytes(data: &Path) -> Vec<u8> {
+    let files = ["", "-wal"].map(|suffix| data.join(format!("{}{suffix}", store::DATABASE_FILE)));
+    files
+        .map(|file| std::fs::read(file).unwrap_or_default())
+        .concat()
+}
+
+fn count_in_database(data: &Path, text: &str) -> usize {
+    String::from_utf8_lossy(&database_bytes(data))
+        .matches(text)
+        .count()
+}
+
+/// Writes 300 records that contain `marker`, from 100 bytes to 30 kB, and returns their keys.
+async fn write_records(url: &NodeUrl, device: &mut Replica, marker: &str) -> Vec<String> {
+    let keys = (0..300).map(|number| {
+        let text = format!("{marker}, number {number}. ").repeat(3 + number * number / 100);
+        let version = device.create("app.note", body(&text), UnixTime::now());
+        version.unwrap().key().to_owned()
+    });
+    let keys = keys.collect();
+    eventually!(try_sync(url, device).await);
+    keys
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_contents_leave_the_files_and_their_space_returns_while_the_host_runs() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path();
+    let host = RunningHost::start(data, &[]);
+    let [mut kept, mut removed] = [(); 2].map(|()| {
+        let (account, space) = new_account_with_space(Visibility::Public);
+        add_space(holdfast(data, "carry add"), &space);
+        new_device(&account, &space)
+    });
+    write_records(&host.url, &mut removed, "in a removed space").await;
+    let keys = write_records(&host.url, &mut kept, "in a deleted record").await;
+    kept.create("app.note", body("still, wanted"), UnixTime::now())
+        .unwrap();
+    let markers = ["in a removed space", "in a deleted record"];
+    assert!(markers.iter().all(|it| count_in_database(data, it) > 300));
+    assert!(database_bytes(data).len() > 5 << 20);
+
+    for key in keys {
+        kept.delete(&key, UnixTime::now()).unwrap();
+    }
+    eventually!(try_sync(&host.url, &mut kept).await);
+    let remove = format!("carry remove --delete {}", removed.space().id());
+    expect_success(&mut holdfast(data, &remove));
+    eventually!(markers.map(|it| count_in_database(data, it)) == [0; 2]);
+    eventually!(database_bytes(data).len() < 2 << 20);
+    assert_eq!(count_in_database(data, "still, wanted"), 1);
+    assert!(host.stop());
+    expect_success(&mut holdfast(data, "verify"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_that_devices_have_filled_allows_reads_a_restart_and_deletions_as_root() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(folder.path().join("disk"), 32);
+    let command = |arguments: &str| -> Command {
+        disk.in_namespace(&holdfast(&disk.folder().join("data"), arguments))
+    };
+    let flags = ["--lease-ttl=5s", "--bucket-flush-interval=1s"];
+    let start = || Process::spawn(command("serve"), folder.path(), &flags).until_serving();
+    let host = start();
+    let [small, large] = [(); 2].map(|()| Tenant::add(command("carry add")));
+    small.write(&host.url, "kept").await;
+
+    let mut device = large.device();
+    for _ in 0..200 {
+        let text = "a large record. ".repeat(10_000);
+        device
+            .create("app.note", body(&text), UnixTime::now())
+            .unwrap();
+    }
+    let filling = async {
+        loop {
+            assert!(!try_sync(&host.url, &mut device).await, "everything fitted");
+        }
+    };
+    let is_full = async || responds_with(host.metrics_address, "/ready", 503, "disk is full").await;
+    tokio::select! {
+        () = filling => {}
+        () = async { eventually!(is_full().await) } => {}
+    }
+    assert_eq!(small.read(&host.url).await, "kept");
+
+    // Killed, so that the next start also has to recover the WAL.
+    drop(host);
+    let host = start();
+    assert_eq!(small.read(&host.url).await, "kept");
+    expect_success(&mut command(&format!(
+        "carry remove --delete {}",
+        large.space.id()
+    )));
+    small.write(&host.url, "later").await;
+    eventually!(responds_with(host.metrics_address, "/ready", 200, "").await);
+    eventually!(database_bytes(&disk.outside_path().join("data")).len() < 2 << 20);
+    assert!(host.stop());
+    let log = std::fs::read_to_string(folder.path().join(LOG)).unwrap();
+    assert!(!log.contains("SQLite code 13"), "{log}");
+    expect_success(&mut command("verify"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_small_transactions_do_not_fill_a_small_disk_with_their_wal_as_root() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(folder.path().join("disk"), 8);
+    let command =
+        |arguments: &str| disk.in_namespace(&holdfast(&disk.folder().join("data"), arguments));
+    let host = Process::spawn(command("serve"), folder.path(), &[]).until_serving();
+    // Each space adds a few kilobytes to the database, and about 100 kB to the WAL.
+    let tenants = Vec::from_iter((0..120).map(|_| Tenant::add(command("carry add"))));
+    tenants[0].write(&host.url, "fits").await;
+    assert!(host.stop());
+    let log = std::fs::read_to_string(folder.path().join(LOG)).unwrap();
+    assert!(!log.contains("SQLite code 13"), "{log}");
+}
