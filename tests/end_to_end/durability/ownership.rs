@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use minca_record::constitution::Visibility;
+use minca_record::content_id::ContentId;
 use server::roles::{Host, LinkKind};
 use sqlx::{Connection, PgConnection};
 use testkit::postgres_server::Server;
@@ -114,6 +115,12 @@ async fn a_wrong_bucket_or_key_is_refused() {
     let text = expect_failure(holdfast(new.path(), "restore").args([&other_key, &bucket]));
     assert!(text.contains("check `host-key`"), "{text}");
 
+    // A space that is only retained needs its bucket too.
+    let listed = expect_success(&mut holdfast(&data, "carry list"));
+    let space = listed
+        .split_whitespace()
+        .find(|word| ContentId::parse(word).is_ok());
+    expect_success(holdfast(&data, "carry remove").arg(space.unwrap()));
     let empty = format!("--bucket-folder={}/empty", new.path().display());
     assert!(
         refusal(&data, &[&empty])

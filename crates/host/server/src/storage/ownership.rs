@@ -53,6 +53,8 @@ pub struct Ownership {
     /// Written last by [`claim`], so a database without it has never been used.
     did: Option<String>,
     has_spaces: bool,
+    /// Whether the database has a hosted or retained space, or a subscription.
+    has_tenants: bool,
     record: Option<OwnerRecord>,
     is_record_damaged: bool,
     bucket_has_data: bool,
@@ -94,6 +96,8 @@ impl Ownership {
                 found.database_id = store.host_property(DATABASE_ID_PROPERTY).await?;
                 found.missing_table = store.missing_table().await?;
                 found.has_spaces = !store.hosted_spaces(None, 1).await?.is_empty();
+                found.has_tenants = !store.kept_spaces(None, 1).await?.is_empty()
+                    || !store.subscriptions(None, 1).await?.is_empty();
             }
             if let Some(bucket) = bucket.filter(|_| !found.has_spaces)
                 && let Some(listed) = bucket.hosted_space_ids().next().await.transpose()?
@@ -132,7 +136,7 @@ impl Ownership {
             return Err(OwnershipError::EmptyDatabase);
         }
         // Even without spaces, another process may be serving a shared database.
-        let is_in_use = self.has_spaces || (config.uses_postgres() && self.did.is_some());
+        let is_in_use = self.has_tenants || (config.uses_postgres() && self.did.is_some());
         let had_bucket = is_in_use && self.database_id.is_some();
         if had_bucket
             && self.record.is_none()
