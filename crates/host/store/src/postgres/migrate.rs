@@ -51,6 +51,14 @@ pub fn migrate(
     options: &PostgresOptions,
     shards: Option<u32>,
 ) -> LocalBoxFuture<'_, Result<Migrated, OpenError>> {
+    apply(&MIGRATIONS, options, shards)
+}
+
+fn apply<'a>(
+    migrations: &'a Migrator,
+    options: &'a PostgresOptions,
+    shards: Option<u32>,
+) -> LocalBoxFuture<'a, Result<Migrated, OpenError>> {
     Box::pin(async move {
         // Without the timeouts, because a migration may be slow.
         let session = Session {
@@ -60,10 +68,13 @@ pub fn migrate(
         let mut connection = options.connector.connect(session).await?;
         super::open::check_encoding(&mut connection).await?;
         let from = database_version(&mut connection).await?;
-        if from > 0 && has_breaking_migration(from) && has_live_leases(&mut connection).await? {
+        if from > 0
+            && has_breaking_migration(migrations, from)
+            && has_live_leases(&mut connection).await?
+        {
             return Err(OpenError::InUse);
         }
-        schema::tolerant(&MIGRATIONS)
+        schema::tolerant(migrations)
             .run(&mut connection)
             .await
             .map_err(migration_error)?;
@@ -92,8 +103,8 @@ pub fn migrate(
 }
 
 /// Whether a migration after `from` declares no compatibility with older programs.
-fn has_breaking_migration(from: i64) -> bool {
-    let mut pending = MIGRATIONS
+fn has_breaking_migration(migrations: &Migrator, from: i64) -> bool {
+    let mut pending = migrations
         .iter()
         .filter(|migration| migration.version > from);
     pending.any(|migration| {
@@ -175,4 +186,32 @@ async fn database_version(connection: &mut PgConnection) -> StoreResult<i64> {
 
 fn migration_error(error: MigrateError) -> StoreError {
     schema::error(error, store_error)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use testkit::postgres_server::Server;
+
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs Postgres"]
+    async fn an_incompatible_migration_waits_for_the_workers_and_then_locks_this_release_out() {
+        let server = Server::start();
+        let options = PostgresOptions::new(&server.url(), 4, Duration::from_secs(60)).unwrap();
+        migrate(&options, Some(1)).await.unwrap();
+        let breaking = (program_version() + 1, "breaking", "DROP TABLE runs");
+        let later = schema::migrator([schema::POSTGRES, &[breaking]].concat().leak());
+        server.run_sql("INSERT INTO leases (shard, holder, term, expires_at) VALUES (0, 'a running worker', 1, 'infinity')");
+        let refused = apply(&later, &options, None).await.unwrap_err();
+        assert!(refused.to_string().contains("stop all"), "{refused}");
+        server.run_sql("SELECT FROM runs; UPDATE leases SET holder = NULL");
+        let locked_out = apply(&later, &options, None).await.unwrap_err();
+        assert!(
+            locked_out.to_string().contains("run a newer release"),
+            "{locked_out}"
+        );
+    }
 }

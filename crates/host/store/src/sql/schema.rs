@@ -58,3 +58,44 @@ pub(crate) fn error(error: MigrateError, failed: fn(sqlx::Error) -> StoreError) 
         other => unavailable(&format!("the migrations could not be run: {other}")),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use minca_record::hash::sha256;
+    use minca_record::hex;
+
+    use super::*;
+
+    /// The output of `sha256sum` for each released migration.
+    const RELEASED: &str = include_str!("../../../../../migrations/released.sha256");
+
+    /// A database refuses a program whose copy of an applied migration differs in any byte.
+    #[test]
+    fn no_released_migration_is_edited_or_removed() {
+        let folders = [("postgres", POSTGRES), ("sqlite", SQLITE)];
+        let lines = folders.iter().flat_map(|(folder, files)| {
+            files.iter().map(move |(version, description, sql)| {
+                let (digest, name) = (sha256(sql.as_bytes()), description.replace(' ', "_"));
+                format!("{}  {folder}/{version:04}_{name}.sql", hex::encode(&digest))
+            })
+        });
+        let lines = Vec::from_iter(lines);
+        assert!(RELEASED.lines().count() >= folders.len());
+        for released in RELEASED.lines() {
+            let is_kept = lines.iter().any(|line| line == released);
+            assert!(is_kept, "add a migration instead of changing {released}");
+        }
+    }
+
+    #[test]
+    fn both_databases_have_the_same_consecutive_versions() {
+        for files in [POSTGRES, SQLITE] {
+            assert!(
+                files
+                    .iter()
+                    .map(|file| file.0)
+                    .eq(1..=POSTGRES.len() as i64)
+            );
+        }
+    }
+}

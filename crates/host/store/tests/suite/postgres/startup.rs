@@ -10,7 +10,7 @@ use crate::conformance::{AN_HOUR, host_space};
 use testkit::postgres_server::Server;
 
 /// The latest migration.
-const SCHEMA: i64 = 10;
+const SCHEMA: i64 = 1;
 
 async fn open_error(server: &Server) -> OpenError {
     Store::open_postgres(&options(server)).await.err().unwrap()
@@ -84,12 +84,12 @@ async fn a_schema_older_or_newer_than_the_programs_is_refused_with_both_versions
     session
         .run(
             "DELETE FROM _sqlx_migrations WHERE version = 9999;
-              UPDATE _sqlx_migrations SET checksum = 'another' WHERE version = 2",
+              UPDATE _sqlx_migrations SET checksum = 'another' WHERE version = 1",
         )
         .await;
     let error = open_error(&server).await.to_string();
     assert!(
-        error.contains("migration 2 was applied by an incompatible build"),
+        error.contains("migration 1 was applied by an incompatible build"),
         "{error}"
     );
 }
@@ -337,21 +337,4 @@ async fn a_reader_streams_a_consistent_snapshot() {
     )
     .await;
     store.close().await;
-}
-
-#[tokio::test]
-#[ignore = "needs Postgres"]
-async fn an_incompatible_migration_is_refused_while_a_worker_holds_a_lease() {
-    let server = Server::start();
-    let mut session = SqlSession::connect(&server).await;
-    let folder = std::path::Path::new("../../../migrations/postgres");
-    let migrations = sqlx::migrate::Migrator::new(folder).await.unwrap();
-    // The initial migrations declare no compatibility.
-    migrations.run_to(4, &mut session.0).await.unwrap();
-    server.run_sql("INSERT INTO leases (shard, term, expires_at) VALUES (0, 1, 'infinity')");
-    server.run_sql("UPDATE leases SET holder = 'a running worker'");
-    let refused = migrate(&options(&server), Some(1)).await.unwrap_err();
-    assert!(refused.to_string().contains("stop all"), "{refused}");
-    server.run_sql("UPDATE leases SET holder = NULL");
-    assert_eq!(migrate(&options(&server), Some(1)).await.unwrap().from, 4);
 }
