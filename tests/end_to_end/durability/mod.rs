@@ -6,6 +6,7 @@ mod deletion;
 mod kills;
 mod outages;
 mod ownership;
+mod released_data;
 mod repair;
 mod rollback;
 mod segments;

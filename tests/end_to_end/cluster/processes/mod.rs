@@ -11,6 +11,7 @@ mod one_host;
 mod prometheus;
 mod self_healing;
 mod smoke;
+mod upgrade;
 
 use std::collections::BTreeSet;
 

@@ -257,6 +257,11 @@ impl Cluster {
         id
     }
 
+    /// Selects the binary for later starts and commands. Running nodes keep theirs.
+    pub fn set_binary(&mut self, binary: impl Into<PathBuf>) {
+        self.binary = binary.into();
+    }
+
     /// Gives a node that has not started a memory limit. Needs root.
     pub fn limit_memory(&mut self, id: NodeId, bytes: u64) {
         self.cgroups.push((id, Cgroup::with_limit(bytes)));

@@ -70,6 +70,27 @@ impl Server {
             .arg(self.folder.path().join("dump")));
     }
 
+    /// Writes the database to `file` as SQL.
+    pub fn dump_to(&self, file: &std::path::Path) {
+        let mut command = self.client("pg_dump");
+        command.args(["--no-owner", "--dbname=postgres"]);
+        run(command.stdout(std::fs::File::create(file).unwrap()));
+    }
+
+    /// Loads a file that [`Server::dump_to`] wrote.
+    pub fn load_from(&self, file: &std::path::Path) {
+        let mut command = self.client("psql");
+        command.args([
+            "-Xq1",
+            "--set=ON_ERROR_STOP=1",
+            "--dbname=postgres",
+            "--file=-",
+        ]);
+        run(command
+            .stdin(std::fs::File::open(file).unwrap())
+            .stdout(Stdio::null()));
+    }
+
     /// Restores the logical backup in place. Open connections survive.
     pub fn restore_dump(&self) {
         let mut command = self.client("pg_restore");
