@@ -48,7 +48,7 @@ bucket:
 
 # Card payments (docs/operations/billing.md). Needs settings.billing.price-per-gb.
 stripe:
-  # Mounted only in the front-ends.
+  # Mounted in the front-ends and the workers.
   existingSecret: ""
   # Its keys for the API key and for the webhook endpoint's signing secret.
   secretKey: secret-key
@@ -214,7 +214,7 @@ ingress:
   host: ""
   # Devices require TLS. Leave empty if the controller or load balancer has the certificate.
   tlsSecret: ""
-  # The server pings WebSockets every 20 s, so idle timeouts must be at least 60 s.
+  # The server pings a WebSocket after 35 s of silence, so idle timeouts must be at least 60 s.
   annotations:
     nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"
     nginx.ingress.kubernetes.io/proxy-send-timeout: "3600"
