@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use backup::HistoryError;
-use engine::{Judge, StoreFailure};
+use engine::{Judge, Lane, StoreFailure};
 use minca_record::content_id::ContentId;
 use minca_sync::close::Close;
 use rows::{Batch, IngestMode, LoadSize, OpenedSpace, RowQuery, RowSet, StoredVersion};
@@ -150,13 +150,14 @@ impl SpaceStorage {
     ) -> Result<LoadedSpace, Rejection> {
         let (account, size) = (&measured.account, &measured.size);
         let space = account.space();
-        let permit = self
-            .loads
-            .acquire(
-                Submitter::host(space),
-                1 + engine::memory_to_open(size) / 65_536,
-            )
-            .await;
+        // In the lane of `measure`, a load would wait for as long as further spaces begin to open, and
+        // after a mass reconnect none would finish.
+        let submitter = Submitter {
+            lane: Lane::Live,
+            ..Submitter::host(space)
+        };
+        let cost = 1 + engine::memory_to_open(size) / 65_536;
+        let permit = self.loads.acquire(submitter, cost).await;
         let stored = self.histories.read(account, size).await;
         if let Err(StoreError::Corrupt(_)) = stored {
             self.report(space, Damage::CorruptRows);

@@ -4,7 +4,7 @@
 //! recently used order. If that is not enough, the heaviest payer's largest space is closed in favour
 //! of much lighter payers. Otherwise new spaces wait, and open spaces ingest smaller batches.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
 
 use engine::Millis;
@@ -59,9 +59,22 @@ pub(crate) struct Budget<K> {
     resident: usize,
     /// The bytes of each payer's spaces, likewise. It has no empty entries.
     payers: HashMap<PayerId, usize>,
-    /// In the order of arrival, each with the bytes that it needs.
-    waiters: Vec<(K, PayerId, usize)>,
+    /// The entries of `payers`, by bytes.
+    payers_by_bytes: BTreeSet<(usize, PayerId)>,
+    /// The spaces that wait to open, indexed in both directions. There may be tens of thousands.
+    requests: HashMap<K, Request>,
+    waiters: BTreeMap<Request, K>,
+    /// Each payer's smallest request, by the bytes that the payer would have with it, then by arrival.
+    candidates: BTreeMap<(usize, u64), Request>,
+    arrivals: u64,
     is_exhausted: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Request {
+    payer: PayerId,
+    bytes: usize,
+    arrival: u64,
 }
 
 #[derive(Debug)]
@@ -84,7 +97,11 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
             shrinkable: BTreeSet::new(),
             resident: 0,
             payers: HashMap::new(),
-            waiters: Vec::new(),
+            payers_by_bytes: BTreeSet::new(),
+            requests: HashMap::new(),
+            waiters: BTreeMap::new(),
+            candidates: BTreeMap::new(),
+            arrivals: 0,
             is_exhausted: false,
         }
     }
@@ -115,7 +132,14 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
 
     /// Queues a closed space that needs `bytes` to open.
     pub(crate) fn request(&mut self, space: K, payer: PayerId, bytes: usize) {
-        self.waiters.push((space, payer, bytes.max(INITIAL_BYTES)));
+        self.arrivals += 1;
+        let request = Request {
+            payer,
+            bytes: bytes.max(INITIAL_BYTES),
+            arrival: self.arrivals,
+        };
+        self.requests.insert(space, request);
+        self.change_payer(payer, |budget| budget.waiters.insert(request, space));
     }
 
     /// Updates a space's usage, which also answers any outstanding request to close or shrink.
@@ -130,22 +154,23 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
     /// Removes a space that has closed or stopped waiting.
     pub(crate) fn release(&mut self, space: K) {
         self.untrack(&space);
-        self.waiters.retain(|(waiting, ..)| *waiting != space);
+        if let Some(request) = self.requests.remove(&space) {
+            self.change_payer(request.payer, |budget| budget.waiters.remove(&request));
+        }
     }
 
     /// The next action. After each change, call this until it returns `None`.
     pub(crate) fn next(&mut self) -> Option<Action<K>> {
         // The waiter whose payer would be the lightest goes first.
-        let waiters = self.waiters.iter().enumerate();
-        let waiters =
-            waiters.map(|(position, (_, payer, bytes))| (self.bytes_of(*payer) + bytes, position));
-        let first = waiters.min();
-        let needed = first.map_or(0, |(_, position)| self.waiters[position].2);
+        let first = self.candidates.first_key_value();
+        let first = first.map(|((weight, _), request)| (*weight, *request));
+        let needed = first.map_or(0, |(_, request)| request.bytes);
         // A budget that is too small for any space still serves one.
-        if let Some((_, position)) = first
+        if let Some((_, request @ Request { payer, bytes, .. })) = first
             && (self.open.is_empty() || self.usage + needed <= self.limit)
         {
-            let (space, payer, bytes) = self.waiters.remove(position);
+            let space = self.waiters[&request];
+            self.release(space);
             self.track(
                 space,
                 payer,
@@ -203,11 +228,40 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         self.payers.get(&payer).copied().unwrap_or(0)
     }
 
+    fn set_bytes(&mut self, payer: PayerId, bytes: usize) {
+        self.payers_by_bytes.remove(&(self.bytes_of(payer), payer));
+        if bytes == 0 {
+            self.change_payer(payer, |budget| budget.payers.remove(&payer));
+        } else {
+            self.change_payer(payer, |budget| budget.payers.insert(payer, bytes));
+            self.payers_by_bytes.insert((bytes, payer));
+        }
+    }
+
+    /// Runs `change`, which may alter the payer's bytes or waiters, and updates `candidates`.
+    fn change_payer<T>(&mut self, payer: PayerId, change: impl FnOnce(&mut Self) -> T) {
+        if let Some((rank, _)) = self.candidate(payer) {
+            self.candidates.remove(&rank);
+        }
+        change(self);
+        self.candidates.extend(self.candidate(payer));
+    }
+
+    fn candidate(&self, payer: PayerId) -> Option<((usize, u64), Request)> {
+        let smallest = Request {
+            payer,
+            bytes: 0,
+            arrival: 0,
+        };
+        let (&request, _) = self.waiters.range(smallest..).next()?;
+        let rank = (self.bytes_of(payer) + request.bytes, request.arrival);
+        (request.payer == payer).then_some((rank, request))
+    }
+
     /// Chooses the largest space of the heaviest payer, if that has more than `threshold` bytes.
     fn evict(&mut self, threshold: usize) -> Option<K> {
-        let (&payer, _) = (self.payers.iter())
-            .max_by_key(|(payer, bytes)| (**bytes, **payer))
-            .filter(|(_, bytes)| **bytes > threshold)?;
+        let heaviest = self.payers_by_bytes.last();
+        let &(_, payer) = heaviest.filter(|(bytes, _)| *bytes > threshold)?;
         let spaces = self
             .open
             .iter()
@@ -232,7 +286,7 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
     fn track(&mut self, space: K, payer: PayerId, usage: Usage) {
         self.usage += usage.bytes;
         self.resident += usage.resident;
-        *self.payers.entry(payer).or_default() += usage.bytes;
+        self.set_bytes(payer, self.bytes_of(payer) + usage.bytes);
         if usage.is_idle {
             self.idle.insert((usage.last_active, space));
         } else if usage.reclaimable >= MIN_RECLAIM_BYTES {
@@ -261,13 +315,7 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         self.reclaiming -= reclaiming;
         if !is_evicted {
             self.resident -= usage.resident;
-            if let Some(bytes) = self
-                .payers
-                .remove(&payer)
-                .filter(|bytes| *bytes > usage.bytes)
-            {
-                self.payers.insert(payer, bytes - usage.bytes);
-            }
+            self.set_bytes(payer, self.bytes_of(payer) - usage.bytes);
         }
         self.idle.remove(&(usage.last_active, *space));
         self.shrinkable.remove(&(usage.last_active, *space));

@@ -28,6 +28,8 @@ pub struct Faults {
     pub hangs_at_open: AtomicBool,
     pub panics_at_open: AtomicBool,
     pub panics_at_commit: AtomicBool,
+    /// The first read of each space that opens consumes a permit first.
+    pub measurements: Semaphore,
     /// Each read of versions consumes a permit first.
     pub bulk_reads: Semaphore,
     pub bulk_reads_waiting: AtomicUsize,
@@ -65,6 +67,7 @@ impl Faults {
             hangs_at_open: AtomicBool::new(false),
             panics_at_open: AtomicBool::new(false),
             panics_at_commit: AtomicBool::new(false),
+            measurements: Semaphore::new(1_000_000),
             bulk_reads: Semaphore::new(1_000_000),
             bulk_reads_waiting: AtomicUsize::new(0),
             max_bulk_reads_waiting: AtomicUsize::new(0),
@@ -151,6 +154,7 @@ impl Middleware for Faults {
             "read_policy" | "open_space" if is_set(&self.fails_lookups) => return failed(),
             "open_space" if is_set(&self.hangs_at_open) => std::future::pending().await,
             "open_space" => panics(&self.panics_at_open),
+            "load_size" => self.measurements.acquire().await.unwrap().forget(),
             "read_policy" => {
                 let count = self.lookups.fetch_add(1, Ordering::SeqCst) + 1;
                 self.max_lookups.fetch_max(count, Ordering::SeqCst);

@@ -321,3 +321,25 @@ fn a_shared_space_counts_against_its_first_payer_unless_that_is_heavy() {
     open_for(&mut budget, 1, 2, LIMIT / 2);
     assert_eq!(budget.choose_payer(payers()), 1);
 }
+
+proptest! {
+    #[test]
+    fn the_next_waiter_is_the_first_whose_payer_would_be_the_lightest(
+        steps in prop::collection::vec((0..20_u8, 1..4_usize, any::<bool>()), 0..200),
+    ) {
+        let payer = |space: u8| PayerId((space % 4).into());
+        let (mut budget, mut waiters) = (Budget::new(usize::MAX), Vec::new());
+        for (space, size, opens_one) in steps {
+            budget.release(space);
+            waiters.retain(|(waiting, _)| *waiting != space);
+            budget.request(space, payer(space), size * INITIAL_BYTES);
+            waiters.push((space, size * INITIAL_BYTES));
+            if opens_one {
+                let weight = |(space, bytes): &&(u8, usize)| budget.bytes_of(payer(*space)) + bytes;
+                let expected = waiters.iter().min_by_key(weight).unwrap().0;
+                prop_assert_eq!(budget.next(), Some(Action::Open(expected)));
+                waiters.retain(|(waiting, _)| *waiting != expected);
+            }
+        }
+    }
+}
