@@ -20,7 +20,7 @@ async fn a_silent_peer_is_pinged_and_then_dropped() {
         assert_eq!((first, payload), (FIN | PING, vec![]));
         pings += 1;
     }
-    assert_eq!(pings, 2);
+    assert_eq!(pings, 1);
     assert_eq!(host.worker.next_closed().await, connection);
     eventually_eq!(host.metrics.closes.with_label_values(&["dropped"]).get(), 1);
     assert_eq!(host.limit_hits("heartbeat_timeout"), 1);

@@ -158,12 +158,13 @@ async fn a_rebuild_keeps_the_versions_that_only_the_database_has() {
             fs::remove_file(&segments(root)[2]).unwrap();
             run_sql(
                 root,
-                "DELETE FROM versions WHERE no = (SELECT max(no) FROM versions)",
+                "DELETE FROM versions WHERE no = (SELECT max(no) FROM versions);
+                DELETE FROM records WHERE key = (SELECT key FROM versions ORDER BY no DESC LIMIT 1)",
             )
             .await;
         })
         .await;
-    // Opening the space finds the damage.
+    // Opening the space finds that its newest version has no record.
     all.insert(world.write_record(&[]).await);
     eventually_eq!(world.scrubs("repaired"), 1);
     assert_eq!(world.served().await, all);
