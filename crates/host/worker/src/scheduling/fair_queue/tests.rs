@@ -62,9 +62,17 @@ struct Model {
     waiting: Vec<(Submitter, usize, u64)>,
     /// The cost served to each node, and its position for breaking ties.
     service: HashMap<Node, (u64, usize)>,
-    /// By parent: the service that the last served child had received before its turn.
-    virtual_time: HashMap<Option<Node>, u64>,
+    /// By parent.
+    rounds: HashMap<Option<Node>, Round>,
     sequence: usize,
+}
+
+#[derive(Default)]
+struct Round {
+    virtual_time: u64,
+    /// The model's sequence number when the round began.
+    began: usize,
+    costs: Vec<u64>,
 }
 
 impl Model {
@@ -77,7 +85,7 @@ impl Model {
         let mut parent = None;
         for node in path(&from) {
             if !self.has_items_in(Some(node)) {
-                let virtual_time = self.virtual_time.get(&parent).copied().unwrap_or_default();
+                let virtual_time = self.rounds.entry(parent).or_default().virtual_time;
                 let before = self.service.get(&node).map_or(0, |(service, _)| *service);
                 self.service
                     .insert(node, (before.max(virtual_time), self.sequence));
@@ -96,10 +104,20 @@ impl Model {
         let (from, number, cost) = self.waiting.remove(index);
         let mut parent = None;
         for node in path(&from) {
-            let (service, _) = self.service[&node];
-            self.virtual_time.insert(parent, service);
+            let (service, queued) = self.service[&node];
+            let round = self.rounds.entry(parent).or_default();
+            if service > round.virtual_time || queued >= round.began {
+                let lowest = round.costs.drain(..).min().unwrap_or_default();
+                round.virtual_time = if service > round.virtual_time {
+                    service
+                } else {
+                    round.virtual_time + lowest
+                };
+                round.began = self.sequence;
+            }
+            round.costs.push(cost.max(1));
             self.service
-                .insert(node, (service + cost.max(1), self.sequence));
+                .insert(node, (round.virtual_time + cost.max(1), self.sequence));
             if !self.has_items_in(parent) {
                 self.service.retain(|node, _| parent_of(node) != parent);
             }
