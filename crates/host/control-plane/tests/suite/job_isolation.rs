@@ -1,6 +1,8 @@
-//! A subscription's backup waits neither for maintenance nor for another subscription.
+//! A subscription's backup waits neither for maintenance nor for another subscription, and a shard that
+//! moves fails no job.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use backup::HostBucket;
 use bucket::FolderStore;
@@ -10,7 +12,7 @@ use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
-use store::{Store, SubscriptionChange, Topic};
+use store::{Holder, Shard, Store, SubscriptionChange, Topic};
 use testkit::eventually;
 use testkit::flaky_bucket::{FlakyBucket, PutFault};
 use tokio::sync::watch;
@@ -83,4 +85,38 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
     );
     eventually!(store.subscription(&lapsed).await.unwrap().is_none());
     jobs.stop().await;
+}
+
+#[tokio::test]
+async fn the_reviews_of_a_shard_that_moved_are_left_to_its_new_owner() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = Store::open_sqlite(&folder.path().join("data")).await;
+    let store = Arc::new(store.unwrap());
+    let objects = FolderStore::open(folder.path().join("bucket"), "host").await;
+    let service = SubscriptionService::new(
+        Arc::clone(&store),
+        HostBucket::new(Arc::new(objects.unwrap()), "").unwrap(),
+        BucketSecret::from_host_seed(&[1; 32]),
+        Policy::paid(),
+        now,
+    );
+    let subscription = Subscription {
+        paid_until: now() + 86_400,
+        ..Subscription::new(SubscriptionId::Space(ContentId::of(&[1])), 1)
+    };
+    let change = SubscriptionChange::new(&subscription, None);
+    store.write_subscription(&change).await.unwrap();
+    let acquire = async |holder| {
+        let leases = store.acquire_leases(Holder(holder), &[Shard(0)], Duration::from_secs(600));
+        leases.await.unwrap()
+    };
+    let old = acquire([1; 16]).await;
+    store.hand_over_leases(&old).await.unwrap();
+    let new = acquire([2; 16]).await;
+
+    for (leases, due) in [(old, 1), (new, 0)] {
+        let worker = service.clone().with_shard_leases(move || leases.clone());
+        worker.billing_round().await.unwrap();
+        assert_eq!(store.due_reviews(now(), 10).await.unwrap().len(), due);
+    }
 }

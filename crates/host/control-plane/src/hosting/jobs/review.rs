@@ -118,7 +118,7 @@ impl SubscriptionService {
         ContentId::of(format!("{settings:?}").as_bytes()).to_string()
     }
 
-    /// Runs a bounded number of due reviews. Returns whether none are left.
+    /// Runs a bounded number of due reviews. Returns whether none are left that this worker can run now.
     async fn review_queued(&self) -> Result<bool, StoreError> {
         let mut deferred = DeferredError::default();
         for _ in 0..BATCHES_PER_RUN {
@@ -145,9 +145,17 @@ impl SubscriptionService {
             });
             let results: Vec<_> = reviews.buffer_unordered(CONCURRENT_REVIEWS).collect().await;
             self.control.notify().await;
-            results
-                .into_iter()
-                .try_for_each(|result| deferred.defer(result))?;
+            let mut has_moved = false;
+            for result in results {
+                match result {
+                    // The shard's new owner runs the review.
+                    Err(StoreError::Fenced) if leases.is_some() => has_moved = true,
+                    result => deferred.defer(result)?,
+                }
+            }
+            if has_moved {
+                return deferred.into_result().map(|()| true);
+            }
         }
         deferred.into_result().map(|()| false)
     }
