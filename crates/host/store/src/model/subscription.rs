@@ -80,10 +80,6 @@ pub struct DueReview {
 pub enum Milestone {
     /// The heartbeat, up to which all outages are recorded.
     Heartbeat,
-    /// The start of the last outage.
-    OutageStart,
-    /// The end of the last outage.
-    OutageEnd,
     /// The comparison of the ledgers with the payment provider's records.
     Reconciliation,
     /// The last request to scrub everything, by the operator or because the bucket was outdated.
@@ -99,8 +95,6 @@ impl Milestone {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Milestone::Heartbeat => "billing_heartbeat",
-            Milestone::OutageStart => "outage_started_at",
-            Milestone::OutageEnd => "outage_ended_at",
             Milestone::Reconciliation => "reconciled_at",
             Milestone::ScrubRequest => "scrub_requested_at",
             Milestone::RecordScrub => "records_scrubbed_at",

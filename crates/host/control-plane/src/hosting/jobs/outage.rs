@@ -39,12 +39,7 @@ impl SubscriptionService {
                 tracing::warn!(seconds, "the clock stepped back; resuming paused balances");
             }
             self.record_outage(previous.min(now), now).await?;
-            // In this order, an interruption cannot join two outages.
-            (self
-                .store
-                .set_milestone(Milestone::OutageStart, previous.min(now)))
-            .await?;
-            self.store.set_milestone(Milestone::OutageEnd, now).await?;
+            self.store.record_outage(previous.min(now), now).await?;
         }
         let (now, mut nonce) = (self.system_time().await?, [0; 12]);
         getrandom::fill(&mut nonce)?;

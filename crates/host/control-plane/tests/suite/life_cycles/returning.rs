@@ -269,14 +269,19 @@ async fn a_free_account_pays_nothing_within_its_quota_and_only_the_excess_beyond
 
 #[tokio::test]
 async fn time_offline_that_the_operator_caused_is_not_charged() {
-    for cause in ["suspension", "allowlist", "outage"] {
+    for cause in ["suspension", "allowlist", "outage", "two outages"] {
         let (mut world, user) = customer(50).await;
         user.leave(&world).await;
         let path = format!("suspensions/{}", user.account.did());
         match cause {
             "suspension" => drop(world.admin("PUT", &path, Value::Null).await),
             "allowlist" => world.policy.allowlist = Some(BTreeSet::new()),
-            _ => world.stop_for(20 * DAY).await,
+            "outage" => world.stop_for(20 * DAY).await,
+            _ => {
+                world.stop_for(10 * DAY).await;
+                world.run_jobs().await;
+                world.stop_for(10 * DAY).await;
+            }
         }
         world.restart().await;
         world.run_until(20).await;

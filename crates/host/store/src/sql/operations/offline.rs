@@ -6,15 +6,17 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use super::ledger;
-use crate::error::StoreFuture;
+use crate::error::{StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
-use crate::model::Milestone;
 use crate::sql::Store;
 use crate::sql::param::{Params, column};
 use crate::sql::row::Row;
 
 /// A payment also covers this much of the future, in which the spaces go online.
 const PREPAID_SECONDS: u64 = 5 * 60;
+
+/// The number of outages that are remembered. Each lasts over an hour, and a retention about a month.
+const MAX_OUTAGES: usize = 1_000;
 
 /// The space `$1`, and the spaces of its passes, that have been offline since `$2` or longer. Columns 4
 /// and 5 come from all the subscriptions that retain a space.
@@ -63,15 +65,15 @@ impl Store {
             if rows.is_empty() {
                 return Ok(Vec::new());
             }
-            let outage_start = self.milestone(Milestone::OutageStart).await?.unwrap_or(0);
-            let outage_end = self.milestone(Milestone::OutageEnd).await?.unwrap_or(0);
+            let outages = self.outages().await?;
             let decode = |row: Row| {
                 let since = row.get::<u64>(2)?.max(row.get(4)?);
+                let overlap = |&(start, end): &(u64, u64)| end.saturating_sub(since.max(start));
                 Ok(OfflineSpace {
                     space: row.get(0)?,
                     bytes: row.get(1)?,
                     offline_at: row.get(2)?,
-                    since: since + outage_end.saturating_sub(since.max(outage_start)),
+                    since: since + outages.iter().map(overlap).sum::<u64>(),
                     until: row.get::<u64>(3)?.max(row.get(5)?),
                     is_paused: row.get(6)?,
                     is_new: row.get(7)?,
@@ -79,6 +81,32 @@ impl Store {
             };
             rows.into_iter().map(decode).collect()
         })
+    }
+
+    /// Excludes an outage of the host from every space's time offline. It replaces what is recorded
+    /// from `start` on, so it is safe to repeat, and corrects an outage that a clock jump caused.
+    /// Only the leader may call it.
+    pub fn record_outage(&self, start: u64, end: u64) -> StoreFuture<'_, ()> {
+        let op = Operation::new("record_outage", "maintenance");
+        self.run(op, async move {
+            let earlier = self.outages().await?.into_iter().filter(|it| it.0 < start);
+            let mut outages = Vec::from_iter(earlier.map(|it| (it.0, it.1.min(start))));
+            outages.push((start, end));
+            let json = serde_json::json!(outages[outages.len().saturating_sub(MAX_OUTAGES)..]);
+            let sql = "INSERT INTO host_properties (name, value) VALUES ('outages', $1)
+                ON CONFLICT (name) DO UPDATE SET value = excluded.value";
+            let mut tx = self.begin_hosting().await?;
+            tx.execute(sql, &[&json.to_string()]).await?;
+            tx.commit().await
+        })
+    }
+
+    /// The start and the end of each recorded outage, in order.
+    async fn outages(&self) -> StoreResult<Vec<(u64, u64)>> {
+        let sql = "SELECT value FROM host_properties WHERE name = 'outages'";
+        let json: Option<String> = self.read_optional(sql, &[]).await?;
+        serde_json::from_str(json.as_deref().unwrap_or("[]"))
+            .map_err(|_| corrupt("the list of outages is malformed"))
     }
 
     /// Atomically marks the time offline of `spaces` as paid, and appends `posting` unless the ledger
