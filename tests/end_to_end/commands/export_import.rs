@@ -246,7 +246,7 @@ async fn an_unknown_space_or_truncated_archive_is_rejected_without_side_effects(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn export_reports_damaged_files() {
+async fn export_reports_damaged_and_missing_files() {
     let mut host = FileFixture::start(&[]).await;
     host.upload(&content(300_000)).await;
     let damaged = host.upload(&content(400_000)).await;
@@ -275,5 +275,11 @@ async fn export_reports_damaged_files() {
     assert!(text.contains("1 file, 1 skipped (damaged)"), "{text}");
     target.until_restored(1).await;
     target.finish().await;
+
+    std::fs::remove_file(&file).unwrap();
+    let output = holdfast(&host.kit, &["export", &id, "--to", "-"]).await;
+    let text = String::from_utf8(output.stderr).unwrap();
+    assert!(text.contains("1 file missing"), "{text}");
+    assert!(!output.status.success() && !text.contains("damaged"));
     host.kit.finish().await;
 }

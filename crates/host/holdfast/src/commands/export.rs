@@ -49,7 +49,7 @@ struct Exported {
 }
 
 /// Exports the spaces and prints a summary of each. Returns false if a version or a file is
-/// damaged.
+/// damaged, or if a file is missing.
 ///
 /// # Errors
 /// A space is not hosted or still needs a restore, or the database, the bucket or the output
@@ -79,9 +79,10 @@ pub async fn run(args: &ExportArgs, config: &Config) -> Result<bool> {
         }
         if files.missing > 0 {
             summary += &format!(
-                "; {} missing from the bucket",
+                "; {} missing from the bucket (lost, or not uploaded yet)",
                 plural(files.missing, "file")
             );
+            is_intact = false;
         }
         if args.is_to_stdout() {
             eprint_line(summary)
