@@ -73,10 +73,11 @@ async fn a_lapsed_user_is_told_the_date_and_uploads_the_files_again_after_the_de
     let host = machine.run_until(host, 151).await;
     assert_eq!(machine.sweep().await, 1);
 
-    let host = machine.run_until(host, 154).await;
+    // The date is day 153, which has ended in every time zone at noon on day 154.
+    let host = machine.run_until(host, 155).await;
     // Billing time stands still until the host has recorded its downtime.
     eventually!(machine.sweep().await == 0);
-    let host = machine.run_until(host, 155).await;
+    let host = machine.run_until(host, 156).await;
     eventually!(has_deleted(&host, "space", 3).await);
 
     machine.pay(&id, 400).await;
