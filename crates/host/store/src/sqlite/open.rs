@@ -114,6 +114,8 @@ impl SqliteBackend {
             .busy_timeout(BUSY_TIMEOUT)
             .statement_cache_capacity(PREPARED_STATEMENTS)
             .row_buffer_size(ROWS_READ_AHEAD)
+            // A checkpoint on a busy disk is slow but harmless, and the metrics time every operation.
+            .disable_statement_logging()
             .pragma("wal_autocheckpoint", WAL_CHECKPOINT_PAGES)
             .pragma("journal_size_limit", WAL_SIZE_LIMIT)
             // A container may have no writable temporary directory.
@@ -219,6 +221,8 @@ fn pool(connections: u32, foreign_keys: bool) -> SqlitePoolOptions {
         .max_connections(connections)
         .idle_timeout(None)
         .max_lifetime(None)
+        // Every write waits for the one writer, so a slow disk would log a warning for each.
+        .acquire_slow_threshold(Duration::MAX)
         // A connection to a file cannot go stale.
         .test_before_acquire(false)
         // On a full or failing disk, SQLite rolls a transaction back by itself. sqlx still
