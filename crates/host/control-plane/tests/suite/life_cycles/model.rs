@@ -36,10 +36,10 @@ struct Life {
     dispute: Option<(Value, i64)>,
     /// The checkout page of the monthly payment, and when it is next charged.
     renewal: Option<(String, u64)>,
-    /// Whether Stripe has cancelled it since the last reconciliation. The host may not know that yet.
-    is_newly_cancelled: bool,
     /// A bank debit that is under way, and when it settles.
     debit: Option<(Payment, u64)>,
+    /// Whether either has ended since the last reconciliation. The host may not know that yet.
+    has_collection_ended: bool,
     /// Whether the subscriber leaves and returns in order to save money.
     is_saver: bool,
     storage: [Storage; 2],
@@ -100,8 +100,8 @@ impl Simulation {
             refundable: Vec::new(),
             dispute: None,
             renewal: None,
-            is_newly_cancelled: false,
             debit: None,
+            has_collection_ended: false,
             is_saver: self.rng.random_bool(0.2),
             storage: Default::default(),
             owed_cents: 0.0,
@@ -234,7 +234,7 @@ impl Simulation {
             .free_tier
             .map_or(0, |tier| (tier.account_bytes * 4).max(4 * MB));
         let is_collecting =
-            life.renewal.is_some() || life.is_newly_cancelled || life.debit.is_some();
+            life.renewal.is_some() || life.has_collection_ended || life.debit.is_some();
         for (space, storage) in life.spaces.into_iter().zip(&mut life.storage) {
             storage.is_excused |=
                 life.is_suspended || is_collecting || life.checked.contains(&space);
@@ -273,6 +273,7 @@ impl Simulation {
     /// Stripe settles a debit and charges the monthly payment if they are due, and may decide a dispute.
     async fn run_stripe(&mut self, life: &mut Life) {
         if let Some((debit, _)) = life.debit.take_if(|(_, at)| *at <= now()) {
+            life.has_collection_ended = true;
             self.record_payment(life, self.world.stripe.settle(&debit))
                 .await;
         }
@@ -283,7 +284,7 @@ impl Simulation {
             match self.rng.random_range(0..4) {
                 _ if stripe.is_paused(&checkout) => {}
                 0 => {
-                    life.is_newly_cancelled = true;
+                    life.has_collection_ended = true;
                     return self.notify(life, vec![stripe.cancel(&checkout)]).await;
                 }
                 1 => {
@@ -603,7 +604,7 @@ impl Simulation {
                 let is_harmless = ["reconciliation", "bounces", "mail outage"].contains(&fault);
                 for life in &mut lives {
                     life.note(fault);
-                    life.is_newly_cancelled &= fault != "reconciliation";
+                    life.has_collection_ended &= fault != "reconciliation";
                     (life.storage.iter_mut()).for_each(|it| it.is_excused |= !is_harmless);
                 }
                 self.check(&mut lives).await;
