@@ -107,6 +107,35 @@ pub(crate) async fn failover(run: Run, report: &mut Report) {
     load.process.kill().await.unwrap();
 }
 
+/// The time until every space accepts writes after the promotion of a standby that lacks 45 s of them.
+pub(crate) async fn rollback(run: Run, report: &mut Report) {
+    // The frequent flushes put the bucket ahead of the standby.
+    let flags = [
+        "--lease-ttl=15s",
+        "--bucket-flush-interval=10s",
+        "--limits-sockets-per-address=100000",
+    ];
+    let mut cluster = Cluster::new(host::binary(), &flags);
+    let nodes =
+        [Role::Front, Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
+    cluster.start_all(&nodes).await;
+    cluster.until_balanced().await;
+    let rate = scaled(400, run.scale) as u32;
+    let mut load = Load::start(&cluster, [nodes[0], nodes[1]], rate, 300).await;
+    cluster.postgres().base_backup();
+    load.wait(45).await;
+    cluster.postgres().fail_over();
+    let promoted = Instant::now();
+    // Writes can succeed before a process notices the rollback and closes its sockets.
+    while !(nodes.iter()).all(|&id| cluster[id].log().contains("serving again")) {
+        load.next_second().await;
+    }
+    load.seconds_until_served(0).await;
+    let measure = "from promoting a lagging standby until all spaces accept writes, s";
+    report.add(measure, promoted.elapsed().as_secs_f64(), AtMost(30.0));
+    load.process.kill().await.unwrap();
+}
+
 /// Returns a balanced cluster, its front-ends and its workers.
 async fn start(workers: usize) -> (Cluster, [NodeId; 2], Vec<NodeId>) {
     let lease = format!("--lease-ttl={LEASE_SECONDS}s");

@@ -70,6 +70,7 @@ const EXTENDED: &[Scenario] = &[
     scenario!(large::large, Sqlite, Postgres),
     scenario!(cluster::cluster, Postgres),
     scenario!(cluster::failover, Postgres),
+    scenario!(cluster::rollback, Postgres),
     scenario!(nostr::nostr, Sqlite, Postgres),
     scenario!(cost::unused, Sqlite),
     scenario!(soak::soak, Postgres),
