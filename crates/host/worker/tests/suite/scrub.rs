@@ -92,11 +92,7 @@ async fn a_space_is_scrubbed_in_the_background_and_its_age_reported() {
 async fn a_full_scrub_lists_the_segments_once_and_the_markers_never() {
     let (folder, space, _) = populate().await;
     let bucket = FlakyBucket::without_faults(objects(&folder).await);
-    let host =
-        TestWorker::start_with_bucket(folder, config(), "db", Arc::new(bucket.clone())).await;
-    run_sql(&host, "UPDATE spaces SET scrubbed_at = 1").await;
-    let (_, store, folder) = host.stop().await;
-    store.close().await;
+    run_sql(&folder, "UPDATE spaces SET scrubbed_at = 1").await;
     let host =
         TestWorker::start_with_bucket(folder, config(), "db", Arc::new(bucket.clone())).await;
     eventually_eq!(scrubs(&host, "ok"), 1);
@@ -287,8 +283,8 @@ async fn a_rebuild_does_not_revive_a_pruned_version_that_a_segment_still_has() {
 }
 
 /// Runs SQL on the database of a running worker.
-async fn run_sql(host: &TestWorker, sql: &'static str) {
-    let file = host.folder.path().join("db").join(store::DATABASE_FILE);
+async fn run_sql(folder: &tempfile::TempDir, sql: &'static str) {
+    let file = folder.path().join("db").join(store::DATABASE_FILE);
     let options = sqlx::sqlite::SqliteConnectOptions::new().filename(file);
     let mut connection = sqlx::ConnectOptions::connect(&options).await.unwrap();
     let result = sqlx::raw_sql(sql).execute(&mut connection).await.unwrap();
@@ -324,7 +320,7 @@ async fn a_compaction_does_not_replace_a_good_copy_with_a_corrupt_row() {
     let mut host = TestWorker::restart(folder, config(), "db").await;
     let corrupt = "UPDATE versions SET body = CAST('\"other\"' AS BLOB) WHERE key = \
         (SELECT key FROM versions GROUP BY key HAVING count(*) = 1)";
-    run_sql(&host, corrupt).await;
+    run_sql(&host.folder, corrupt).await;
     assert_ne!(read(&host).await, original);
     host.front.join(1, space.id(), key(1).did()).await;
     host.front.push(1, &versions[3]).await;
@@ -346,7 +342,7 @@ async fn a_corrupt_row_does_not_spoil_the_backup_of_its_neighbours() {
     }
     let corrupt =
         "UPDATE versions SET envelope = x'04ff' WHERE no = (SELECT min(no) FROM versions)";
-    run_sql(&host, corrupt).await;
+    run_sql(&host.folder, corrupt).await;
     let (_, _, folder) = host.stop().await;
     let mut segments = files(folder.path().join("bucket"));
     segments.retain(|path| path.extension().is_some_and(|extension| extension == "seg"));
