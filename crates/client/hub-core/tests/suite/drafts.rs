@@ -157,8 +157,9 @@ fn change(random: &mut Random, draft: &mut Draft, expected: &mut Live) {
     let entry = expected.get_mut(&node).unwrap();
     match random.below(3) {
         0 if entry.2 == Kind::File => {
-            draft.set_content(node, blob("new")).unwrap();
-            entry.3 = blob("new");
+            // Equal contents would merge files whose names collide.
+            entry.3 = blob(&name);
+            draft.set_content(node, entry.3).unwrap();
         }
         1 => {
             draft.delete(node).unwrap();
