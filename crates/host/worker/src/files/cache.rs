@@ -64,7 +64,8 @@ pub(super) async fn read_cached(
     let Some(mut stream) = bucket.read_file(&location, 0..file.file_ref.size).await? else {
         return Ok(None);
     };
-    let mut buffer = BytesMut::new();
+    // The cache counts an entry's length, so the buffer must have no spare capacity.
+    let mut buffer = BytesMut::with_capacity(file.file_ref.size.min(MAX_FILE_BYTES) as usize);
     while let Some(bytes) = stream.try_next().await? {
         buffer.extend_from_slice(&bytes);
     }
