@@ -61,6 +61,8 @@ pub struct OfflineTariff<'a> {
     policy: &'a Policy,
     /// The part of the free allowance that the spaces which stayed online do not use.
     free_bytes: u64,
+    /// The same, once a quota notice has ended.
+    lasting_free_bytes: u64,
     /// The spaces of an account's passes.
     passes: BTreeSet<ContentId>,
     now: u64,
@@ -75,13 +77,14 @@ impl<'a> OfflineTariff<'a> {
         limits: &Limits,
     ) -> OfflineTariff<'a> {
         let now = limits.now;
-        let allowance = policy.free_tier_for(&subscription.id).map_or(0, |tier| {
-            match subscription.quota(policy, now) {
-                // Until its notice ends, the free plan stores more than its quota for nothing.
-                Some(quota) if usage.notice.is_some_and(|it| it.until > now) => ceiling_of(quota),
-                quota => quota.unwrap_or(tier.account_bytes),
-            }
-        });
+        // The allowance is the same on both plans. Otherwise a payment would raise the charge.
+        let tier = policy.free_tier_for(&subscription.id);
+        let quota = tier.map(|tier| subscription.quota.unwrap_or(tier.account_bytes));
+        let allowance = match quota {
+            // Until its notice ends, the free plan stores more than its quota for nothing.
+            Some(quota) if usage.notice.is_some_and(|it| it.until > now) => ceiling_of(quota),
+            quota => quota.unwrap_or(0),
+        };
         let hosted = (usage.passed.iter()).filter(|it| it.state == PassState::Hosted);
         let online = hosted.filter(|it| !limits.is_unpaid(it));
         let online_bytes: u64 = online.map(|it| limits.counted_bytes(it)).sum();
@@ -89,6 +92,7 @@ impl<'a> OfflineTariff<'a> {
             subscription,
             policy,
             free_bytes: allowance.saturating_sub(online_bytes),
+            lasting_free_bytes: quota.unwrap_or(0).saturating_sub(online_bytes),
             passes: (usage.passed.iter().filter(|_| subscription.carry.is_some()))
                 .map(|it| it.space)
                 .collect(),
@@ -144,16 +148,21 @@ impl<'a> OfflineTariff<'a> {
     /// What the subscriber must pay for `spaces`. Amounts are in whole dollars, so that they do not
     /// reveal a balance, and at least the host's minimum.
     pub fn quote(&self, spaces: &[OfflineSpace]) -> Quote {
+        // The payment may arrive after a quota notice has ended.
+        let tariff = OfflineTariff {
+            free_bytes: self.lasting_free_bytes,
+            ..self.clone()
+        };
         let minimum = self.policy.pricing.map(|pricing| pricing.min_payment);
         let round = |amount: Money| Some(amount.next_dollar().max(minimum?));
         let ends = spaces.iter().map(|space| self.end(space));
         let last = ends.fold(self.now, u64::max);
         let (new, own): (Vec<_>, Vec<_>) = spaces.iter().copied().partition(|it| it.is_new);
-        let extra = self.charge(spaces, last) - self.charge(&own, last);
-        let offer = self.shortfall(spaces, last).unwrap_or(extra).max(extra);
+        let extra = tariff.charge(spaces, last) - tariff.charge(&own, last);
+        let offer = tariff.shortfall(spaces, last).unwrap_or(extra).max(extra);
         let offer = round(offer).filter(|_| extra > Money::ZERO);
         Quote {
-            amount_due: self.shortfall(&own, last).and_then(round),
+            amount_due: tariff.shortfall(&own, last).and_then(round),
             offer: offer.map(|amount| (amount, new.iter().map(|it| it.space).collect())),
         }
     }

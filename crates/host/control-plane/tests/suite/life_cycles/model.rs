@@ -198,7 +198,7 @@ impl Simulation {
             let is_hosted = self.world.is_hosted(passed.space).await;
             assert!(
                 is_hosted,
-                "{status} did not suffice: seed {}, after {:?}",
+                "{status} did not suffice: seed {}, {usage:?}, after {:?}",
                 self.seed, life.history
             );
         }

@@ -268,6 +268,40 @@ async fn a_free_account_pays_nothing_within_its_quota_and_only_the_excess_beyond
 }
 
 #[tokio::test]
+async fn a_quote_during_a_quota_notice_suffices_during_the_notice_and_after_it() {
+    for (bytes, pays_on) in [(5 * MB, 20), (5 * MB, 55), (3 * MB, 55)] {
+        let mut world = World::start(free_tier()).await;
+        let user = User::sign_up(&mut world, 1, 0, bytes).await;
+        world.run_until(1).await;
+        user.leave(&world).await;
+        world.run_until(10).await;
+        let quoted = dollars(&user.status(&world).await["amountDue"]);
+        world.run_until(pays_on).await;
+        user.pay(&world, quoted).await;
+        assert!(world.is_hosted(user.space).await, "{bytes}, {pays_on}");
+    }
+}
+
+#[tokio::test]
+async fn a_payment_does_not_make_a_free_return_cost_money() {
+    for has_raised_quota in [false, true] {
+        let mut world = World::start(free_tier()).await;
+        let user = User::sign_up(&mut world, 1, 0, MB / 10).await;
+        if has_raised_quota {
+            let path = format!("subscriptions/{}/quota", user.id());
+            world.admin("PUT", &path, json!({ "bytes": 3 * MB })).await;
+        }
+        world.resize(user.space, 3 * MB).await;
+        world.run_until(1).await;
+        user.leave(&world).await;
+        world.run_until(20).await;
+        user.pay(&world, 5).await;
+        assert!(world.is_hosted(user.space).await, "{has_raised_quota}");
+        assert_eq!(user.offline_cents(&world).await, 0);
+    }
+}
+
+#[tokio::test]
 async fn time_offline_that_the_operator_caused_is_not_charged() {
     for cause in ["suspension", "allowlist", "outage", "two outages"] {
         let (mut world, user) = customer(50).await;
