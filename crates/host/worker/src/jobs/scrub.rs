@@ -175,13 +175,18 @@ impl Scrubber {
             leases,
             ..
         } = &*self.repairer;
+        self.pause.resumed().await;
         let times = self.times().await?;
         if times.now == times.requested_at {
             return Ok(Next::After(CLOCK_POLL_INTERVAL));
         }
         let mut unknown = BTreeMap::from_iter(leases.shards().into_iter().map(|shard| (shard, 0)));
         let mut pages = listed_spaces(bucket).try_chunks(LISTING_PAGE_SIZE);
-        while let Some(page) = pages.next().await {
+        loop {
+            let Some(page) = self.pause.unless_paused(pages.next()).await else {
+                return Ok(Next::Continue);
+            };
+            let Some(page) = page else { break };
             let mut page = page.map_err(|failed| failed.1)?;
             page.retain(|space| unknown.contains_key(&store.shard_of(space)));
             page.sort_unstable();
@@ -309,8 +314,9 @@ impl Scrubber {
         let seeks_orphans = is_requested || turn.is_multiple_of(ORPHAN_SEARCH_INTERVALS);
         // A request to scrub everything changes every digest.
         let survey = survey_space(store, bucket, space, row, times.requested_at, seeks_orphans);
-        // After a failure, the scrub finds out whether one object or the whole bucket fails.
-        let Ok(survey) = survey.await else {
+        // After a failure or a pause the space is scrubbed, which shows whether one object or the whole
+        // bucket fails.
+        let Some(Ok(survey)) = self.pause.unless_paused(survey).await else {
             return Ok(Some(Checked::default()));
         };
         let is_skipped = store.skip_scrub(lease, space, survey.digest, MAX_SKIPPED, times.now);

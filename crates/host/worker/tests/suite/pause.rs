@@ -9,6 +9,7 @@ use minca_record::constitution::Constitution;
 use minca_record::json::Object;
 use store::Shard;
 use testkit::metered_bucket::{MeteredBucket, RequestCounts};
+use testkit::poll::TIMEOUT;
 use testkit::signer::{Draft, VersionSigner, key, space};
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
@@ -16,8 +17,6 @@ use worker::WorkerConfig;
 /// Enough edited records for compaction to need several steps.
 const RECORDS: usize = 400;
 const PER_MESSAGE: usize = 200;
-
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Jobs scan continuously.
 fn config() -> WorkerConfig {
@@ -131,7 +130,8 @@ async fn a_pause_suspends_scrubbing() {
     counted.take();
     for _ in 0..2 {
         let before = scrubbed.get();
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        // The listing of the bucket's spaces is due every second.
+        tokio::time::sleep(Duration::from_millis(1_200)).await;
         assert_eq!(
             (scrubbed.get(), counted.take()),
             (before, RequestCounts::default())
