@@ -24,9 +24,8 @@ use worker::{Hosting, Stores, WorkerConfig};
 
 use crate::support::{TestWorker, objects, open};
 use testkit::accounts;
+pub(crate) use testkit::poll::TIMEOUT;
 use testkit::signer::{Draft, VersionSigner, key, text, version_id};
-
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) fn config() -> WorkerConfig {
     WorkerConfig {

@@ -28,9 +28,8 @@ use worker::{Stores, Worker, WorkerConfig, WorkerMetrics};
 
 use store::{Faults, FaultyStore};
 use testkit::eventually_eq;
+use testkit::poll::TIMEOUT;
 use testkit::signer::key;
-
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running worker and its dependencies.
 pub struct TestWorker {
