@@ -272,6 +272,7 @@ impl Jobs {
             store: store.clone(),
             leases: leases.clone(),
             router,
+            scrubs: queues.scrub.spaces(),
         });
         queues.restore.spawn(&maintenance, &leases, restorer);
         let scrubber = Scrubber {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jobs::{Error, Job, Next};
+use jobs::{Error, Job, Next, Queue};
 use minca_record::content_id::ContentId;
-use store::{Lease, Store};
+use store::{Lease, Store, StoreError};
 
 use super::scan::{ScanResult, SpaceJob};
 use crate::connection::RouterHandle;
@@ -17,6 +17,8 @@ pub(super) struct Restorer {
     pub(super) store: Arc<Store>,
     pub(super) leases: LeaseWatch,
     pub(super) router: RouterHandle,
+    /// The queue of the scrub, which waits for a space's restore.
+    pub(super) scrubs: Queue<ContentId>,
 }
 
 impl SpaceJob for Restorer {
@@ -31,7 +33,18 @@ impl SpaceJob for Restorer {
         self.store.spaces_to_restore(lease.shard, limit).await
     }
 
+    /// A run begins with its own check.
+    async fn is_needed(&self, _: &Lease, _: ContentId, _: usize) -> Result<bool, StoreError> {
+        Ok(true)
+    }
+
     async fn run(&self, _: &Lease, space: ContentId) -> Result<Next, Error> {
+        let row = self.store.kept_space(&space).await?;
+        if !row.is_some_and(|row| row.needs_restore) {
+            // The space's task cannot trigger the scrub if the space closes as its restore commits.
+            self.scrubs.trigger(space);
+            return Ok(Next::Done);
+        }
         let is_closing = || self.router.is_closed() || !self.leases.is_admitting(&space);
         match self.router.restore(space).await {
             // The space was opened before its restore was scheduled.
@@ -41,8 +54,7 @@ impl SpaceJob for Restorer {
                     .await;
                 Ok(Next::After(Duration::from_secs(1)))
             }
-            Some(RestoreOutcome::Restored) => Ok(Next::Done),
-            Some(RestoreOutcome::Interrupted) => Ok(Next::Continue),
+            Some(RestoreOutcome::Restored | RestoreOutcome::Interrupted) => Ok(Next::Continue),
             None if is_closing() => Ok(Next::Done),
             None => Err("a space closed before it was restored; see the preceding errors".into()),
         }

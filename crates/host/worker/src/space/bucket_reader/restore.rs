@@ -110,9 +110,6 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
     let store = &*source.store;
     forget_missing_segments(store, &source.bucket, &feed.lease, space, segments.unlisted).await?;
     adopt_files(store, &source.bucket, &feed.lease, space).await?;
-    store
-        .mark_restored(&feed.lease, space, &segments.unrestorable)
-        .await?;
     if lost > 0
         && store
             .kept_space(space)
@@ -123,6 +120,10 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
         let started_at = store.database_clock().await? + 1;
         store.begin_scrub(space, started_at, None, u64::MAX).await?;
     }
+    // This is the last write, because no step is repeated if the task is cancelled after it.
+    store
+        .mark_restored(&feed.lease, space, &segments.unrestorable)
+        .await?;
     source.file_copies.trigger(*space);
     source.scrubs.trigger(*space);
     // Flush any stored versions that no recorded segment covers.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use testkit::eventually;
 use tokio::runtime::Runtime;
 
 use super::world::{World, flip_bit, segments};
@@ -78,4 +79,40 @@ fn a_repair_survives_a_crash_at_each_write() {
         Some(&false),
         "the repair has more steps than were tried"
     );
+}
+
+#[tokio::test]
+async fn a_repair_continues_if_the_space_closes_as_its_restore_commits() {
+    let mut world = World::start(0).await;
+    let id = world.write_record(&[]).await;
+    world.sql("UPDATE versions SET envelope = x'00'").await;
+    let faults = &world.host.store.middleware;
+    faults.hangs_after_restore.store(true, Ordering::SeqCst);
+    let close_space = async {
+        faults.killed.notified().await;
+        let control = &world.host.control;
+        control.unhost_space(world.space.id()).await.unwrap();
+    };
+    let (result, ()) = tokio::join!(world.repair(), close_space);
+    assert!(!result.found.is_empty() && result.remaining.is_empty());
+    assert_eq!(world.served().await, BTreeSet::from([id]));
+}
+
+#[tokio::test]
+async fn a_restore_that_missed_a_segment_is_scrubbed_even_if_the_worker_stops_as_it_commits() {
+    let mut world = World::start(0).await;
+    world.write_record(&[]).await;
+    flip_bit(&segments(world.root())[0]);
+    let faults = Arc::clone(&world.host.store.middleware);
+    faults.hangs_after_restore.store(true, Ordering::SeqCst);
+    let lose_rows = "DELETE FROM segments; UPDATE spaces SET restore_priority = 0";
+    world.sql(lose_rows).await;
+    // Hosting a space makes the worker look for spaces to restore.
+    let control = &world.host.control;
+    control.unhost_space(world.space.id()).await.unwrap();
+    world.host_space().await;
+    faults.killed.notified().await;
+
+    let world = world.restart(async |_| {}).await;
+    eventually!(world.scrubs("repaired") + world.scrubs("damaged") > 0);
 }

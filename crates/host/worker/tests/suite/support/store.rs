@@ -17,6 +17,8 @@ pub struct Faults {
     pub max_commits_waiting: AtomicUsize,
     pub fails_heartbeats: AtomicBool,
     pub fails_restores: AtomicBool,
+    /// The next restore is recorded as complete, notifies `killed`, and never continues.
+    pub hangs_after_restore: AtomicBool,
     pub fails_lookups: AtomicBool,
     /// A repair waits before it closes its space.
     pub delays_repairs: AtomicBool,
@@ -59,6 +61,7 @@ impl Faults {
             max_commits_waiting: AtomicUsize::new(0),
             fails_heartbeats: AtomicBool::new(false),
             fails_restores: AtomicBool::new(false),
+            hangs_after_restore: AtomicBool::new(false),
             fails_lookups: AtomicBool::new(false),
             delays_repairs: AtomicBool::new(false),
             lookups: AtomicUsize::new(0),
@@ -165,6 +168,11 @@ impl Middleware for Faults {
             }
             "heartbeat" if is_set(&self.fails_heartbeats) => return failed(),
             "mark_restored" if is_set(&self.fails_restores) => return failed(),
+            "mark_restored" if self.hangs_after_restore.swap(false, Ordering::SeqCst) => {
+                next.await?;
+                self.killed.notify_one();
+                return std::future::pending().await;
+            }
             "next_kept_file" => _ = self.file_checks.fetch_add(1, Ordering::SeqCst),
             "set_damaged" => eventually!(!is_set(&self.delays_repairs)),
             "versions" => {
