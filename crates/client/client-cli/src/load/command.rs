@@ -104,7 +104,15 @@ pub fn run(args: LoadArgs) -> LocalBoxFuture<'static, Result<bool>> {
 }
 
 async fn run_phases(args: LoadArgs, interrupt: impl Future<Output = ()>) -> Result<bool> {
-    let (mut out, mut progress) = (std::io::stdout(), std::io::stderr());
+    let mut out = std::io::stdout();
+    let mut progress = std::io::stderr();
+    if cfg!(debug_assertions) {
+        writeln!(
+            progress,
+            "Warning: this is a development build, so the figures will be misleading. \
+             Build both this program and the host with `--release`."
+        )?;
+    }
     tokio::pin!(interrupt);
     let (subscription, writers) = tokio::select! {
         prepared = Box::pin(prepare(&args, &mut progress)) => prepared?,

@@ -7,11 +7,18 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use client_cli::member::parse_lifetime;
 
+/// What `--version` prints after the program's name.
+const VERSION: &str = if cfg!(debug_assertions) {
+    concat!(env!("CARGO_PKG_VERSION"), " (development build)")
+} else {
+    env!("CARGO_PKG_VERSION")
+};
+
 /// End-to-end encrypted, versioned folder sync.
 #[derive(Debug, Parser)]
 #[command(
     name = "hub",
-    version,
+    version = VERSION,
     after_help = "A VERSION is `head`, a ref, `published/NAME`, a checkpoint's message, or at least \
                   4 digits of a version id."
 )]

@@ -36,10 +36,17 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Set up a shell", &["completions", "manpages"]),
 ];
 
+/// What `--version` prints after the program's name.
+const VERSION: &str = if cfg!(debug_assertions) {
+    concat!(env!("CARGO_PKG_VERSION"), " (development build)")
+} else {
+    env!("CARGO_PKG_VERSION")
+};
+
 /// Holdfast hosts Minca spaces: it validates, stores and backs up their signed, end-to-end encrypted
 /// records without holding their keys.
 #[derive(Parser)]
-#[command(name = "holdfast", version, max_term_width = 100)]
+#[command(name = "holdfast", version = VERSION, max_term_width = 100)]
 #[cfg_attr(
     feature = "client",
     command(

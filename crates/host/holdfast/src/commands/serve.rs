@@ -123,6 +123,9 @@ fn reload(host: &Host, config: &Config) -> bool {
 /// What to do next, and then the bound addresses, for the operator and for scripts.
 fn banner(host: &Host, config: &Config) -> String {
     let mut text = String::new();
+    if cfg!(debug_assertions) {
+        text += "This is a development build, which is slow. To serve real users, build with `--release`.\n";
+    }
     if host.has_front() {
         text += &format!("{}\n", hosting_notice(config, host.address()));
         if config.hosting.enabled && config.hosting.is_private() {
