@@ -2,7 +2,7 @@
 
 use crate::config::{FrontConfig, HostIdentity};
 use crate::connection;
-use crate::http::listener::Rejector;
+use crate::http::listener::{Rejector, tcp};
 use crate::http::server::{Accepted, Endpoint, routes, serve_http};
 use crate::http::tls::Tls;
 use crate::limits::http::HttpPermit;
@@ -16,11 +16,11 @@ use axum::serve::Listener;
 use http::StatusCode;
 use limits::AddressKey;
 use std::collections::HashSet;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
@@ -45,16 +45,13 @@ impl Front {
     /// # Panics
     ///
     /// Outside a tokio runtime, or if `config.extra_routes` has a fallback or a built-in route.
-    pub fn start<L>(
-        listeners: Vec<L>,
+    pub fn start(
+        listeners: Vec<TcpListener>,
         config: FrontConfig,
         identity: HostIdentity,
         directory: Arc<dyn Directory>,
         metrics: FrontMetrics,
-    ) -> FrontHandle
-    where
-        L: Listener<Addr = SocketAddr>,
-    {
+    ) -> FrontHandle {
         let shared = Arc::new(Shared::new(&config, identity, directory, metrics));
         let router = routes(&shared, config.extra_routes);
         let connections = TaskTracker::new();
@@ -131,15 +128,14 @@ async fn close_suspended(shared: Arc<Shared>, mut changes: watch::Receiver<HashS
     }
 }
 
-async fn accept<L>(
-    mut listener: L,
+async fn accept(
+    listener: TcpListener,
     tls: Option<Tls>,
     shared: Arc<Shared>,
     router: Router,
     connections: TaskTracker,
-) where
-    L: Listener<Addr = SocketAddr>,
-{
+) {
+    let mut listener = tcp(listener);
     let rejector = Rejector::new(shared.timeouts.retry_after);
     // With TLS, rejected connections are just closed. A response would need a TLS handshake, which
     // is the cost that the limits prevent.

@@ -48,6 +48,7 @@ mod recipients;
 mod subscriptions;
 
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;
 use store::{RecordKey, RecordKind, Store};
@@ -84,14 +85,16 @@ impl Records<'_> {
     /// # Errors
     /// The store or the bucket failed, the row is damaged, or a later backup is unreadable. The backup
     /// stays pending.
-    pub async fn back_up(&self, key: &RecordKey) -> Result<bool, BackupError> {
-        let mut is_merged = false;
-        for earlier in
-            with_kind!(key.kind, K => <K as kind::Kind>::predecessors(self, &key.id).await?)
-        {
-            is_merged |= self.back_up_one(&earlier).await?;
-        }
-        Ok(self.back_up_one(key).await? || is_merged)
+    pub fn back_up<'a>(&'a self, key: &'a RecordKey) -> BoxFuture<'a, Result<bool, BackupError>> {
+        Box::pin(async move {
+            let mut is_merged = false;
+            for earlier in
+                with_kind!(key.kind, K => <K as kind::Kind>::predecessors(self, &key.id).await?)
+            {
+                is_merged |= self.back_up_one(&earlier).await?;
+            }
+            Ok(self.back_up_one(key).await? || is_merged)
+        })
     }
 
     async fn back_up_one(&self, key: &RecordKey) -> Result<bool, BackupError> {

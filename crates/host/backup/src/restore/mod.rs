@@ -23,6 +23,7 @@ mod unknown;
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;
 use store::{AcquireOutcome, Holder, Lease, Shard, Store, StoreError};
@@ -118,73 +119,79 @@ pub struct Restore<'a> {
 impl Restore<'_> {
     /// Converts a reference host's bucket, unless it has unreadable objects. `None` for other
     /// buckets.
-    pub async fn migrate(&self) -> Result<Option<MigrationReport>> {
-        if !self.bucket.needs_migration().await? {
-            return Ok(None);
-        }
-        let secret = self.secret()?;
-        let migration = Migration::read(self.bucket, &secret).await?;
-        let report = migration.report();
-        if report.unreadable.is_empty() {
-            let watermark = self.store.watermark().await?;
-            let now = (self.clock)().min(self.store.database_clock().await?);
-            migration
-                .write(self.bucket, &secret, &self.policy, watermark, now)
-                .await?;
-        }
-        Ok(Some(report))
+    pub fn migrate(&self) -> BoxFuture<'_, Result<Option<MigrationReport>>> {
+        Box::pin(async move {
+            if !self.bucket.needs_migration().await? {
+                return Ok(None);
+            }
+            let secret = self.secret()?;
+            let migration = Migration::read(self.bucket, &secret).await?;
+            let report = migration.report();
+            if report.unreadable.is_empty() {
+                let watermark = self.store.watermark().await?;
+                let now = (self.clock)().min(self.store.database_clock().await?);
+                migration
+                    .write(self.bucket, &secret, &self.policy, watermark, now)
+                    .await?;
+            }
+            Ok(Some(report))
+        })
     }
 
     /// Recovers the database if it is older than the bucket, or waits for another process to do so,
     /// and then arms the rollback detector. `None` if this process had nothing to recover.
     ///
     /// `holder` must be unique to this call.
-    pub async fn recover(&self, holder: Holder) -> Result<Option<RestoreSummary>> {
-        let Restore { store, bucket, .. } = *self;
-        let mut restored = None;
-        loop {
-            let status = bucket.checkpoint_status(store).await?;
-            let watermark = status.watermark();
-            // Unlike a running host, a starting one has no other evidence against a rollback.
-            if !status.needs_recovery() && !status.may_hide_rollback() {
-                status.repair_slots(bucket).await?;
-                store.detector().arm(watermark);
-                return Ok(restored);
+    pub fn recover(&self, holder: Holder) -> BoxFuture<'_, Result<Option<RestoreSummary>>> {
+        Box::pin(async move {
+            let Restore { store, bucket, .. } = *self;
+            let mut restored = None;
+            loop {
+                let status = bucket.checkpoint_status(store).await?;
+                let watermark = status.watermark();
+                // Unlike a running host, a starting one has no other evidence against a rollback.
+                if !status.needs_recovery() && !status.may_hide_rollback() {
+                    status.repair_slots(bucket).await?;
+                    store.detector().arm(watermark);
+                    return Ok(restored);
+                }
+                if !watermark.is_recovering {
+                    status.begin_recovery(store).await?;
+                    continue;
+                }
+                // The first shard's lease elects the process that recovers.
+                let first = store.acquire_lease(Shard(0), holder, self.lease_ttl);
+                let AcquireOutcome::Acquired(first) = first.await? else {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                    continue;
+                };
+                if store.watermark().await? != watermark {
+                    store.release_lease(&first).await?;
+                    continue;
+                }
+                tracing::info!("merging the bucket's spaces and subscriptions into the database");
+                let merge = Merge::lock(self, first).await?;
+                let steps = async {
+                    merge.invalidate_shards().await?;
+                    let restored = merge.run(Scope::Recovery).await?;
+                    status.repair_slots(bucket).await?;
+                    store.finish_recovery(watermark.epoch).await?;
+                    Ok(restored)
+                };
+                restored = Some(merge.with_leases(Box::pin(steps)).await?);
             }
-            if !watermark.is_recovering {
-                status.begin_recovery(store).await?;
-                continue;
-            }
-            // The first shard's lease elects the process that recovers.
-            let first = store.acquire_lease(Shard(0), holder, self.lease_ttl);
-            let AcquireOutcome::Acquired(first) = first.await? else {
-                tokio::time::sleep(POLL_INTERVAL).await;
-                continue;
-            };
-            if store.watermark().await? != watermark {
-                store.release_lease(&first).await?;
-                continue;
-            }
-            tracing::info!("merging the bucket's spaces and subscriptions into the database");
-            let merge = Merge::lock(self, first).await?;
-            let steps = async {
-                merge.invalidate_shards().await?;
-                let restored = merge.run(Scope::Recovery).await?;
-                status.repair_slots(bucket).await?;
-                store.finish_recovery(watermark.epoch).await?;
-                Ok(restored)
-            };
-            restored = Some(merge.with_leases(Box::pin(steps)).await?);
-        }
+        })
     }
 
     /// Regardless of checkpoints, schedules a restore of every space that has newer data in the
     /// bucket than in the database, or of every space if `all` is set. Also merges subscriptions and
     /// ledgers. `first` is the lease of shard 0, which this releases.
-    pub async fn merge(&self, first: Lease, all: bool) -> Result<RestoreSummary> {
-        let merge = Merge::lock(self, first).await?;
-        let scope = if all { Scope::All } else { Scope::Differing };
-        merge.with_leases(Box::pin(merge.run(scope))).await
+    pub fn merge(&self, first: Lease, all: bool) -> BoxFuture<'_, Result<RestoreSummary>> {
+        Box::pin(async move {
+            let merge = Merge::lock(self, first).await?;
+            let scope = if all { Scope::All } else { Scope::Differing };
+            merge.with_leases(Box::pin(merge.run(scope))).await
+        })
     }
 
     fn secret(&self) -> Result<BucketSecret> {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use futures::future::BoxFuture;
 use store::{AuditedCall, CallOutcome, Store};
 
 use super::error::AdminError;
@@ -59,18 +60,19 @@ impl AdminContext {
         event: AuditEvent,
         work: impl Future<Output = Result<T, AdminError>> + Send + 'static,
     ) -> Result<T, AdminError> {
-        audited(Arc::clone(&self.store), self.clock, actor, event, work).await
+        let audit_log = Arc::clone(&self.store);
+        audited(audit_log, self.clock, actor, event, Box::pin(work)).await
     }
 }
 
 /// Records `event`, runs `work` and records its outcome. The work runs to completion even if the
-/// client disconnects.
+/// client disconnects. It is boxed, so that the task is not compiled again for each handler.
 async fn audited<T: Send + 'static>(
     audit_log: Arc<Store>,
     clock: fn() -> u64,
     actor: &str,
     event: AuditEvent,
-    work: impl Future<Output = Result<T, AdminError>> + Send + 'static,
+    work: BoxFuture<'static, Result<T, AdminError>>,
 ) -> Result<T, AdminError> {
     let call = AuditedCall {
         at: clock(),
@@ -131,7 +133,7 @@ mod tests {
         let store = Store::open_sqlite(dir.path()).await.unwrap();
         let audit_log = store.with_middleware(Arc::new(Failing(failing)));
         let event = AuditEvent::new("quota").target("subject").detail(5);
-        let result = audited(audit_log, || 7, "ann", event, work).await;
+        let result = audited(audit_log, || 7, "ann", event, Box::pin(work)).await;
         let entries = store.audit_entries(None, 9).await.unwrap();
         for call in entries.iter().map(|entry| &entry.call) {
             let parts = (call.at, call.call.as_str(), call.subject.as_deref());
@@ -201,7 +203,7 @@ mod tests {
             || 7,
             "ann",
             AuditEvent::new("flush"),
-            work,
+            Box::pin(work),
         );
         tokio::select! {
             biased;
@@ -225,7 +227,7 @@ mod tests {
                 started_tx.send(()).unwrap();
                 pending::<Result<(), AdminError>>().await
             };
-            let request = audited(store, || 7, "ann", AuditEvent::new("sweep"), work);
+            let request = audited(store, || 7, "ann", AuditEvent::new("sweep"), Box::pin(work));
             tokio::select! {
                 _ = request => panic!("the request finished"),
                 begun = started_rx => begun.unwrap(),

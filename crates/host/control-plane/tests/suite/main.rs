@@ -194,7 +194,7 @@ impl Host {
         let (front_end, worker_end) = link::pair();
         let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
         let identity = HostIdentity::new(key("host"));
-        let listeners = vec![front::tcp(listener)];
+        let listeners = vec![listener];
         Host {
             address,
             jobs,

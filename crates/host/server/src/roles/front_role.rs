@@ -76,7 +76,7 @@ impl FrontRole {
             })
         });
         let front = Front::start(
-            vec![front::tcp(listener)],
+            vec![listener],
             FrontConfig {
                 extra_routes: extra_routes.into_iter().chain(pages).reduce(Router::merge),
                 suspended: services.suspended.clone(),

@@ -34,7 +34,7 @@ async fn restore_into(config: &Config, database: &Database, all: bool) -> Result
         bail!("the bucket is empty, so there is nothing to restore; check the bucket settings");
     }
     ownership::open(config, database, &bucket, OpenMode::Restore).await?;
-    let migration = Box::pin(prepare(config, database, &bucket)?.migrate()).await?;
+    let migration = prepare(config, database, &bucket)?.migrate().await?;
     let restored = match &migration {
         Some(found) if !found.unreadable.is_empty() => RestoreSummary::default(),
         _ => match recover(config, database, &bucket).await? {

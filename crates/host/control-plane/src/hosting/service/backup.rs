@@ -96,7 +96,7 @@ impl SubscriptionService {
     /// See [`Records::back_up`].
     pub async fn back_up_record(&self, key: &RecordKey) -> Result<(), Error> {
         let policy = self.policy();
-        if Box::pin(self.records(&policy).await?.back_up(key)).await? {
+        if self.records(&policy).await?.back_up(key).await? {
             self.announce_merge().await;
         }
         Ok(())

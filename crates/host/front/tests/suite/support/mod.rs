@@ -5,9 +5,7 @@
 pub mod cluster;
 
 use bytes::Bytes;
-use front::{
-    Directory, Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity, SingleWorker, tcp,
-};
+use front::{Directory, Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity, SingleWorker};
 use link::LinkSender;
 use link::{ConnectionId, ReadPolicy, ToFront, ToWorker, WorkerEnd};
 use minca_record::base64url;
@@ -223,8 +221,8 @@ async fn start_front(
     let mut config = FrontConfig::default();
     change(&mut config);
     let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
-    let (listeners, identity) = (vec![tcp(listener)], HostIdentity::new(key(1)));
-    let handle = Front::start(listeners, config, identity, directory, metrics.clone());
+    let identity = HostIdentity::new(key(1));
+    let handle = Front::start(vec![listener], config, identity, directory, metrics.clone());
     (address, handle, metrics)
 }
 

@@ -5,6 +5,7 @@ use std::error::Error;
 use std::future::ready;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryFutureExt};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -50,7 +51,15 @@ fn connect_error(error: impl Error) -> ConnectError {
 /// # Errors
 /// If the worker does not respond within 3 s, authentication fails in either direction, its id is
 /// not `worker_id`, or there is no common protocol version.
-pub async fn connect(
+pub fn connect<'a>(
+    address: &'a str,
+    worker_id: &'a [u8],
+    credentials: &'a Credentials,
+) -> BoxFuture<'a, Result<FrontEnd, ConnectError>> {
+    Box::pin(open_session(address, worker_id, credentials))
+}
+
+async fn open_session(
     address: &str,
     worker_id: &[u8],
     credentials: &Credentials,

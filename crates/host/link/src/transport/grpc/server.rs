@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -40,9 +41,10 @@ pub fn serve(
     credentials: &Credentials,
     multiplexer: Multiplexer,
     shutdown: CancellationToken,
-) -> impl Future<Output = ()> + Send + use<> {
-    let (worker_id, credentials) = (worker_id.to_vec(), credentials.clone());
-    async move {
+) -> BoxFuture<'static, ()> {
+    let worker_id = worker_id.to_vec();
+    let credentials = credentials.clone();
+    Box::pin(async move {
         let (mut handshakes, mut sessions) = (JoinSet::new(), JoinSet::new());
         let mut pending = VecDeque::<AbortHandle>::new();
         loop {
@@ -74,7 +76,7 @@ pub fn serve(
         if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
             tracing::warn!("timed out delivering the last messages to a front-end");
         }
-    }
+    })
 }
 
 async fn accept(listener: &TcpListener) -> TcpStream {
