@@ -1,6 +1,7 @@
 # Build from the repository root: docker build -f docker/Dockerfile -t holdfast .
 
-# Must be a Debian image (12 or later) with a C compiler and CA certificates.
+# Must be a Debian image (12 or later) with a C compiler and CA certificates. The binaries need its version of
+# glibc or a later one, so releases use the oldest supported Debian.
 ARG RUST_IMAGE=docker.io/library/rust:1.95.0-slim-bookworm
 
 # The workspace reduced to its manifests and empty libraries. Source changes do not alter the
@@ -19,14 +20,12 @@ RUN set -e; for crate in crates/*/*; do \
 
 FROM ${RUST_IMAGE} AS dependencies
 WORKDIR /src
-# With an explicit --target, these flags skip procedural macros, which cannot be linked statically.
-ENV RUSTFLAGS="-C target-feature=+crt-static" \
-    CARGO_PROFILE_RELEASE_STRIP=symbols
+ENV CARGO_PROFILE_RELEASE_STRIP=symbols
 COPY .cargo/config.toml .cargo/
 COPY --from=skeleton /skeleton ./
 # Cleaning is required: Cargo compares modification times and could reuse the empty libraries.
-RUN cargo build --release --locked --target host-tuple --package holdfast --package hub \
-    && cargo clean --release --locked --target host-tuple --workspace \
+RUN cargo build --release --locked --package holdfast --package hub \
+    && cargo clean --release --locked --workspace \
     && rm -r crates
 
 # packaging/release copies /release out of this stage, for the archives and the Debian package.
@@ -34,11 +33,15 @@ FROM dependencies AS build
 COPY Cargo.toml Cargo.lock ./
 COPY migrations migrations
 COPY crates crates
-RUN cargo build --release --locked --target host-tuple --package holdfast --package hub --bins
+RUN cargo build --release --locked --package holdfast --package hub --bins
 COPY packaging/notices packaging/
+# The image gets the shared libraries that the binary loads, and no other part of Debian.
 RUN packaging/notices /release \
-    && install -D -t /release/bin target/*/release/holdfast target/*/release/hub \
+    && install -D -t /release/bin target/release/holdfast target/release/hub \
     && install -D -t /rootfs/usr/local/bin /release/bin/holdfast \
+    && ldd /release/bin/holdfast >/libraries \
+    && sed -i -n 's|^[^/]*\(/[^ ]*\) .*|\1|p' /libraries \
+    && xargs --arg-file /libraries cp --dereference --parents --target-directory /rootfs \
     && install -D -m 644 -t /rootfs/usr/share/doc/holdfast /release/notices/* \
     && install -D -m 644 -t /rootfs/etc/ssl/certs /etc/ssl/certs/ca-certificates.crt \
     && install -d -m 1777 /rootfs/tmp \

@@ -34,9 +34,12 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: ./test --install release
+      - run: ./test --install release release-tests
       - run: packaging/release --repository "ghcr.io/${GITHUB_REPOSITORY,,}" dist
       - run: HOLDFAST_IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" tests/deploy/compose
+      - run: sudo apt-get install --yes debian-archive-keyring
+      - run: sudo tests/deploy/package dist
+      - run: sudo tests/deploy/name-services dist
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.architecture }}
