@@ -2,6 +2,7 @@
 
 mod admin;
 mod conventions;
+mod development_build;
 mod doctor;
 mod explain;
 mod export_import;
