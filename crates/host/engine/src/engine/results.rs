@@ -128,7 +128,7 @@ impl Engine {
                             .connection
                             .io(&self.judge, &mut self.cpu, &mut self.out, now);
                     peer.sync
-                        .on_want_read(want.id, &versions, &encoded, io, &self.ingest);
+                        .on_want_read(&want, &versions, &encoded, io, &self.ingest);
                 }
             }
             Some((Read::Lookup(Lookup::Offer(id, ids)), Some(versions))) => {

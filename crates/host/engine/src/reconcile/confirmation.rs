@@ -7,7 +7,8 @@
 //!
 //! So where versions may be discarded, the host leaves the client's request open and reconciles
 //! the collection itself, which also sends the client what it lacks. It then completes the
-//! request, unless it had to discard something.
+//! request, unless it had to discard something. A client that has nothing of the collection needs
+//! no such protection until it writes (`first_downloads`).
 
 use minca_record::content_id::ContentId;
 use minca_sync::message::{MAX_HELLO_COLLECTIONS, RequestId, write_not_held, write_versions};

@@ -15,7 +15,8 @@
 //! - Sums and items cover committed rows only. Runs are read while no commit is in flight, and
 //!   items that a read returns ahead of the sums are filtered out.
 //! - A collection is not reconciled again while its previous differences are in transit, so a slow
-//!   peer is sent nothing twice.
+//!   peer is sent nothing twice. That includes the versions that a peer without items has yet to
+//!   request (`first_downloads`).
 //! - The ids tracked for one peer are bounded. A session that finds more ends early, and a later
 //!   one finds the rest.
 //! - The host never completes a request in a way that confirms a write it discarded
@@ -24,6 +25,7 @@
 
 mod collections;
 mod confirmation;
+mod first_downloads;
 mod hello;
 mod id_set;
 mod initiator;
@@ -40,6 +42,7 @@ use std::sync::Arc;
 use minca_record::content_id::ContentId;
 
 use confirmation::Unconfirmed;
+use first_downloads::FirstDownloads;
 use hello::Hellos;
 use initiator::Sessions;
 pub(crate) use item_sets::ItemSets;
@@ -66,6 +69,7 @@ pub(crate) struct PeerSync {
     response: Response,
     slowed_wants: SlowedWants,
     unconfirmed: Unconfirmed,
+    first_downloads: FirstDownloads,
     /// Memory used by collection names that the peer chose. Cached, because there can be thousands.
     name_bytes: usize,
 }
@@ -80,6 +84,7 @@ impl PeerSync {
             response: Response::None,
             slowed_wants: SlowedWants::default(),
             unconfirmed: Unconfirmed::default(),
+            first_downloads: FirstDownloads::default(),
             name_bytes: 0,
             config,
         }
@@ -93,6 +98,9 @@ impl PeerSync {
         ingest: &Ingest,
         reads: &mut StoreReads,
     ) {
+        for (request, collection) in self.first_downloads.take_released() {
+            self.reverse_session(request, collection, sets);
+        }
         self.start_sessions(io, sets, ingest);
         let is_ingesting = ingest.is_ingesting_from(io.id());
         // Otherwise the missing dependencies may still arrive without a request.
@@ -115,6 +123,7 @@ impl PeerSync {
     /// Runs the timers of transfers. `has_input` is whether the peer's inbox has messages.
     pub(crate) fn tick(&mut self, has_input: bool, io: &mut PeerIo<'_>, ingest: &Ingest) {
         self.expire_requests(has_input, io, ingest);
+        self.expire_first_downloads(has_input, io);
         self.offers.tick(io);
         self.hellos.tick_level(io, &self.config);
     }
@@ -128,6 +137,7 @@ impl PeerSync {
         let timeouts = requests.map(|since| since + self.config.response_timeout);
         let timers = timeouts.chain(self.offers.next_wake());
         let timers = timers.chain(self.hellos.level_at());
+        let timers = timers.chain(self.first_downloads.idle_at());
         timers.fold(self.next_hello_wake(has_input), Millis::min)
     }
 
@@ -156,6 +166,7 @@ impl PeerSync {
         self.sessions = Sessions::default();
         self.wants.clear();
         self.offers = Offers::default();
+        self.first_downloads = FirstDownloads::default();
         self.hellos.cancel();
         self.count_names();
     }
@@ -175,6 +186,7 @@ impl PeerSync {
             + self.response.memory()
             + self.slowed_wants.memory()
             + self.unconfirmed.memory()
+            + self.first_downloads.memory()
     }
 
     /// Whether no session, want or offer is pending (05 §6.5).

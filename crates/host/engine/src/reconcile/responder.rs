@@ -11,6 +11,7 @@ use minca_sync::message::{
 use minca_sync::negentropy::{FrameLimit, Responder, ResponderStep};
 
 use super::confirmation::Request;
+use super::first_downloads::Round;
 use super::item_cache::SetKey;
 use super::{ItemSets, MessageSizes, PeerSync};
 use crate::connection::PeerIo;
@@ -18,9 +19,6 @@ use crate::event::Millis;
 use crate::ingest::Ingest;
 use crate::reads::{Lookup, StoreReads};
 use rows::StoredVersion;
-
-/// The first Negentropy message of a peer with no items: an empty id list up to infinity (05 §3.4).
-const NO_ITEMS: [u8; 5] = [0x61, 0, 0, 2, 0];
 
 /// The `want`s of a slowed peer that may wait. The reference client has no more in flight.
 const MAX_SLOWED_WANTS: usize = 64;
@@ -44,6 +42,10 @@ impl SlowedWants {
             .iter()
             .map(|(want, _)| size_of_val(&*want.ids))
             .sum()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.queue.is_empty() && self.reading_since.is_none()
     }
 
     fn drop_expired(&mut self, now: Millis) {
@@ -83,6 +85,7 @@ pub(super) struct PendingReconcile {
     id: RequestId,
     key: SetKey,
     responder: Responder,
+    round: Round,
     /// Length of the request in bytes.
     bytes: usize,
 }
@@ -109,8 +112,9 @@ impl PeerSync {
             return io.send(|buffer| write_versions(buffer, Some(want.id), []));
         }
         io.wake();
+        self.first_downloads.note_activity(io.now());
         let slowed = &mut self.slowed_wants;
-        if io.is_slowed() || slowed.reading_since.is_some() || !slowed.queue.is_empty() {
+        if io.is_slowed() || !slowed.is_empty() {
             slowed.drop_expired(io.now());
             if slowed.queue.len() < MAX_SLOWED_WANTS {
                 slowed.queue.push_back((want, io.now()));
@@ -124,47 +128,62 @@ impl PeerSync {
     /// Sends the result of a [`Lookup::Want`]: the `versions`, and the same in wire format.
     pub(crate) fn on_want_read(
         &mut self,
-        request: RequestId,
+        want: &Want,
         versions: &[StoredVersion],
         encoded: &[Vec<u8>],
         io: &mut PeerIo<'_>,
         ingest: &Ingest,
     ) {
-        let collection = versions.first().map(|it| it.collection.as_str());
         let arrived_at = self.slowed_wants.reading_since.take();
         if arrived_at.is_none() {
             self.response = Response::None;
         }
         // A client accepts unsolicited versions, but need not accept the answer to an expired request.
         let is_expired = arrived_at.is_some_and(|at| at + REQUEST_LIFETIME <= io.now());
-        let is_open = is_expired || self.defer_want(request, collection, io, ingest);
-        let request = (!is_open).then_some(request);
+        let is_open = is_expired || self.defer_want(want.id, versions, io, ingest);
+        let request = (!is_open).then_some(want.id);
         io.send(|buffer| write_versions(buffer, request, encoded.iter().map(Vec::as_slice)));
+        if let Some(first) = versions.first() {
+            // The peer requests the rest of a partial answer only if the answer names its request.
+            let count = if is_open {
+                want.ids.len()
+            } else {
+                versions.len()
+            };
+            self.first_downloads.on_sent(&first.collection, count);
+        }
+        self.first_downloads.note_activity(io.now());
         io.wake();
     }
 
     /// Leaves a `want` open if completing it could confirm a discarded write, and returns whether
-    /// it did. `collection` is that of the versions found, if any.
+    /// it did. `versions` are those found for it.
     ///
-    /// 05 §4 requires an answer, so this applies only to a peer that holds part of the space:
-    /// other peers never evict a write.
+    /// 05 §4 requires an answer, so this applies in only two cases. A peer that holds part of the
+    /// space may evict a confirmed write. And the last `want` of a first download confirms what the
+    /// peer wrote since its reconciliation began, which can be long ago.
     fn defer_want(
         &mut self,
         request: RequestId,
-        collection: Option<&str>,
+        versions: &[StoredVersion],
         io: &PeerIo<'_>,
         ingest: &Ingest,
     ) -> bool {
-        if !self.hellos.is_partial_peer() {
-            return false;
-        }
-        let Some(collection) = collection else {
-            return self.unconfirmed.has_discarded();
+        let is_partial_peer = self.hellos.is_partial_peer();
+        let Some(collection) = versions.first().map(|version| version.collection.as_str()) else {
+            return is_partial_peer && self.unconfirmed.has_discarded();
         };
-        let defers = ingest.filter().may_discard(collection)
-            && (!self.is_quiet()
-                || ingest.is_ingesting_from(io.id())
-                || self.unconfirmed.affects(collection));
+        let has_unstored_writes =
+            ingest.is_ingesting_from(io.id()) || self.unconfirmed.affects(collection);
+        let could_confirm = if is_partial_peer {
+            has_unstored_writes || !self.is_quiet()
+        } else {
+            has_unstored_writes
+                && self
+                    .first_downloads
+                    .is_completed_by(collection, versions.len())
+        };
+        let defers = could_confirm && ingest.filter().may_discard(collection);
         if defers {
             self.unconfirmed.defer(Request::Want(request), collection);
         }
@@ -187,31 +206,75 @@ impl PeerSync {
             return io.send(|buffer| write_not_held(buffer, id));
         }
         let message = reconcile.message.unwrap_or_default();
-        let (bytes, may_have_writes) = (message.len(), message != NO_ITEMS);
+        let bytes = message.len();
+        let round = self.first_downloads.classify(id, &collection, &message);
         let Ok(responder) = Responder::new(message, FrameLimit::SYNC) else {
             io.charge(self.config.costs.round(bytes));
             io.out().record_limit("reconcile_malformed");
             return io.send(|buffer| write_unreadable(buffer, id));
         };
         let needs_control = sizes.sent_oversized(&io.did()) || filter.may_discard(&collection);
-        if may_have_writes && needs_control {
+        let reverses = match round {
+            // The peer had no writes when it began, but may have pushed one since.
+            Round::FirstDownload => needs_control && self.unconfirmed.affects(&collection),
+            Round::Repeat => true,
+            Round::Other => needs_control,
+        };
+        if reverses {
             io.charge(self.config.costs.round(bytes));
-            if self.unconfirmed.defer(Request::Reconcile(id), &collection)
-                && !self.sessions.is_active(&collection)
-            {
-                self.sessions.enqueue(collection, sets);
-                self.count_names();
+            if !self.first_downloads.postpone(id, &collection) {
+                self.reverse_session(id, collection, sets);
             }
             return;
+        }
+        if round == Round::Other {
+            self.first_downloads.forget(&collection);
         }
         self.response = Response::Reconcile(Box::new(PendingReconcile {
             id,
             key: (collection.clone(), reconcile.depth),
             responder,
+            round,
             bytes,
         }));
         io.wake();
         self.resume_response(&collection, io, sets);
+    }
+
+    /// Leaves the peer's `reconcile` open, and queues a session in the other direction.
+    pub(super) fn reverse_session(
+        &mut self,
+        request: RequestId,
+        collection: String,
+        sets: &ItemSets,
+    ) {
+        self.first_downloads.forget(&collection);
+        if self
+            .unconfirmed
+            .defer(Request::Reconcile(request), &collection)
+            && !self.sessions.is_active(&collection)
+        {
+            self.sessions.enqueue(collection, sets);
+            self.count_names();
+        }
+    }
+
+    /// Ends the first downloads once the peer has stopped requesting versions. The timeout restarts
+    /// while the peer may be waiting for the host.
+    pub(super) fn expire_first_downloads(&mut self, has_input: bool, io: &mut PeerIo<'_>) {
+        if self
+            .first_downloads
+            .idle_at()
+            .is_none_or(|at| at > io.now())
+        {
+            return;
+        }
+        if has_input || self.is_responding() || !self.slowed_wants.is_empty() || !self.is_quiet() {
+            self.first_downloads.note_activity(io.now());
+        } else {
+            self.first_downloads.on_idle();
+            io.wake();
+        }
     }
 
     /// Advances the pending `reconcile`, if it is for `collection`.
@@ -232,6 +295,10 @@ impl PeerSync {
             Some(ResponderStep::Done(message)) => {
                 io.charge(self.config.costs.round(pending.bytes + message.len()));
                 io.send(|buffer| write_reconciled(buffer, pending.id, &message));
+                if pending.round == Round::FirstDownload {
+                    self.first_downloads
+                        .on_answer(pending.id, collection, &message, io.now());
+                }
                 self.response = Response::None;
             }
         }

@@ -17,6 +17,7 @@ mod downloads;
 mod fairness;
 mod files;
 mod files_served;
+mod first_download;
 mod hellos;
 mod host_sync;
 mod ingest;

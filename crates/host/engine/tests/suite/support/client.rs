@@ -1,5 +1,5 @@
-//! A model of the reference client's sync: when it sends hellos, counts as synced and confirms
-//! writes (05 §6, §9). It validates nothing.
+//! A model of the reference client's sync: when it sends hellos, requests versions, counts as
+//! synced and confirms writes (05 §6, §9). It validates nothing.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -19,24 +19,44 @@ use testkit::signer::{text, version_id};
 use super::host::Host;
 use super::responder::{answer, did_after};
 
-/// Simulated time per step. The client sends one message in each.
-const STEP: Millis = 10;
-const HEARTBEAT: Millis = 30_000;
+/// The client gives up on all its requests whenever the time is a multiple of this.
+pub const HEARTBEAT: Millis = 30_000;
+const MAX_WANTS_IN_FLIGHT: usize = 4;
+
+/// A reconciliation that the client initiated.
+struct Session {
+    collection: String,
+    /// A snapshot from the start of the session.
+    items: SortedItems,
+    have: Vec<ContentId>,
+    need: Vec<ContentId>,
+    /// Whether a hello arrived meanwhile, which makes the client reconcile again at once.
+    repeats: bool,
+}
 
 pub struct Client {
     pub holds: Holds,
+    /// Simulated time per step. The client sends one message in each.
+    pub step_millis: Millis,
     depth: Depth,
     /// Local writes that are not yet confirmed as stored.
     pub pending: BTreeSet<ContentId>,
     pub is_synced: bool,
     pub versions_sent: usize,
     pub versions_received: usize,
+    /// The received versions that the client had not asked for.
+    pub versions_unrequested: usize,
     pub messages_received: usize,
     peer: u64,
     initiates: bool,
     versions: BTreeMap<ContentId, (Item, Object)>,
-    /// The collection of each open session and `want`.
-    requests: HashMap<RequestId, String>,
+    sessions: HashMap<RequestId, Session>,
+    /// The collection and ids of each `want` in flight.
+    wants: HashMap<RequestId, (String, Vec<ContentId>)>,
+    /// The collection and ids of each `want` that waits for its turn.
+    want_queue: VecDeque<(String, Vec<ContentId>)>,
+    /// Every id that the client has asked for.
+    requested: BTreeSet<ContentId>,
     last_request: u32,
     outbox: VecDeque<Message>,
     hello_at: Millis,
@@ -47,16 +67,21 @@ impl Client {
         host.join(peer, did_after(host.node, !initiates));
         Client {
             holds: Holds::All,
+            step_millis: 10,
             depth: Depth::Full,
             pending: BTreeSet::new(),
             is_synced: false,
             versions_sent: 0,
             versions_received: 0,
+            versions_unrequested: 0,
             messages_received: 0,
             peer,
             initiates,
             versions: BTreeMap::new(),
-            requests: HashMap::new(),
+            sessions: HashMap::new(),
+            wants: HashMap::new(),
+            want_queue: VecDeque::new(),
+            requested: BTreeSet::new(),
             last_request: 0,
             outbox: VecDeque::new(),
             hello_at: 0,
@@ -65,6 +90,11 @@ impl Client {
 
     pub fn has(&self, version: &Object) -> bool {
         self.versions.contains_key(&version_id(version))
+    }
+
+    /// The number of distinct versions that the client has.
+    pub fn version_count(&self) -> usize {
+        self.versions.len()
     }
 
     /// Stores a version, replacing any earlier copy (whole or stub).
@@ -89,11 +119,20 @@ impl Client {
             .push_back(Message::PushUpdate(PushUpdate { version }));
     }
 
+    /// Requests versions. Like the reference client, it skips only the ids that are still queued,
+    /// not those in flight or already received.
     pub fn want(&mut self, collection: &str, ids: &[ContentId]) {
-        for ids in ids.chunks(200).map(<[_]>::to_vec) {
-            let id = self.open_request(collection);
-            self.outbox.push_back(Message::Want(Want { id, ids }));
+        let queued: BTreeSet<_> = self.want_queue.iter().flat_map(|(_, ids)| ids).collect();
+        let ids: Vec<_> = ids
+            .iter()
+            .filter(|id| !queued.contains(id))
+            .copied()
+            .collect();
+        for batch in ids.chunks(200) {
+            self.want_queue
+                .push_back((collection.to_owned(), batch.to_vec()));
         }
+        self.send_wants();
     }
 
     /// Switches the sync depth and schedules an immediate hello.
@@ -103,7 +142,7 @@ impl Client {
 
     /// Syncs with the host for `duration` of simulated time.
     pub fn run(&mut self, host: &mut Host, duration: Millis) {
-        for _ in 0..duration / STEP {
+        for _ in 0..duration / self.step_millis {
             self.step(host);
             while host.step() {}
         }
@@ -111,12 +150,14 @@ impl Client {
 
     /// Advances one step without running the host's pending effects.
     pub fn step(&mut self, host: &mut Host) {
-        host.now += STEP;
+        host.now += self.step_millis;
         if host.engine.next_wake().is_some_and(|at| at <= host.now) {
             host.event(Event::Tick);
         }
         if host.now.is_multiple_of(HEARTBEAT) {
-            self.requests.clear();
+            self.sessions.clear();
+            self.wants.clear();
+            self.send_wants();
         }
         if self.hello_at <= host.now {
             self.hello_at = host.now + HEARTBEAT;
@@ -152,10 +193,9 @@ impl Client {
                 for version in &message.versions {
                     self.ingest(version.as_object().unwrap(), now);
                 }
-                message
-                    .id
-                    .into_iter()
-                    .for_each(|id| self.end_request(id, true));
+                if let Some(id) = message.id {
+                    self.end_want(id, message.versions.len());
+                }
             }
             Message::PushUpdate(push) => self.ingest(&push.version, now),
             Message::Stored(stored) => self.pending.retain(|id| !stored.ids.contains(id)),
@@ -166,6 +206,7 @@ impl Client {
     fn ingest(&mut self, version: &Object, now: Millis) {
         self.store(version);
         self.versions_received += 1;
+        self.versions_unrequested += usize::from(!self.requested.contains(&version_id(version)));
         self.hello_at = self.hello_at.min(now + 100);
     }
 
@@ -178,60 +219,120 @@ impl Client {
             .partition(|name| ours.get(*name) == hello.sums.get(*name));
         level.into_iter().for_each(|name| self.confirm(name));
         if differing.is_empty() {
-            self.is_synced |= self.requests.is_empty();
+            self.is_synced |= self.is_idle();
         } else if self.initiates {
             for name in differing {
-                if !self.is_busy_with(name) {
-                    let id = self.open_request(name);
-                    self.send_round(id, initiate(&self.items(name)).unwrap());
-                }
+                self.start_session(name);
             }
         } else if !hello.reply {
             self.send_hello(true);
         }
     }
 
-    fn receive_round(&mut self, Reconciled { id, reply }: Reconciled) {
-        let (ReconcileReply::Message(message), Some(name)) =
-            (reply, self.requests.get(&id).cloned())
-        else {
-            return self.end_request(id, false);
-        };
-        let mut round = Initiator::new(message, FrameLimit::SYNC).unwrap();
-        let InitiatorStep::Done { diff: found, next } = round.step(&self.items(&name)) else {
-            panic!("too many differences for this model");
-        };
-        let [have, need] = [found.have, found.need]
-            .map(|ids| Vec::from_iter(ids.into_iter().map(ContentId::from_digest)));
-        have.chunks(200)
-            .for_each(|ids| self.send_versions(None, ids));
-        self.want(&name, &need);
-        match next {
-            Some(message) => self.send_round(id, message),
-            None => self.end_request(id, true),
+    fn start_session(&mut self, collection: &str) {
+        let mut sessions = self.sessions.values_mut();
+        if let Some(running) = sessions.find(|session| session.collection == collection) {
+            running.repeats = true;
+            return;
         }
+        let session = Session {
+            collection: collection.to_owned(),
+            items: self.items(collection),
+            have: Vec::new(),
+            need: Vec::new(),
+            repeats: false,
+        };
+        let id = self.next_request();
+        let message = initiate(&session.items).unwrap();
+        self.send_round(id, session, message);
     }
 
-    fn open_request(&mut self, collection: &str) -> RequestId {
-        self.last_request += 1;
-        let id = RequestId::from(self.last_request);
-        self.requests.insert(id, collection.to_owned());
-        id
-    }
-
-    fn end_request(&mut self, id: RequestId, is_complete: bool) {
-        let Some(collection) = self.requests.remove(&id) else {
+    fn receive_round(&mut self, Reconciled { id, reply }: Reconciled) {
+        let Some(mut session) = self.sessions.remove(&id) else {
             return;
         };
-        if is_complete && !self.is_busy_with(&collection) {
-            self.confirm(&collection);
-            self.send_hello(true);
+        let ReconcileReply::Message(message) = reply else {
+            self.end_session(session);
+            self.is_synced |= self.is_idle();
+            return;
+        };
+        let mut round = Initiator::new(message, FrameLimit::SYNC).unwrap();
+        let InitiatorStep::Done { diff: found, next } = round.step(&session.items) else {
+            panic!("too many differences for this model");
+        };
+        session
+            .have
+            .extend(found.have.into_iter().map(ContentId::from_digest));
+        session
+            .need
+            .extend(found.need.into_iter().map(ContentId::from_digest));
+        if let Some(message) = next {
+            return self.send_round(id, session, message);
         }
-        self.is_synced |= self.requests.is_empty();
+        let collection = session.collection.clone();
+        self.end_session(session);
+        self.complete_request(&collection);
     }
 
-    fn is_busy_with(&self, collection: &str) -> bool {
-        self.requests.values().any(|name| name == collection)
+    /// Transfers what the session found, however it ended.
+    fn end_session(&mut self, mut session: Session) {
+        session.need.reverse();
+        self.want(&session.collection, &session.need);
+        for ids in session.have.chunks(200) {
+            self.send_versions(None, ids);
+        }
+        if session.repeats {
+            self.start_session(&session.collection);
+        }
+    }
+
+    fn send_wants(&mut self) {
+        while self.wants.len() < MAX_WANTS_IN_FLIGHT
+            && let Some((collection, ids)) = self.want_queue.pop_front()
+        {
+            let id = self.next_request();
+            self.requested.extend(&ids);
+            self.wants.insert(id, (collection, ids.clone()));
+            self.outbox.push_back(Message::Want(Want { id, ids }));
+        }
+    }
+
+    /// Ends a `want` that was answered with `count` versions, and asks again for any others.
+    fn end_want(&mut self, id: RequestId, count: usize) {
+        let Some((collection, mut ids)) = self.wants.remove(&id) else {
+            return;
+        };
+        if (1..ids.len()).contains(&count) {
+            self.want_queue
+                .push_front((collection.clone(), ids.split_off(count)));
+        }
+        self.send_wants();
+        self.complete_request(&collection);
+    }
+
+    fn next_request(&mut self) -> RequestId {
+        self.last_request += 1;
+        RequestId::from(self.last_request)
+    }
+
+    /// Confirms the writes to a collection if its last request has just completed.
+    fn complete_request(&mut self, collection: &str) {
+        if self.busy_collections().all(|name| name != collection) {
+            self.confirm(collection);
+            self.send_hello(true);
+        }
+        self.is_synced |= self.is_idle();
+    }
+
+    fn is_idle(&self) -> bool {
+        self.busy_collections().next().is_none()
+    }
+
+    fn busy_collections(&self) -> impl Iterator<Item = &str> {
+        let reconciling = self.sessions.values().map(|session| &session.collection);
+        let wants = self.wants.values().chain(&self.want_queue);
+        let wanting = wants.map(|(collection, _)| collection);
+        reconciling.chain(wanting).map(String::as_str)
     }
 
     fn confirm(&mut self, collection: &str) {
@@ -278,13 +379,14 @@ impl Client {
         }));
     }
 
-    fn send_round(&mut self, id: RequestId, message: Vec<u8>) {
+    fn send_round(&mut self, id: RequestId, session: Session, message: Vec<u8>) {
         self.outbox.push_back(Message::Reconcile(Reconcile {
             id,
-            collection: Some(self.requests[&id].as_str().into()),
+            collection: Some(session.collection.as_str().into()),
             message: Some(message),
             depth: self.depth,
         }));
+        self.sessions.insert(id, session);
     }
 
     fn send_versions(&mut self, id: Option<RequestId>, ids: &[ContentId]) {
