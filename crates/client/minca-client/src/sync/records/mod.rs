@@ -43,6 +43,9 @@ pub(super) struct RecordSync {
     differing: BTreeSet<Box<str>>,
     /// Collections whose session, or the requests that follow it, have not finished.
     in_progress: BTreeSet<Box<str>>,
+    /// Collections whose session or requests failed. They are not level until a hello compares them
+    /// again.
+    aborted: BTreeSet<Box<str>>,
     sessions: Sessions,
     wants: Wants,
     refusals: Refusals,
@@ -58,6 +61,7 @@ impl RecordSync {
         match self.unacknowledged.len() {
             _ if self.holds.is_none() => SyncStatus::NoHello,
             _ if !is_idle || !self.differing.is_empty() => SyncStatus::InProgress,
+            _ if !self.aborted.is_empty() => SyncStatus::InProgress,
             0 => SyncStatus::Level,
             count => SyncStatus::Unacknowledged(count),
         }
@@ -103,6 +107,9 @@ impl RecordSync {
         self.holds = Some(hello.holds);
         // Sessions in progress continue regardless of the new sums.
         self.differing = differing;
+        // A collection that is still in progress gets no new session from this hello.
+        self.aborted
+            .retain(|name| self.differing.contains(name) && self.in_progress.contains(name));
         if self.differing.is_empty() || cx.local < cx.peer {
             let unstarted = self.differing.difference(&self.in_progress);
             self.sessions.set_queue(unstarted.cloned());
@@ -200,7 +207,9 @@ impl RecordSync {
 
     /// Aborts the sessions and `want`s that have timed out, and starts queued ones.
     pub(super) fn tick(&mut self, store: &mut LocalStore, cx: &mut Context) {
-        self.wants.expire(cx);
+        for collection in self.wants.expire(cx) {
+            self.note_aborted(collection, cx);
+        }
         for result in self.sessions.expire(cx) {
             self.transfer_differences(result, store, cx);
         }
@@ -227,6 +236,12 @@ impl RecordSync {
         }
     }
 
+    fn note_aborted(&mut self, collection: Box<str>, cx: &mut Context) {
+        self.aborted.insert(collection.clone());
+        let peer = cx.peer;
+        cx.outbox.emit(Event::Aborted { peer, collection });
+    }
+
     fn start_sessions(&mut self, store: &mut LocalStore, cx: &mut Context) {
         let is_ingesting = cx.now.saturating_sub(self.last_transfer_at) < ACK_TIMEOUT_MS;
         let is_ingesting_system =
@@ -245,8 +260,7 @@ impl RecordSync {
     ) {
         let collection = result.collection;
         if result.is_aborted {
-            let (peer, collection) = (cx.peer, collection.clone());
-            cx.outbox.emit(Event::Aborted { peer, collection });
+            self.note_aborted(collection.clone(), cx);
         }
         let have = result.have.iter().filter_map(|id| store.get(id).cloned());
         let have: Vec<_> = have.collect();

@@ -7,7 +7,6 @@ use minca_record::json::Value;
 use minca_sync::message::{MAX_IDS, RequestId, write_want};
 
 use crate::sync::context::Context;
-use crate::sync::event::Event;
 use crate::sync::ingest::claimed_id;
 
 /// Maximum unanswered `want`s per peer. Each covers one collection.
@@ -109,17 +108,15 @@ impl Wants {
         Some(rest.map(|id| (request.collection.clone(), id)).collect())
     }
 
-    /// Aborts the requests that have timed out.
-    pub(super) fn expire(&mut self, cx: &mut Context) {
+    /// Aborts the requests that have timed out, and returns their collections.
+    pub(super) fn expire(&mut self, cx: &Context) -> Vec<Box<str>> {
         let expired = self
             .in_flight
             .iter()
             .filter(|(_, request)| cx.is_expired(request.sent_at));
         let expired: Vec<RequestId> = expired.map(|(id, _)| *id).collect();
-        for request in expired.into_iter().filter_map(|id| self.remove(id)) {
-            let (peer, collection) = (cx.peer, request.collection);
-            cx.outbox.emit(Event::Aborted { peer, collection });
-        }
+        let requests = expired.into_iter().filter_map(|id| self.remove(id));
+        requests.map(|request| request.collection).collect()
     }
 
     fn has_capacity(&self) -> bool {

@@ -393,6 +393,28 @@ fn unanswered_session_times_out() {
 }
 
 #[test]
+fn a_request_that_times_out_does_not_make_the_peers_level() {
+    for kind in ["\"reconcile\"", "\"want\""] {
+        let mut pair = two_devices(Visibility::Public);
+        let note = Write::new(NOTES, None, Some(text("only on the peer")));
+        pair[1].write(note, at(1)).unwrap();
+        let mut link = TestLink::connect(&mut pair);
+        let is_lost = |payload: &Vec<u8>| String::from_utf8_lossy(payload).contains(kind);
+        while !link.inbox[1].iter().any(is_lost) {
+            assert!(link.deliver(&mut pair, 0) || link.deliver(&mut pair, 1));
+        }
+        link.inbox[1].clear();
+        pair[0].tick(30_000);
+        assert_eq!(sync_status(&pair, 0), SyncStatus::InProgress, "{kind}");
+
+        let effects = pair[0].send_hello(pair[1].device().did());
+        link.apply_effects(0, effects);
+        link.run(&mut pair);
+        assert_level(&pair);
+    }
+}
+
+#[test]
 fn partial_replica_syncs_its_collections_and_system_collections() {
     let [full, _] = two_devices(Visibility::Public);
     let device = account()
