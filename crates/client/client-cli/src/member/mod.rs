@@ -16,6 +16,7 @@ mod unlock;
 
 pub use access::invites::{format_lifetime, parse_lifetime};
 pub use hints::{add_hint, take_messages};
+pub use hosts::HostChange;
 pub use output::{escape_control, format_error};
 pub use program::{set_default_space, set_program};
 pub use unlock::FolderArgs;
@@ -48,6 +49,19 @@ impl MemberArgs {
     /// Whether `--folder` was given.
     pub fn has_folder(&self) -> bool {
         self.folder.has_folder()
+    }
+
+    /// Returns the flags that locate and unlock the account.
+    pub fn folder(&self) -> &FolderArgs {
+        &self.folder
+    }
+
+    /// Returns the host that the command adds to the account or removes from it, if any.
+    pub fn host_change(&self) -> Option<HostChange> {
+        match &self.command {
+            Command::Host(command) => command.change(),
+            _ => None,
+        }
     }
 
     /// Whether the command adds an account to the data folder, so that `--account` is a new name.

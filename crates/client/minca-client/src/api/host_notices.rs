@@ -241,7 +241,8 @@ impl Member {
     }
 
     /// Whether the account's subscription at `node` has files that wait for room, and is not slowed.
-    pub(super) async fn is_out_of_room(&mut self, node: Did) -> bool {
+    /// Returns `false` if the account has no subscription there, or the host does not answer.
+    pub async fn is_out_of_room(&mut self, node: Did) -> bool {
         let mut hosts = self.hosts().unwrap_or_default().into_iter();
         let Some(host) = hosts.find(|host| host.host == node) else {
             return false;

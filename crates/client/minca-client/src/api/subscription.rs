@@ -15,7 +15,7 @@ use super::host_notices::offline_error;
 use super::sync::PassAge;
 use super::{Member, MemberError, Notice, Result, Subscriber, SyncOutcome, parse_node_url};
 use crate::client::{Connection, Options};
-use crate::folder::entry::pinned_url;
+use crate::folder::entry::{SpaceEntry, pinned_url};
 use crate::hosts::api::{CallError, HostClient};
 use crate::hosts::passes::close_carry_space;
 use crate::hosts::registry::{
@@ -219,6 +219,24 @@ impl Member {
             Box::pin(self.close_unused_carry_spaces()).await?;
         }
         Ok(())
+    }
+
+    /// Returns the host's node URL, and the spaces that [leaving](Member::unsubscribe) it would stop
+    /// syncing there. A space that has its own subscription at the host is not among them.
+    ///
+    /// # Errors
+    /// [`MemberError::UnknownHost`] or [`MemberError::NoSyncEndpoint`].
+    pub fn carried_spaces(&mut self, url: &str) -> Result<(String, Vec<SpaceEntry>)> {
+        let host = self.host(url)?;
+        let node = self.endpoint(&host)?;
+        let registry = self.open_registry()?;
+        let mut spaces = self.user_spaces()?;
+        spaces.retain(|entry| {
+            let listed = memberships::find(&registry, entry.space.id(), UnixTime::now());
+            entry.is_synced_with(&node)
+                && !listed.is_some_and(|listed| listed.is_synced_with(&node))
+        });
+        Ok((node, spaces))
     }
 
     /// Has a host store one space under the space's own subscription, independent of any account (08

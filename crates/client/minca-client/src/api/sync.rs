@@ -1,12 +1,13 @@
 //! Syncs spaces with their hosts and runs the maintenance that follows.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::files::CHUNK_SIZE;
+use minca_record::files::{CHUNK_SIZE, FileRef};
 use minca_record::json::Text;
 use minca_record::url::NodeUrl;
 use minca_record::version::Version;
@@ -198,13 +199,13 @@ impl Member {
             Some(_) => Vec::new(),
         };
         match connection
-            .count_missing(replica, &absent, self.timeout)
+            .missing_files(replica, &absent, self.timeout)
             .await
         {
-            Ok(0) => {}
-            Ok(count) => self
+            Ok(missing) if missing.is_empty() => {}
+            Ok(missing) => self
                 .notices
-                .push(Notice::FilesMissing(entry.space.id(), count)),
+                .push(Notice::FilesMissing(entry.space.id(), missing.len())),
             Err(error) => return Err(close_after_error(connection, replica, error).await),
         }
         let written = self.maintain(entry, replica)?;
@@ -321,7 +322,12 @@ impl Member {
                 connection.push(replica, version).await?;
             }
             connection.sync_until_level(replica, self.timeout).await?;
-            self.upload_files(&mut connection, replica).await
+            // The host may have deleted a file that it confirmed earlier, so ask about all of them.
+            let mut files = replica.complete_files();
+            if let Some(unawaited) = &self.unawaited_files {
+                files.retain(|file| !unawaited.contains(&file.id));
+            }
+            self.upload_files(&mut connection, replica, &files).await
         };
         if let Err(error) = pushed.await {
             let node = connection.node();
@@ -347,20 +353,23 @@ impl Member {
         Ok(())
     }
 
-    /// Serves files until the host has them, has requested none for the timeout, or has no room.
-    async fn upload_files(
+    /// Serves `files` until the host has them. [`sync`](Member::sync) does this itself; call it when
+    /// driving a [`Connection`] directly.
+    ///
+    /// # Errors
+    /// [`ConnectionError::TimedOut`] if the host has no room or requests nothing for the timeout, or
+    /// another error of the connection.
+    pub async fn upload_files(
         &mut self,
         connection: &mut Connection,
         replica: &mut Replica,
+        files: &[FileRef],
     ) -> Result<(), ConnectionError> {
-        let (node, progress) = (connection.node(), self.uploaded.clone());
-        // The host may have deleted a file that it confirmed earlier, so ask about all of them.
-        let (mut files, mut unconfirmed) =
-            (replica.complete_files(), replica.unconfirmed_files(&node));
-        if let Some(unawaited) = &self.unawaited_files {
-            files.retain(|file| !unawaited.contains(&file.id));
-            unconfirmed.retain(|file| !unawaited.contains(&file.id));
-        }
+        let node = connection.node();
+        let progress = self.uploaded.clone();
+        let awaited: HashSet<_> = files.iter().map(|file| file.id).collect();
+        let mut unconfirmed = replica.unconfirmed_files(&node);
+        unconfirmed.retain(|file| awaited.contains(&file.id));
         let total = unconfirmed.iter().map(|file| file.size).sum();
         let report = |replica: &Replica| {
             let sent = unconfirmed.iter().map(|file| {
@@ -371,13 +380,13 @@ impl Member {
         };
         let first_wait = ROOM_CHECK_DELAY.min(self.timeout);
         match connection
-            .serve_until_stored(replica, &files, first_wait, report)
+            .serve_until_stored(replica, files, first_wait, report)
             .await
         {
             Err(ConnectionError::TimedOut { .. })
                 if first_wait < self.timeout && !Box::pin(self.is_out_of_room(node)).await =>
             {
-                (connection.serve_until_stored(replica, &files, self.timeout, report)).await
+                (connection.serve_until_stored(replica, files, self.timeout, report)).await
             }
             result => result,
         }

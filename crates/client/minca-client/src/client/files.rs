@@ -6,6 +6,7 @@ use std::time::Duration;
 use backon::{BackoffBuilder, ExponentialBuilder};
 use minca_record::files::FileRef;
 use thiserror::Error;
+use tokio::time::Instant;
 
 use super::{Connection, ConnectionError};
 use crate::replica::Replica;
@@ -134,26 +135,47 @@ impl Connection {
         Ok(())
     }
 
-    /// Asks the host once about each of `files`, and returns how many it lacks.
+    /// Returns those of `files` that the host reports as missing. A file that the host has already
+    /// confirmed on this connection is not asked about again.
     ///
     /// # Errors
-    /// [`ConnectionError`] if the connection fails or the host does not answer within `timeout`.
-    pub async fn count_missing(
+    /// [`ConnectionError`] if the connection fails, or the host gives no conclusive answer about a
+    /// file within `timeout`.
+    pub async fn missing_files(
         &mut self,
         replica: &mut Replica,
         files: &[FileRef],
         timeout: Duration,
-    ) -> Result<usize, ConnectionError> {
+    ) -> Result<Vec<FileRef>, ConnectionError> {
         let node = self.node;
-        for window in files.chunks(PROBE_WINDOW) {
+        let mut unknown = files.to_vec();
+        unknown.retain(|file| !replica.sync().peer_has_file(&node, &file.id));
+        let mut missing = Vec::new();
+        for window in unknown.chunks(PROBE_WINDOW) {
+            let started = Instant::now();
             for file in window {
                 let effects = replica.probe_file(node, *file);
                 self.apply_effects(effects);
             }
             let is_answered = |replica: &Replica| !replica.sync().is_probing(&node);
             self.drive(replica, timeout, is_answered).await?;
+            for file in window {
+                if replica.sync().peer_lacks_file(&node, &file.id) {
+                    missing.push(*file);
+                } else if !replica.sync().peer_has_file(&node, &file.id) {
+                    return Err(ConnectionError::TimedOut {
+                        elapsed: started.elapsed(),
+                        status: replica.sync().status(&node),
+                    });
+                }
+            }
         }
-        let is_missing = |file: &&FileRef| !replica.sync().peer_has_file(&node, &file.id);
-        Ok(files.iter().filter(is_missing).count())
+        let mut stored = files.to_vec();
+        let sync = replica.sync();
+        stored.retain(|file| {
+            sync.peer_has_file(&node, &file.id) && sync.files().is_complete(&file.id)
+        });
+        replica.confirm_files(&stored, node)?;
+        Ok(missing)
     }
 }

@@ -284,6 +284,13 @@ impl SyncMachine {
         peer.is_some_and(|peer| peer.probes.is_available(file))
     }
 
+    /// Returns whether the peer answered the latest [probe](SyncMachine::probe_file) of the file with
+    /// "missing". A probe that timed out or was slowed proves nothing.
+    pub fn peer_lacks_file(&self, peer: &Did, file: &FileId) -> bool {
+        let peer = self.peers.get(peer);
+        peer.is_some_and(|peer| peer.probes.is_missing(file))
+    }
+
     /// Returns whether a [probe](SyncMachine::probe_file) awaits the peer's answer.
     pub fn is_probing(&self, peer: &Did) -> bool {
         (self.peers.get(peer)).is_some_and(|peer| peer.probes.is_pending())
@@ -342,7 +349,7 @@ impl SyncMachine {
             Message::FileDone(done) if peer.downloads.expects(done.id, &done.file) => {
                 peer.downloads.on_file_done(&done, cx)
             }
-            Message::FileDone(done) => peer.probes.on_file_done(&done),
+            Message::FileDone(done) => peer.probes.on_file_done(&done, cx),
         }
         Ok(())
     }

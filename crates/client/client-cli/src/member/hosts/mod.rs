@@ -30,6 +30,38 @@ pub(super) enum HostCommand {
     Remind(RemindArgs),
 }
 
+/// A change of the account's hosts, for programs that move their data along with it.
+#[derive(Clone, Debug)]
+pub enum HostChange {
+    /// `host use`.
+    Use {
+        /// The host's URL, as the user entered it.
+        url: String,
+    },
+    /// `host leave`.
+    Leave {
+        /// The host's URL, as the user entered it.
+        url: String,
+        /// Whether `--force` was given.
+        is_forced: bool,
+    },
+}
+
+impl HostCommand {
+    pub(super) fn change(&self) -> Option<HostChange> {
+        match self {
+            HostCommand::Use(args) => Some(HostChange::Use {
+                url: args.url.clone(),
+            }),
+            HostCommand::Leave(args) => Some(HostChange::Leave {
+                url: args.url.clone(),
+                is_forced: args.force,
+            }),
+            _ => None,
+        }
+    }
+}
+
 /// `holdfast member host use`
 #[derive(Clone, Debug, Args)]
 pub(super) struct UseArgs {

@@ -9,17 +9,24 @@ use minca_sync::message::{FileBytes, FileDone, PartSelection};
 use super::request_parts;
 use crate::sync::context::Context;
 
+/// A later "missing" proves nothing, because a host also gives that answer to a request that it
+/// could not handle within 20 s.
+const CONCLUSIVE_ANSWER_MS: u64 = 15_000;
+
 /// The file probes sent to one peer and their results.
 #[derive(Debug, Default)]
 pub(in crate::sync) struct Probes {
     /// Each request and the time it was sent.
     in_flight: BTreeMap<FileId, (FileFetch, u64)>,
     available: BTreeSet<FileId>,
+    /// The files that the peer reported as missing in its answer to the latest probe.
+    missing: BTreeSet<FileId>,
 }
 
 impl Probes {
     /// Sends a probe, unless one is already in flight for the file.
     pub(in crate::sync) fn start(&mut self, reference: FileRef, cx: &mut Context) {
+        self.missing.remove(&reference.id);
         let send = || (request_parts(reference, PartSelection::Probe, cx), cx.now);
         self.in_flight.entry(reference.id).or_insert_with(send);
     }
@@ -27,6 +34,11 @@ impl Probes {
     /// Returns whether a probe found the file at the peer.
     pub(in crate::sync) fn is_available(&self, file: &FileId) -> bool {
         self.available.contains(file)
+    }
+
+    /// Returns whether the peer answered the latest probe in time, and lacks the file.
+    pub(in crate::sync) fn is_missing(&self, file: &FileId) -> bool {
+        self.missing.contains(file)
     }
 
     /// Returns whether a probe awaits its answer.
@@ -43,13 +55,19 @@ impl Probes {
         }
     }
 
-    pub(in crate::sync) fn on_file_done(&mut self, message: &FileDone) {
-        let before = self.in_flight.len();
-        self.in_flight
-            .retain(|_, (fetch, _)| fetch.finish(message).is_none());
-        if self.in_flight.len() < before && message.missing.is_empty() {
-            self.available.insert(message.file);
+    pub(in crate::sync) fn on_file_done(&mut self, message: &FileDone, cx: &Context) {
+        let Some((fetch, sent_at)) = self.in_flight.get(&message.file) else {
+            return;
+        };
+        if fetch.finish(message).is_none() {
+            return;
         }
+        if message.missing.is_empty() {
+            self.available.insert(message.file);
+        } else if !message.is_slowed && cx.now.saturating_sub(*sent_at) < CONCLUSIVE_ANSWER_MS {
+            self.missing.insert(message.file);
+        }
+        self.in_flight.remove(&message.file);
     }
 
     pub(in crate::sync) fn expire(&mut self, cx: &Context) {

@@ -566,6 +566,24 @@ fn probe_succeeds_only_for_a_complete_file() {
 }
 
 #[test]
+fn only_a_prompt_answer_proves_that_a_peer_lacks_a_file() {
+    // The last probe expires before its answer arrives.
+    for (delay_ms, is_proven) in [(1_000, true), (20_000, false), (40_000, false)] {
+        let (mut pair, mut link, reference) = pair_with_raw_file(&content(600_000));
+        let peer = pair[1].device().did();
+        let effects = pair[0].probe_file(peer, reference);
+        link.apply_effects(0, effects);
+        assert!(!pair[0].sync().peer_lacks_file(&peer, &reference.id));
+        let effects = pair[0].tick(delay_ms);
+        link.apply_effects(0, effects);
+        link.run(&mut pair);
+        assert!(!pair[0].sync().is_probing(&peer));
+        let is_missing = pair[0].sync().peer_lacks_file(&peer, &reference.id);
+        assert_eq!(is_missing, is_proven, "{delay_ms}");
+    }
+}
+
+#[test]
 fn unreferenced_file_is_not_fetched() {
     let mut pair = two_devices(Visibility::Private);
     let file = pair[0].add_file(&mut &b"content"[..]).unwrap();
