@@ -92,7 +92,7 @@ pub(super) enum Command {
     },
     /// Record changes, exchange them with the hosts, and update the files.
     Sync {
-        /// First subscribe to this host.
+        /// First subscribe to this host, and store the current files there.
         #[arg(long, value_name = "URL")]
         host: Option<String>,
         /// Give up on a host that makes no progress for this many seconds.
@@ -101,6 +101,9 @@ pub(super) enum Command {
         /// Record the deletion of most files, or of those that a changed mount hides.
         #[arg(long)]
         confirm_deletions: bool,
+        /// Store the current files again that a host lacks. The new copies count towards the quota for good.
+        #[arg(long)]
+        repair: bool,
     },
     /// Sync continuously until interrupted.
     Watch,

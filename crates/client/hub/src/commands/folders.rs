@@ -6,6 +6,7 @@ use std::fmt;
 use anyhow::Result;
 use client_cli::member::{escape_control, take_messages};
 use minca_client::Member;
+use minca_client::folder::entry::SpaceEntry;
 use serde::Serialize;
 
 use super::Session;
@@ -43,27 +44,13 @@ impl fmt::Display for Folders {
 /// Lists the folders, after syncing the account's records if its hosts can be reached.
 pub(super) async fn list(session: &Session<'_>) -> Result<Folders> {
     let mut member = Member::new(account_flags(session)?.open()?);
-    let mut files = HashSet::new();
-    for entry in member.folder().spaces()? {
-        files.extend(
-            member
-                .replica(entry.space.id())?
-                .complete_files()
-                .iter()
-                .map(|it| it.id),
-        );
-    }
-    member.manage_files(files);
-    member.sync_all().await?;
-    take_messages(&mut member)
-        .iter()
-        .for_each(|it| session.console.notify(it));
+    Box::pin(sync_records(&mut member, session)).await?;
     let mut folders = Vec::new();
     for entry in member
         .folder()
         .spaces()?
         .iter()
-        .filter(|it| it.space.constitution().name().as_str() == Some(SPACE_NAME))
+        .filter(|entry| is_folder(entry))
     {
         let name = folder_name(&member.replica(entry.space.id())?);
         folders.push(Folder {
@@ -73,4 +60,24 @@ pub(super) async fn list(session: &Session<'_>) -> Result<Folders> {
     }
     folders.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(Folders { folders })
+}
+
+/// Returns whether a space of the account is a hub folder.
+pub(super) fn is_folder(entry: &SpaceEntry) -> bool {
+    entry.space.constitution().name().as_str() == Some(SPACE_NAME)
+}
+
+/// Syncs the records of all spaces with the hosts that can be reached, without waiting for uploads.
+pub(super) async fn sync_records(member: &mut Member, session: &Session<'_>) -> Result<()> {
+    let mut files = HashSet::new();
+    for entry in member.folder().spaces()? {
+        let complete = member.replica(entry.space.id())?.complete_files();
+        files.extend(complete.iter().map(|file| file.id));
+    }
+    member.manage_files(files);
+    member.sync_all().await?;
+    for message in take_messages(member) {
+        session.console.notify(&message);
+    }
+    Ok(())
 }

@@ -5,9 +5,10 @@ use std::io::stdout;
 
 use anyhow::Result;
 use clap::Parser;
-use client_cli::member::{self, FolderArgs, MemberArgs};
+use client_cli::member::{self, FolderArgs, HostChange, MemberArgs};
 
 use super::Session;
+use super::hosts::{self, Departure};
 use crate::repository::{Location, state_from_environment};
 
 /// Manage the account: its members, keys, hosts and recovery.
@@ -33,9 +34,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         flags.account.clone(),
         flags.passphrase_file.clone(),
     ));
-    if !args.has_folder()
-        && let Ok(location) = Location::discover()
-    {
+    let location = Location::discover().ok().filter(|_| !args.has_folder());
+    if let Some(location) = &location {
         // A damaged configuration is an error, because the default account may be another one.
         let config = location.config()?;
         member::set_default_space(config.space);
@@ -47,7 +47,20 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
             None,
         ));
     }
-    member::run(args, &mut stdout()).await
+    match (args.host_change(), location) {
+        (Some(HostChange::Use { url }), Some(location)) => {
+            Box::pin(hosts::add(session, args, location, &url)).await
+        }
+        (Some(HostChange::Leave { url, is_forced }), location) => {
+            let departure = if is_forced {
+                Departure::Forced
+            } else {
+                Departure::Safe
+            };
+            Box::pin(hosts::leave(session, args, location, &url, departure)).await
+        }
+        _ => member::run(args, &mut stdout()).await,
+    }
 }
 
 /// Returns the flags that select the account: those given, or else those of the working directory.

@@ -6,6 +6,7 @@ mod changes;
 mod diff;
 mod folders;
 mod history;
+mod hosts;
 mod labels;
 mod member;
 mod setup;
@@ -15,6 +16,7 @@ mod sync;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::CommandFactory;
@@ -23,7 +25,7 @@ pub(crate) use args::AccountArgs;
 pub use args::Cli;
 
 use crate::console::Console;
-use crate::repository::{Edit, Location, Login, Repository};
+use crate::repository::{Edit, Location, Login, Repair, Repository, SyncOptions};
 use args::Command;
 
 /// Runs a command and prints its result or its error. `-C` changes the process's directory.
@@ -156,8 +158,19 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             host,
             timeout,
             confirm_deletions,
+            repair,
         } => {
-            let report = sync::sync(session, host.as_deref(), *timeout, *confirm_deletions).await?;
+            let options = SyncOptions {
+                host: None,
+                timeout: Duration::from_secs(*timeout),
+                confirm_deletions: *confirm_deletions,
+                repair: if *repair {
+                    Repair::AllHosts
+                } else {
+                    Repair::NoHost
+                },
+            };
+            let report = sync::sync(session, host.as_deref(), options).await?;
             console.print(&report)?;
             return fail_for(&report.problems);
         }

@@ -12,7 +12,7 @@ use minca_record::content_id::ContentId;
 use serde::Serialize;
 
 use super::Session;
-use super::sync::{list_conflicts, warn_if_waiting};
+use super::sync::list_conflicts;
 use crate::console::{Console, count, short};
 use crate::repository::{ConflictReport, Location, Login, Repository, SyncOptions};
 use crate::worktree::STATE_DIRECTORY;
@@ -57,6 +57,10 @@ impl Created {
 impl fmt::Display for Created {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.version {
+            Some(version) if !self.problems.is_empty() => {
+                let version = short(version);
+                writeln!(f, "Partly cloned version {version} into {:?}", self.root)?;
+            }
             Some(version) => writeln!(f, "Cloned version {} into {:?}", short(version), self.root)?,
             None => writeln!(f, "Initialized {:?}", self.root)?,
         }
@@ -177,7 +181,6 @@ pub(super) async fn clone(
     let synced = Box::pin(repository.sync(&SyncOptions::default())).await;
     let (mut repository, synced) =
         synced.context("the clone is incomplete (finish it with `hub sync`)")?;
-    warn_if_waiting(&synced.summary, &session.console);
     if synced.summary.head.is_empty() && synced.summary.waiting.is_empty() {
         if repository.name().is_none() {
             session.console.warn("the folder has no history yet: nothing was synced, or the host is still restoring it");

@@ -25,7 +25,7 @@ pub(super) struct Status {
     has_host: bool,
     changes: Vec<Change>,
     unsynced: usize,
-    /// The files whose contents no host has confirmed.
+    /// The files whose contents a host lacks, or no host has confirmed.
     unsent: Vec<UnsentFile>,
     removed: bool,
     kept_directories: Vec<String>,
@@ -71,6 +71,9 @@ impl Display for Status {
                 "Pinned at {version}: `hub checkout` returns to head ({head})."
             )?,
             (_, true) => writeln!(f, "At {version}, but head is {head}: run `hub sync`.")?,
+            _ if self.waiting > 0 || !self.unsent.is_empty() || !self.unmaterialized.is_empty() => {
+                writeln!(f, "Partly synced at {version}.")?;
+            }
             _ => writeln!(f, "At head ({version}).")?,
         }
         if !self.has_host {

@@ -12,8 +12,8 @@ use minca_client::{Member, MemberError};
 use serde::Serialize;
 
 use super::Session;
-use crate::console::{Console, count, short};
-use crate::repository::{self, ConflictReport, Event, Repository, Summary, SyncOptions};
+use crate::console::{count, short};
+use crate::repository::{self, ConflictReport, Event, Repository, SyncOptions};
 
 /// The role that [`Member::found`] defines.
 const EDITOR: &str = "editor";
@@ -22,6 +22,8 @@ const MAX_LISTED_CONFLICTS: usize = 5;
 
 #[derive(Serialize)]
 pub(super) struct SyncReport {
+    /// Whether the hosts and this device have every change and every current file.
+    synced: bool,
     version: String,
     recorded: usize,
     /// The number of files that the recorded changes delete.
@@ -44,10 +46,15 @@ impl fmt::Display for SyncReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (recorded, updated) = (count(self.recorded, "change"), count(self.updated, "file"));
         let version = short(&self.version);
+        let outcome = if self.synced {
+            "Synced"
+        } else {
+            "Partly synced"
+        };
         if self.pinned {
             writeln!(
                 f,
-                "Synced, but pinned at {version}: `hub checkout` returns to head."
+                "{outcome}, but pinned at {version}: `hub checkout` returns to head."
             )?
         } else {
             let (deleted, merged) = (
@@ -59,7 +66,7 @@ impl fmt::Display for SyncReport {
             );
             writeln!(
                 f,
-                "Synced at {version}: recorded {recorded}{deleted}{merged}, updated {updated}."
+                "{outcome} at {version}: recorded {recorded}{deleted}{merged}, updated {updated}."
             )?
         }
         if self.skipped > 0 {
@@ -115,31 +122,20 @@ pub(super) async fn fetch_host(url: Option<&str>) -> Result<Option<HostInfo>> {
     })
 }
 
-pub(super) fn warn_if_waiting(summary: &Summary, console: &Console) {
-    if let waiting @ 1.. = summary.waiting.len() {
-        console.warn(format!(
-            "waiting for the rest of {} from other devices: sync again once they have",
-            count(waiting, "change")
-        ));
-    }
-}
-
 pub(super) async fn sync(
     session: &Session<'_>,
     host: Option<&str>,
-    timeout_seconds: u64,
-    confirm_deletions: bool,
+    options: SyncOptions,
 ) -> Result<SyncReport> {
     let login = session.login()?;
     let options = SyncOptions {
         host: fetch_host(host).await?,
-        timeout: Duration::from_secs(timeout_seconds),
-        confirm_deletions,
+        ..options
     };
     let (repository, synced) = Box::pin(Repository::open(&login).await?.sync(&options)).await?;
     let summary = &synced.summary;
-    warn_if_waiting(summary, &session.console);
     Ok(SyncReport {
+        synced: synced.is_complete,
         version: summary.target.version.id().to_string(),
         recorded: synced.recording.changes.len(),
         deleted: synced.recording.deleted_files,
@@ -204,6 +200,10 @@ impl From<Event> for EventReport {
                 }
             }
             Event::Synced(version) => report("synced", Some(version), None, "Synced"),
+            Event::PartlySynced(version) => {
+                let message = "Partly synced: see `hub status`";
+                report("partly-synced", Some(version), None, message)
+            }
             Event::Problem(message) => {
                 report("problem", None, None, &format!("Warning: {message}"))
             }

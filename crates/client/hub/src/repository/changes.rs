@@ -122,6 +122,14 @@ pub(crate) struct Recording {
 }
 
 impl Recording {
+    /// Returns whether every change was recorded, apart from the kinds of files that hub never tracks.
+    pub(crate) fn is_complete(&self) -> bool {
+        use SkipReason::{NotUtf8, SpecialFile, Symlink};
+        let mut reasons = self.skipped.iter().map(|skipped| skipped.reason);
+        self.withheld.is_none()
+            && reasons.all(|reason| matches!(reason, Symlink | SpecialFile | NotUtf8))
+    }
+
     /// Returns a sentence for each reason why changes stay unrecorded until the user acts.
     pub(crate) fn problems(&self) -> Vec<String> {
         let failed = self

@@ -1,6 +1,6 @@
-//! Moves contents between this device and the hosts: downloads on demand, and finds what has not been uploaded.
+//! Moves contents between this device and the hosts: downloads on demand, and handles refused uploads.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use hub_core::{BlobId, Frontier, Kind};
 use minca_client::client::Connection;
 use minca_record::files::FileId;
 use minca_record::version::Version;
-use serde::{Deserialize, Serialize};
 
+use super::hosts::is_out_of_room;
 use super::merge::{MAX_TEXT_BYTES, divergences};
-use super::{Repository, SyncOptions};
-use crate::console::{Progress, format_size};
+use super::{Repair, Repository, SyncOptions};
+use crate::console::Progress;
 use crate::space::SpaceError;
 use crate::worktree::Reason;
 
@@ -42,20 +42,6 @@ impl DiskSpace {
         let left = self.free.checked_sub(stored_bytes * self.copies + size);
         self.free = left.unwrap_or(self.free);
         left.is_some() || size <= SMALL_CONTENT_BYTES
-    }
-}
-
-/// A file of head whose content no host has confirmed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct UnsentFile {
-    path: String,
-    /// In bytes.
-    size: u64,
-}
-
-impl std::fmt::Display for UnsentFile {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} ({})", self.path, format_size(self.size))
     }
 }
 
@@ -184,26 +170,6 @@ impl Repository {
             .await?)
     }
 
-    /// Returns the files of head whose contents no host has confirmed, largest first.
-    pub(super) fn unsent_files(&mut self) -> Result<Vec<UnsentFile>> {
-        let packs = self.store.unsent_packs(&self.replica);
-        let mut files = Vec::new();
-        if !packs.is_empty() {
-            let tree = self.tree(&self.store.head().clone())?;
-            let nodes = tree
-                .nodes()
-                .filter(|it| it.live && !self.store.packs_needed(&it.blob, &packs).is_empty());
-            files.extend(nodes.filter_map(|node| {
-                Some(UnsentFile {
-                    path: tree.path(node.id)?,
-                    size: self.store.blob_size(&node.blob)?,
-                })
-            }));
-        }
-        files.sort_by(|a, b| (b.size, &a.path).cmp(&(a.size, &b.path)));
-        Ok(files)
-    }
-
     /// Notes that the host has stopped fetching the packs that it lacks.
     pub(super) fn note_refused_packs(&mut self) {
         self.refused = self.store.unsent_packs(&self.replica);
@@ -221,14 +187,21 @@ impl Repository {
     }
 
     /// Moves the contents of head out of refused packs that mostly hold older contents. Returns the new records.
-    pub(super) fn repack(&mut self) -> Result<Vec<Version>> {
+    ///
+    /// A stalled upload looks like a refusal, and the host may still take the old pack. This therefore needs the user's
+    /// request, or the host's statement that it has no room.
+    pub(super) async fn repack(&mut self, repair: &Repair) -> Result<Vec<Version>> {
         if !self.refused.is_empty() {
             self.refused = &self.refused & &self.store.unsent_packs(&self.replica);
         }
         let blobs = self.blobs_if_refused()?;
-        Ok(self
-            .store
-            .repack(&mut self.replica, &blobs, &self.refused)?)
+        let sparse = self.store.sparse_packs(&blobs, &self.refused);
+        if sparse.is_empty()
+            || !(*repair == Repair::AllHosts || is_out_of_room(&mut self.member).await?)
+        {
+            return Ok(Vec::new());
+        }
+        Ok((self.store).store_again(&mut self.replica, &blobs, &sparse, &HashMap::new())?)
     }
 
     /// Returns the contents of head, or none if no pack was refused.
@@ -236,12 +209,7 @@ impl Repository {
         if self.refused.is_empty() {
             return Ok(HashSet::new());
         }
-        let tree = self.tree(&self.store.head().clone())?;
-        Ok(tree
-            .nodes()
-            .filter(|it| it.live)
-            .map(|it| it.blob)
-            .collect())
+        self.head_contents()
     }
 
     /// Returns a sentence for each reason why updates of the files have failed.
@@ -268,17 +236,4 @@ impl Repository {
         };
         first.into_iter().map(describe).collect()
     }
-}
-
-/// Explains that the host has not taken the contents of `files`, unless there are none.
-pub(super) fn describe_unsent(files: &[UnsentFile]) -> Option<String> {
-    let others = match files.len().checked_sub(1)? {
-        0 => String::new(),
-        others => format!(" and {others} more"),
-    };
-    Some(format!(
-        "the host has not stored {}{others}: the subscription is over its quota, or its uploads are slowed. Other \
-         changes are synced. Remove or shrink the file, or see `hub member host status`",
-        files[0]
-    ))
 }

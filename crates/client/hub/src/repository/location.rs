@@ -159,6 +159,22 @@ impl Login {
         })
     }
 
+    /// Uses an account that is already unlocked. Returns `None` if the working directory belongs to another one.
+    pub(crate) fn with_account(
+        location: Location,
+        account: Account,
+        console: &Console,
+    ) -> Result<Option<Login>> {
+        let config = location.config()?;
+        let is_own = config.account == account.did().to_string();
+        Ok(is_own.then(|| Login {
+            location,
+            console: console.clone(),
+            config,
+            account,
+        }))
+    }
+
     /// Unlocks an account for a new working directory. If `may_create` is set and the data folder has
     /// none, creates one and also returns its recovery code.
     pub(crate) fn for_new_directory(

@@ -5,6 +5,7 @@
 //! index, base         the version that the files show
 //! labels              private checkpoints and refs
 //! snapshot, summary   caches, which are rebuilt when damaged
+//! missing-packs       the packs that each host lacked when it was last asked
 //! state/              this working directory's device key, journal and file cache
 //! queue, lock, watch  lock files
 //! watch-problems      what a running `watch` cannot do
@@ -12,9 +13,12 @@
 //! ```
 
 mod changes;
+mod completeness;
 mod conflicts;
 mod contents;
 mod edits;
+mod handover;
+mod hosts;
 mod labels;
 mod location;
 mod lock;
@@ -38,9 +42,10 @@ use minca_record::content_id::ContentId;
 use minca_record::files::FileId;
 
 pub(crate) use changes::{Change, RecordOptions, Recording};
+pub(crate) use completeness::{Repair, UnsentFile};
 pub(crate) use conflicts::ConflictReport;
-pub(crate) use contents::UnsentFile;
 pub(crate) use edits::Edit;
+pub(crate) use handover::{Handover, hand_over_space};
 pub(crate) use location::{Location, Login, state_from_environment};
 pub(crate) use merge::{MAX_TEXT_BYTES, is_comparable};
 pub(crate) use summary::Summary;
@@ -49,6 +54,7 @@ pub(crate) use watch::{Event, watch, watch_problems};
 
 use crate::space::{Store, Warning, folder_name, set_folder_name};
 use crate::worktree::{self, Index, Target};
+use completeness::MissingPacks;
 use lock::Lock;
 
 /// An open, locked working directory.
@@ -61,6 +67,7 @@ pub(crate) struct Repository {
     summary: Option<Summary>,
     /// The packs that the host stopped fetching, usually for lack of room.
     refused: HashSet<FileId>,
+    missing_packs: MissingPacks,
     /// Whether the host refused to admit this account at the last exchange that reached it.
     is_denied: bool,
     unmergeable: HashSet<merge::Divergence>,
@@ -147,6 +154,7 @@ impl Repository {
                 last: None,
             },
             refused: summary.iter().flat_map(Summary::refused_packs).collect(),
+            missing_packs: MissingPacks::load(location),
             is_denied: summary.as_ref().is_some_and(|it| it.is_shut_out),
             unmergeable: HashSet::new(),
             summary,

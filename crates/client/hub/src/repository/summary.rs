@@ -7,6 +7,7 @@ use hub_core::Frontier;
 use minca_record::files::FileId;
 use serde::{Deserialize, Serialize};
 
+use super::completeness::Unsent;
 use super::{ConflictReport, Location, Repository, UnsentFile, conflicts};
 use crate::console::NOT_ADMITTED;
 use crate::fs::{read_state, write_state};
@@ -63,7 +64,9 @@ impl Repository {
     pub(crate) fn save_caches(&mut self) -> Result<Summary> {
         self.print_notices();
         let summary = self.summarize()?;
-        let mut saved = self.store.save_snapshot().map(drop);
+        let nodes = self.nodes()?;
+        let mut saved = self.missing_packs.save(&self.login.location, &nodes);
+        saved = saved.and(self.store.save_snapshot().map(drop));
         if self.summary.as_ref() != Some(&summary) {
             let path = self.location().state_path(FILE);
             saved = saved.and(write_state(&path, FORMAT, &summary));
@@ -116,19 +119,29 @@ impl Repository {
             warnings.push(format!("the host refused the last sync. {NOT_ADMITTED}"));
         }
         let has_host = !self.nodes()?.is_empty() || !self.account_hosts()?.is_empty();
+        let unsynced = usize::from(has_host) * self.replica.unconfirmed_writes().len();
+        let unsent = if has_host {
+            self.unsent()?
+        } else {
+            Unsent::default()
+        };
+        let is_shut_out = self.is_removed() || self.is_denied;
+        if !is_shut_out {
+            warnings.extend(unsent.describe_stranded());
+            // With unsynced records, `status` already asks for a sync.
+            if unsynced == 0 && !head.is_empty() {
+                warnings.extend(self.describe_unchecked_hosts()?);
+            }
+        }
         Ok(Summary {
             space: self.login.space()?.to_string(),
             target,
             head,
             has_host,
-            unsynced: usize::from(has_host) * self.replica.unconfirmed_writes().len(),
-            unsent_files: if has_host {
-                self.unsent_files()?
-            } else {
-                Vec::new()
-            },
+            unsynced,
+            unsent_files: unsent.all,
             refused_packs: self.refused.iter().map(|it| *it.as_bytes()).collect(),
-            is_shut_out: self.is_removed() || self.is_denied,
+            is_shut_out,
             waiting: Vec::from_iter(self.store.waiting().iter().map(ToString::to_string)),
             warnings,
             tree_conflicts,

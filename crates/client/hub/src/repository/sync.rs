@@ -1,7 +1,6 @@
 //! Exchanges records and packs with the hosts, and repairs the effects of copied devices.
 
 use std::collections::HashSet;
-use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
@@ -13,9 +12,11 @@ use minca_client::{Member, MemberError};
 use minca_record::files::FileId;
 use minca_record::version::Version;
 
-use super::contents::describe_unsent;
-use super::{RecordOptions, Recording, Repository, Summary};
-use crate::console::{Progress, count};
+use super::completeness::Exchanged;
+use super::hosts::{ids, with_upload_progress};
+use super::{RecordOptions, Recording, Repair, Repository, Summary};
+use crate::console::count;
+use crate::space::Warning;
 use crate::worktree::{IGNORE_FILE, LocalChanges, Reason};
 
 pub(super) const REMOVED: &str = "this account was removed from the shared folder, so it no longer \
@@ -33,6 +34,8 @@ pub(crate) struct SyncOptions {
     pub(crate) timeout: Duration,
     /// Also record a mass deletion.
     pub(crate) confirm_deletions: bool,
+    /// A host that this sync adds is repaired in any case.
+    pub(crate) repair: Repair,
 }
 
 impl Default for SyncOptions {
@@ -41,6 +44,7 @@ impl Default for SyncOptions {
             host: None,
             timeout: Duration::from_secs(60),
             confirm_deletions: false,
+            repair: Repair::NoHost,
         }
     }
 }
@@ -57,6 +61,8 @@ pub(crate) struct Synced {
     pub(crate) rescued: usize,
     /// A sentence for each failure that affects only some paths.
     pub(crate) problems: Vec<String>,
+    /// Whether there are no problems, every change is recorded, and the files show all of their version.
+    pub(crate) is_complete: bool,
     pub(crate) hosts: Vec<String>,
     pub(crate) summary: Summary,
 }
@@ -69,14 +75,18 @@ impl Repository {
         let (mut recorded, mut updated, mut failure) = (Ok(()), Ok(()), None);
         // Uploads come last, so that a refused one delays nothing else.
         let mut unawaited = self.store.unsent_packs(&self.replica);
+        if let Some(host) = (options.host.as_ref()).filter(|_| options.repair == Repair::NoHost) {
+            options.repair = self.repair_for_added(host.node());
+        }
+        let mut exchanged = Exchanged::Nothing;
         for round in 0..MAX_ROUNDS {
+            let awaited = &ids(&self.replica.complete_files()) - &unawaited;
             // Exchange first, so that nothing is encrypted with a key that a removed member has.
             (self, failure) = Box::pin(self.exchange(&options, unawaited.clone())).await?;
             options.host.take_if(|_| failure.is_none());
-            if failure
-                .take_if(|it| matches!(it.downcast_ref(), Some(MemberError::FilesNotStored)))
-                .is_some()
-            {
+            let refusal = failure
+                .take_if(|error| matches!(error.downcast_ref(), Some(MemberError::FilesNotStored)));
+            if refusal.is_some() {
                 self.note_refused_packs();
             }
             // Keeps `status` current. The last save reports any error.
@@ -110,20 +120,44 @@ impl Repository {
                     Ok(())
                 });
             }
-            failure = failure.or(self.repack().err());
+            failure = failure.or(Box::pin(self.repack(&options.repair)).await.err());
             let dispensable = self.dispensable_packs()?;
             let must_upload = round == 0 && !unawaited.is_subset(&dispensable);
             if self.replica.store().len() == known && !must_upload {
+                exchanged = match (&failure, refusal) {
+                    (Some(_), _) => Exchanged::Nothing,
+                    (None, Some(_)) => Exchanged::Refused(awaited),
+                    (None, None) => Exchanged::Stored(awaited),
+                };
                 break;
             }
             unawaited = dispensable;
+        }
+        // A host that is gone must not prevent the repair of the others.
+        if !self.is_removed() && (failure.is_none() || options.repair != Repair::NoHost) {
+            let checked = self.check_hosts(exchanged, &options.repair, options.timeout);
+            failure = failure.or(Box::pin(checked).await.err());
         }
         let summary = self.save_caches();
         if self.is_removed() {
             return Err(anyhow!(REMOVED));
         }
         synced.problems = [synced.recording.problems(), self.checkout_problems()].concat();
+        synced.problems.extend(self.describe_unreceived());
+        let unsent = self.unsent()?;
+        match &failure {
+            // The failure explains why the host has not taken the packs that this device offers.
+            Some(_) => synced.problems.extend(unsent.describe_stranded()),
+            None if summary.as_ref().is_ok_and(|summary| !summary.has_host) => {}
+            None => synced.problems.extend(unsent.problems()),
+        }
         let console = &self.login.console;
+        for warning in self.store.warnings() {
+            if matches!(warning, Warning::Abandoned(_)) {
+                console.warn(warning);
+                break;
+            }
+        }
         let warn = |error| console.warn(console.explain(error));
         if failure.is_some() || recorded.is_err() || updated.is_err() {
             synced.problems.iter().for_each(|it| console.warn(it));
@@ -148,10 +182,22 @@ impl Repository {
         updated?;
         self.replica.sync_mirrors()?;
         (synced.hosts, synced.summary) = (self.nodes()?, summary?);
-        synced
-            .problems
-            .extend(describe_unsent(&synced.summary.unsent_files));
+        synced.is_complete =
+            synced.problems.is_empty() && synced.recording.is_complete() && self.is_checked_out();
         Ok((self, synced))
+    }
+
+    /// Supplies a host that `hub member host use` has added, without recording or changing files. Returns a sentence
+    /// for each reason why hosts still lack files.
+    pub(crate) async fn supply_added_host(&mut self, url: &str) -> Result<Vec<String>> {
+        let node = self.member.host(url)?.node();
+        let repair = self.repair_for_added(node.ok_or(MemberError::NoSyncEndpoint)?);
+        let timeout = SyncOptions::default().timeout;
+        let checked = Box::pin(self.check_hosts(Exchanged::Nothing, &repair, timeout)).await;
+        self.save_caches()?;
+        self.replica.sync_mirrors()?;
+        checked?;
+        Ok(self.unsent()?.problems())
     }
 
     fn record_unless_pinned(&mut self, options: &SyncOptions) -> Result<Recording> {
@@ -199,31 +245,23 @@ impl Repository {
     ) -> Result<(Repository, Option<Error>)> {
         let space = self.login.space()?;
         self.member.manage_files(unawaited);
-        let call = async |member: &mut Member| {
-            let mut uploaded = member.upload_progress();
-            let mut progress = Progress::bytes("Uploading");
-            let mut outcomes = pin!(async {
-                match &options.host {
-                    Some(host) => Box::pin(member.subscribe(host)).await,
-                    None => Box::pin(member.sync(space, &[])).await,
-                }
-            });
-            loop {
-                tokio::select! {
-                    outcomes = &mut outcomes => return outcomes,
-                    Ok(()) = uploaded.changed() => {
-                        let (done, total) = *uploaded.borrow_and_update();
-                        progress.set(done, total);
-                    }
-                }
-            }
+        let exchange = async |member: &mut Member| match &options.host {
+            Some(host) => Box::pin(member.subscribe(host)).await,
+            None => Box::pin(member.sync(space, &[])).await,
         };
+        let call = async |member: &mut Member| with_upload_progress(member, exchange).await;
         let (mut repository, outcomes) = self.with_member(options.timeout, call).await?;
         let host_error = |outcome: SyncOutcome| match outcome.result {
             Err(MemberError::NoHost) => None,
             result => result.err().filter(|_| outcome.space == space),
         };
-        let error = outcomes.map_or_else(Some, |all| all.into_iter().find_map(host_error));
+        // Callers tolerate refused packs, so that error must not hide any other.
+        let is_refusal = |error: &MemberError| matches!(error, MemberError::FilesNotStored);
+        let mut error = outcomes.map_or_else(Some, |all| {
+            all.into_iter()
+                .filter_map(host_error)
+                .min_by_key(is_refusal)
+        });
         match &error {
             Some(error) => {
                 repository.is_denied |= error.is_admission_denied() || error.is_former_member()
@@ -231,6 +269,7 @@ impl Repository {
             None => repository.is_denied = false,
         }
         let is_incomplete = repository.member.notices().iter().any(Notice::is_failure);
+        error.take_if(|error| is_incomplete && is_refusal(error));
         // An unreachable host also fails the account's own sync.
         let cause = error.as_ref().map(ToString::to_string);
         for message in take_messages(&mut repository.member) {

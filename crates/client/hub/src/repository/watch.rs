@@ -21,11 +21,11 @@ use minca_record::version::Version;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::changes::Unstable;
-use super::contents::describe_unsent;
+use super::completeness::Exchanged;
 use super::lock::Lock;
 use super::monitor::{Monitor, Patience};
 use super::sync::REMOVED;
-use super::{ConflictReport, Location, Login, RecordOptions, Repository, SyncOptions};
+use super::{ConflictReport, Location, Login, RecordOptions, Repair, Repository, SyncOptions};
 use crate::console::short_id;
 use crate::space::SpaceError;
 use crate::worktree::{LocalChanges, Reason, SkipReason};
@@ -40,6 +40,8 @@ const HELLO_INTERVAL: Duration = Duration::from_secs(30);
 const HELLO_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// The interval between syncs of the account, which also reach the space's other hosts.
 const EXCHANGE_INTERVAL: Duration = Duration::from_secs(3600);
+/// With several hosts, the shortest interval between the exchanges that take new records to all of them.
+const OTHER_HOSTS_INTERVAL: Duration = Duration::from_secs(20);
 /// The longest wait at a time for the host to confirm packs. The upload continues afterwards.
 const CONFIRM_WAIT: Duration = Duration::from_millis(150);
 const EXCHANGE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -48,7 +50,8 @@ const NO_HOST_INTERVAL: Duration = Duration::from_secs(5);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// A checkout waits for this many attempts to download its contents, which take about 2 s.
 const AWAITED_DOWNLOADS: u32 = 8;
-/// An upload of which the host has requested nothing for this long counts as refused.
+/// An upload of which the host has requested nothing for this long counts as refused. Other devices have as long to
+/// deliver the rest of a change before that is reported.
 const REFUSAL_DELAY: Duration = Duration::from_secs(10);
 /// Deletions that follow each other within this time count as one for the guard against mass deletion.
 const DELETION_WINDOW: Duration = Duration::from_secs(30);
@@ -68,8 +71,10 @@ pub(crate) enum Event {
     Updated(Frontier, usize),
     /// The number of open conflicts, and those that are new.
     Conflicts(usize, Vec<ConflictReport>),
-    /// The host has all records and packs.
+    /// Every host has all records and current files, and the files show them.
     Synced(Frontier),
+    /// Nothing is in progress, but something is missing on a host or on this device.
+    PartlySynced(Frontier),
     Error(String),
     /// Some changes are held back until the user acts.
     Problem(String),
@@ -82,6 +87,7 @@ enum Task {
     Record,
     Connect,
     Upload,
+    Receive,
     Update,
 }
 
@@ -114,14 +120,18 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
         retrying: Retry::new(Duration::from_secs(2), Duration::from_secs(30)),
         download: Retry::new(Duration::from_millis(50), Duration::from_secs(5)),
         upload: Retry::new(Duration::from_millis(250), Duration::from_secs(2)),
+        checking: Retry::new(Duration::from_millis(250), Duration::from_secs(30)),
         backoff: ReconnectBackoff::default(),
         connect_at: now,
         exchange_at: now,
+        last_exchange: None,
         failed_connects: 0,
         patience: Patience::default(),
         recent_deletions: (0, now),
         before_deletions: Frontier::default(),
         is_withholding: false,
+        is_recorded: false,
+        has_deferred: false,
         missing: Vec::new(),
         has_new_contents: false,
         problems: BTreeMap::new(),
@@ -151,9 +161,13 @@ struct Watcher<'a> {
     retrying: Retry,
     download: Retry,
     upload: Retry,
+    /// Spaces out the questions about files that a host lacks.
+    checking: Retry,
     backoff: ReconnectBackoff,
     connect_at: Instant,
     exchange_at: Instant,
+    /// The time of the last exchange with all hosts and the number of records after it, unless it failed.
+    last_exchange: Option<(Instant, usize)>,
     /// Selects the next host to try.
     failed_connects: usize,
     patience: Patience,
@@ -163,6 +177,10 @@ struct Watcher<'a> {
     before_deletions: Frontier,
     /// Whether a mass deletion waits for its confirmation.
     is_withholding: bool,
+    /// Whether the last scan recorded every change that it did not defer.
+    is_recorded: bool,
+    /// Whether the last scan left a file that is still changing for a later one.
+    has_deferred: bool,
     /// The contents to download.
     missing: Vec<BlobId>,
     /// Whether contents have arrived since the last checkout.
@@ -180,8 +198,16 @@ struct Watcher<'a> {
 /// A connection to a host.
 struct Link {
     connection: Connection,
+    /// The host's node URL.
+    url: String,
+    has_other_hosts: bool,
     last_hello: Instant,
-    is_synced: bool,
+    /// When this device last got a new record, or connected.
+    changed_at: Instant,
+    /// The problems of the hosts' copy of head, or `None` until the upload has ended and the host has been asked.
+    host_problems: Option<Vec<String>>,
+    /// The version that was last reported as synced or as partly synced, and whether it was complete.
+    reported: Option<(Frontier, bool)>,
     /// The number of chunks uploaded, and when the host last asked for one or received a record.
     upload_progress: (usize, Instant),
 }
@@ -246,7 +272,7 @@ impl Watcher<'_> {
             }
             self.set_problems(Task::Monitor, Vec::from_iter(self.monitor.problem()));
             if !records.is_empty() {
-                records.extend(repository.repack()?);
+                records.extend(Box::pin(repository.repack(&Repair::NoHost)).await?);
                 repository.replica.sync_mirrors()?;
             }
             if is_changed || base != repository.target() {
@@ -262,6 +288,17 @@ impl Watcher<'_> {
                 self.conflicts = open;
             }
             known = Some(state(&repository));
+            if let Some(link) = link.as_mut().filter(|_| is_changed || !records.is_empty()) {
+                link.changed_at = Instant::now();
+                link.host_problems = None;
+                self.checking.reset();
+            }
+            if is_changed && repository.needs_upgrade() {
+                self.set_problems(Task::Receive, repository.describe_unreceived());
+            }
+            if let Some(link) = &mut link {
+                self.report_outcome(link, &repository);
+            }
 
             if Instant::now() >= self.exchange_at {
                 close(&mut link, &mut repository).await;
@@ -345,6 +382,8 @@ impl Watcher<'_> {
             return Ok(Vec::new());
         };
         self.monitor.scanned(has_deferred);
+        self.is_recorded = recording.is_complete();
+        self.has_deferred = has_deferred;
         let lasting = recording.skipped.iter().filter(|it| {
             matches!(
                 it.reason,
@@ -446,13 +485,20 @@ impl Watcher<'_> {
             let exchanged = repository.exchange_records(&SyncOptions::default()).await;
             self.has_exchanged = true;
             (repository, failure) = exchanged?;
+            if failure.is_none() && repository.nodes()?.len() > 1 {
+                let checked =
+                    repository.check_hosts(Exchanged::Nothing, &Repair::NoHost, FETCH_TIMEOUT);
+                failure = Box::pin(checked).await.err();
+            }
+            self.last_exchange = None;
             if failure.is_none() {
+                self.last_exchange = Some((Instant::now(), repository.replica.store().len()));
                 self.exchange_at = Instant::now() + EXCHANGE_INTERVAL;
             }
         }
         let nodes = repository.nodes()?;
         let connected = match nodes.get(self.failed_connects % nodes.len().max(1)) {
-            Some(node) => Some(repository.connect(node).await),
+            Some(node) => Some((repository.connect(node).await).map(|opened| (node, opened))),
             None => None,
         };
         let connection = match connected.transpose() {
@@ -467,7 +513,7 @@ impl Watcher<'_> {
             self.exchange_at = Instant::now() + EXCHANGE_RETRY_INTERVAL;
             self.report_error(self.login.console.explain(failure));
         }
-        let Some(connection) = connection else {
+        let Some((url, connection)) = connection else {
             self.connect_at = Instant::now() + NO_HOST_INTERVAL;
             return Ok((repository, None));
         };
@@ -478,8 +524,12 @@ impl Watcher<'_> {
         self.download.reset();
         let link = Link {
             connection,
+            url: url.clone(),
+            has_other_hosts: nodes.len() > 1,
             last_hello: Instant::now(),
-            is_synced: false,
+            changed_at: Instant::now(),
+            host_problems: None,
+            reported: None,
             upload_progress: (0, Instant::now()),
         };
         Ok((repository, Some(link)))
@@ -519,7 +569,7 @@ impl Watcher<'_> {
         let (node, connection) = (link.connection.node(), &mut link.connection);
         for record in records {
             connection.push(&mut repository.replica, record).await?;
-            (link.is_synced, link.upload_progress.1) = (false, Instant::now());
+            link.upload_progress.1 = Instant::now();
         }
         if !self.missing.is_empty() && self.download.start() {
             let before = self.missing.len();
@@ -534,7 +584,11 @@ impl Watcher<'_> {
             return Ok(());
         }
         let is_level = repository.replica.sync().status(&node) == SyncStatus::Level;
-        if is_level && !link.is_synced && self.upload.start() {
+        let has_problems = (link.host_problems.as_ref()).is_some_and(|all| !all.is_empty());
+        if has_problems && self.checking.start() {
+            link.host_problems = None;
+        }
+        if is_level && link.host_problems.is_none() && self.upload.start() {
             return self.upload(link, repository).await;
         }
         let replica = &mut repository.replica;
@@ -555,42 +609,87 @@ impl Watcher<'_> {
         }
     }
 
-    /// Waits briefly for the host to confirm the packs, and reports the files that it does not take.
+    /// Waits briefly for the host to confirm the packs. Once it has, or has stopped fetching them, asks it which files
+    /// of head it lacks.
     async fn upload(&mut self, link: &mut Link, repository: &mut Repository) -> Result<()> {
-        let (node, dispensable) = (link.connection.node(), repository.dispensable_packs()?);
-        let replica = &mut repository.replica;
-        let mut packs = replica.unconfirmed_files(&node);
+        let node = link.connection.node();
+        let dispensable = repository.dispensable_packs()?;
+        let mut packs = repository.replica.unconfirmed_files(&node);
+        packs.extend(repository.resendable_packs(&link.url));
         packs.retain(|pack| !dispensable.contains(&pack.id));
+        let replica = &mut repository.replica;
         let stored = (link.connection).serve_until_stored(replica, &packs, FETCH_TIMEOUT, |_| {});
         if let Ok(stored) = tokio::time::timeout(CONFIRM_WAIT, stored).await {
             stored?;
-            link.is_synced = true;
-            self.upload.reset();
-            self.backoff.reset();
-            self.set_problems(Task::Upload, Vec::new());
-            repository.save_caches()?;
-            (self.report)(Event::Synced(repository.store.head().clone()));
-            return Ok(());
-        }
-        let served = packs
-            .iter()
-            .map(|it| replica.sync().chunks_served(&node, &it.id))
-            .sum();
-        let (last_served, since) = &mut link.upload_progress;
-        if replace(last_served, served) != served {
-            *since = Instant::now();
-        } else if since.elapsed() >= REFUSAL_DELAY {
+        } else {
+            let served = packs
+                .iter()
+                .map(|pack| replica.sync().chunks_served(&node, &pack.id))
+                .sum();
+            let (last_served, since) = &mut link.upload_progress;
+            if replace(last_served, served) != served {
+                *since = Instant::now();
+            }
+            if since.elapsed() < REFUSAL_DELAY {
+                return Ok(());
+            }
             *since = Instant::now();
             repository.note_refused_packs();
-            for record in repository.repack()? {
-                link.connection
-                    .push(&mut repository.replica, &record)
-                    .await?;
+            let records = Box::pin(repository.repack(&Repair::NoHost)).await?;
+            for record in &records {
+                (link.connection.push(&mut repository.replica, record)).await?;
             }
-            let unsent = repository.save_caches()?.unsent_files;
-            self.set_problems(Task::Upload, Vec::from_iter(describe_unsent(&unsent)));
+            if !records.is_empty() {
+                return Ok(());
+            }
         }
+        (repository.check_connected_host(&link.url, &mut link.connection, FETCH_TIMEOUT)).await?;
+        link.host_problems = Some(repository.unsent()?.problems());
+        self.upload.reset();
+        self.backoff.reset();
+        repository.save_caches()?;
         Ok(())
+    }
+
+    /// Reports whether the folder is synced, once nothing is in progress and if that has changed.
+    fn report_outcome(&mut self, link: &mut Link, repository: &Repository) {
+        let Some(host_problems) = &link.host_problems else {
+            return;
+        };
+        let head = repository.store.head();
+        let is_pinned = repository.index.is_pinned();
+        let can_record = !is_pinned && !self.recording.has_failed();
+        let is_scan_due = self.monitor.pending_time().is_some() || self.has_deferred;
+        let has_reached_all_hosts = match self.last_exchange {
+            _ if !link.has_other_hosts => true,
+            None => false,
+            Some((_, records)) if records == repository.replica.store().len() => true,
+            Some((time, _)) => {
+                self.exchange_at = self.exchange_at.min(time + OTHER_HOSTS_INTERVAL);
+                return;
+            }
+        };
+        let is_complete = host_problems.is_empty()
+            && has_reached_all_hosts
+            && (is_pinned || (can_record && self.is_recorded && !is_scan_due))
+            && repository.is_checked_out()
+            && repository.store.waiting().is_empty();
+        if !is_complete && link.changed_at.elapsed() < REFUSAL_DELAY {
+            return;
+        }
+        self.set_problems(Task::Upload, host_problems.clone());
+        if !is_complete && can_record && is_scan_due {
+            return;
+        }
+        self.set_problems(Task::Receive, repository.describe_unreceived());
+        let outcome = Some((head.clone(), is_complete));
+        if replace(&mut link.reported, outcome.clone()) != outcome {
+            (self.report)(if is_complete {
+                Event::Synced(head.clone())
+            } else {
+                Event::PartlySynced(head.clone())
+            });
+        }
     }
 
     /// Replaces the problems of a task, and reports the new ones.

@@ -82,7 +82,7 @@ pub enum Defect {
     /// The record cannot be decoded.
     #[error("it is malformed")]
     Malformed,
-    /// The record has an unknown format version.
+    /// The record has an unknown format version, op or field. Its batch waits, and is not excluded.
     #[error("it has an unknown format, which may need a newer version of hub")]
     UnknownFormat,
     /// The record lacks `retain`, so an edit could erase it.
@@ -126,6 +126,9 @@ pub enum Warning {
         /// The reason.
         defect: Defect,
     },
+    /// A batch cannot be applied, and its author has lost access. Nobody may be able to supply what it
+    /// lacks, so a sync does not wait for it.
+    Abandoned(Waiting),
     /// An account's batches are withdrawn, and head no longer includes them.
     Withdrawn {
         /// The account.
@@ -146,6 +149,12 @@ impl fmt::Display for Warning {
                 author,
                 defect,
             } => write!(f, "ignoring the change {record} by {author}: {defect}"),
+            Warning::Abandoned(waiting) => {
+                write!(
+                    f,
+                    "{waiting}, but its author has lost access, so syncs do not wait for it"
+                )
+            }
             Warning::Withdrawn { author, batches } => write!(
                 f,
                 "head no longer includes {batches} change(s) by {author}, because the account was \
@@ -176,6 +185,8 @@ pub enum Missing {
     Part,
     /// A batch that it depends on.
     Dependency,
+    /// A version of hub that knows its format.
+    Upgrade,
 }
 
 impl fmt::Display for Waiting {
@@ -184,6 +195,7 @@ impl fmt::Display for Waiting {
             Missing::Key => "its decryption key",
             Missing::Part => "its remaining records",
             Missing::Dependency => "an earlier change",
+            Missing::Upgrade => "an upgrade of hub, because it has an unknown format",
         };
         let Waiting { record, author, .. } = self;
         write!(

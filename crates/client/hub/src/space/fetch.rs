@@ -26,6 +26,67 @@ pub struct MissingBlob {
     pub missing_bytes: u64,
 }
 
+/// A borrowed pack stays complete if this device already had more chunks of it than this.
+const MAX_RESTORED_CHUNKS: usize = 64;
+
+/// A pack that this device completes only to upload it to another host.
+pub struct BorrowedPack {
+    pack: FileRef,
+    /// The chunks that this device already had.
+    own_chunks: Vec<u32>,
+}
+
+impl BorrowedPack {
+    /// Downloads the rest of a pack. Returns `None` if the host lacks it.
+    ///
+    /// # Errors
+    /// [`SpaceError::Fetch`] if the connection or the disk fails, or no data arrives for `timeout`.
+    pub async fn fetch(
+        connection: &mut Connection,
+        replica: &mut Replica,
+        pack: FileRef,
+        timeout: Duration,
+        on_progress: impl FnMut(u64),
+    ) -> Result<Option<BorrowedPack>, SpaceError> {
+        let chunks = 0..pack.size.div_ceil(CHUNK_SIZE) as u32;
+        let mut own_chunks = Vec::new();
+        for chunk in chunks.clone() {
+            if replica.sync_mut().files_mut().has_chunk(&pack.id, chunk)? {
+                own_chunks.push(chunk);
+            }
+        }
+        match fetch_chunks(connection, replica, pack, &chunks, timeout, on_progress).await {
+            Ok(()) => Ok(Some(BorrowedPack { pack, own_chunks })),
+            Err(FetchError::Transfer(TransferError::Missing | TransferError::Corrupt)) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Frees the disk space of the downloaded chunks. Call this only once a host has confirmed the pack,
+    /// because a crash here also drops the chunks that this device had before.
+    ///
+    /// # Errors
+    /// An error of the disk.
+    pub fn release(self, replica: &mut Replica) -> io::Result<()> {
+        let files = replica.sync_mut().files_mut();
+        let id = self.pack.id;
+        let list = files.chunk_list(&id)?;
+        let Some(list) = list.filter(|_| self.own_chunks.len() <= MAX_RESTORED_CHUNKS) else {
+            return Ok(());
+        };
+        let mut kept = Vec::new();
+        for index in self.own_chunks {
+            kept.extend(files.chunk(&id, index)?.map(|chunk| (index, chunk)));
+        }
+        files.remove(&id)?;
+        if !kept.is_empty() {
+            files.begin(&list)?;
+        }
+        kept.iter()
+            .try_for_each(|(index, chunk)| files.put_chunk(&id, *index, chunk))
+    }
+}
+
 impl Store {
     /// Returns those of `blobs` that must be downloaded, smallest first.
     ///

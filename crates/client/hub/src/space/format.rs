@@ -132,10 +132,15 @@ pub(super) fn encode(value: &impl Serialize) -> Result<Vec<u8>, Defect> {
     postcard::to_stdvec(value).map_err(|_| Defect::Malformed)
 }
 
+/// Decodes a value. An unknown enum variant or an appended field may come from a newer version of hub,
+/// so both count as an unknown format.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Defect> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
-        _ => Err(Defect::Malformed),
+        Ok(_) | Err(postcard::Error::SerdeDeCustom | postcard::Error::DeserializeBadEnum) => {
+            Err(Defect::UnknownFormat)
+        }
+        Err(_) => Err(Defect::Malformed),
     }
 }
 

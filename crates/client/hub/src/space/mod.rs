@@ -30,7 +30,7 @@ use minca_client::replica::{Replica, Write};
 use serde::{Deserialize, Serialize};
 
 pub use error::{Defect, Missing, SpaceError, Waiting, Warning};
-pub use fetch::MissingBlob;
+pub use fetch::{BorrowedPack, MissingBlob};
 pub use format::{RecordId, checkpoint_author};
 pub use name::{folder_name, set_folder_name};
 pub use pack::BlobReader;
@@ -53,6 +53,8 @@ pub struct Store {
     history: History,
     /// Decoded batches that wait for a dependency.
     pending: BTreeMap<RecordId, receive::Candidate>,
+    /// The records of an unknown format. They are not in the snapshot, so an upgrade decodes them again.
+    unknown: HashSet<RecordId>,
     head: Frontier,
     labels: Labels,
     warnings: Vec<Warning>,
@@ -64,6 +66,8 @@ pub struct Store {
 struct State {
     /// The applied batches.
     batches: BTreeMap<RecordId, Batch>,
+    /// The invalid batches. They are judged again after loading the snapshot, which another version of
+    /// hub may have written.
     excluded: BTreeMap<RecordId, Defect>,
     /// The withdrawn batches that nothing needs, and whether each has ops or a label.
     skipped: BTreeMap<RecordId, bool>,
@@ -205,7 +209,8 @@ impl Store {
         snapshot.into_iter().chain(self.warnings.clone()).collect()
     }
 
-    /// Returns the batches that belong in head, but cannot be applied yet.
+    /// Returns the batches that belong in head, but cannot be applied yet. Those that only former
+    /// members wait for are [warnings](Store::warnings) instead.
     pub fn waiting(&self) -> Vec<Waiting> {
         self.waiting.clone()
     }

@@ -3,12 +3,13 @@
 //! Block boundaries depend on the content, so an edit changes only the blocks around it. They also depend
 //! on a secret, so the amount that a known edit of a known file uploads cannot be predicted.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::{self, Read};
 
 use fastcdc::v2020::{Normalization, StreamCDC};
 use hub_core::BlobId;
 use minca_client::replica::Replica;
+use minca_record::files::FileId;
 use miniz_oxide::deflate::compress_to_vec;
 use sha2::{Digest, Sha256};
 
@@ -53,7 +54,7 @@ pub(super) struct Packer {
     /// The newest indexed block for each fingerprint. Built on first use.
     known_blocks: Option<HashMap<u64, Block>>,
     /// The packs whose blocks are copied instead of reused.
-    pub(super) avoided: Vec<PackFile>,
+    pub(super) avoided: HashSet<FileId>,
     stored_bytes: u64,
     /// The most that `stored_bytes` may reach through blobs with several blocks.
     pub(super) max_stored_bytes: u64,
@@ -73,7 +74,7 @@ impl Packer {
             blobs: HashMap::new(),
             new_blocks: HashMap::new(),
             known_blocks: None,
-            avoided: Vec::new(),
+            avoided: HashSet::new(),
             stored_bytes: 0,
             max_stored_bytes: u64::MAX,
         }
@@ -238,7 +239,8 @@ impl Packer {
 
     /// Refers to an indexed block from this batch, if its pack can be attached.
     fn reuse(&mut self, index: &BlobIndex, block: &Block) -> Option<Block> {
-        let file = index.file(block).filter(|it| !self.avoided.contains(it))?;
+        let file = index.file(block);
+        let file = file.filter(|file| !self.avoided.contains(&file.reference().id))?;
         self.packs.push(Some(file));
         let pack = self.packs.len() as u32 - 1;
         Some(Block { pack, ..*block })

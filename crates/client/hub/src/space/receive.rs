@@ -9,6 +9,7 @@ use hub_core::{History, Labels, Op, OpId, ReplicaId};
 use minca_access::history::Verdict;
 use minca_client::replica::Replica;
 use minca_client::sync::gatekeeper::author_account;
+use minca_record::did::Did;
 use minca_record::files::file_refs;
 use minca_record::version::Version;
 
@@ -62,6 +63,10 @@ impl Store {
             {
                 continue;
             }
+            if self.unknown.contains(&id) {
+                blocked.insert(id, Missing::Upgrade);
+                continue;
+            }
             let result = match Record::load(replica, id) {
                 Ok(None) => {
                     blocked.insert(id, Missing::Key);
@@ -86,6 +91,10 @@ impl Store {
                     self.add_unsaved_work(WORK_PER_RECORD + batch.ops.len() as u64);
                 }
                 Ok(None) => drop(blocked.insert(id, Missing::Part)),
+                Err(Defect::UnknownFormat) => {
+                    self.unknown.insert(id);
+                    blocked.insert(id, Missing::Upgrade);
+                }
                 Err(defect) => self.exclude(id, defect),
             }
         }
@@ -133,7 +142,6 @@ impl Store {
 
     fn exclude(&mut self, id: RecordId, defect: Defect) {
         self.state.excluded.insert(id, defect);
-        self.add_unsaved_work(WORK_PER_RECORD);
     }
 
     /// Forgets the applied and pending batches, so that they are decoded again.
@@ -301,18 +309,27 @@ impl Store {
         let withdrawn = withdrawn.map(|(author, batches)| Warning::Withdrawn { author, batches });
         self.warnings = excluded.chain(withdrawn).collect();
 
+        // A removal leaves the batches standing that the remover had seen. If a sync waited for them,
+        // a hostile member could make it fail for good.
         let standing = blocked.keys().filter(|id| is_standing(replica, **id));
-        let needed = closure(standing.copied().collect(), |id| {
+        let awaited = standing.filter(|id| has_access(replica, **id));
+        let needed = closure(awaited.copied().collect(), |id| {
             let candidate = self.pending.get(id);
             candidate.map_or(&[], |candidate| &candidate.manifest.deps)
         });
-        let waiting = blocked.iter().filter(|(id, _)| needed.contains(id));
-        let waiting = waiting.map(|(&record, &missing)| Waiting {
-            record,
-            author: author(replica, record),
-            missing,
-        });
-        self.waiting = waiting.collect();
+        self.waiting.clear();
+        for (&record, &missing) in blocked {
+            let waiting = || Waiting {
+                record,
+                author: author(replica, record),
+                missing,
+            };
+            if needed.contains(&record) {
+                self.waiting.push(waiting());
+            } else if is_standing(replica, record) {
+                self.warnings.push(Warning::Abandoned(waiting()));
+            }
+        }
     }
 }
 
@@ -390,6 +407,22 @@ fn author(replica: &Replica, id: RecordId) -> String {
     let version = replica.store().get(&id.version());
     let account = version.and_then(|version| author_account(version));
     account.map(|did| did.to_string()).unwrap_or_default()
+}
+
+/// Returns whether a record's author is still a member, and the key that signed it is not revoked.
+fn has_access(replica: &Replica, id: RecordId) -> bool {
+    let Some(version) = replica.store().get(&id.version()) else {
+        return false;
+    };
+    let key = version
+        .author()
+        .as_str()
+        .and_then(|key| Did::parse(key).ok());
+    key.zip(author_account(version))
+        .is_some_and(|(key, account)| {
+            let mut history = replica.gatekeeper().history();
+            history.is_member(&account) && history.revoked(&key, &account).is_empty()
+        })
 }
 
 /// Returns a test for the records of this device and its copies, which share a key.

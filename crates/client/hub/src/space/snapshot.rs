@@ -1,6 +1,6 @@
 //! Opens a [`Store`] from its snapshot, a cache that saves decoding (hub A.2.3).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 
 use hub_core::{Frontier, History, Labels, Op, OpId};
@@ -46,6 +46,7 @@ impl Store {
             state,
             history,
             pending: BTreeMap::new(),
+            unknown: HashSet::new(),
             head: Frontier::default(),
             labels: Labels::default(),
             warnings: Vec::new(),
@@ -58,6 +59,15 @@ impl Store {
             store.refresh(replica)?;
         }
         Ok(store)
+    }
+
+    /// Decodes a space that has no working directory. The store cannot save a snapshot.
+    ///
+    /// # Errors
+    /// The errors of [`refresh`](Store::refresh).
+    pub fn without_snapshot(replica: &Replica) -> Result<Store, SpaceError> {
+        // The empty path names no file.
+        Store::open(PathBuf::new(), replica, &[])
     }
 
     /// Writes the snapshot if enough has changed, and returns whether it did. The caller must hold
@@ -81,10 +91,11 @@ impl Store {
 }
 
 /// Returns `None` unless the replica has every record that the snapshot refers to.
-fn restore(state: State, ops: Vec<Op>, replica: &Replica) -> Option<(State, History)> {
+fn restore(mut state: State, ops: Vec<Op>, replica: &Replica) -> Option<(State, History)> {
+    // Version 0.1.0 also excluded the batches of an unknown format, and all that depend on them.
+    state.excluded.clear();
     let mut records = (state.batches.keys())
         .chain(state.skipped.keys())
-        .chain(state.excluded.keys())
         .chain(&state.parts);
     if !records.all(|id| replica.store().contains(&id.version())) {
         return None;

@@ -851,7 +851,6 @@ fn hostile_batches_are_excluded_without_blocking_others() {
     for (write, defect) in [
         (raw(Object::new().into()), Defect::Malformed),
         (raw(base64url::encode(&[1, 2]).into()), Defect::Malformed),
-        (raw(base64url::encode(&[9]).into()), Defect::UnknownFormat),
         (unretained, Defect::NotRetained),
         (unattached(in_pack), Defect::UnattachedPack),
         (unattached(with_part(good[0].id())), Defect::Malformed),
@@ -876,6 +875,87 @@ fn hostile_batches_are_excluded_without_blocking_others() {
     let warnings = honest.store.warnings();
     assert_eq!(warnings.len(), expected.len());
     assert!((warnings.iter()).all(|warning| warning.to_string().contains(&hostile.account())));
+}
+
+/// Returns records with a later format version, an unknown op, and an added field in the manifest
+/// and in the record.
+fn records_of_a_newer_version() -> [Write; 4] {
+    let with_bytes = |bytes: &[u8]| Write {
+        retain: true,
+        ..Write::new(COLLECTION, None, Some(base64url::encode(bytes).into()))
+    };
+    let valid = || last_record(0, &mkdir("d"), b"");
+    let with_data = |data| to_write(&Record { data, ..valid() }, &[]).unwrap();
+    let Manifest { deps, base, .. } = mkdir("d");
+    // The fields before the ops, and then one op with the tag 99.
+    let unknown_op = encode(&(deps, base, 1_u64, vec![ROOT.replica], vec![99_u32])).unwrap();
+    [
+        with_bytes(&[2, 0]),
+        with_data(unknown_op),
+        with_data([valid().data, vec![1]].concat()),
+        with_bytes(&encode(&(1_u8, valid(), 1_u8)).unwrap()),
+    ]
+}
+
+#[test]
+fn a_batch_of_an_unknown_format_and_its_dependents_wait_for_an_upgrade() {
+    for write in records_of_a_newer_version() {
+        let [mut old, mut newer] = Peer::group();
+        let dependent = Manifest {
+            deps: vec![newer.write(write).id().into()],
+            ..mkdir("d")
+        };
+        newer.forge(1, &dependent, b"");
+        old.pull(&mut newer);
+        old.record(&[("own", b"own")]);
+        old.save();
+        old.reopen();
+        let missing = old.missing();
+        assert!(missing.contains(&Missing::Upgrade) && missing.contains(&Missing::Dependency));
+        assert!(old.defects().is_empty());
+        assert_eq!(old.names(), ["own"]);
+    }
+}
+
+#[test]
+fn the_batches_that_another_version_excluded_are_decoded_again() {
+    // Version 0.1.0 gave these reasons for a later format version, and for an unknown op or field.
+    for defect in [Defect::UnknownFormat, Defect::Malformed] {
+        let [mut a, mut b] = Peer::group();
+        let first = a.record(&[("first", b"1")])[0].id().into();
+        let second = a.record(&[("second", b"2")])[0].id().into();
+        b.store.state.excluded = [(first, defect), (second, Defect::ExcludedDependency)].into();
+        b.pull(&mut a);
+        assert!(b.names().is_empty());
+        b.save();
+        b.reopen();
+        assert_eq!(b.names(), ["first", "second"]);
+        assert_eq!(b.store.warnings(), []);
+    }
+}
+
+#[test]
+fn nothing_waits_for_the_batches_of_a_removed_member() {
+    let [mut founder, mut hostile] = Peer::group();
+    for write in records_of_a_newer_version() {
+        hostile.write(write);
+    }
+    let dangling = Manifest {
+        deps: vec![ContentId::from_digest([7; 32]).into()],
+        ..mkdir("d")
+    };
+    hostile.forge(1, &dangling, b"");
+    founder.pull(&mut hostile);
+    assert_eq!(founder.missing().len(), 5);
+
+    // The founder has seen the batches, so the removal leaves them standing.
+    let seen = cutoff::for_account(&founder.replica, &account(2).did());
+    founder.write(access::remove(&hostile.account(), seen));
+    founder.refresh();
+    assert_eq!(founder.missing(), []);
+    let warnings = founder.store.warnings();
+    assert_eq!(warnings.len(), 5);
+    assert!((warnings.iter()).all(|warning| matches!(warning, Warning::Abandoned(_))));
 }
 
 #[test]

@@ -1,12 +1,16 @@
-//! Finds the contents that no host has, and frees those that share a pack which the host refused.
+//! Finds the contents that a host lacks, and stores them again in new packs.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::path::{Path, PathBuf};
 
 use clock::UnixTime;
 use hub_core::{BlobId, Frontier};
 use minca_client::replica::Replica;
-use minca_record::files::FileId;
+use minca_record::files::{FileId, FileRef};
 use minca_record::version::Version;
+use sha2::{Digest, Sha256};
 
 use super::format::Manifest;
 use super::pack::{Block, PackFile};
@@ -31,36 +35,86 @@ impl Store {
         blocks.map(|(file, _)| file.reference().id).collect()
     }
 
-    /// Stores those of `blobs` again that are in a `refused` pack of which they fill less than three
-    /// quarters. The smaller pack may fit where the old one did not. Returns the new records.
+    /// Returns whether the blob cannot be read without `packs`: each of its locations uses one of them.
+    pub fn depends_on(&self, blob: &BlobId, packs: &HashSet<FileId>) -> bool {
+        !packs.is_empty() && !self.blocks_in(blob, packs).is_empty()
+    }
+
+    /// Returns the packs of all locations of `blobs`, each once.
+    pub fn packs_of<'a>(&self, blobs: impl IntoIterator<Item = &'a BlobId>) -> Vec<FileRef> {
+        let index = &self.state.index;
+        let mut packs = BTreeMap::new();
+        for blob in blobs {
+            let blocks = index.locations(blob).flatten();
+            for file in blocks.filter_map(|block| index.file(block)) {
+                let reference = file.reference();
+                packs.insert((reference.id, reference.size), reference);
+            }
+        }
+        packs.into_values().collect()
+    }
+
+    /// Returns those of the `refused` packs that `blobs` need, but fill to less than three quarters. A pack
+    /// with only these blobs may fit where the old one did not.
+    pub fn sparse_packs(
+        &self,
+        blobs: &HashSet<BlobId>,
+        refused: &HashSet<FileId>,
+    ) -> HashSet<FileId> {
+        let mut used_bytes: HashMap<PackFile, u64> = HashMap::new();
+        for blob in blobs {
+            for (file, block) in self.blocks_in(blob, refused) {
+                *used_bytes.entry(file).or_default() += u64::from(block.stored_length);
+            }
+        }
+        used_bytes.retain(|file, bytes| *bytes < file.capacity() / 4 * 3);
+        used_bytes.keys().map(|file| file.reference().id).collect()
+    }
+
+    /// Writes a batch that stores those of `blobs` again which [depend on](Store::depends_on) the `avoided`
+    /// packs. A blob that this device has not downloaded is read from its path in `working_files`, or else
+    /// left out. Returns the new records: none if no blob could be stored.
     ///
     /// # Errors
-    /// [`SpaceError`], if a blob cannot be read or the batch cannot be written.
-    pub fn repack(
+    /// [`SpaceError`], if a pack or the batch cannot be written.
+    pub fn store_again(
         &mut self,
         replica: &mut Replica,
         blobs: &HashSet<BlobId>,
-        refused: &HashSet<FileId>,
+        avoided: &HashSet<FileId>,
+        working_files: &HashMap<BlobId, PathBuf>,
     ) -> Result<Vec<Version>, SpaceError> {
-        let mut users: HashMap<PackFile, (u64, HashSet<BlobId>)> = HashMap::new();
-        for blob in blobs {
-            for (file, block) in self.blocks_in(blob, refused) {
-                let (bytes, blobs) = users.entry(file).or_default();
-                *bytes += u64::from(block.stored_length);
-                blobs.insert(*blob);
+        let mut batch = self.begin(replica, &Frontier::default())?;
+        batch.packer.avoided.clone_from(avoided);
+        let mut manifest = Manifest::default();
+        let mut wanted: Vec<&BlobId> = blobs.iter().collect();
+        wanted.retain(|blob| self.depends_on(blob, avoided));
+        // In the order of their packs, so that each chunk is decrypted only once.
+        wanted.sort_by_cached_key(|blob| {
+            let first = self.state.index.locations(blob).flatten().next();
+            first.map(|block| (block.pack, block.offset))
+        });
+        let mut undownloaded = Vec::new();
+        let mut reader = self.reader(replica);
+        for blob in wanted {
+            if reader.intact_location(blob).is_ok() {
+                manifest.blobs.push((*blob, Vec::new()));
+            } else {
+                undownloaded.push(blob);
             }
         }
-        users.retain(|file, (bytes, _)| *bytes < file.capacity() / 4 * 3);
-        if users.is_empty() {
+        for blob in undownloaded {
+            let path = working_files.get(blob);
+            let Some((mut file, size)) = path.and_then(|path| open_if_equal(path, blob)) else {
+                continue;
+            };
+            if self.add_blob(replica, &mut batch, &mut file, size)? == *blob {
+                manifest.blobs.push((*blob, Vec::new()));
+            }
+        }
+        if manifest.blobs.is_empty() {
             return Ok(Vec::new());
         }
-        let mut batch = self.begin(replica, &Frontier::default())?;
-        batch.packer.avoided = users.keys().copied().collect();
-        let moved: HashSet<_> = users.into_values().flat_map(|(_, blobs)| blobs).collect();
-        let manifest = Manifest {
-            blobs: moved.into_iter().map(|id| (id, Vec::new())).collect(),
-            ..Manifest::default()
-        };
         self.write_batch(replica, batch, manifest, UnixTime::now())
     }
 
@@ -72,4 +126,23 @@ impl Store {
         });
         locations.min_by_key(Vec::len).unwrap_or_default()
     }
+}
+
+/// Opens a regular file and returns it with its size, if its content is the blob. Without this check,
+/// a pack could publish an edit that the user has not recorded.
+fn open_if_equal(path: &Path, blob: &BlobId) -> Option<(File, u64)> {
+    let metadata = path.symlink_metadata().ok()?;
+    let mut file = metadata.is_file().then(|| File::open(path))?.ok()?;
+    let mut hasher = Sha256::new();
+    let mut buffer = vec![0; 64 << 10];
+    loop {
+        match file.read(&mut buffer) {
+            Ok(0) => break,
+            Ok(length) => hasher.update(&buffer[..length]),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(_) => return None,
+        }
+    }
+    file.rewind().ok()?;
+    (BlobId::from_bytes(hasher.finalize().into()) == *blob).then_some((file, metadata.len()))
 }

@@ -209,6 +209,11 @@ impl Index {
         (self.entries.iter()).filter_map(|entry| Some((entry.node, entry.blob?)))
     }
 
+    /// The paths of the files on disk, and the contents that they had when they were recorded or written.
+    pub fn contents(&self) -> impl Iterator<Item = (&str, BlobId)> {
+        (self.entries.iter()).filter_map(|entry| Some((&*entry.path, entry.blob?)))
+    }
+
     /// Accepts the present mounts, so that the next scan reports the files that they hide as deleted.
     pub fn accept_mounts(&mut self, root: &Path) {
         self.mounts.clear();

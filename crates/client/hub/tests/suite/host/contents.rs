@@ -7,7 +7,7 @@ use testkit::small_disk::SmallDisk;
 use testkit::wan_proxy::WanProxy;
 use testkit::{eventually, eventually_eq};
 
-use super::fixture::{Device, Host, failure, noise, output, text};
+use super::fixture::{Device, Host, failure, noise, output, packs, text};
 
 /// Gives the host's only subscription a quota that makes 4 MB its ceiling.
 fn limit_storage(host: &Host) {
@@ -32,7 +32,8 @@ fn a_file_over_the_quota_holds_back_nothing_else() {
     let error = failure(&mut alice.command(&["sync"]));
     assert!(error.contains("has not stored video (6.00 MB)"), "{error}");
     assert_eq!(text(&alice.run(&["status"])["unsent"][0]["path"]), "video");
-    assert_eq!(bob.run(&["sync"])["skipped"], 1);
+    let error = failure(&mut bob.command(&["sync"]));
+    assert!(error.contains("\"video\" is not updated"), "{error}");
     assert_eq!(bob.shell("ls"), "photo\n");
 
     alice.shell("rm video && echo two > note && hub sync");
@@ -57,6 +58,29 @@ async fn watch_reports_small_files_over_the_quota_and_syncs_those_that_remain() 
     eventually!(bob.root.join("0").exists());
     watchers[0].wait_for("synced");
     bob.assert_tree(&alice.tree());
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_upload_that_only_times_out_is_packed_again_on_request() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    // A guest cannot ask the host about the quota, so it sees only that the upload stalls.
+    let bob = host.join("bob", &alice);
+    limit_storage(&host);
+    for name in 0..8 {
+        bob.write(&name.to_string(), noise(&name.to_string(), 800_000));
+    }
+    failure(&mut bob.command(&["sync", "--timeout=5"]));
+    bob.shell("rm [1-7]");
+    let before = packs(&bob.home).len();
+    let error = failure(&mut bob.command(&["sync", "--timeout=5"]));
+    assert!(error.contains("`hub sync --repair`"), "{error}");
+    assert_eq!(packs(&bob.home).len(), before);
+
+    bob.run(&["sync", "--repair"]);
+    alice.sync();
+    alice.assert_tree(&bob.tree());
 }
 
 #[test]

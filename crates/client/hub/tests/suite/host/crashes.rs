@@ -1,5 +1,5 @@
-//! Kills `record`, `sync` and `checkout` just before file system changes: 200 times in total with
-//! `HOLDFAST_EXHAUSTIVE_TESTS`, and otherwise 40 times.
+//! Kills `record`, `sync`, `sync --repair` and `checkout` just before file system changes: 250 times
+//! in total with `HOLDFAST_EXHAUSTIVE_TESTS`, and otherwise 50 times.
 //!
 //! Each test keeps using the same device, so damage from one kill would also affect later rounds.
 
@@ -7,7 +7,7 @@ use std::fs;
 
 use testkit::strace::{Threads, Trace};
 
-use super::fixture::{Device, Host, noise, text};
+use super::fixture::{Device, Host, noise, packs, text};
 
 /// Calls `round` once without a kill point to list the changes, and then with points spread over
 /// all of them, until `kills` rounds were killed, or a fifth of that in a quick run.
@@ -123,6 +123,49 @@ fn a_killed_sync_converges_with_the_next_one() {
         assert_eq!(device.log_length(), records);
         assert_eq!(device.run(&["warnings"])["warnings"], serde_json::json!([]));
     }
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_killed_repair_is_completed_without_a_second_new_pack() {
+    let mut old = Host::start(&[]);
+    let new = Host::start(&[]);
+    let alice = old.init("alice");
+    // Bob knows only the old host.
+    let bob = old.join("bob", &alice);
+    alice.run(&["sync", "--host", &new.url()]);
+    let mut rounds = 0;
+    kill_repeatedly(50, |round, kill_at| {
+        // Alice downloads a part of this pack, so the repair must borrow the rest from the old host.
+        for name in [format!("deleted-{round}"), format!("kept-{round}")] {
+            bob.write(&name, noise(&name, 600_000));
+        }
+        bob.shell("hub record && rm deleted-* && hub sync");
+        // Only the working directory has this content, so the repair must write a new pack.
+        let name = format!("lost-{round}");
+        let known = packs(&alice.home);
+        alice.write(&name, noise(&name, 40_000));
+        alice.run(&["record"]);
+        for pack in packs(&alice.home) {
+            if pack.metadata().unwrap().len() < 50_000 && !known.contains(&pack) {
+                fs::remove_file(pack).unwrap();
+            }
+        }
+
+        let trace = trace(&alice, &["sync", "--repair"], kill_at);
+        assert_eq!(alice.run(&["sync", "--repair"])["synced"], true);
+        rounds += 1;
+        trace
+    });
+
+    alice.assert_settled();
+    // Each round has Bob's pack, the lost one and its replacement.
+    let (folder, replica) = alice.open_replica();
+    let attached = replica.complete_files().len() + replica.absent_files().len();
+    assert_eq!(attached, 3 * rounds);
+    drop((replica, folder));
+    old.stop();
+    new.recover("next", &alice).assert_tree(&alice.tree());
 }
 
 #[test]

@@ -121,6 +121,20 @@ impl Host {
         device.run(&["clone", &owner.invite()]);
         device
     }
+
+    /// Creates another device of the account of `owner`, and clones that working directory. Both
+    /// steps fail if one of the account's hosts is down, so the caller must check the files.
+    pub fn recover(&self, name: &str, owner: &Device) -> Device {
+        let code = self.path("code").display().to_string();
+        owner.shell(&format!("hub member recovery-code > {code}"));
+        let device = Device::new(self.path(name));
+        device.shell(&format!(
+            "hub member recover {} --passphrase-file {code} || true; hub clone {} || true",
+            self.url(),
+            owner.space()
+        ));
+        device
+    }
 }
 
 async fn request(address: SocketAddr, line: &str, token: &str) -> String {
@@ -255,6 +269,13 @@ impl Device {
         fs::read_to_string(self.root.join(path)).ok()
     }
 
+    /// Deletes the complete packs in `.hub` and in the data folder.
+    pub fn lose_packs(&self) {
+        for pack in packs(&self.home) {
+            fs::remove_file(pack).unwrap();
+        }
+    }
+
     pub fn tree(&self) -> Tree {
         Tree::read(&self.root)
     }
@@ -272,7 +293,8 @@ impl Device {
     pub fn assert_settled(&self) {
         let status = self.run(&["status"]);
         let is_empty = |name: &str| status[name].as_array().unwrap().is_empty();
-        let is_settled = ["changes", "conflicts", "unmaterialized"].map(is_empty) == [true; 3]
+        let lists = ["changes", "conflicts", "unmaterialized", "unsent"];
+        let is_settled = lists.into_iter().all(is_empty)
             && status["version"] == status["head"]
             && status["unsynced"] == 0
             && status["waiting"] == 0;

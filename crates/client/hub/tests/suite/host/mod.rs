@@ -1,5 +1,6 @@
 //! End-to-end tests of the `hub` binary against a `holdfast` process.
 
+mod completeness;
 mod confidentiality;
 mod contents;
 mod crashes;

@@ -1,0 +1,106 @@
+//! Moves the folders' contents along when `hub member host` adds or leaves a host.
+
+use std::io::{stderr, stdout};
+
+use anyhow::{Result, bail};
+use client_cli::member::{self, MemberArgs};
+use minca_client::Member;
+
+use super::folders::{is_folder, sync_records};
+use super::{Session, fail_for};
+use crate::repository::{Handover, Location, Login, Repository, SyncOptions, hand_over_space};
+
+/// Whether a host may be left although it has the only copy of some contents.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Departure {
+    Safe,
+    Forced,
+}
+
+/// Runs `hub member host use`, and stores the working directory's files at that host.
+pub(super) async fn add(
+    session: &Session<'_>,
+    args: MemberArgs,
+    location: Location,
+    url: &str,
+) -> Result<()> {
+    let flags = args.folder().clone();
+    member::run(args, &mut stdout()).await?;
+    let account = flags.unlock_account(&mut stderr())?;
+    let Some(login) = Login::with_account(location, account, &session.console)? else {
+        return Ok(());
+    };
+    let mut repository = Repository::open(&login).await?;
+    fail_for(&Box::pin(repository.supply_added_host(url)).await?)
+}
+
+/// Runs `hub member host leave`, after handing over the account's folders.
+pub(super) async fn leave(
+    session: &Session<'_>,
+    args: MemberArgs,
+    location: Option<Location>,
+    url: &str,
+    departure: Departure,
+) -> Result<()> {
+    let flags = args.folder().clone();
+    let folder = flags.open()?;
+    let account = folder.account().clone();
+    let member = Member::new(folder);
+    Box::pin(hand_over(session, member, location, url, departure)).await?;
+    member::run(args, &mut stdout()).await?;
+    // The remaining hosts must learn of the departure. A recovered device would otherwise dial the old host.
+    let folder = flags.open_or_create(Some(account), false, &mut stderr())?;
+    Box::pin(sync_records(&mut Member::new(folder), session)).await
+}
+
+/// Says what only the host at `url` has of each of the account's folders, and copies it to the other hosts. Fails if
+/// something remains, unless the departure is forced.
+async fn hand_over(
+    session: &Session<'_>,
+    mut member: Member,
+    location: Option<Location>,
+    url: &str,
+    departure: Departure,
+) -> Result<()> {
+    let console = &session.console;
+    member.host(url)?;
+    // Other devices may have added folders and changes.
+    Box::pin(sync_records(&mut member, session)).await?;
+    let (node, mut spaces) = member.carried_spaces(url)?;
+    spaces.retain(is_folder);
+    let login = match location {
+        Some(location) => {
+            Login::with_account(location, member.folder().account().clone(), console)?
+        }
+        None => None,
+    };
+    let handover = match departure {
+        Departure::Safe => Handover::WithHistory,
+        Departure::Forced => Handover::CurrentFiles,
+    };
+    let timeout = SyncOptions::default().timeout;
+    let mut is_complete = true;
+    for entry in &spaces {
+        let result = match &login {
+            Some(login) if login.space()? == entry.space.id() => {
+                let mut repository = Repository::open(login).await?;
+                Box::pin(repository.hand_over(&node, handover, timeout)).await
+            }
+            _ => {
+                let handed = hand_over_space(&mut member, entry, &node, handover, timeout, console);
+                Box::pin(handed).await
+            }
+        };
+        if let Some(problem) = result.unwrap_or_else(|error| Some(console.explain(error))) {
+            console.warn(problem);
+            is_complete = false;
+        }
+    }
+    if !is_complete && departure == Departure::Safe {
+        bail!(
+            "the host was not left, because it may have the only copy of some contents. Add a host that has room for \
+             them with `hub sync --host URL` and repeat the command, or give them up with --force"
+        );
+    }
+    Ok(())
+}

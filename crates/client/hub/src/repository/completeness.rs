@@ -1,0 +1,370 @@
+//! Decides whether a folder is synced: every host has every current file, and this device has every change.
+//!
+//! Only a host's answer counts. An earlier confirmation does not, because it may come from another host, or the
+//! host may have lost the pack since.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use client_cli::member::escape_control;
+use hub_core::{BlobId, Tree};
+use minca_client::client::Connection;
+use minca_client::folder::entry::is_same_node;
+use minca_record::files::{FileId, FileRef};
+use serde::{Deserialize, Serialize};
+
+use super::hosts::{Hosts, address, contents_of, ids};
+use super::{Location, Repository};
+use crate::console::{count, format_size};
+use crate::fs::{StateError, read_state, write_state};
+use crate::space::{Missing, Store};
+use crate::worktree::Reason;
+
+const FILE: &str = "missing-packs";
+const FORMAT: &str = "hub/missing-packs/1";
+
+/// A message names this many files. `status` lists all.
+const MAX_NAMED_FILES: usize = 20;
+
+/// The packs that each host lacked when it was last asked, by node URL. A host that was never asked has no entry.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct MissingPacks(BTreeMap<String, BTreeSet<[u8; 32]>>);
+
+impl MissingPacks {
+    /// A missing or damaged file counts as empty, so every host is asked again.
+    pub(super) fn load(location: &Location) -> MissingPacks {
+        let loaded = read_state(&location.state_path(FILE), FORMAT);
+        loaded.ok().flatten().unwrap_or_default()
+    }
+
+    /// Forgets the hosts other than `nodes`, and writes the file if it differs.
+    pub(super) fn save(&mut self, location: &Location, nodes: &[String]) -> Result<(), StateError> {
+        (self.0).retain(|known, _| nodes.iter().any(|node| is_same_node(known, node)));
+        if MissingPacks::load(location) == *self {
+            return Ok(());
+        }
+        write_state(&location.state_path(FILE), FORMAT, self)
+    }
+
+    /// Returns `None` if the host was never asked.
+    pub(super) fn at(&self, node: &str) -> Option<HashSet<FileId>> {
+        let (_, packs) = self.0.iter().find(|(known, _)| is_same_node(known, node))?;
+        Some(packs.iter().copied().map(FileId::from_bytes).collect())
+    }
+
+    fn set(&mut self, node: &str, packs: &HashSet<FileId>) {
+        self.0.retain(|known, _| !is_same_node(known, node));
+        let packs = packs.iter().map(|pack| *pack.as_bytes()).collect();
+        self.0.insert(node.to_owned(), packs);
+    }
+}
+
+/// The hosts for which a sync may write new packs.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) enum Repair {
+    #[default]
+    NoHost,
+    /// A host that the user has just added, by its node URL.
+    Host(String),
+    AllHosts,
+}
+
+/// What the exchange before a [check](Repository::check_hosts) has established.
+pub(super) enum Exchanged {
+    Nothing,
+    /// Each host has confirmed these packs.
+    Stored(HashSet<FileId>),
+    /// The exchange has waited in vain for some of these packs.
+    Refused(HashSet<FileId>),
+}
+
+/// A file of head whose content a host lacks, or that no host has confirmed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UnsentFile {
+    path: String,
+    /// In bytes.
+    size: u64,
+}
+
+impl std::fmt::Display for UnsentFile {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} ({})", self.path, format_size(self.size))
+    }
+}
+
+/// The files of head that the hosts lack. Each list has the largest file first.
+#[derive(Default)]
+pub(super) struct Unsent {
+    pub(super) all: Vec<UnsentFile>,
+    /// The files that a host has not taken, although this device offers their packs.
+    offered: Vec<UnsentFile>,
+    /// For each host, the files whose packs this device cannot send.
+    stranded: Vec<(String, Vec<UnsentFile>)>,
+}
+
+impl Unsent {
+    /// Returns a sentence for each reason why hosts lack files.
+    pub(super) fn problems(&self) -> Vec<String> {
+        let mut problems = self.describe_stranded();
+        if !self.offered.is_empty() {
+            problems.push(format!(
+                "the host has not stored {}: the subscription is over its quota, or its uploads are slowed. Other \
+                 changes are synced. Remove or shrink the file, or see `hub member host status`. If deleted files \
+                 still hold it back, run `hub sync --repair`",
+                name_files(&self.offered, 1)
+            ));
+        }
+        problems
+    }
+
+    /// Returns a sentence for each host that needs a repair.
+    pub(super) fn describe_stranded(&self) -> Vec<String> {
+        let describe = |(node, files): &(String, Vec<UnsentFile>)| {
+            format!(
+                "the host {} lacks {}: {}. If the host is restoring its data or another device is still uploading, \
+                 sync again later. Otherwise run `hub sync --repair` on a device that has the files and may write",
+                address(node),
+                count(files.len(), "current file"),
+                list_files(files)
+            )
+        };
+        self.stranded.iter().map(describe).collect()
+    }
+}
+
+impl Repository {
+    /// Borrows the parts that supply hosts. `working_files` starts empty, because only a repair needs it.
+    fn hosts(&mut self, timeout: Duration) -> Hosts<'_> {
+        Hosts {
+            member: &mut self.member,
+            replica: &mut self.replica,
+            store: &mut self.store,
+            working_files: HashMap::new(),
+            timeout,
+        }
+    }
+
+    /// Like [`hosts`](Repository::hosts), with the working files as a further source.
+    pub(super) fn hosts_with_files(&mut self, timeout: Duration) -> Hosts<'_> {
+        let root = self.location().root();
+        let contents = self.index.contents();
+        let working_files = contents.map(|(path, blob)| (blob, root.join(path)));
+        Hosts {
+            working_files: working_files.collect(),
+            ..self.hosts(timeout)
+        }
+    }
+
+    /// Returns the repair that adding a host calls for. Subscribing again to a host that was checked before is no
+    /// addition.
+    pub(super) fn repair_for_added(&self, node: String) -> Repair {
+        match self.missing_packs.at(&node) {
+            None => Repair::Host(node),
+            Some(_) => Repair::NoHost,
+        }
+    }
+
+    /// Brings every host up to date with head as far as `repair` allows, and notes what each one still lacks. One
+    /// host's failure does not stop the others.
+    pub(super) async fn check_hosts(
+        &mut self,
+        exchanged: Exchanged,
+        repair: &Repair,
+        timeout: Duration,
+    ) -> Result<()> {
+        let nodes = self.nodes()?;
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        let blobs = self.head_contents()?;
+        let known = self.replica.store().len();
+        let mut result = Ok(());
+        for node in &nodes {
+            let is_repaired = match repair {
+                Repair::NoHost => false,
+                Repair::Host(added) => is_same_node(added, node),
+                Repair::AllHosts => true,
+            };
+            if is_repaired {
+                let mut hosts = self.hosts_with_files(timeout);
+                let repaired = Box::pin(hosts.repair(node, &blobs)).await;
+                result =
+                    result.and(repaired.with_context(|| {
+                        format!("cannot store the files again at {}", address(node))
+                    }));
+            }
+        }
+        let mut packs = self.store.packs_of(&blobs);
+        // With several hosts, the first one lacks the records that the exchange received from the others.
+        let mut is_level = nodes.len() == 1 && self.replica.store().len() == known;
+        let mut refused = HashSet::new();
+        match exchanged {
+            Exchanged::Nothing => is_level = false,
+            Exchanged::Stored(stored) => {
+                let unverified = &ids(&packs) - &stored;
+                let open = (blobs.iter()).filter(|blob| self.store.depends_on(blob, &unverified));
+                packs = self.store.packs_of(open);
+                packs.retain(|pack| unverified.contains(&pack.id));
+            }
+            Exchanged::Refused(packs) => refused = packs,
+        }
+        for node in &nodes {
+            let missing = if is_level && packs.is_empty() {
+                Ok(HashSet::new())
+            } else {
+                Box::pin(self.hosts(timeout).resend(node, &blobs, &packs, &refused)).await
+            };
+            let noted = missing.map(|missing| self.missing_packs.set(node, &missing));
+            result =
+                result
+                    .and(noted.with_context(|| {
+                        format!("cannot check which files {} has", address(node))
+                    }));
+        }
+        result
+    }
+
+    /// Asks a connected host about the packs of head, and notes what it lacks.
+    pub(super) async fn check_connected_host(
+        &mut self,
+        node: &str,
+        connection: &mut Connection,
+        timeout: Duration,
+    ) -> Result<()> {
+        let blobs = self.head_contents()?;
+        let packs = self.store.packs_of(&blobs);
+        let missing = (connection.missing_files(&mut self.replica, &packs, timeout)).await?;
+        self.missing_packs.set(node, &ids(&missing));
+        Ok(())
+    }
+
+    /// Returns the packs that a host lacked when it was last asked, and that this device can send.
+    pub(super) fn resendable_packs(&self, node: &str) -> Vec<FileRef> {
+        let missing = self.missing_packs.at(node).unwrap_or_default();
+        if missing.is_empty() {
+            return Vec::new();
+        }
+        let mut packs = self.replica.complete_files();
+        packs.retain(|pack| missing.contains(&pack.id));
+        packs
+    }
+
+    pub(super) fn head_contents(&mut self) -> Result<HashSet<BlobId>> {
+        let tree = self.tree(&self.store.head().clone())?;
+        Ok(contents_of(&tree))
+    }
+
+    /// Returns the files of head that a host lacked when it was last asked, or that no host has confirmed.
+    pub(super) fn unsent(&mut self) -> Result<Unsent> {
+        let unconfirmed = self.store.unsent_packs(&self.replica);
+        let mut missing_sets = Vec::new();
+        let mut stranded_sets = Vec::new();
+        for node in self.nodes()? {
+            let mut missing = self.missing_packs.at(&node).unwrap_or_default();
+            missing_sets.push(&missing | &unconfirmed);
+            missing.retain(|pack| !self.replica.sync().files().is_complete(pack));
+            stranded_sets.push((node, missing));
+        }
+        missing_sets.push(unconfirmed);
+        if missing_sets.iter().all(HashSet::is_empty) {
+            return Ok(Unsent::default());
+        }
+        let tree = self.tree(&self.store.head().clone())?;
+        let store = &self.store;
+        let is_missing =
+            |blob: &BlobId| (missing_sets.iter()).any(|packs| store.depends_on(blob, packs));
+        let is_stranded =
+            |blob: &BlobId| (stranded_sets.iter()).any(|(_, packs)| store.depends_on(blob, packs));
+        let stranded = stranded_sets.iter().map(|(node, packs)| {
+            let files = files_where(&tree, store, |blob| store.depends_on(blob, packs));
+            (node.clone(), files)
+        });
+        Ok(Unsent {
+            all: files_where(&tree, store, is_missing),
+            offered: files_where(&tree, store, |blob| is_missing(blob) && !is_stranded(blob)),
+            stranded: stranded.filter(|(_, files)| !files.is_empty()).collect(),
+        })
+    }
+
+    /// Returns a warning for each host that was never asked about this folder's files.
+    pub(super) fn describe_unchecked_hosts(&self) -> Result<Vec<String>> {
+        let mut nodes = self.nodes()?;
+        nodes.retain(|node| self.missing_packs.at(node).is_none());
+        let describe = |node: &String| {
+            let address = address(node);
+            format!("it is not known whether the host {address} has the files: run `hub sync`")
+        };
+        Ok(nodes.iter().map(describe).collect())
+    }
+
+    /// Returns whether a change needs a newer version of hub.
+    pub(super) fn needs_upgrade(&self) -> bool {
+        let waiting = self.store.waiting();
+        (waiting.iter()).any(|batch| batch.missing == Missing::Upgrade)
+    }
+
+    /// Returns a sentence for each reason why this device lacks changes or contents of other devices.
+    pub(super) fn describe_unreceived(&self) -> Vec<String> {
+        let mut problems = Vec::new();
+        let waiting = self.store.waiting();
+        let unknown = (waiting.iter()).find(|batch| batch.missing == Missing::Upgrade);
+        if let Some(unknown) = unknown {
+            problems.push(format!(
+                "a change by {} has an unknown format: upgrade hub, and sync again. Changes that do not build on it \
+                 are still exchanged. If no newer hub wrote it, remove that member with `hub member remove`",
+                unknown.author
+            ));
+        } else if let Some(first) = waiting.first() {
+            problems.push(format!(
+                "{} cannot be applied yet: {first}. Sync again once that member's devices have, or remove the member \
+                 if this lasts",
+                count(waiting.len(), "change")
+            ));
+        }
+        let undownloaded = self.describe_outdated(|reason| reason == Reason::NotDownloaded);
+        problems.extend(undownloaded.iter().map(|problem| {
+            format!("{problem}. If no device has it any more, `hub rm` removes the file")
+        }));
+        problems
+    }
+
+    /// Returns whether the files show all of head, or of the pinned version.
+    pub(super) fn is_checked_out(&self) -> bool {
+        (self.index.is_pinned() || self.index.base() == self.store.head())
+            && self.index.unmaterialized().len() == 0
+    }
+}
+
+/// Returns the files of a version whose content is selected, largest first.
+pub(super) fn files_where(
+    tree: &Tree,
+    store: &Store,
+    is_selected: impl Fn(&BlobId) -> bool,
+) -> Vec<UnsentFile> {
+    let nodes = (tree.nodes()).filter(|node| node.live && is_selected(&node.blob));
+    let files = nodes.filter_map(|node| {
+        Some(UnsentFile {
+            path: tree.path(node.id)?,
+            size: store.blob_size(&node.blob)?,
+        })
+    });
+    let mut files: Vec<_> = files.collect();
+    files.sort_by(|a, b| (b.size, &a.path).cmp(&(a.size, &b.path)));
+    files
+}
+
+/// Names the first files, and counts the others.
+pub(super) fn list_files(files: &[UnsentFile]) -> String {
+    name_files(files, MAX_NAMED_FILES)
+}
+
+fn name_files(files: &[UnsentFile], limit: usize) -> String {
+    let named: Vec<_> = files.iter().take(limit).map(ToString::to_string).collect();
+    // A line break in a path would otherwise start a new line of the message.
+    let named = escape_control(&named.join(", "));
+    match files.len().saturating_sub(limit) {
+        0 => named,
+        others => format!("{named} and {others} more"),
+    }
+}

@@ -1,0 +1,283 @@
+//! Asks hosts which packs they lack, and supplies them. This needs no working directory.
+//!
+//! Sending a pack again is free of risk. A new pack counts towards the quota for good, so it is written only in a
+//! [repair](Hosts::repair), and only for contents that the host has reported as missing.
+
+use std::collections::{HashMap, HashSet};
+use std::path::PathBuf;
+use std::pin::pin;
+use std::time::Duration;
+
+use anyhow::{Error, Result};
+use hub_core::{BlobId, Tree};
+use minca_client::api::nodes_to_dial;
+use minca_client::client::{Connection, ConnectionError, FetchError};
+use minca_client::folder::entry::is_same_node;
+use minca_client::replica::Replica;
+use minca_client::sync::TransferError;
+use minca_client::{Member, MemberError};
+use minca_record::files::{FileId, FileRef};
+
+use crate::console::Progress;
+use crate::space::{BorrowedPack, SpaceError, Store, check_writable};
+
+/// Packs are copied between hosts in groups of about this many bytes, which bounds the disk space that a copy needs.
+const COPY_GROUP_BYTES: u64 = 128 << 20;
+
+/// One folder's space on this device, as a source of contents for its hosts. Hosts are given by their node URLs.
+pub(super) struct Hosts<'a> {
+    pub(super) member: &'a mut Member,
+    pub(super) replica: &'a mut Replica,
+    pub(super) store: &'a mut Store,
+    /// A file for each content that the working directory has.
+    pub(super) working_files: HashMap<BlobId, PathBuf>,
+    /// The time after which a host that makes no progress is given up.
+    pub(super) timeout: Duration,
+}
+
+impl Hosts<'_> {
+    /// Returns the space's hosts, except `node`.
+    pub(super) fn others(&self, node: &str) -> Result<Vec<String>> {
+        let entry = self.member.folder().space(self.replica.space().id())?;
+        let mut nodes = nodes_to_dial(&entry, self.replica);
+        nodes.retain(|other| !is_same_node(other, node));
+        Ok(nodes)
+    }
+
+    /// Exchanges records with a host, and returns those of `packs` that the host reports as missing. Fails if the
+    /// host does not answer.
+    pub(super) async fn missing(
+        &mut self,
+        node: &str,
+        packs: &[FileRef],
+    ) -> Result<HashSet<FileId>> {
+        let mut connection = Box::pin(self.connect(node)).await?;
+        let missing = (connection.missing_files(self.replica, packs, self.timeout)).await;
+        connection.close(self.replica).await;
+        Ok(ids(&missing.map_err(sync_error)?))
+    }
+
+    /// Uploads the packs that `blobs` need, that a host lacks and that this device has completely, except the
+    /// `refused` ones. Returns those of `packs` that the host still lacks.
+    pub(super) async fn resend(
+        &mut self,
+        node: &str,
+        blobs: &HashSet<BlobId>,
+        packs: &[FileRef],
+        refused: &HashSet<FileId>,
+    ) -> Result<HashSet<FileId>> {
+        let missing = self.missing(node, packs).await?;
+        let mut held = self.packs_to_supply(blobs, &missing);
+        held.retain(|pack| self.is_complete(&pack.id) && !refused.contains(&pack.id));
+        if held.is_empty() {
+            return Ok(missing);
+        }
+        self.upload(node, &held).await?;
+        self.missing(node, packs).await
+    }
+
+    /// Makes `blobs` available from a host, as far as possible. Copies the packs that other hosts have, and writes
+    /// new packs for the remaining contents. The caller must then [resend](Hosts::resend) to every host.
+    pub(super) async fn repair(&mut self, node: &str, blobs: &HashSet<BlobId>) -> Result<()> {
+        let packs = self.store.packs_of(blobs);
+        let missing = self.missing(node, &packs).await?;
+        let wanted = self.packs_to_supply(blobs, &missing);
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let unavailable = Box::pin(self.copy(node, &wanted)).await?;
+        // A copy can take long, and a host that is restoring may have found the packs meanwhile.
+        let missing = self.missing(node, &packs).await?;
+        let mut avoided = &missing & &unavailable;
+        if is_out_of_room(self.member).await? {
+            avoided.extend(self.store.sparse_packs(blobs, &missing));
+        }
+        if check_writable(self.replica).is_ok() {
+            (self.store).store_again(self.replica, blobs, &avoided, &self.working_files)?;
+        }
+        Ok(())
+    }
+
+    /// Uploads packs to a host, after downloading the incomplete ones from the other hosts. Stops when the host
+    /// takes no more. Returns the packs that neither this device nor a host that answered could supply.
+    pub(super) async fn copy(&mut self, node: &str, packs: &[FileRef]) -> Result<HashSet<FileId>> {
+        let mut sources = self.others(node)?;
+        let mut unavailable = HashSet::new();
+        for group in groups(packs) {
+            let mut borrowed = Vec::new();
+            let mut reached = Vec::new();
+            for source in sources {
+                match Box::pin(self.borrow(&source, group, &mut borrowed)).await {
+                    Ok(()) => reached.push(source),
+                    Err(error) if is_local(&error) => return Err(error),
+                    // A move must also work when the old host is gone.
+                    Err(_) => {}
+                }
+            }
+            sources = reached;
+            let (complete, incomplete): (Vec<FileRef>, Vec<FileRef>) =
+                group.iter().partition(|pack| self.is_complete(&pack.id));
+            unavailable.extend(ids(&incomplete));
+            if !self.upload(node, &complete).await? {
+                break;
+            }
+            for pack in borrowed {
+                pack.release(self.replica)?;
+            }
+        }
+        Ok(unavailable)
+    }
+
+    /// Downloads those of `packs` that this device has not completely, and that `source` has.
+    async fn borrow(
+        &mut self,
+        source: &str,
+        packs: &[FileRef],
+        borrowed: &mut Vec<BorrowedPack>,
+    ) -> Result<()> {
+        let mut packs = packs.to_vec();
+        packs.retain(|pack| !self.is_complete(&pack.id));
+        if packs.is_empty() {
+            return Ok(());
+        }
+        let mut connection = Box::pin(self.connect(source)).await?;
+        let mut progress = Progress::bytes("Downloading");
+        let total = packs.iter().map(|pack| pack.size).sum();
+        let fetched = async {
+            let mut done = 0;
+            for pack in packs {
+                let report = |bytes| progress.set(done + bytes, total);
+                let fetch =
+                    BorrowedPack::fetch(&mut connection, self.replica, pack, self.timeout, report);
+                borrowed.extend(fetch.await?);
+                done += pack.size;
+            }
+            Ok(())
+        };
+        let result = fetched.await;
+        connection.close(self.replica).await;
+        result
+    }
+
+    /// Serves packs to a host, and returns whether the host has taken all of them.
+    async fn upload(&mut self, node: &str, packs: &[FileRef]) -> Result<bool> {
+        if packs.is_empty() {
+            return Ok(true);
+        }
+        let mut connection = Box::pin(self.connect(node)).await?;
+        let uploaded = with_upload_progress(self.member, async |member| {
+            Box::pin(member.upload_files(&mut connection, self.replica, packs)).await
+        });
+        let result = uploaded.await;
+        connection.close(self.replica).await;
+        match result {
+            Ok(()) => Ok(true),
+            Err(ConnectionError::TimedOut { .. }) => Ok(false),
+            Err(error) => Err(sync_error(error)),
+        }
+    }
+
+    /// Returns the `missing` packs of those `blobs` that cannot be read without them.
+    fn packs_to_supply(&self, blobs: &HashSet<BlobId>, missing: &HashSet<FileId>) -> Vec<FileRef> {
+        let affected = (blobs.iter()).filter(|blob| self.store.depends_on(blob, missing));
+        let mut packs = self.store.packs_of(affected);
+        packs.retain(|pack| missing.contains(&pack.id));
+        packs
+    }
+
+    pub(super) fn is_complete(&self, pack: &FileId) -> bool {
+        self.replica.sync().files().is_complete(pack)
+    }
+
+    /// Connects, and exchanges records, because a host fetches only the packs that its records name.
+    async fn connect(&mut self, node: &str) -> Result<Connection> {
+        let mut entry = self.member.folder().space(self.replica.space().id())?;
+        let mut connection = self.member.connect(&mut entry, node, self.replica).await?;
+        match (connection.sync_until_level(self.replica, self.timeout)).await {
+            Ok(()) => Ok(connection),
+            Err(error) => {
+                connection.close(self.replica).await;
+                Err(sync_error(error))
+            }
+        }
+    }
+}
+
+/// Returns the contents of a version's files.
+pub(super) fn contents_of(tree: &Tree) -> HashSet<BlobId> {
+    let live = tree.nodes().filter(|node| node.live);
+    live.map(|node| node.blob).collect()
+}
+
+pub(super) fn ids(packs: &[FileRef]) -> HashSet<FileId> {
+    packs.iter().map(|pack| pack.id).collect()
+}
+
+/// Returns a node URL without its pin, for messages.
+pub(super) fn address(node: &str) -> &str {
+    node.split_once('#').map_or(node, |(address, _)| address)
+}
+
+/// Returns whether one of the account's hosts states that it has no room for the waiting files.
+pub(super) async fn is_out_of_room(member: &mut Member) -> Result<bool> {
+    for host in member.hosts()? {
+        if Box::pin(member.is_out_of_room(host.host)).await {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Runs `call`, and shows the progress of its uploads.
+pub(super) async fn with_upload_progress<T>(
+    member: &mut Member,
+    call: impl AsyncFnOnce(&mut Member) -> T,
+) -> T {
+    let mut uploaded = member.upload_progress();
+    let mut progress = Progress::bytes("Uploading");
+    let mut result = pin!(call(member));
+    loop {
+        tokio::select! {
+            result = &mut result => return result,
+            Ok(()) = uploaded.changed() => {
+                let (done, total) = *uploaded.borrow_and_update();
+                progress.set(done, total);
+            }
+        }
+    }
+}
+
+/// Splits packs into groups of at most [`COPY_GROUP_BYTES`], or of one larger pack.
+fn groups(packs: &[FileRef]) -> Vec<&[FileRef]> {
+    let mut groups = Vec::new();
+    let mut start = 0;
+    let mut bytes = 0;
+    for (position, pack) in packs.iter().enumerate() {
+        if position > start && bytes + pack.size > COPY_GROUP_BYTES {
+            groups.push(&packs[start..position]);
+            start = position;
+            bytes = 0;
+        }
+        bytes += pack.size;
+    }
+    groups.push(&packs[start..]);
+    groups
+}
+
+/// Returns whether a download failed because of this device's disk.
+fn is_local(error: &Error) -> bool {
+    matches!(
+        error.downcast_ref(),
+        Some(
+            SpaceError::Io(_) | SpaceError::Fetch(FetchError::Transfer(TransferError::Storage(_)))
+        )
+    )
+}
+
+fn sync_error(source: ConnectionError) -> Error {
+    let error = MemberError::Sync {
+        unacknowledged: 0,
+        source,
+    };
+    error.into()
+}
