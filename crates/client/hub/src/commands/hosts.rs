@@ -45,8 +45,17 @@ pub(super) async fn leave(
     let flags = args.folder().clone();
     let folder = flags.open()?;
     let account = folder.account().clone();
-    let member = Member::new(folder);
-    Box::pin(hand_over(session, member, location, url, departure)).await?;
+    let mut member = Member::new(folder);
+    // An unknown host fails here, before any transfer.
+    member.host(url)?;
+    match Box::pin(hand_over(session, member, location, url, departure)).await {
+        // A damaged folder must not keep the account subscribed.
+        Err(error) if departure == Departure::Forced => {
+            let error = error.context("cannot tell what only that host has");
+            session.console.warn(session.console.explain(error));
+        }
+        result => result?,
+    }
     member::run(args, &mut stdout()).await?;
     // The remaining hosts must learn of the departure. A recovered device would otherwise dial the old host.
     let folder = flags.open_or_create(Some(account), false, &mut stderr())?;
@@ -63,7 +72,6 @@ async fn hand_over(
     departure: Departure,
 ) -> Result<()> {
     let console = &session.console;
-    member.host(url)?;
     // Other devices may have added folders and changes.
     Box::pin(sync_records(&mut member, session)).await?;
     let (node, mut spaces) = member.carried_spaces(url)?;

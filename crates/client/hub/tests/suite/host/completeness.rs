@@ -88,6 +88,7 @@ fn adding_a_host_stores_the_files_again_if_the_old_one_is_gone() {
     failed_sync(&laptop, &["--host", &new.url()]);
     new.recover("next", &alice).assert_tree(&alice.tree());
     let batches = batch_count(&laptop);
+    failure(&mut laptop.command(&["member", "host", "leave", &old.url()]));
     let left = laptop.shell(&format!("hub member host leave --force {} 2>&1", old.url()));
     assert!(left.contains("with earlier versions"), "{left}");
     assert_synced(&laptop);

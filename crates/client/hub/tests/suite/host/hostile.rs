@@ -86,6 +86,7 @@ fn hostile_names_are_never_written() {
         assert_ne!(status["unmaterialized"], serde_json::json!([]));
         // Skipped names are not recorded as deleted.
         assert_eq!(device.sync(), version);
+        assert_eq!(device.run(&["sync"])["synced"], false);
     }
     assert_eq!(fs::read(alice.root.join(".hub/config")).unwrap(), config);
     let mut files = testkit::files_below(&host.path(""));
