@@ -57,9 +57,14 @@ pub fn run(data: &[u8]) {
 }
 
 fn check_shape(version: &Version, value: &Value) {
-    let canonical = version.canonical();
-    assert_eq!(canonical, value.canonical());
-    assert!(canonical.len() <= MAX_VERSION_BYTES);
+    let encoded = version.encode();
+    assert_eq!(from_slice(&encoded, MAX_MESSAGE_DEPTH).as_ref(), Ok(value));
+    assert_eq!(encoded.len(), value.canonical().len());
+    assert!(encoded.len() <= MAX_VERSION_BYTES);
+    assert_eq!(
+        version.body_canonical().as_deref(),
+        version.body().map(Value::canonical).as_deref()
+    );
     assert!(version.object().depth() <= MAX_DEPTH);
     assert_eq!(version.seq() == 0, version.chain().is_none());
     assert_eq!(version.log().n == 0, version.log().prev.is_none());
@@ -98,7 +103,7 @@ fn check_signed(version: Version) {
     object.insert("author", author.as_str());
     object.insert("space", SPACE.to_string());
     if let Some(body) = version.body_canonical().filter(|_| !version.deleted()) {
-        object.insert("bodyHash", ContentId::of(body).to_string());
+        object.insert("bodyHash", ContentId::of(&body).to_string());
     }
     let has_note = object.contains("proof");
     if let Some(payload) = note_payload(object.get("proof"), &author) {

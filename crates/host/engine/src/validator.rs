@@ -50,7 +50,7 @@ impl ValidatedVersion {
     /// Its approximate canonical size in bytes.
     pub fn bytes(&self) -> usize {
         let version = &self.checked.version;
-        let body = version.body_canonical().map_or(0, <[u8]>::len);
+        let body = version.body_json().map_or(0, <[u8]>::len);
         version.signed_part().len() + body + ID_AND_SIGNATURE_BYTES
     }
 

@@ -41,7 +41,8 @@ pub struct VersionRow {
     pub envelope: Vec<u8>,
     /// Canonical JSON of the note in `proof`, if it has one.
     pub proof: Option<Vec<u8>>,
-    /// Canonical JSON of the body; `None` for a stub, or a delete without one.
+    /// JSON of the body, which is canonical except for the order of members (02 §3.1). `None` for a
+    /// stub, or a delete without a body.
     pub body: Option<Vec<u8>>,
 }
 
@@ -204,9 +205,9 @@ pub struct RowSet {
     pub versions: HashMap<ContentId, VersionMeta>,
     /// Records by key.
     pub records: HashMap<String, RecordRow>,
-    /// Canonical JSON of the requested bodies.
+    /// JSON of the requested bodies.
     pub bodies: HashMap<ContentId, Vec<u8>>,
-    /// Canonical JSON of the requested waiting versions.
+    /// JSON of the requested waiting versions.
     pub waiting: HashMap<ContentId, Vec<u8>>,
     /// Versions whose rows are damaged. The other fields omit the damaged values, so an absent row
     /// may exist if this is not empty.
@@ -394,7 +395,7 @@ impl WaitingRow {
 /// One commit's changes to the waiting versions. Each id occurs at most once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WaitingWrites {
-    /// Rows to insert or replace, with the version's canonical JSON. `None` keeps the stored JSON.
+    /// Rows to insert or replace, with the version's JSON. `None` keeps the stored JSON.
     pub put: Vec<(WaitingRow, Option<Vec<u8>>)>,
     /// Rows to delete if they exist.
     pub delete: Vec<ContentId>,

@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use bytes::Bytes;
 use engine::Validator;
 use minca_record::content_id::ContentId;
+use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 use minca_record::segment::{SegmentName, SegmentWriter, segment_versions};
 use minca_record::version::{Version, VersionParts};
 use rows::StoredVersion;
@@ -282,12 +283,7 @@ fn compare(
         };
         unseen.remove(&id);
         let is_sufficient = match intact.get(&id) {
-            Some(stored) => Version::from_json(copy).is_ok_and(|copy| {
-                let mut parts = VersionParts::split(&copy);
-                // The version may have been superseded since the flush.
-                parts.body.take_if(|_| stored.body.is_none());
-                parts.join() == encode_version(stored)
-            }),
+            Some(stored) => Version::from_json(copy).is_ok_and(|copy| is_backup_of(&copy, stored)),
             None => validator.validate(copy, space).is_ok(),
         };
         found.backed_up.extend(is_sufficient.then_some(id));
@@ -296,4 +292,19 @@ fn compare(
         found.fault = Some(SegmentFault::Versions);
     }
     found
+}
+
+/// Whether `copy` has everything that `stored` has. The order of a body's members is not signed, so
+/// it may differ (02 §3.1).
+fn is_backup_of(copy: &Version, stored: &StoredVersion) -> bool {
+    let parts = VersionParts::split(copy);
+    if parts.envelope != stored.envelope || parts.proof != stored.proof {
+        return false;
+    }
+    let Some(body) = &stored.body else {
+        // The version may have been superseded since the flush.
+        return true;
+    };
+    parts.body.as_ref() == Some(body)
+        || json::from_slice(body, MAX_MESSAGE_DEPTH).is_ok_and(|body| copy.body() == Some(&body))
 }

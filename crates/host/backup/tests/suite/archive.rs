@@ -13,7 +13,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::files::ChunkList;
-use minca_record::json::{Object, Value};
+use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
 use minca_record::segment::{SegmentName, SegmentWriter, segment_versions};
 use minca_record::version::{Version, VersionParts};
 use object_store::ObjectStoreExt;
@@ -149,6 +149,30 @@ async fn import_copies_versions_under_a_new_writer() {
         let own = bucket.marked_writers(&id).await.unwrap();
         assert_eq!(own.into_keys().collect::<Vec<_>>(), [TARGET_WRITER]);
     }
+}
+
+#[tokio::test]
+async fn export_and_import_keep_the_member_order_of_a_body() {
+    let text = br#"{"title":"a","fields":[{"start":1,"end":2}]}"#;
+    let body = json::from_slice(text, MAX_MESSAGE_DEPTH).unwrap();
+    let constitution = space(&[&key(1)], &[]);
+    let id = constitution.id();
+    let mut signer = VersionSigner::new(key(1), &constitution);
+    let mut version = signer.write_with(&Draft::first("event", ""), |version| {
+        version.insert("bodyHash", ContentId::of(&body.canonical()).to_string());
+    });
+    version.insert("body", body);
+
+    let (bytes, _) = export(&[(constitution, vec![version])]).await;
+    let bucket = HostBucket::new(Arc::new(InMemory::new()), "").unwrap();
+    let mut archive = open_archive(&bytes).unwrap();
+    archive.import(&bucket, TARGET_WRITER, NOW).await.unwrap();
+
+    let segments = bucket.list_segments(&id).await.unwrap();
+    let segment = bucket.get_segment(&id, &TARGET_WRITER, &segments[0].name);
+    let versions = segment_versions(&segment.await.unwrap());
+    let body = versions[0].as_object().unwrap().get("body").unwrap();
+    assert_eq!(body.ordered(), text);
 }
 
 /// A space with one version that references `files`.

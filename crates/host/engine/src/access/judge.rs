@@ -294,7 +294,7 @@ impl Judge {
     }
 
     fn insert_committed(&mut self, event: Arc<Event>, version: &Version) {
-        let body = version.body_canonical().map_or(0, <[u8]>::len);
+        let body = version.body_json().map_or(0, <[u8]>::len);
         if self.committed.insert(event.id, event).is_none() {
             self.stored_bytes += version.signed_part().len() + body;
         }

@@ -219,7 +219,7 @@ impl Ingest {
         let is_named = judge.names_author(&row) && (sender.is_trusted() || !is_former_member);
         let evicted = self
             .waiting
-            .insert(row, sender, is_named, || version.canonical());
+            .insert(row, sender, is_named, || version.encode());
         (0..evicted).for_each(|_| out.record_limit("waiting"));
         // Holding the message until the commit gives backpressure.
         self.pipeline.follow_up().deferred.extend(candidate.batch);

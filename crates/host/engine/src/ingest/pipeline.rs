@@ -315,7 +315,7 @@ impl Pipeline {
                 becomes_whole = form == VersionForm::Whole;
             }
             (Some(VersionForm::Whole), Some(mut stub)) => {
-                if let Some(body) = version.body_canonical() {
+                if let Some(body) = version.body_json() {
                     self.batch.add_body(id, body.to_vec());
                     stub.whole = true;
                     self.overlay.put_version(group, stub);

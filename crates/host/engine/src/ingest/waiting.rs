@@ -211,7 +211,7 @@ impl WaitingSet {
         version: impl FnOnce() -> Vec<u8>,
     ) -> usize {
         match self.unlink(&row.id) {
-            // Copies of one version differ only in whether they have the body.
+            // Copies of one version differ in size only if one lacks the body. The first whole copy stays.
             Some(old) if old.bytes >= row.bytes => {
                 row.bytes = old.bytes;
                 let refused = old.refused.clone();

@@ -14,6 +14,7 @@ mod hosting;
 mod idle;
 mod job_isolation;
 mod lag;
+mod member_order;
 mod memory;
 mod metadata;
 mod pause;

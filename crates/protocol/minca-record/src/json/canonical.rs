@@ -13,16 +13,7 @@ impl Value {
             Value::Bool(false) => out.extend_from_slice(b"false"),
             Value::Number(number) => write_number(*number, out),
             Value::String(text) => write_text(text, out),
-            Value::Array(elements) => {
-                out.push(b'[');
-                for (index, element) in elements.iter().enumerate() {
-                    if index > 0 {
-                        out.push(b',');
-                    }
-                    element.write_canonical(out);
-                }
-                out.push(b']');
-            }
+            Value::Array(elements) => write_array(elements, Value::write_canonical, out),
             Value::Object(object) => object.write_canonical(out),
         }
     }
@@ -44,21 +35,23 @@ impl Object {
     /// Appends the canonical form to `out`, omitting the top-level members in `names`. This
     /// produces the signed part of a version (02 §3.2) or a note (01 §7.1).
     pub fn write_canonical_without(&self, names: &[&str], out: &mut Vec<u8>) {
-        out.push(b'{');
-        let mut first = true;
-        for (name, value) in self.iter() {
-            if names.iter().any(|omitted| name == omitted) {
-                continue;
+        let members = self
+            .iter()
+            .filter(|(name, _)| !names.iter().any(|omitted| *name == omitted));
+        write_object(members, |_, value, out| value.write_canonical(out), out);
+    }
+
+    /// Appends the canonical form to `out`, with the text `json` as the value of the top-level member
+    /// called `replaced`, if there is one.
+    pub(crate) fn write_canonical_replacing(&self, replaced: &str, json: &[u8], out: &mut Vec<u8>) {
+        let write_value = |name: &Text, value: &Value, out: &mut Vec<u8>| {
+            if name.as_str() == Some(replaced) {
+                out.extend_from_slice(json);
+            } else {
+                value.write_canonical(out);
             }
-            if !first {
-                out.push(b',');
-            }
-            first = false;
-            write_text(name, out);
-            out.push(b':');
-            value.write_canonical(out);
-        }
-        out.push(b'}');
+        };
+        write_object(self.iter(), write_value, out);
     }
 
     /// The canonical form, which is always UTF-8.
@@ -67,6 +60,40 @@ impl Object {
         self.write_canonical(&mut out);
         out
     }
+}
+
+/// Appends an array, using `write_element` for each element.
+pub(super) fn write_array(
+    elements: &[Value],
+    write_element: impl Fn(&Value, &mut Vec<u8>),
+    out: &mut Vec<u8>,
+) {
+    out.push(b'[');
+    for (index, element) in elements.iter().enumerate() {
+        if index > 0 {
+            out.push(b',');
+        }
+        write_element(element, out);
+    }
+    out.push(b']');
+}
+
+/// Appends an object with `members` in the given order, using `write_value` for each value.
+pub(super) fn write_object<'a>(
+    members: impl Iterator<Item = (&'a Text, &'a Value)>,
+    write_value: impl Fn(&Text, &Value, &mut Vec<u8>),
+    out: &mut Vec<u8>,
+) {
+    out.push(b'{');
+    for (index, (name, value)) in members.enumerate() {
+        if index > 0 {
+            out.push(b',');
+        }
+        write_text(name, out);
+        out.push(b':');
+        write_value(name, value, out);
+    }
+    out.push(b'}');
 }
 
 /// Appends the string, escaped like ECMAScript's `JSON.stringify`.

@@ -3,11 +3,42 @@
 use super::text::cmp_utf16;
 use super::{Text, Value};
 
+/// The position of a member that was not parsed. Such members follow all parsed ones.
+const UNPARSED: usize = usize::MAX;
+
 /// A JSON object. Member names are unique and sorted by UTF-16 code unit, as in the canonical form
 /// (02 §1).
+///
+/// A parsed object also remembers the order of its members in the text, for
+/// [`Value::write_ordered`]. That order has no effect on equality or on the canonical form.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Object {
-    members: Vec<(Text, Value)>,
+    members: Vec<Member>,
+}
+
+/// A member of an [`Object`].
+#[derive(Clone, Debug)]
+pub(super) struct Member {
+    pub(super) name: Text,
+    pub(super) value: Value,
+    /// The sort key that gives the order of the parsed text, or [`UNPARSED`].
+    pub(super) position: usize,
+}
+
+impl Member {
+    fn unparsed(name: Text, value: Value) -> Member {
+        Member {
+            name,
+            value,
+            position: UNPARSED,
+        }
+    }
+}
+
+impl PartialEq for Member {
+    fn eq(&self, other: &Member) -> bool {
+        self.name == other.name && self.value == other.value
+    }
 }
 
 impl Object {
@@ -16,16 +47,17 @@ impl Object {
         Object::default()
     }
 
-    /// Builds an object from unsorted members. For duplicate names the last value wins (02 §1).
-    pub(super) fn from_members(mut members: Vec<(Text, Value)>) -> Object {
-        let ascending = members.is_sorted_by(|(a, _), (b, _)| a < b);
+    /// Builds an object from unsorted members. A duplicate name has its last value and its first
+    /// position, as in ECMAScript (02 §1).
+    pub(super) fn from_members(mut members: Vec<Member>) -> Object {
+        let ascending = members.is_sorted_by(|a, b| a.name < b.name);
         if !ascending {
             // The sort must be stable so that duplicates stay in input order.
-            members.sort_by(|(a, _), (b, _)| a.cmp(b));
+            members.sort_by(|a, b| a.name.cmp(&b.name));
             members.dedup_by(|later, earlier| {
-                let same = later.0 == earlier.0;
+                let same = later.name == earlier.name;
                 if same {
-                    std::mem::swap(later, earlier);
+                    std::mem::swap(&mut later.value, &mut earlier.value);
                 }
                 same
             });
@@ -36,13 +68,13 @@ impl Object {
     /// The value of the member called `name`.
     pub fn get(&self, name: &str) -> Option<&Value> {
         let index = self.search(name.as_bytes()).ok()?;
-        Some(&self.members[index].1)
+        Some(&self.members[index].value)
     }
 
     /// The value of the member called `name`, which may hold lone surrogates.
     pub fn get_text(&self, name: &Text) -> Option<&Value> {
         let index = self.search(name.as_wtf8()).ok()?;
-        Some(&self.members[index].1)
+        Some(&self.members[index].value)
     }
 
     /// The member called `name`, if it is a string without lone surrogates.
@@ -61,13 +93,14 @@ impl Object {
         self.search(name.as_bytes()).is_ok()
     }
 
-    /// Sets the member called `name` and returns its previous value.
+    /// Sets the member called `name` and returns its previous value. An existing member keeps its
+    /// position.
     pub fn insert(&mut self, name: impl Into<Text>, value: impl Into<Value>) -> Option<Value> {
         let (name, value) = (name.into(), value.into());
         match self.search(name.as_wtf8()) {
-            Ok(index) => Some(std::mem::replace(&mut self.members[index].1, value)),
+            Ok(index) => Some(std::mem::replace(&mut self.members[index].value, value)),
             Err(index) => {
-                self.members.insert(index, (name, value));
+                self.members.insert(index, Member::unparsed(name, value));
                 None
             }
         }
@@ -76,12 +109,28 @@ impl Object {
     /// Removes the member called `name` and returns its value.
     pub fn remove(&mut self, name: &str) -> Option<Value> {
         let index = self.search(name.as_bytes()).ok()?;
-        Some(self.members.remove(index).1)
+        Some(self.members.remove(index).value)
     }
 
     /// The members in canonical order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&Text, &Value)> + DoubleEndedIterator {
-        self.members.iter().map(|(name, value)| (name, value))
+        self.members
+            .iter()
+            .map(|member| (&member.name, &member.value))
+    }
+
+    /// The members in the order of the parsed text, followed by any others in canonical order.
+    pub(super) fn iter_ordered(&self) -> impl Iterator<Item = (&Text, &Value)> {
+        let mut members: Vec<&Member> = self.members.iter().collect();
+        members.sort_by_key(|member| member.position);
+        members
+            .into_iter()
+            .map(|member| (&member.name, &member.value))
+    }
+
+    /// Whether [`Object::iter_ordered`] gives the canonical order. Nested objects are not examined.
+    pub(super) fn is_in_canonical_order(&self) -> bool {
+        self.members.is_sorted_by_key(|member| member.position)
     }
 
     /// The number of members.
@@ -105,7 +154,7 @@ impl Object {
 
     fn search(&self, name: &[u8]) -> Result<usize, usize> {
         self.members
-            .binary_search_by(|(candidate, _)| cmp_utf16(candidate.as_wtf8(), name))
+            .binary_search_by(|member| cmp_utf16(member.name.as_wtf8(), name))
     }
 }
 
@@ -115,7 +164,7 @@ impl<N: Into<Text>, V: Into<Value>> FromIterator<(N, V)> for Object {
         Object::from_members(
             members
                 .into_iter()
-                .map(|(name, value)| (name.into(), value.into()))
+                .map(|(name, value)| Member::unparsed(name.into(), value.into()))
                 .collect(),
         )
     }
@@ -129,10 +178,26 @@ impl<N: Into<Text>, V: Into<Value>, const COUNT: usize> From<[(N, V); COUNT]> fo
 
 impl IntoIterator for Object {
     type Item = (Text, Value);
-    type IntoIter = std::vec::IntoIter<(Text, Value)>;
+    type IntoIter = IntoMembers;
 
-    fn into_iter(self) -> Self::IntoIter {
-        self.members.into_iter()
+    fn into_iter(self) -> IntoMembers {
+        IntoMembers(self.members.into_iter())
+    }
+}
+
+/// An iterator that moves the members out of an [`Object`], in canonical order.
+#[derive(Debug)]
+pub struct IntoMembers(std::vec::IntoIter<Member>);
+
+impl Iterator for IntoMembers {
+    type Item = (Text, Value);
+
+    fn next(&mut self) -> Option<(Text, Value)> {
+        self.0.next().map(|member| (member.name, member.value))
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.0.size_hint()
     }
 }
 
@@ -173,6 +238,12 @@ mod tests {
             "a\u{ff61}",
         ][usize::from(index)]
         .to_owned()
+    }
+
+    #[test]
+    fn a_member_is_no_larger_than_two_values() {
+        // Memory budgets rely on `count_values`, which counts a member as two values.
+        assert!(size_of::<Member>() <= 2 * size_of::<Value>());
     }
 
     proptest! {

@@ -3,6 +3,7 @@
 use thiserror::Error;
 
 use super::number::parse_number;
+use super::object::Member;
 use super::scan::plain_run;
 use super::text::TextBuilder;
 use super::{Object, Text, Value};
@@ -127,7 +128,7 @@ struct Parser<'a> {
     /// The elements parsed so far for all unclosed arrays, concatenated.
     elements: Vec<Value>,
     /// The members parsed so far for all unclosed objects, concatenated.
-    members: Vec<(Text, Value)>,
+    members: Vec<Member>,
 }
 
 enum Container {
@@ -242,7 +243,11 @@ impl<'a> Parser<'a> {
             }
             Container::Object { first_member, name } => {
                 self.check_capacity(self.members.len())?;
-                self.members.push((name, value));
+                self.members.push(Member {
+                    name,
+                    value,
+                    position: self.members.len(),
+                });
                 match byte {
                     b',' => {
                         self.pos += 1;

@@ -3,6 +3,7 @@
 //! [`Version::from_json`] checks a version's shape, [`check`] its hashes, signature and note, and
 //! [`check_chain_links`] its relation to the record's earlier versions.
 
+mod body;
 mod chain;
 pub mod fork;
 pub mod line;
@@ -22,6 +23,9 @@ pub use verify::{
     check_owner, check_scope, check_scope_in_own_space, check_signature, check_space_and_form,
 };
 
+use std::borrow::Cow;
+
+use self::body::EncodedBody;
 use self::links::Link;
 use crate::crypto::content_id::ContentId;
 use crate::encoding::time::item_timestamp;
@@ -39,7 +43,7 @@ pub(crate) const UNSIGNED: [&str; 3] = ["id", "signature", "body"];
 pub struct Version {
     object: Object,
     signed_part: Vec<u8>,
-    body_canonical: Option<Vec<u8>>,
+    encoded_body: Option<EncodedBody>,
     id: ContentId,
     author: Text,
     collection: Box<str>,
@@ -153,9 +157,20 @@ impl Version {
         self.object.get("body")
     }
 
-    /// The canonical form of [`body`](Version::body).
-    pub fn body_canonical(&self) -> Option<&[u8]> {
-        self.body_canonical.as_deref()
+    /// The JSON of [`body`](Version::body) to store and send: its [ordered form](Value::ordered), or
+    /// the canonical form of a sealed body (02 §3.1). Both have the same length.
+    pub fn body_json(&self) -> Option<&[u8]> {
+        Some(&self.encoded_body.as_ref()?.json)
+    }
+
+    /// The canonical form of [`body`](Version::body), which `bodyHash` covers. It is serialized on
+    /// each call if it differs from [`body_json`](Version::body_json).
+    pub fn body_canonical(&self) -> Option<Cow<'_, [u8]>> {
+        let encoded = self.encoded_body.as_ref()?;
+        if encoded.is_canonical {
+            return Some(Cow::Borrowed(&encoded.json));
+        }
+        Some(Cow::Owned(self.body()?.canonical()))
     }
 
     /// The claimed content id of the body. `None` if and only if this is a delete. [`check_body`]
@@ -192,7 +207,7 @@ impl Version {
     /// Whether this is a stub: it has no `body` and is not a delete. Any other version is whole
     /// (02, terms).
     pub fn is_stub(&self) -> bool {
-        !self.deleted && self.body_canonical.is_none()
+        !self.deleted && self.encoded_body.is_none()
     }
 
     /// The signed bytes: the canonical form without `id`, `signature` and `body`. Their content id
@@ -201,9 +216,20 @@ impl Version {
         &self.signed_part
     }
 
-    /// The canonical form of this copy, with all of its members.
+    /// The canonical form of this copy, with all of its members. It loses the order of the body's
+    /// members, so use [`encode`](Version::encode) to store or send a version.
     pub fn canonical(&self) -> Vec<u8> {
         self.object.canonical()
+    }
+
+    /// The JSON of this copy to store and send. It is the canonical form, with all members, except that
+    /// the body is [`body_json`](Version::body_json).
+    pub fn encode(&self) -> Vec<u8> {
+        let body = self.body_json().unwrap_or_default();
+        let mut out = Vec::new();
+        self.object
+            .write_canonical_replacing("body", body, &mut out);
+        out
     }
 
     /// The version's JSON object.
@@ -225,6 +251,7 @@ impl Version {
     }
 }
 
+/// Copies that differ only in the order of members are equal.
 impl PartialEq for Version {
     fn eq(&self, other: &Version) -> bool {
         self.object == other.object

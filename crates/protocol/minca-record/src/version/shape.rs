@@ -1,5 +1,6 @@
 //! Parses a version and checks its shape, that is, its structure and size (02 §4.6).
 
+use super::body::EncodedBody;
 use super::links::are_links;
 use super::record_key::is_record_key;
 use super::{Chain, LogPosition, UNSIGNED, Version};
@@ -136,8 +137,9 @@ pub(super) fn parse(value: Value, log_rule: LogRule) -> Result<Version, ShapeErr
     }
     let mut signed_part = Vec::with_capacity(SIGNED_PART_CAPACITY);
     object.write_canonical_without(&UNSIGNED, &mut signed_part);
-    let body_canonical = object.get("body").map(Value::canonical);
-    let size = canonical_size(&object, &signed_part, body_canonical.as_deref());
+    let encoded_body = object.get("body").map(EncodedBody::new);
+    let body_size = encoded_body.as_ref().map_or(0, |body| body.json.len());
+    let size = canonical_size(&object, &signed_part, body_size);
     if size > MAX_VERSION_BYTES {
         return Err(ShapeError::TooLarge(size));
     }
@@ -183,7 +185,7 @@ pub(super) fn parse(value: Value, log_rule: LogRule) -> Result<Version, ShapeErr
     Ok(Version {
         object,
         signed_part,
-        body_canonical,
+        encoded_body,
         id,
         author,
         collection,
@@ -201,13 +203,13 @@ pub(super) fn parse(value: Value, log_rule: LogRule) -> Result<Version, ShapeErr
 
 /// Computes the size of the full canonical form without serializing it again. Each unsigned member
 /// adds its quoted name, a colon, its value and a comma.
-fn canonical_size(object: &Object, signed_part: &[u8], body: Option<&[u8]>) -> usize {
+fn canonical_size(object: &Object, signed_part: &[u8], body_size: usize) -> usize {
     let mut size = signed_part.len();
     let mut members = 0;
     for name in UNSIGNED {
         let value_size = match (name, object.get(name)) {
             (_, None) => continue,
-            ("body", Some(_)) => body.map_or(0, <[u8]>::len),
+            ("body", Some(_)) => body_size,
             (_, Some(value)) => value.canonical().len(),
         };
         size += name.len() + "\"\":,".len() + value_size;

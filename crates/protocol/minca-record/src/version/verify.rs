@@ -197,7 +197,7 @@ pub fn check_body(version: &Version) -> Result<(), VersionError> {
     };
     let claimed = version.body_hash().and_then(Text::as_str);
     let claimed = claimed.and_then(|hash| ContentId::parse(hash).ok());
-    if claimed == Some(ContentId::of(body)) {
+    if claimed == Some(ContentId::of(&body)) {
         return Ok(());
     }
     Err(VersionError::BodyMismatch)

@@ -13,6 +13,7 @@ mod identity_sections;
 mod json;
 mod judged;
 mod keys;
+mod member_order;
 mod notes;
 mod placement;
 mod policies;

@@ -20,6 +20,7 @@ fn signed_parts_and_stubs_match_the_vectors() {
         assert_eq!(version.id(), id(case, "id"));
         assert_eq!(ContentId::of(signed), version.id());
         let body = version.body_canonical();
+        let body = body.as_deref();
         assert_eq!(body, case["bodyCanonical"].as_str().map(str::as_bytes));
         let body_hash = version.body_hash().and_then(|hash| hash.as_str());
         assert_eq!(body_hash, case["bodyHash"].as_str());
@@ -62,7 +63,7 @@ fn version_hash_ignores_json_formatting() {
         assert_eq!(version.canonical(), string(case, "canonical").as_bytes());
         assert_eq!(version.signed_part(), string(case, "signedPart").as_bytes());
         let body = string(case, "bodyCanonical").as_bytes();
-        assert_eq!(version.body_canonical(), Some(body));
+        assert_eq!(version.body_canonical().as_deref(), Some(body));
         assert_eq!(ContentId::of(body), id(case, "bodyHash"));
         assert_eq!(version.id(), id(case, "id"));
         assert_eq!(ContentId::of(version.signed_part()), version.id());

@@ -47,7 +47,7 @@ fn large_push_is_split_and_not_rewritten() {
 fn deleted_body_and_file_are_removed_by_their_writer() {
     let shared = SharedFolder::new();
     let (version, _) = write_film(&mut shared.replica("a"));
-    let body = str::from_utf8(version.body_canonical().unwrap()).unwrap();
+    let body = str::from_utf8(version.body_json().unwrap()).unwrap();
     let has_body = || {
         shared
             .segments()

@@ -297,13 +297,13 @@ impl Front {
     }
 
     pub async fn push(&mut self, connection: u64, version: &Object) {
-        let version = version.canonical();
+        let version = version.ordered();
         self.send_sync(connection, |out| write_push_update(out, &version))
             .await;
     }
 
     pub async fn send_versions(&mut self, connection: u64, versions: &[Object]) {
-        let versions: Vec<Vec<u8>> = versions.iter().map(Object::canonical).collect();
+        let versions: Vec<Vec<u8>> = versions.iter().map(Object::ordered).collect();
         self.send_sync(connection, |out| {
             write_versions(out, None, versions.iter().map(Vec::as_slice));
         })
