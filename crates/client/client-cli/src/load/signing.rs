@@ -121,7 +121,7 @@ impl ScriptPlan {
                     prev: Some(version.id()),
                 };
                 ids.push(version.id());
-                encoded.push(version.canonical());
+                encoded.push(version.encode());
             }
             let mut message = match (self.kind, encoded.as_slice()) {
                 (PushKind::Live, [version]) => live_push(&did, version),

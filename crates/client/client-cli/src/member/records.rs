@@ -98,7 +98,9 @@ pub(super) fn list(folder: &MemberFolder, args: &ListArgs, out: Output<'_>) -> R
     for record in records {
         let is_confirmed = unconfirmed.binary_search(&record.id).is_err();
         if args.json {
-            print_json(out, &to_json(record, is_confirmed))?
+            // `print_json` would sort the body's members.
+            out.write_all(&to_json(record, is_confirmed).ordered())?;
+            writeln!(out)?
         } else {
             print_record(out, &record)?
         }
@@ -108,9 +110,9 @@ pub(super) fn list(folder: &MemberFolder, args: &ListArgs, out: Output<'_>) -> R
 
 fn print_record(out: Output<'_>, record: &Record) -> Result<()> {
     let body = match &record.body {
-        // The canonical form is valid UTF-8 but leaves the control characters U+007F to U+009F
+        // The ordered form is valid UTF-8 but leaves the control characters U+007F to U+009F
         // unescaped.
-        OpenedBody::Body(body) => escape_control(&String::from_utf8_lossy(&body.canonical())),
+        OpenedBody::Body(body) => escape_control(&String::from_utf8_lossy(&body.ordered())),
         OpenedBody::Unreadable => "(unreadable: encrypted with another key)".to_owned(),
         OpenedBody::Stub | OpenedBody::Deleted => "(content not synced yet)".to_owned(),
     };

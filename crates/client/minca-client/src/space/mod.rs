@@ -429,7 +429,7 @@ impl Space {
             &keys.seal_key,
             RECORD_BODY,
             &associated_data,
-            &plaintext.canonical(),
+            &plaintext.ordered(),
             nonce,
         )?;
         Ok(Value::from(Object::from([

@@ -174,7 +174,7 @@ impl SyncMachine {
 
     /// Pushes a committed local version to the peers that hold its collection (05 §7).
     pub fn push(&mut self, version: &Version) -> Vec<Effect> {
-        let encoded = version.canonical();
+        let encoded = version.encode();
         for (to, peer) in &mut self.peers {
             if peer.records.track_push(version) {
                 self.outbox

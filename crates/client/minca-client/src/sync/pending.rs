@@ -47,7 +47,7 @@ impl PendingBuffer {
         if let Some(pending) = self.versions.get_mut(&id) {
             pending.senders.extend(senders);
             if pending.verified.version.is_stub() && !verified.version.is_stub() {
-                let bytes = verified.version.canonical().len();
+                let bytes = verified.version.encode().len();
                 self.bytes = self.bytes - pending.bytes + bytes;
                 pending.bytes = bytes;
                 pending.verified = verified;
@@ -55,7 +55,7 @@ impl PendingBuffer {
             }
             return;
         }
-        let bytes = verified.version.canonical().len();
+        let bytes = verified.version.encode().len();
         self.bytes += bytes;
         self.versions.insert(
             id,
@@ -193,7 +193,7 @@ mod tests {
         let mut buffer = PendingBuffer::default();
         let dependency = version_dependency(b"a");
         let whole = version(1, "a", 10_000);
-        let whole_bytes = whole.version.canonical().len();
+        let whole_bytes = whole.version.encode().len();
         let mut stub = version(1, "a", 10_000);
         stub.version = to_stub(&stub.version);
         buffer.add(stub, senders(1), dependency);

@@ -235,7 +235,7 @@ impl SegmentMirror {
         while remaining.peek().is_some() {
             let (mut content, mut versions) = (SegmentWriter::new(), Vec::new());
             while let Some(version) = remaining.next_if(|_| content.len() < TARGET_SEGMENT_BYTES) {
-                content.push(&version.canonical());
+                content.push(&version.encode());
                 versions.push((version.id(), version.is_stub()));
             }
             let bytes = content.finish();

@@ -63,7 +63,7 @@ impl Entry {
                     out.extend_from_slice(b"\"own\":true,");
                 }
                 out.extend_from_slice(b"\"version\":");
-                out.extend_from_slice(&version.canonical());
+                out.extend_from_slice(&version.encode());
                 out.push(b'}');
             }
             Entry::Stored { by, ids } => {

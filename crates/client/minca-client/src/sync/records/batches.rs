@@ -34,7 +34,7 @@ pub(super) fn split_newest_first(
     let mut messages: Vec<(Vec<ContentId>, Batch)> = Vec::new();
     let (mut ids, mut batch, mut bytes) = (Vec::new(), Batch::new(), 0);
     for record in records {
-        let encodings: Vec<Vec<u8>> = record.iter().map(|version| version.canonical()).collect();
+        let encodings: Vec<Vec<u8>> = record.iter().map(|version| version.encode()).collect();
         let size: usize = encodings.iter().map(Vec::len).sum();
         let fits_in_batch = batch.len() + encodings.len() <= MAX_IDS && bytes + size <= max_bytes;
         let mut start_new_batch = !batch.is_empty() && !fits_in_batch;
@@ -63,7 +63,7 @@ pub(super) fn want_response(
 ) -> Batch {
     let (mut batch, mut bytes) = (Batch::new(), 0);
     for version in requested {
-        let encoded = version.canonical();
+        let encoded = version.encode();
         bytes += encoded.len();
         if bytes > max_bytes && !batch.is_empty() {
             break;
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn versions_of_a_record_share_a_batch_if_they_fit() {
         let found = versions(&[(3, 900), (3, 900)]);
-        let size = found[0].canonical().len();
+        let size = found[0].encode().len();
         let messages = split_newest_first(&found, 4 * size + 1000);
         assert_eq!(
             messages
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn want_response_is_limited_but_not_empty() {
         let found = versions(&[(1, 900); 5]);
-        let size = found[0].canonical().len();
+        let size = found[0].encode().len();
         assert_eq!(want_response(found.clone(), 3 * size + 100).len(), 3);
         assert_eq!(want_response(found, 1).len(), 1);
         assert_eq!(want_response([], size), Batch::new());
