@@ -60,10 +60,10 @@ try {
   await check('support-subscription', 'Export and erasure');
   const [download] = await Promise.all([page.waitForEvent('download'), click('button', 'Export data')]);
   await download.saveAs(archive);
-  await click('link', 'Erase account');
+  await click('link', 'Erase subscription');
   await check('erasure-preview', 'upload their data again');
   await click('button', 'Erase for good');
-  await check('erased', 'The account is erased');
+  await check('erased', 'The subscription is erased');
 
   await click('link', 'Audit log');
   await check('support-audit', 'takedown erase');

@@ -1,4 +1,4 @@
-//! Erases an account at its user's request, after a preview.
+//! Erases a subscription at its user's request, after a preview.
 
 use std::sync::Arc;
 
@@ -16,20 +16,20 @@ use super::error::AdminError;
 use crate::web::{FormatMoney, FormatNumber};
 
 const OUT_OF_DATE: &str =
-    "the account has changed since the preview, so nothing was erased: read the preview again";
+    "the subscription has changed since the preview, so nothing was erased: read the preview again";
 
-/// What the erasure of an account deletes and keeps.
+/// What the erasure of a subscription deletes and keeps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ErasureView {
-    /// The ids of the subscriptions that are deleted.
+    /// The id of the subscription that is deleted, as a list of one.
     pub subscriptions: Vec<String>,
-    /// The accounts that those subscriptions belong to.
+    /// The account that the subscription names, if any. This is no proof of who the subscriber is.
     pub accounts: Vec<String>,
     /// The reminder addresses that are removed.
     pub addresses: Vec<String>,
     /// The number of monthly payments that are cancelled.
     pub monthly_payments: u64,
-    /// The spaces that the subscriptions host or retain.
+    /// The spaces that the subscription hosts or retains.
     pub spaces: Vec<ErasedSpaceView>,
     /// What the operator should know before confirming.
     pub warnings: Vec<String>,
@@ -55,7 +55,7 @@ pub struct ErasureRequest {
     pub confirmation: String,
 }
 
-/// Shows what erasing an account would delete. `id` is an account's DID, or identifies one subscription.
+/// Shows what erasing a subscription would delete. `id` is anything that the search resolves to one subscription.
 #[utoipa::path(
     get,
     path = "/admin/subscriptions/{id}/erasure",
@@ -68,7 +68,7 @@ pub(super) async fn preview_erasure(
     Ok(Json(admin.plan_erasure(&id).await?.1))
 }
 
-/// Erases an account for good, unless it has changed since the preview. Its spaces are deleted in the background.
+/// Erases a subscription for good, unless it has changed since the preview. Its spaces are deleted in the background.
 #[utoipa::path(
     post,
     path = "/admin/subscriptions/{id}/erasure",
@@ -105,14 +105,15 @@ pub(super) async fn erase(
 
 impl Admin {
     async fn plan_erasure(&self, text: &str) -> Result<(ErasurePlan, ErasureView), AdminError> {
-        let (service, ids) = (self.service()?, self.resolve_account(text).await?);
+        let service = self.service()?;
+        let id = self.resolve(text).await?;
         if self.store.is_restoring().await? {
             return Err(AdminError::unavailable(
                 "a restore is running, so the other subscribers of a space are not known yet: try \
                  again when it has finished",
             ));
         }
-        let plan = self.store.plan_erasure(&ids).await?;
+        let plan = self.store.plan_erasure(&[id]).await?;
         if plan.subscriptions.is_empty() && plan.recipients.is_empty() && plan.spaces.is_empty() {
             return Err(AdminError::not_found(
                 "subscription not found, so there is nothing to erase. To erase one space, take it down. \
@@ -133,7 +134,6 @@ impl Admin {
             warnings: Vec::new(),
             confirmation: plan.fingerprint().to_string(),
         };
-        view.accounts.dedup();
         for id in &plan.ids {
             view.addresses.extend(service.addresses_of(id).await?);
         }
@@ -170,10 +170,10 @@ impl Admin {
                 && (self.store.subscriptions_of(&carry.account).await?.iter())
                     .any(|it| is_other(&it.id))
             {
-                let account = carry.account;
-                warnings.push(format!(
-                    "The account has other subscriptions, which remain. To include them, erase {account}."
-                ));
+                warnings.push(
+                    "Other subscriptions name the same account. They remain, and may belong to other people."
+                        .to_owned(),
+                );
             }
         }
         let is_shared = |it: &&PlannedSpace| it.kept_because == Some(KeepReason::OtherSubscriber);
@@ -183,7 +183,7 @@ impl Admin {
             let pays_for_itself = |(it, _): &(Reference, bool)| *it == Reference::SelfFunded;
             if references.by_subscriptions.iter().any(pays_for_itself) && is_other(&own) {
                 warnings.push(format!(
-                    "The space {space} has its own subscription. If it is this user's, erase {own} too."
+                    "The space {space} has its own subscription, which remains. Any member may be paying for it."
                 ));
             }
         }
@@ -212,7 +212,7 @@ impl ErasureView {
         lines.extend(
             self.accounts
                 .iter()
-                .map(|did| format!("The account is {did}.")),
+                .map(|did| format!("The subscription names the account {did}.")),
         );
         lines.extend(
             self.subscriptions

@@ -17,7 +17,7 @@ use minca_hosting::quota::PassState;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use serde_json::{Value, json};
-use store::SpaceReader;
+use store::{SpaceReader, SuspensionTarget};
 use tokio::net::unix::pipe::pipe;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -37,7 +37,7 @@ static EXPORTS: Semaphore = Semaphore::const_new(2);
 
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Streams a tar archive of an account's spaces, subscriptions, ledgers and reminder addresses. `id` is as for an erasure.
+/// Streams a tar archive of one subscription, with its spaces, ledger and reminder addresses. `id` is as for an erasure.
 #[utoipa::path(
     post,
     path = "/admin/subscriptions/{id}/export",
@@ -47,7 +47,7 @@ pub(super) async fn export_account(
     Extension(admin): Extension<Arc<Admin>>,
     Path(id): Path<String>,
 ) -> Result<Response, AdminError> {
-    let ids = admin.resolve_account(&id).await?;
+    let ids = [admin.resolve(&id).await?];
     let (spaces, description) = admin.describe_account(&ids).await?;
     let (sender, receiver) = pipe().map_err(AdminError::unavailable)?;
     let out = File::from(sender.into_blocking_fd().map_err(AdminError::unavailable)?);
@@ -96,11 +96,17 @@ impl Admin {
         for id in ids {
             let subscription = self.require_subscription(id).await?;
             if let Some(referrer) = subscription.referrer_id() {
-                let passed = self.store.usage(&referrer).await?.passed.into_iter();
-                let own = passed.filter(|it| {
+                let passed = self.store.usage(&referrer).await?.passed;
+                // Only a pass shows that the account itself uses the carry space. Without one, it
+                // may be someone else's space that the subscriber has attached with an invite.
+                let takedown = SuspensionTarget::Space(referrer);
+                if !passed.is_empty() && !self.store.is_suspended(&takedown).await? {
+                    spaces.insert(referrer);
+                }
+                let own = passed.into_iter().filter(|it| {
                     !it.is_suspended && !it.is_removed && it.state != PassState::Waiting
                 });
-                spaces.extend(own.map(|it| it.space).chain([referrer]));
+                spaces.extend(own.map(|it| it.space));
             }
             descriptions.push(json!({
                 "details": self.details(id).await?,

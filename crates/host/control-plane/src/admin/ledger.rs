@@ -8,7 +8,6 @@ use axum::{Extension, Json};
 use minca_hosting::billing::{Event, LedgerState, Money, Posting, StatementLine, statement};
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
-use store::SubscriptionSearch;
 use utoipa::{IntoParams, ToSchema};
 
 use super::audit_writer::AuditEvent;
@@ -20,6 +19,11 @@ use crate::payments::Purpose;
 
 const MAX_KEY_LENGTH: usize = 64;
 const MAX_NOTE_LENGTH: usize = 200;
+
+/// The prefixes of Stripe's ids for a payment, a refund or a dispute, and for the events that report them.
+const STRIPE_PREFIXES: [&str; 11] = [
+    "cs_", "in_", "inpay_", "pi_", "ch_", "py_", "re_", "pyr_", "dp_", "du_", "evt_",
+];
 
 /// A manual adjustment of a balance.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -213,24 +217,12 @@ impl Admin {
 
     /// Fails if `id` is an account's DID. A credit would go to a new subscription that nobody uses.
     async fn reject_account(&self, id: &SubscriptionId) -> Result<(), AdminError> {
-        let SubscriptionId::Account(did) = id else {
-            return Ok(());
-        };
-        let search = SubscriptionSearch {
-            text: &did.to_string(),
-            ..SubscriptionSearch::default()
-        };
-        let found = self.search(&search, PAGE_SIZE).await?;
-        match found.first() {
-            Some(other) if found.iter().all(|row| row.id != search.text) => {
-                let message = format!(
-                    "this is an account's DID: use its subscription, {}",
-                    other.id
-                );
-                Err(AdminError::invalid(message))
-            }
-            _ => Ok(()),
+        let resolved = self.resolve(&id.to_string()).await?;
+        if resolved != *id {
+            let message = format!("this is an account's DID: use its subscription, {resolved}");
+            return Err(AdminError::invalid(message));
         }
+        Ok(())
     }
 
     /// Fails if the ledger has the posting's key with another amount.
@@ -271,11 +263,11 @@ impl CreditRequest {
                 format!("expected a key of 1 to {MAX_KEY_LENGTH} letters, digits, - or _");
             return Err(AdminError::invalid(message));
         }
-        if ["cs_", "in_", "pi_", "ch_"]
+        if STRIPE_PREFIXES
             .iter()
             .any(|prefix| self.key.starts_with(prefix))
         {
-            let message = "this key names a Stripe payment, which a credit would count twice: run \
+            let message = "this key names a Stripe payment or event, which a credit would count twice: run \
                 `holdfast admin reconcile` to add it";
             return Err(AdminError::invalid(message));
         }

@@ -120,22 +120,12 @@ impl Admin {
     /// The one subscription that a whole identifier stands for. A space id stands for the space's own
     /// subscription. The result need not exist.
     ///
+    /// An account's DID never stands for several subscriptions, because they may belong to different
+    /// people: anyone with one of the account's view-only invites can subscribe in its name.
+    ///
     /// # Errors
     /// The identifier matches nothing, or several subscriptions.
     pub(super) async fn resolve(&self, text: &str) -> Result<SubscriptionId, AdminError> {
-        let ids = self.resolve_account(text).await?;
-        match (parse_id(text.trim()), &ids[..]) {
-            (Ok(id), _) if ids.contains(&id) => Ok(id),
-            (_, [id]) => Ok(*id),
-            _ => Err(ambiguous(&ids)),
-        }
-    }
-
-    /// Like [`Admin::resolve`], but an account's DID stands for all of its subscriptions.
-    pub(super) async fn resolve_account(
-        &self,
-        text: &str,
-    ) -> Result<Vec<SubscriptionId>, AdminError> {
         self.service()?;
         let text = text.trim();
         let Ok(id) = parse_id(text) else {
@@ -149,24 +139,23 @@ impl Admin {
                 [id @ SubscriptionId::Space(_)] => Err(AdminError::conflict(format!(
                     "this belongs to the subscription of a shared space: name it as {id}"
                 ))),
-                [_] => Ok(ids),
+                [id] => Ok(id),
                 _ => Err(ambiguous(&ids)),
             };
         };
-        let mut ids = Vec::new();
-        if let SubscriptionId::Account(did) = &id {
-            ids.extend(
-                self.store
-                    .subscriptions_of(did)
-                    .await?
-                    .iter()
-                    .map(|it| it.id),
-            );
+        let SubscriptionId::Account(did) = &id else {
+            return Ok(id);
+        };
+        if self.store.subscription_revision(&id).await?.is_some() {
+            return Ok(id);
         }
-        if ids.is_empty() || self.store.subscription_revision(&id).await?.is_some() {
-            ids.push(id);
+        let subscriptions = self.store.subscriptions_of(did).await?;
+        let ids: Vec<_> = subscriptions.iter().map(|found| found.id).collect();
+        match ids[..] {
+            [] => Ok(id),
+            [only] => Ok(only),
+            _ => Err(ambiguous(&ids)),
         }
-        Ok(ids)
     }
 
     async fn by_address_or_payment(&self, text: &str) -> Result<Vec<SubscriptionId>, AdminError> {
@@ -182,6 +171,7 @@ fn ambiguous(ids: &[SubscriptionId]) -> AdminError {
     let listed = Vec::from_iter(ids.iter().take(LISTED_CANDIDATES).map(ToString::to_string));
     let (count, listed) = (ids.len(), listed.join(", "));
     AdminError::conflict(format!(
-        "this matches {count} subscriptions, so name one of them: {listed}"
+        "this matches {count} subscriptions, which may belong to different people, so name one of \
+         them: {listed}"
     ))
 }

@@ -165,7 +165,7 @@ pub(super) async fn take_down(
     let before = admin.space(space).await?;
     if request.erase && before.references.iter().any(|it| it.is_carry_space) {
         return Err(AdminError::conflict(
-            "this is a carry space, which lists an account's other spaces: erase the account instead",
+            "this is a carry space, which lists an account's other spaces: erase the subscription that attached it instead",
         ));
     }
     let event = AuditEvent::new(if request.erase {
@@ -319,7 +319,7 @@ impl Admin {
                     && self.store.subscriptions_of(&did).await?.is_empty() =>
             {
                 Err(AdminError::invalid(format!(
-                    "this DID is a subscription's, not an account's: use `{SUBSCRIPTION_PREFIX}{did}`, or the account's DID"
+                    "this DID is a subscription's, not an account's: use `{SUBSCRIPTION_PREFIX}{did}`"
                 )))
             }
             _ => Ok(()),

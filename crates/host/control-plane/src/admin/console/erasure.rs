@@ -1,4 +1,4 @@
-//! The pages that preview and confirm the erasure of an account.
+//! The pages that preview and confirm the erasure of a subscription.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(super) async fn show(
     let first = preview.subscriptions.first().map_or("", String::as_str);
     let confirmation = ConfirmationPage {
         layout,
-        title: "Erase this account?",
+        title: "Erase this subscription?",
         effects: preview.effects(),
         back: format!("/console/subscriptions/{first}"),
         warnings: preview.warnings,

@@ -56,6 +56,10 @@ struct SubscriptionPage {
     usage: Option<UsageView>,
     limits: Option<LimitsView>,
     is_suspended: bool,
+    /// Whether the subscription itself, or the space that it belongs to, is suspended.
+    has_own_suspension: bool,
+    /// The account that the subscription names, if that account is suspended.
+    suspended_account: Option<String>,
     plot: Option<Plot>,
     /// The cursor of the ledger's next page.
     next: Option<usize>,
@@ -88,14 +92,7 @@ pub(super) async fn submit(
         key: form.key,
         note: form.note,
     };
-    let found = admin.store.subscription(&id).await?;
-    // The button lifts the account's suspension, if that is the one in effect.
-    let found = found.filter(|it| it.lifecycle.is_suspended && !it.lifecycle.has_own_suspension);
-    let target = match (id, found.and_then(|it| it.carry)) {
-        (SubscriptionId::Account(_), Some(carry)) => SuspensionTarget::Account(carry.account),
-        (SubscriptionId::Account(key), None) => SuspensionTarget::Subscription(key),
-        (SubscriptionId::Space(space), _) => SuspensionTarget::Space(space),
-    };
+    let target = suspension_target(id);
     let reason = Some(form.reason.trim()).filter(|reason| !reason.is_empty());
     let (done, error) = match form.action {
         Action::Credit => ("credit", admin.credit(id, &credit).await.err()),
@@ -119,6 +116,14 @@ pub(super) async fn submit(
     Ok(page(error.status, &details))
 }
 
+/// The page's buttons never act on the account, which may have other people's subscriptions.
+fn suspension_target(id: SubscriptionId) -> SuspensionTarget {
+    match id {
+        SubscriptionId::Account(key) => SuspensionTarget::Subscription(key),
+        SubscriptionId::Space(space) => SuspensionTarget::Space(space),
+    }
+}
+
 impl SubscriptionPage {
     async fn load(
         admin: &Admin,
@@ -129,7 +134,12 @@ impl SubscriptionPage {
         let details = admin.details(id).await?;
         let mut statement = admin.statement(id, query.before, PAGE_ROWS + 1).await?;
         let history = admin.store.usage_history(id).await?;
+        let subscription = admin.require_subscription(id).await?;
+        let account = subscription.carry.map(|carry| carry.account);
+        let suspended_account = account.filter(|_| subscription.lifecycle.is_suspended);
         Ok(SubscriptionPage {
+            has_own_suspension: admin.store.is_suspended(&suspension_target(*id)).await?,
+            suspended_account: suspended_account.map(|did| did.to_string()),
             layout,
             query,
             is_suspended: details

@@ -232,3 +232,79 @@ async fn denying_an_admitted_account_keeps_its_data_until_the_stated_date() {
     world.run_until(100).await;
     assert!(world.deleted.is_empty() && world.is_hosted(user.space).await);
 }
+
+/// Subscribes in the name of the account 1, with a view-only invite to one of its spaces.
+async fn impostor(world: &World) -> User {
+    let impostor = User::with_subscription(1, 9);
+    assert_eq!(impostor.attach(world).await, 200);
+    impostor.confirm_address(world).await;
+    impostor
+}
+
+#[tokio::test]
+async fn an_account_with_several_subscriptions_identifies_none_of_them() {
+    let mut world = World::start(free_tier()).await;
+    let ann = User::sign_up(&mut world, 1, 0, MB / 10).await;
+    impostor(&world).await;
+    let audit = world.admin("GET", "audit", Value::Null).await;
+    for (method, resource, body) in [
+        ("GET", "", Value::Null),
+        ("GET", "/ledger", Value::Null),
+        ("GET", "/erasure", Value::Null),
+        ("POST", "/erasure", json!({ "confirmation": "" })),
+        ("POST", "/export", Value::Null),
+        ("POST", "/credits", json!({ "amount": "5", "key": "a" })),
+        ("PUT", "/quota", json!({ "bytes": 1 })),
+        ("PUT", "/allowances", json!({ "bytes": 1 })),
+        ("PUT", "/paid-until", json!({ "paid_until": 1 })),
+    ] {
+        let path = format!("subscriptions/{}{resource}", ann.account.did());
+        let (status, text) = world.try_admin(method, &path, body).await;
+        assert!(
+            status == 409 && text.contains("2 subscriptions"),
+            "{path}: {text}"
+        );
+    }
+    assert_eq!(world.admin("GET", "audit", Value::Null).await, audit);
+}
+
+#[tokio::test]
+async fn an_impostors_export_and_erasure_concern_nothing_of_the_account() {
+    let mut world = World::start(free_tier()).await;
+    let ann = User::sign_up(&mut world, 1, 0, MB).await;
+    let impostor = impostor(&world).await;
+    let shared = impostor.carry_space;
+    let notice = world.store().usage(&ann.carry_space).await.unwrap().notice;
+    assert!(notice.is_some());
+
+    let path = format!("subscriptions/{}/export", impostor.address);
+    let (status, archive) = world.try_admin("POST", &path, Value::Null).await;
+    assert_eq!(status, 200);
+    assert!(
+        !archive.contains(&format!("\"space\": \"{shared}")) && !archive.contains(&ann.address)
+    );
+
+    let shown = preview(&world, &impostor.address).await;
+    assert_eq!(shown["subscriptions"], json!([impostor.id().to_string()]));
+    assert!(!shown["warnings"].to_string().contains("did:key"));
+    assert_eq!(erase(&world, &impostor.address, &shown).await.0, 200);
+    assert!(world.is_hosted(ann.space).await);
+    let usage = world.store().usage(&ann.carry_space).await.unwrap();
+    assert_eq!(usage.notice, notice);
+}
+
+#[tokio::test]
+async fn only_the_erasure_of_the_accounts_own_subscription_ends_its_admission() {
+    let policy = minca_hosting::policy::Policy::free(Some([].into()));
+    let mut world = World::start(policy).await;
+    let ann = User::new(1);
+    let path = format!("accounts/{}", ann.account.did());
+    world.admin("PUT", &path, Value::Null).await;
+    let id = impostor(&world).await.id().to_string();
+    assert_eq!(erase(&world, &id, &preview(&world, &id).await).await.0, 200);
+
+    ann.start(&mut world, MB / 10).await;
+    let id = ann.id().to_string();
+    assert_eq!(erase(&world, &id, &preview(&world, &id).await).await.0, 200);
+    assert_eq!(world.admin("GET", "accounts", Value::Null).await, json!([]));
+}

@@ -103,7 +103,7 @@ async fn every_route_of_the_console_needs_its_role() {
             );
         }
         let page = session.get(&format!("/console{subscription}")).await;
-        assert_eq!(page.text.contains("Erase account"), rank > 0);
+        assert_eq!(page.text.contains("Erase subscription"), rank > 0);
         let forms = [&subscription, &erasure, &export, "/spaces/x", "/accounts"];
         for (path, required) in forms
             .map(|path| (path, 1))

@@ -164,6 +164,21 @@ async fn a_form_needs_its_sessions_token_and_the_same_origin() {
 }
 
 #[tokio::test]
+async fn a_subscriptions_page_does_not_lift_the_suspension_of_its_account() {
+    let port = AdminPort::start(priced(), || NOW).await;
+    let path = format!("/console/subscriptions/{}", port.subscribe(1, NOW).await);
+    let target = store::SuspensionTarget::Account(did(254));
+    let suspension = store::DecisionContent::Suspension(target, None);
+    let store = &port.host.store;
+    store.decide(&suspension, "sam", NOW).await.unwrap();
+    let session = port.log_in().await;
+    session.submit(&path, &[("action", "resume")]).await;
+    assert!(store.is_suspended(&target).await.unwrap());
+    let page = session.get(&path).await;
+    page.assert_page(200, &["The account is suspended", "Suspend subscription"]);
+}
+
+#[tokio::test]
 async fn forms_are_idempotent_audited_and_escaped() {
     let port = AdminPort::start(priced(), || NOW).await;
     let path = format!("/console/subscriptions/{}", port.subscribe(1, NOW).await);

@@ -33,9 +33,10 @@ pub(super) enum SupportCommand {
     },
     /// List the spaces in which members' versions wait for a version that the host lacks
     Stalled(ConfigArgs),
-    /// Write an account's spaces, ledger and reminder addresses to an archive
+    /// Write a subscription's spaces, ledger and reminder addresses to an archive
     Export {
-        /// An account's DID, a subscription id, a payment id or a reminder address
+        /// The subscription's id, or an account's DID, payment id or reminder address that matches
+        /// no other subscription
         id: String,
         /// Archive to create, which must not exist, or `-` for standard output
         #[arg(long, value_name = "FILE")]
@@ -43,9 +44,10 @@ pub(super) enum SupportCommand {
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Erase an account for good, after a preview
+    /// Erase a subscription for good, after a preview
     Erase {
-        /// An account's DID, a subscription id, a payment id or a reminder address
+        /// The subscription's id, or an account's DID, payment id or reminder address that matches
+        /// no other subscription
         id: String,
         /// Do not ask for confirmation
         #[arg(long)]
@@ -328,7 +330,7 @@ impl Render for ErasureView {
     fn render(&self) -> String {
         let deleted = self.spaces.iter().filter(|it| it.kept_because.is_none());
         let spaces = plural(deleted.count() as u64, "space");
-        format!("The account is erased. The host is deleting {spaces}.")
+        format!("The subscription is erased. The host is deleting {spaces}.")
     }
 }
 

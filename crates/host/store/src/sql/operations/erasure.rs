@@ -55,11 +55,19 @@ const ERASE_SPACE: [&str; 4] = [
     "DELETE FROM shared_space_limits WHERE space = $1",
 ];
 
-/// The rows about a subscription, apart from its own and its ledger.
-const ERASE_USAGE: [&str; 3] = [
+/// The rows about a subscription, apart from its own and its ledger. The account's quota notice
+/// stays while another subscription names the account.
+const ERASE_USAGE: [&str; 4] = [
     "DELETE FROM payer_usage WHERE id = $1",
     "DELETE FROM usage_history WHERE id = $1",
     "UPDATE spaces SET last_payer = NULL WHERE last_payer = $1",
+    "DELETE FROM quota_notices WHERE account = (
+        SELECT c.account FROM subscriptions s INNER JOIN carry_spaces c ON c.carry_space = s.carry_space
+        WHERE s.id = $1
+    ) AND NOT EXISTS (
+        SELECT 1 FROM carry_spaces c INNER JOIN subscriptions s ON s.carry_space = c.carry_space
+        WHERE c.account = quota_notices.account AND s.id <> $1
+    )",
 ];
 
 /// Erasure on request.
@@ -103,8 +111,17 @@ impl Store {
                 recipients: column(&plan.recipients, |id| ErasedRecipient(*id)),
                 spaces: describe_spaces(&mut tx, &spaces).await?,
             };
+            // Only a pass shows that the account itself uses a carry space. Erasing any other
+            // subscription must not end the account's admission.
+            let mut proven = Vec::new();
+            for carry in plan.subscriptions.iter().flat_map(|erased| &erased.carry) {
+                let sql = "SELECT EXISTS (SELECT 1 FROM passes WHERE carry_space = $1)";
+                if tx.fetch_one::<bool>(sql, &[&carry.space]).await? {
+                    proven.push(carry);
+                }
+            }
             let key = decisions::make(&mut tx, DecisionContent::Erasure(erasure), by, at).await?;
-            for carry in plan.subscriptions.iter().flat_map(|it| &it.carry) {
+            for carry in proven {
                 let sql = "SELECT EXISTS (SELECT 1 FROM carry_spaces WHERE account = $1)";
                 if !tx.fetch_one::<bool>(sql, &[&carry.account]).await? {
                     let admission = DecisionContent::Admission(carry.account);
@@ -244,10 +261,7 @@ async fn erase_subscription(
 ) -> StoreResult<()> {
     let (id, key) = (&erased.id, RecordKey::subscription(&erased.id));
     if let Some(revision) = revision {
-        let sql = "DELETE FROM quota_notices WHERE account = (
-            SELECT c.account FROM subscriptions s INNER JOIN carry_spaces c ON c.carry_space = s.carry_space
-            WHERE s.id = $1)";
-        for sql in ERASE_USAGE.into_iter().chain([sql]) {
+        for sql in ERASE_USAGE {
             tx.execute(sql, &[id]).await?;
         }
         subscriptions::delete(tx, id, revision, delete_at).await?;
