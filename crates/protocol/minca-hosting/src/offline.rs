@@ -8,16 +8,28 @@ use std::collections::BTreeSet;
 use minca_record::content_id::ContentId;
 
 use crate::allowances::ceiling_of;
-use crate::billing::{self, Event, Money, Posting};
+use crate::billing::{self, Entry, Event, Money, Posting};
+use crate::constants::DAY;
 use crate::policy::Policy;
 use crate::quota::{Limits, PassState};
 use crate::retention::{Ending, STATED_DAY_SECONDS};
 use crate::review::Usage;
 use crate::subscription::{State, Subscription};
 
-/// A smaller charge needs neither the subscriber's choice nor more than an overdraft. A space is
-/// offline for moments whenever an app replaces its carry space.
+/// A smaller charge may use the overdraft. A space is offline for moments whenever an app replaces
+/// its carry space.
 const NEGLIGIBLE: Money = Money::from_cents(1);
+
+/// The charges for new spaces that the subscriber has not accepted total at most the host's minimum
+/// payment in any period of this length. With a limit per charge, a stranger could drain a balance
+/// with many invites.
+const UNACCEPTED_PERIOD_SECONDS: u64 = 30 * DAY;
+
+/// The start of the ledger key of a charge for the subscriber's own spaces, or of an accepted one.
+const KEY_PREFIX: &str = "offline:";
+
+/// The start of the ledger key of a charge for new spaces that the subscriber has not accepted.
+const UNACCEPTED_KEY_PREFIX: &str = "offline:new:";
 
 /// While a monthly payment is being collected, the time offline is free up to this multiple of its
 /// amount. A small monthly payment must not keep any amount of data.
@@ -100,17 +112,44 @@ impl<'a> OfflineTariff<'a> {
         }
     }
 
-    /// The ledger posting that pays for `spaces` now, or `None` if they cost nothing. Its key is the
-    /// same for the same periods, so a rollback of the database does not repeat the charge.
-    pub fn posting(&self, spaces: &[OfflineSpace]) -> Option<Posting> {
-        let charge = self.charge(spaces, self.now);
-        let mut periods = Vec::from_iter(spaces.iter().map(|it| (it.space, it.since)));
-        periods.sort_unstable();
-        let periods = String::from_iter(periods.iter().map(|(id, at)| format!("{id} {at}\n")));
-        (charge > Money::ZERO).then(|| Posting {
-            key: format!("offline:{}", ContentId::of(periods.as_bytes())),
+    /// The ledger postings that pay for `spaces` now. Empty if they cost nothing. A charge for new
+    /// spaces that the subscriber has not accepted is a separate posting.
+    pub fn postings(&self, spaces: &[OfflineSpace]) -> Vec<Posting> {
+        let unaccepted = self.unaccepted_posting(spaces);
+        let mut accepted = spaces.to_vec();
+        if unaccepted.is_some() {
+            accepted.retain(|space| !space.is_new);
+        }
+        let charge = self.charge(&accepted, self.now);
+        let posting = (charge > Money::ZERO).then(|| Posting {
+            key: posting_key(KEY_PREFIX, &accepted),
+            event: Event::OfflineTime(charge),
+        });
+        posting.into_iter().chain(unaccepted).collect()
+    }
+
+    /// The posting for the new ones among `spaces`, if they cost more than the subscriber has accepted.
+    fn unaccepted_posting(&self, spaces: &[OfflineSpace]) -> Option<Posting> {
+        let (new, own): (Vec<_>, Vec<_>) = spaces.iter().copied().partition(|space| space.is_new);
+        let charge = self.charge(spaces, self.now) - self.charge(&own, self.now);
+        (charge > self.subscription.lifecycle.accepted_charge).then(|| Posting {
+            key: posting_key(UNACCEPTED_KEY_PREFIX, &new),
             event: Event::OfflineTime(charge),
         })
+    }
+
+    /// Whether `posting` and the recent unaccepted charges in `ledger` total at most the minimum payment.
+    fn is_within_unaccepted_limit(&self, posting: &Posting, ledger: &[Entry]) -> bool {
+        let start = self.now.saturating_sub(UNACCEPTED_PERIOD_SECONDS);
+        let deducted = ledger
+            .iter()
+            .filter(|entry| entry.at > start && entry.key.starts_with(UNACCEPTED_KEY_PREFIX))
+            // After a rollback, the restored ledger may have this posting already.
+            .filter(|entry| entry.key != posting.key)
+            .fold(posting.event.amount(), |sum, entry| {
+                sum + entry.event.amount()
+            });
+        (self.policy.pricing).is_some_and(|pricing| Money::ZERO - deducted <= pricing.min_payment)
     }
 
     /// Whether the balance, after a further `payment`, covers `spaces` now without an overdraft.
@@ -131,15 +170,17 @@ impl<'a> OfflineTariff<'a> {
     }
 
     /// Those of `spaces` that the subscription pays for now: its own before new ones, and small ones
-    /// first. New ones cost no more than the subscriber has accepted.
-    pub fn select(&self, mut spaces: Vec<OfflineSpace>) -> Vec<OfflineSpace> {
-        spaces.sort_by_key(|it| (it.is_new, it.bytes));
-        let own = &spaces[..spaces.partition_point(|it| !it.is_new)];
-        let accepted = self.subscription.lifecycle.accepted_charge.max(NEGLIGIBLE);
-        let limit = self.charge(own, self.now) + accepted;
-        let count = Vec::from_iter(1..=spaces.len()).partition_point(|&count| {
+    /// first. New ones cost no more than the subscriber has accepted, or else no more than the host's
+    /// minimum payment in 30 days. `ledger` has the subscription's entries, in any order.
+    pub fn select(&self, mut spaces: Vec<OfflineSpace>, ledger: &[Entry]) -> Vec<OfflineSpace> {
+        spaces.sort_by_key(|space| (space.is_new, space.bytes));
+        let counts: Vec<usize> = (1..=spaces.len()).collect();
+        let count = counts.partition_point(|&count| {
             let spaces = &spaces[..count];
-            self.is_covered(spaces, Money::ZERO) && self.charge(spaces, self.now) <= limit
+            self.is_covered(spaces, Money::ZERO)
+                && self
+                    .unaccepted_posting(spaces)
+                    .is_none_or(|posting| self.is_within_unaccepted_limit(&posting, ledger))
         });
         spaces.truncate(count);
         spaces
@@ -213,4 +254,18 @@ impl<'a> OfflineTariff<'a> {
         let date = self.policy.deletion_date(space.since.min(self.now));
         space.until.max(date.saturating_add(STATED_DAY_SECONDS))
     }
+}
+
+/// The key is the same for the same periods, so a rollback of the database does not repeat the charge.
+fn posting_key(prefix: &str, spaces: &[OfflineSpace]) -> String {
+    let mut periods: Vec<_> = spaces
+        .iter()
+        .map(|offline| (offline.space, offline.since))
+        .collect();
+    periods.sort_unstable();
+    let periods: String = periods
+        .iter()
+        .map(|(id, at)| format!("{id} {at}\n"))
+        .collect();
+    format!("{prefix}{}", ContentId::of(periods.as_bytes()))
 }

@@ -87,6 +87,15 @@ impl Usage {
         QuotaReport::evaluate(&limits, self.carry_space_bytes, &self.passed)
     }
 
+    /// The spaces whose passes host them while the subscription is in service.
+    pub fn hosted(&self) -> impl Iterator<Item = ContentId> {
+        let hosted = self
+            .passed
+            .iter()
+            .filter(|passed| passed.state == PassState::Hosted);
+        hosted.map(|passed| passed.space)
+    }
+
     /// The spaces that are retained but not hosted, each with the end of its service.
     pub fn retained(&self) -> impl Iterator<Item = (ContentId, Ending)> {
         let withheld = self.passed.iter().filter_map(|passed| match passed.state {

@@ -129,6 +129,13 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
         invite: invite.into(),
     };
     let previous = subscription.carry.replace(carry);
+    if previous
+        .as_ref()
+        .is_none_or(|previous| previous.account != account)
+    {
+        // Anyone with a view-only invite can name an account, and must not add spaces to its own.
+        subscription.lifecycle.former_spaces.clear();
+    }
     (
         subscription.lifecycle.left_at,
         subscription.lifecycle.resumed_at,
@@ -146,7 +153,7 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
 }
 
 /// The account that an attach request is for, if the request has a valid invite which that account
-/// signed. `now` is in Unix seconds.
+/// signed. The sender may be anyone who holds that invite. `now` is in Unix seconds.
 pub fn proven_account(body: &[u8], now: u64) -> Option<Did> {
     let body = json::from_slice(body, MAX_MESSAGE_DEPTH).ok()?;
     let (account, invite) = parse_body(&body)?;

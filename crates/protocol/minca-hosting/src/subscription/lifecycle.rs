@@ -3,6 +3,8 @@
 //! A subscription whose service has ended keeps its carry space and its passes. They host nothing
 //! but retain the data, so resuming needs no device. All times are in Unix seconds.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::policy::Policy;
@@ -10,6 +12,8 @@ use super::retention::{Cause, Clocks, Ending, Notice, PaymentAttempt, Retention}
 use super::{INVOICE_TTL_SECONDS, State, Subscription};
 use crate::billing::Money;
 use crate::constants::DAY;
+use crate::quota::MAX_SPACES;
+use crate::review::Usage;
 
 /// How long a subscription that was never paid is retained after its creation.
 pub const NEVER_PAID_RETENTION_SECONDS: u64 = 14 * DAY;
@@ -62,6 +66,10 @@ pub struct Lifecycle {
     pub is_return_requested: bool,
     /// The most that the subscriber has chosen to pay for the time offline of spaces that are new to it.
     pub accepted_charge: Money,
+    /// The ids of the spaces that the account hosted through carry spaces that it has replaced, most
+    /// recent first. They are not new to the account. A space is listed until a pass hosts it again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub former_spaces: Vec<String>,
     /// Until when the operator kept the subscription offline: 0 if never, `u64::MAX` while that lasts.
     pub excused_until: u64,
     /// The last period in which the balance was used up although a payment was being collected.
@@ -167,6 +175,33 @@ impl Lifecycle {
         self.lapsed_at = self.ending().map_or(now, |ending| ending.at);
         (self.left_at, self.stopped) = (None, None);
         (self.resumed_at, self.is_return_requested) = (now, false);
+    }
+
+    /// Remembers the spaces that a carry space with `usage` hosts or retains, before it is replaced.
+    pub fn remember_spaces(&mut self, usage: &Usage) {
+        let hosted = usage.hosted();
+        let retained = usage
+            .retained()
+            .filter(|(_, ending)| ending.cause != Cause::Removed);
+        let held = hosted.chain(retained.map(|(space, _)| space));
+        let mut spaces: Vec<String> = held.map(|space| space.to_string()).collect();
+        spaces.append(&mut self.former_spaces);
+        let mut seen = BTreeSet::new();
+        spaces.retain(|space| seen.insert(space.clone()));
+        spaces.truncate(MAX_SPACES);
+        self.former_spaces = spaces;
+    }
+
+    /// Forgets the former spaces that the current carry space, which has `usage`, hosts again or
+    /// has been removed from. Their passes then show whether they are new.
+    pub fn forget_spaces(&mut self, usage: &Usage) {
+        if self.former_spaces.is_empty() {
+            return;
+        }
+        let removed = usage.passed.iter().filter(|passed| passed.is_removed);
+        let known = usage.hosted().chain(removed.map(|passed| passed.space));
+        let known: BTreeSet<String> = known.map(|space| space.to_string()).collect();
+        self.former_spaces.retain(|space| !known.contains(space));
     }
 
     fn collected_renewals(&self) -> impl Iterator<Item = &Renewal> {

@@ -125,6 +125,13 @@ impl Handler {
                 // The passes of the new carry space must have time to arrive.
                 delete_at = now + REPLACEMENT_SECONDS;
             }
+            let previous = before.as_ref().and_then(|before| before.carry.as_ref());
+            if let Some(replaced) = &replaces
+                && previous.is_some_and(|carry| carry.account == carry_space.reader.account())
+            {
+                let usage = self.service.store.usage(replaced).await?;
+                subscription.lifecycle.remember_spaces(&usage);
+            }
             let change = SubscriptionChange {
                 request: Some(&request),
                 space: Some(&NewSpace::from(&carry_space.constitution)),
@@ -190,7 +197,7 @@ impl Handler {
 
     /// On a private host, returns the request's account if an operator has admitted it. An account
     /// that is neither admitted nor on the allowlist is listed as pending and refused. An invalid
-    /// request is left to [`attach`], so that only an account's owner can have it listed.
+    /// request is left to [`attach`], so that listing an account needs an invite that it signed.
     async fn check_admission(
         self: &Arc<Self>,
         body: &Bytes,

@@ -36,10 +36,24 @@ impl SubscriptionService {
             SubscriptionId::Space(space) => Some(space),
             SubscriptionId::Account(_) => it.referrer_id(),
         });
-        match root.filter(|_| self.policy().pricing.is_some()) {
-            Some(root) => self.store.offline_spaces(&root, now).await,
-            None => Ok(Vec::new()),
+        let Some(root) = root.filter(|_| self.policy().pricing.is_some()) else {
+            return Ok(Vec::new());
+        };
+        let mut spaces = self.store.offline_spaces(&root, now).await?;
+        if let Some(carry) = subscription.and_then(|subscription| subscription.carry.as_ref())
+            && spaces.iter().any(|offline| offline.is_new)
+        {
+            // The store knows only the passes of the carry spaces that are attached now.
+            let subscriptions = self.store.subscriptions_of(&carry.account).await?;
+            let former: BTreeSet<&String> = subscriptions
+                .iter()
+                .flat_map(|subscription| &subscription.lifecycle.former_spaces)
+                .collect();
+            for offline in &mut spaces {
+                offline.is_new &= !former.contains(&offline.space.to_string());
+            }
         }
+        Ok(spaces)
     }
 
     /// The offline spaces that go online as soon as `subscription` is in service, and those that do once
@@ -126,7 +140,12 @@ impl SubscriptionService {
             .offline_spaces_of(Some(subscription), limits.now)
             .await?;
         spaces.retain(|it| unpaid.contains(&it.space));
-        let spaces = OfflineTariff::new(subscription, &self.policy(), usage, limits).select(spaces);
+        let mut ledger = Vec::new();
+        if spaces.iter().any(|offline| offline.is_new) {
+            ledger = self.store.ledger_entries(&subscription.id).await?;
+        }
+        let spaces =
+            OfflineTariff::new(subscription, &self.policy(), usage, limits).select(spaces, &ledger);
         if spaces.is_empty() {
             return Ok(Settlement::Short);
         }
@@ -146,17 +165,15 @@ impl SubscriptionService {
     ) -> Result<Settlement, StoreError> {
         let (id, policy) = (&subscription.id, self.policy());
         let tariff = OfflineTariff::new(subscription, &policy, usage, limits);
-        let posting = tariff.posting(spaces);
+        let postings = tariff.postings(spaces);
         // After a rollback, the restored ledger may have the charge already.
-        let is_posted =
-            posting.is_some() && self.store.has_postings(id, posting.as_slice()).await?;
+        let is_posted = !postings.is_empty() && self.store.has_postings(id, &postings).await?;
         if !is_posted && !tariff.is_covered(spaces, Money::ZERO) {
             return Ok(Settlement::Short);
         }
-        (self
-            .store
-            .pay_offline_time(id, posting.as_ref(), spaces, limits.now))
-        .await?;
+        self.store
+            .pay_offline_time(id, &postings, spaces, limits.now)
+            .await?;
         Ok(Settlement::Changed)
     }
 

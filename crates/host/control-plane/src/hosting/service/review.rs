@@ -134,10 +134,11 @@ impl SubscriptionService {
             idle_at = stored.or(self.idle_deadline_from(clocks.latest));
         }
         if !is_restoring {
-            let before = subscription.lifecycle.retention.clone();
+            let before = subscription.lifecycle.clone();
+            subscription.lifecycle.forget_spaces(&measured.usage);
             let updated = self.update_notices(&mut subscription, &measured, idle_at, clocks);
             deadlines.extend(updated.await?);
-            if subscription.lifecycle.retention != before && !self.save(&mut subscription).await? {
+            if subscription.lifecycle != before && !self.save(&mut subscription).await? {
                 return Ok(None);
             }
         }

@@ -157,7 +157,7 @@ async fn a_new_subscriber_is_charged_only_after_choosing_to_pay() {
 #[tokio::test]
 async fn an_accepted_offer_does_not_extend_to_a_space_that_is_joined_later() {
     let (mut world, ada) = customer(100).await;
-    let small = User::sign_up(&mut world, 3, 100, MB / 2).await;
+    let small = User::sign_up(&mut world, 3, 100, 2 * MB).await;
     let bob = User::sign_up(&mut world, 2, 5, 0).await;
     for user in [&ada, &small] {
         user.leave(&world).await;
@@ -169,7 +169,153 @@ async fn an_accepted_offer_does_not_extend_to_a_space_that_is_joined_later() {
     world.deliver(&world.stripe.complete(&page).events).await;
     world.run_jobs().await;
     assert!(world.is_hosted(small.space).await && !world.is_hosted(ada.space).await);
-    assert_eq!(bob.offline_cents(&world).await, 200);
+    assert_eq!(bob.offline_cents(&world).await, 800);
+}
+
+#[tokio::test]
+async fn a_balance_brings_back_a_new_space_whose_charge_is_at_most_the_minimum_payment() {
+    for (days, is_returned) in [(5, true), (6, false)] {
+        let (mut world, ada) = customer(100).await;
+        ada.leave(&world).await;
+        world.run_until(days).await;
+        let bob = User::sign_up(&mut world, 2, 50, 0).await;
+        world.set_pass(bob.carry_space, ada.space, true).await;
+        world.run_jobs().await;
+        assert_eq!(world.is_hosted(ada.space).await, is_returned);
+        assert_eq!(bob.status(&world).await["offer"].is_null(), is_returned);
+        let cents = if is_returned { 500 } else { 0 };
+        assert_eq!(bob.offline_cents(&world).await, cents);
+    }
+}
+
+#[tokio::test]
+async fn many_small_invites_take_at_most_the_minimum_payment_in_thirty_days() {
+    let mut world = World::start(priced()).await;
+    let bob = User::sign_up(&mut world, 1, 100, 0).await;
+    let mut strangers = Vec::new();
+    for number in 2..=6 {
+        strangers.push(User::sign_up(&mut world, number, 100, 3 * MB).await);
+    }
+    let late = strangers.pop().unwrap();
+    for stranger in &strangers {
+        stranger.leave(&world).await;
+    }
+    world.run_until(4).await;
+    // Each costs two dollars. The invites arrive one by one, and payments do not renew the limit.
+    for stranger in &strangers {
+        world.set_pass(bob.carry_space, stranger.space, true).await;
+        world.run_jobs().await;
+        bob.pay(&world, 5).await;
+    }
+    assert_eq!(bob.offline_cents(&world).await, 400);
+    let offer = bob.status(&world).await["offer"].take();
+    assert_eq!(offer["spaces"].as_array().unwrap().len(), 2);
+
+    world.run_until(29).await;
+    late.leave(&world).await;
+    world.run_until(33).await;
+    world.set_pass(bob.carry_space, late.space, true).await;
+    world.run_jobs().await;
+    assert!(!world.is_hosted(late.space).await);
+    world.run_until(35).await;
+    assert!(world.is_hosted(late.space).await);
+}
+
+#[tokio::test]
+async fn the_charge_for_a_subscribers_own_spaces_does_not_count_against_new_ones() {
+    let (mut world, bob) = customer(100).await;
+    let ada = User::sign_up(&mut world, 2, 100, MB).await;
+    ada.leave(&world).await;
+    world.set_pass(bob.carry_space, bob.space, false).await;
+    world.run_until(24).await;
+    for space in [bob.space, ada.space] {
+        world.set_pass(bob.carry_space, space, true).await;
+    }
+    world.run_jobs().await;
+    assert!(world.is_hosted(bob.space).await && world.is_hosted(ada.space).await);
+    assert_eq!(bob.offline_cents(&world).await, 2_800);
+}
+
+/// The same account and subscription, with the carry space `number` attached.
+async fn replace_carry_space(world: &World, user: &User, account: u64, number: u64) -> User {
+    let replaced = User {
+        subscription: user.subscription.clone(),
+        ..User::with_subscription(account, number)
+    };
+    assert_eq!(replaced.attach(world).await, 200);
+    replaced
+}
+
+#[tokio::test]
+async fn a_space_that_was_hosted_through_a_replaced_carry_space_is_not_new() {
+    for way in [
+        "another member replaces hers later",
+        "another member still hosts it",
+        "a restore follows",
+        "a second subscription asks for it",
+    ] {
+        let (mut world, ada) = customer(100).await;
+        let bob = User::sign_up(&mut world, 2, 100, 0).await;
+        world.set_pass(bob.carry_space, ada.space, true).await;
+        if way != "another member still hosts it" {
+            ada.leave(&world).await;
+        }
+        let mut bob = replace_carry_space(&world, &bob, 2, 8).await;
+        match way {
+            "another member replaces hers later" => {
+                replace_carry_space(&world, &ada, 1, 9).await;
+            }
+            "another member still hosts it" => drop(ada.leave(&world).await),
+            "a restore follows" => world.restore().await,
+            _ => {
+                bob = User::with_subscription(2, 7);
+                bob.pay(&world, 100).await;
+                assert_eq!(bob.attach(&world).await, 200);
+            }
+        }
+        world.run_until(20).await;
+        world.set_pass(bob.carry_space, ada.space, true).await;
+        world.run_jobs().await;
+        assert!(world.is_hosted(ada.space).await, "{way}");
+        assert_eq!(bob.offline_cents(&world).await, 2_000, "{way}");
+    }
+}
+
+#[tokio::test]
+async fn a_space_that_the_quota_withheld_is_not_new_after_its_notice_has_come_due() {
+    let mut world = World::start(free_tier()).await;
+    let ada = User::sign_up(&mut world, 1, 500, 6 * MB + MB / 5).await;
+    let bob = User::sign_up(&mut world, 2, 0, 0).await;
+    world.set_pass(bob.carry_space, ada.space, true).await;
+    world.run_until(70).await;
+    ada.leave(&world).await;
+    world.run_until(80).await;
+    assert!(bob.status(&world).await["offer"].is_null());
+    bob.pay_monthly(&world, 50).await;
+    assert!(world.is_hosted(ada.space).await);
+}
+
+#[tokio::test]
+async fn a_strangers_space_stays_new_whoever_replaces_a_carry_space() {
+    for is_by_stranger in [false, true] {
+        let (mut world, stranger) = customer(100).await;
+        let mut bob = User::sign_up(&mut world, 2, 100, 0).await;
+        if is_by_stranger {
+            // The stranger's subscription then names Bob's account, by an invite that Bob has shared.
+            let stranger = replace_carry_space(&world, &stranger, 1, 8).await;
+            replace_carry_space(&world, &stranger, 2, 9).await;
+            world.run_until(20).await;
+        } else {
+            stranger.leave(&world).await;
+            world.run_until(20).await;
+            world.set_pass(bob.carry_space, stranger.space, true).await;
+            bob = replace_carry_space(&world, &bob, 2, 9).await;
+        }
+        world.set_pass(bob.carry_space, stranger.space, true).await;
+        world.run_jobs().await;
+        assert!(bob.status(&world).await["offer"].is_object());
+        assert_eq!(bob.offline_cents(&world).await, 0, "{is_by_stranger}");
+    }
 }
 
 #[tokio::test]

@@ -20,6 +20,11 @@ const MAX_OUTAGES: usize = 1_000;
 
 /// The space `$1`, and the spaces of its passes, that have been offline since `$2` or longer. Columns 4
 /// and 5 come from all the subscriptions that retain a space.
+///
+/// The last column says whether the space is new: no pass of the account has hosted it, and no
+/// subscription of this carry space was its last payer. A pass has hosted its space if it does so
+/// now, retains it, or was withheld by a limit. Another subscription that merely names the account
+/// is no evidence, because only the account can write a pass.
 pub(crate) const OFFLINE: &str = "SELECT s.id, s.bytes + s.file_bytes - s.outsider_bytes,
         s.offline_since, coalesce(s.retain_until, 0),
         coalesce((SELECT max(u.excused_until) FROM subscriptions u WHERE u.carry_space IN (
@@ -32,13 +37,16 @@ pub(crate) const OFFLINE: &str = "SELECT s.id, s.bytes + s.file_bytes - s.outsid
         )), 0),
         NOT selected.is_waiting,
         selected.is_waiting AND (selected.was_removed OR (
-            SELECT true FROM carry_spaces c
-            WHERE c.account = (SELECT account FROM carry_spaces WHERE carry_space = $1) AND (
-                c.carry_space = (SELECT carry_space FROM subscriptions WHERE id = s.last_payer)
-                OR (SELECT NOT is_waiting OR ended_at IS NOT NULL FROM passes
-                    WHERE carry_space = c.carry_space AND key = selected.key)
-            ) LIMIT 1
-        ) IS NULL)
+            (SELECT true FROM subscriptions WHERE id = s.last_payer AND carry_space = $1) IS NULL
+            AND (
+                SELECT true FROM carry_spaces c
+                WHERE c.account = (SELECT account FROM carry_spaces WHERE carry_space = $1) AND (
+                    SELECT NOT is_waiting OR ended_at IS NOT NULL
+                        OR end_cause NOT IN ('passDeleted', 'removed')
+                    FROM passes WHERE carry_space = c.carry_space AND key = selected.key
+                ) LIMIT 1
+            ) IS NULL
+        ))
     FROM (
         SELECT $1 AS space, '' AS key, false AS is_waiting, false AS was_removed
         UNION ALL
@@ -109,12 +117,12 @@ impl Store {
             .map_err(|_| corrupt("the list of outages is malformed"))
     }
 
-    /// Atomically marks the time offline of `spaces` as paid, and appends `posting` unless the ledger
-    /// has its key. False, with no change, if one of them was paid for or hosted in the meantime.
+    /// Atomically marks the time offline of `spaces` as paid, and appends the `postings` whose keys
+    /// are new. False, with no change, if one of them was paid for or hosted in the meantime.
     pub fn pay_offline_time<'a>(
         &'a self,
         id: &'a SubscriptionId,
-        posting: Option<&'a Posting>,
+        postings: &'a [Posting],
         spaces: &'a [OfflineSpace],
         now: u64,
     ) -> StoreFuture<'a, bool> {
@@ -122,7 +130,7 @@ impl Store {
         self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             let mut state = None;
-            if let Some(postings) = posting.map(std::slice::from_ref) {
+            if !postings.is_empty() {
                 state = Some(ledger::append(&mut tx, id, None, postings, now).await?.0);
             }
             let ids = column(spaces, |it| it.space);

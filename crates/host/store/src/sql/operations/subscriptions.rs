@@ -9,7 +9,7 @@ use minca_record::did::Did;
 
 use super::attachments::{Detachment, PauseChange, attach};
 use super::subscription_row::{self, select_subscriptions};
-use super::{ledger, records, reviews};
+use super::{erasure, ledger, records, reviews};
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{AcceptedRequest, NewSpace, RecordKey, SubscriptionChange, WriteOutcome};
@@ -444,13 +444,21 @@ async fn write_change(
     if let Some(detachment) = detachment {
         let kept_until = subscription.lifecycle.retention.kept_until();
         let delete_at = change.delete_at.max(kept_until);
-        let spaces = detachment.spaces.clone();
-        detachment.apply(tx, delete_at, &locked).await?;
+        let mut held: Vec<ContentId> = Vec::new();
         if new.is_some() {
+            held = tx
+                .fetch_all(erasure::HELD_SPACES, &[&old, &subscription.id])
+                .await?;
+        }
+        // Only these spaces are locked.
+        held.retain(|space| detachment.spaces.contains(space));
+        detachment.apply(tx, delete_at, &locked).await?;
+        if !held.is_empty() {
             // The passes of the new carry space then count as a return, and not as a new subscriber's.
+            // A space whose pass only waited is left out, because it may be a stranger's.
             let sql = "UPDATE spaces SET last_payer = $2
                 WHERE id = ANY ($1) AND NOT is_hosted";
-            tx.execute(sql, &[&spaces, &subscription.id]).await?;
+            tx.execute(sql, &[&held, &subscription.id]).await?;
         }
     }
     reviews::request(tx, Some(&subscription.id), old.as_ref()).await?;

@@ -410,7 +410,7 @@ async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
     store.subscriptions_retaining(&passed, 3).await.unwrap();
     store.apply_pause(&carry_space).await.unwrap();
     store.offline_spaces(&carry_space, 1).await.unwrap();
-    store.pay_offline_time(&id, None, &[], 1).await.unwrap();
+    store.pay_offline_time(&id, &[], &[], 1).await.unwrap();
     store.reader_keys(&carry_space).await.unwrap();
     store.deleted_at(&id, 1).await.unwrap();
     store
