@@ -117,6 +117,7 @@ impl StripeServer {
         };
         let params = [
             ("mode", mode),
+            ("managed_payments[enabled]", "false"),
             ("line_items[0][quantity]", "1"),
             ("line_items[0][price_data][currency]", "usd"),
             ("line_items[0][price_data][unit_amount]", &cents.to_string()),
@@ -241,6 +242,13 @@ impl StripeServer {
         self.account().event("charge.dispute.closed", dispute);
     }
 
+    /// Appeals the dispute that `event` reported. `status` is the stage of the appeal.
+    pub fn appeal(&self, event: &Value, status: &str) {
+        let mut dispute = event["data"]["object"].clone();
+        dispute["status"] = json!(status);
+        self.account().event("charge.dispute.updated", dispute);
+    }
+
     /// Refunds `cents` of a payment, and returns the event.
     pub fn refund(&self, payment: &Payment, cents: i64) -> Value {
         let mut account = self.account();
@@ -343,6 +351,10 @@ impl Account {
     }
 
     fn create_session(&mut self, params: Params) -> Option<Value> {
+        // Like a new account, which defaults to Managed Payments and then requires a tax code.
+        if params.get("managed_payments[enabled]")? != "false" {
+            return None;
+        }
         let item = |name: &str| params.get(&format!("line_items[0]{name}"));
         let number = |name: &str| item(name)?.parse::<i64>().ok();
         let total = number("[price_data][unit_amount]")? * number("[quantity]")?;

@@ -65,17 +65,28 @@ pub(super) fn is_settled(object: &Value) -> bool {
         let is_paid = object["status"]
             .as_str()
             .is_none_or(|status| status == "paid");
-        is_paid && object["amount_paid"] != 0 && object["paid_out_of_band"] != true
+        is_paid && collected_cents(object) != Some(0)
     } else {
         object["mode"] == "payment" && object["payment_status"] == "paid"
     }
+}
+
+/// The part of an invoice's `amount_paid` that Stripe collected. The operator credits any other part.
+fn collected_cents(invoice: &Value) -> Option<i64> {
+    // Older API versions have this flag instead of `amount_paid_off_stripe`.
+    if invoice["paid_out_of_band"] == true {
+        return Some(0);
+    }
+    let elsewhere = invoice["amount_paid_off_stripe"].as_i64().unwrap_or(0);
+    let paid = invoice["amount_paid"].as_i64()?;
+    Some(paid.saturating_sub(elsewhere.clamp(0, paid.max(0))))
 }
 
 /// Whether a dispute can still be won.
 pub(super) fn is_undecided(dispute: &Value) -> bool {
     matches!(
         dispute["status"].as_str(),
-        Some("needs_response" | "under_review")
+        Some("needs_response" | "under_review" | "appeal_needs_response" | "appeal_under_review")
     )
 }
 
@@ -106,7 +117,7 @@ impl Reversal {
         let key = key(self.kind, object)?;
         // Exchange rates can make a dispute exceed its payment.
         let amounts = payment.postings.iter().map(|paid| paid.event.amount());
-        let amount = amounts.fold(amount(object, "amount")?, Money::min);
+        let amount = amounts.fold(amount(object, object["amount"].as_i64())?, Money::min);
         let reinstatement = self.is_reinstated.then(|| Posting {
             key: format!("{key}:reinstated"),
             event: Event::Reinstatement(amount),
@@ -121,17 +132,20 @@ impl Reversal {
 
 /// The credit for a paid session or invoice. `None` if it belongs to another product or host.
 pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, WebhookError> {
-    let (metadata, amount_member) = if object["mode"] == "payment" {
-        (&object["metadata"], "amount_total")
+    let (metadata, cents) = if object["mode"] == "payment" {
+        (&object["metadata"], object["amount_total"].as_i64())
     } else {
-        (&subscription_details(object)["metadata"], "amount_paid")
+        (
+            &subscription_details(object)["metadata"],
+            collected_cents(object),
+        )
     };
     let Some(subscription) = payee(metadata, host)? else {
         return Ok(None);
     };
     let postings = vec![Posting {
         key: key("card", object)?,
-        event: Event::Payment(amount(object, amount_member)?),
+        event: Event::Payment(amount(object, cents)?),
     }];
     let is_started_by_payer =
         object["mode"] == "payment" || object["billing_reason"] == "subscription_create";
@@ -184,7 +198,7 @@ pub(super) fn renewal(
     let next_at = item["current_period_end"].as_u64();
     let renewal = Renewal {
         id,
-        amount: amount(&item["price"], "unit_amount")?,
+        amount: amount(&item["price"], item["price"]["unit_amount"].as_i64())?,
         next_at: next_at
             .or(object["current_period_end"].as_u64())
             .unwrap_or(0),
@@ -223,11 +237,12 @@ fn valid_id(id: Option<&str>) -> Result<String, WebhookError> {
     id.ok_or(WebhookError::Invalid("its object has no valid id"))
 }
 
-fn amount(object: &Value, member: &str) -> Result<Money, WebhookError> {
+/// Validates an amount that was read from `object`.
+fn amount(object: &Value, cents: Option<i64>) -> Result<Money, WebhookError> {
     if !object["currency"].is_null() && object["currency"] != "usd" {
         return Err(WebhookError::Invalid("its currency is not US dollars"));
     }
-    match object[member].as_i64() {
+    match cents {
         Some(cents @ 1..=MAX_CENTS) => Ok(Money::from_cents(cents)),
         _ => Err(WebhookError::Invalid(
             "its amount is missing or out of range",

@@ -204,6 +204,8 @@ impl PaymentProvider for Stripe {
             ("client_reference_id", &id),
             ("success_url", &checkout.success_url),
             ("cancel_url", &checkout.cancel_url),
+            // Some new accounts default to Managed Payments, which refuses a product without a tax code.
+            ("managed_payments[enabled]", "false"),
             ("line_items[0][quantity]", "1"),
             ("line_items[0][price_data][currency]", "usd"),
             ("line_items[0][price_data][unit_amount]", &cents),

@@ -114,6 +114,24 @@ async fn a_dispute_keeps_the_data_while_it_is_open_and_a_win_restores_the_servic
 }
 
 #[tokio::test]
+async fn a_deletion_waits_for_the_appeal_of_a_dispute() {
+    for status in ["appeal_needs_response", "appeal_under_review"] {
+        let mut world = World::start(priced()).await;
+        let user = User::new(1);
+        let payment = user.pay(&world, 60).await;
+        user.start(&mut world, MB).await;
+        let dispute = [world.stripe.dispute(&payment)];
+        world.deliver(&dispute).await;
+        world.stripe.appeal(&dispute[0], status);
+        world.run_until(50).await;
+        assert!(world.deleted.is_empty(), "{status}");
+        world.stripe.lose(&dispute[0]);
+        world.run_until(70).await;
+        assert!(world.deleted_on(user.space).is_some(), "{status}");
+    }
+}
+
+#[tokio::test]
 async fn a_full_refund_keeps_the_data_for_the_retention_period() {
     let mut world = World::start(priced()).await;
     let user = User::new(1);
@@ -404,6 +422,7 @@ async fn a_user_without_a_device_pays_from_the_mail_or_with_the_id_of_a_space() 
         };
         let (status, page) = world.request(("GET", link), &[], String::new()).await;
         assert!(status == 200 && page.contains(r#"value="11""#), "{page}");
+        assert_eq!(page.contains("another member's"), !is_from_mail);
         assert_eq!(
             submit(&world, "5").await.0,
             400,

@@ -209,3 +209,36 @@ async fn a_suspended_space_and_a_space_without_a_pass_cost_nothing() {
     assert_eq!(user.balance_cents(&world).await, 500);
     assert_eq!(world.space_status(unused).await["balance"], 5_000_000);
 }
+
+#[tokio::test]
+async fn only_the_part_of_an_invoice_that_stripe_collected_is_credited() {
+    for (member, value, cents) in [
+        ("amount_paid_off_stripe", json!(0), 500),
+        ("amount_paid_off_stripe", json!(200), 300),
+        ("amount_paid_off_stripe", json!(500), 0),
+        ("paid_out_of_band", json!(true), 0),
+    ] {
+        let (world, user, checkout) = monthly_customer().await;
+        let mut events = world.stripe.renew(&checkout).events;
+        events[0]["data"]["object"][member] = value;
+        world.deliver(&events).await;
+        assert_eq!(user.paid_cents(&world).await, 500 + cents);
+    }
+}
+
+#[tokio::test]
+async fn a_credit_cannot_have_the_id_of_a_stripe_object_as_its_key() {
+    let world = World::start(priced()).await;
+    let user = User::new(1);
+    let checkout = user.checkout(&world, 20, false).await.unwrap();
+    let payment = world.stripe.complete(&checkout);
+    let path = format!("subscriptions/{}/credits", user.id());
+    let event = payment.events[0]["id"].as_str().unwrap();
+    for key in [event, &payment.id, &payment.intent] {
+        let credit = json!({ "amount": "20", "key": key });
+        let (status, text) = world.try_admin("POST", &path, credit).await;
+        assert!(status == 422 && text.contains("admin reconcile"), "{text}");
+    }
+    world.deliver(&payment.events).await;
+    assert_eq!(user.balance_cents(&world).await, 2_000);
+}

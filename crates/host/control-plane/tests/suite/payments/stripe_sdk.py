@@ -62,6 +62,7 @@ for mode, recurrence, placement in [
         "client_reference_id": given["subscription"],
         "success_url": "https://host.example/host/paid",
         "cancel_url": "https://host.example/host/paid?cancelled=1",
+        "managed_payments": {"enabled": False},
         "line_items": [{"quantity": 1, "price_data": price | recurrence}],
     }
     params = check_params(params | placement, SessionCreateParams)
