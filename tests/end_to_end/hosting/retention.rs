@@ -63,6 +63,11 @@ async fn a_lapsed_user_is_told_the_date_and_uploads_the_files_again_after_the_de
         error.contains("not paid for") && error.contains("is kept until"),
         "{error}"
     );
+    // The payment page for a space may pay another member's subscription.
+    assert!(
+        error.contains("host pay") && !error.contains("/host/pay"),
+        "{error}"
+    );
     assert!(json(&machine, "device", &["host", "status"])["deleteAt"].as_u64() >= Some(date));
     assert!(
         ["leave", "left", "removed"]

@@ -1,6 +1,7 @@
 //! Spaces with their own subscription, created by `holdfast member host keep-space`.
 
 use server::storage::recovery;
+use testkit::stripe_server::{SECRET_KEY, StripeServer, WEBHOOK_SECRET, deliver};
 
 use crate::support::{
     FREE_HOSTING, Kit, Operator, delete_database, member, open_folder, register_secrets, sweep,
@@ -111,5 +112,55 @@ async fn an_operator_sets_the_paid_until_date_and_quota_of_a_space() {
     );
     try_member(&folder, &["sync"]).await.unwrap_err();
     register_secrets(&mut kit, &folder);
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaving_a_space_says_that_its_monthly_payment_continues() {
+    let stripe = StripeServer::start().await;
+    let temporary = tempfile::tempdir().unwrap();
+    let secret_file = |name: &str, secret: &str| {
+        let path = temporary.path().join(name);
+        std::fs::write(&path, secret).unwrap();
+        format!("--{name}-file={}", path.display())
+    };
+    let mut kit = Kit::start_with(&[
+        &secret_file("stripe-secret-key", SECRET_KEY),
+        &secret_file("stripe-webhook-secret", WEBHOOK_SECRET),
+        &format!("--stripe-api-url={}", stripe.url()),
+        "--hosting-url=https://host.example",
+        "--hosting-enabled=true",
+        "--billing-price-per-gb=1",
+    ])
+    .await;
+    let url = kit.http_url();
+    let folder = temporary.path().join("device");
+    member(&folder, &["init"]).await;
+    member(&folder, &["found", "Notes"]).await;
+    let space = open_folder(&folder).spaces().unwrap()[0]
+        .space
+        .id()
+        .to_string();
+    let pay = ["host", "pay", &url, "5", "--monthly", "--space", &space];
+    let output = member(&folder, &pay).await;
+    let checkout = output
+        .split_whitespace()
+        .find(|word| word.starts_with("https://checkout"));
+    let address = url.trim_start_matches("http://").parse().unwrap();
+    for event in &stripe.complete(checkout.unwrap()).events {
+        assert_eq!(
+            deliver(address, event, clock::unix_seconds()).await.status,
+            200
+        );
+    }
+    member(&folder, &["host", "keep-space", &url]).await;
+    member(&folder, &["sync"]).await;
+    register_secrets(&mut kit, &folder);
+
+    let output = member(&folder, &["leave", "--force"]).await;
+    assert!(
+        output.contains("does not cancel the space's monthly payment"),
+        "{output}"
+    );
     kit.finish().await;
 }

@@ -106,9 +106,8 @@ fn remedy_for(cause: Cause, url: &str, space: Option<String>) -> String {
     let pay = format!("`holdfast member host pay {url} <dollars>`");
     match (cause, space) {
         (Cause::Lapsed, None) => format!("To keep everything, pay with {pay}"),
-        (Cause::Lapsed, Some(space)) => format!(
-            "A payment brings it back: the subscriber can use {pay}, and anyone can pay at \
-             {url}/host/pay?space={space}"
+        (Cause::Lapsed, Some(_)) => format!(
+            "To bring it back, pay with {pay}. `holdfast member host status` shows the amount"
         ),
         (Cause::Left, _) => format!(
             "To keep it there, run `holdfast member host use {url}`. If no device has the account, pay \
@@ -156,7 +155,12 @@ fn hint(error: &MemberError) -> Option<String> {
         MemberError::HostKeyChanged(url) => format!(
             "If you trust the new key, run `holdfast member host leave {url} --force` and repeat this command"
         ),
-        MemberError::Offline { origin, space, notice } => {
+        // The page pays one of the subscriptions that hosted the space, so a subscriber is not sent there.
+        MemberError::Offline { origin, space, notice, is_subscriber: false } if notice.cause == Cause::Lapsed => format!(
+            "A payment to the lapsed subscription that hosted it brings it back. Anyone can pay at \
+             {origin}/host/pay?space={space}"
+        ),
+        MemberError::Offline { origin, space, notice, .. } => {
             remedy_for(notice.cause, origin, Some(space.to_string()))
         }
         MemberError::Deleted { origin, .. } => upload_again(origin),

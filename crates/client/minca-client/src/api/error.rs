@@ -75,6 +75,9 @@ pub enum MemberError {
         space: ContentId,
         /// The cause and the deletion date.
         notice: retention::Notice,
+        /// Whether this device knows of a subscription of the account at that host. The notice may
+        /// still be that of another member's subscription.
+        is_subscriber: bool,
     },
     /// The host denied admission, because it has deleted the space.
     #[error("the host deleted its copy on {}", format_date(*at))]

@@ -16,7 +16,7 @@ use minca_record::did::Did;
 use minca_record::url::NodeUrl;
 
 use super::{Member, MemberError, Notice, Result};
-use crate::folder::entry::{SpaceEntry, is_same_node};
+use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::hosts::api::HostClient;
 use crate::hosts::memberships;
 
@@ -307,13 +307,48 @@ impl Member {
                 }
                 _ => None,
             });
-        match removal {
-            Some(notice) => Some(MemberError::Offline {
-                origin,
+        let mut error = match removal {
+            Some(notice) => MemberError::Offline {
+                origin: origin.clone(),
                 space,
                 notice,
-            }),
-            None => offline_error(node, space).await,
+                is_subscriber: false,
+            },
+            None => offline_error(node, space).await?,
+        };
+        if let MemberError::Offline { is_subscriber, .. } = &mut error {
+            *is_subscriber = self.subscribes_at(&origin, node);
+        }
+        Some(error)
+    }
+
+    /// Whether the account subscribes to the host at `origin` and `node`. A subscription that has
+    /// ended has a warning, and any other has a carry space. The registry is not read, because the
+    /// caller may have it open.
+    fn subscribes_at(&self, origin: &str, node: &str) -> bool {
+        let is_for_account =
+            |notice: &HostNotice| notice.origin == origin && notice.space.is_none();
+        let is_carry_space = |entry: &SpaceEntry| {
+            entry.purpose == Purpose::Carry
+                && entry.nodes.iter().any(|known| is_same_node(known, node))
+        };
+        self.warnings
+            .iter()
+            .any(|(notice, _)| is_for_account(notice))
+            || self
+                .folder
+                .spaces()
+                .is_ok_and(|entries| entries.iter().any(is_carry_space))
+    }
+
+    /// Adds a notice for each of the space's hosts at which the space has a monthly payment of its own.
+    pub(super) async fn report_renewals(&mut self, space: ContentId, nodes: &[String]) {
+        for node in nodes {
+            if let Some((origin, status)) = space_status(node, space).await
+                && status.renews
+            {
+                self.notices.push(Notice::SpaceRenews(origin));
+            }
         }
     }
 }
@@ -330,6 +365,7 @@ pub(super) async fn offline_error(node: &str, space: ContentId) -> Option<Member
         origin,
         space,
         notice,
+        is_subscriber: false,
     })
 }
 

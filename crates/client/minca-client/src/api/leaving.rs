@@ -43,8 +43,10 @@ impl Member {
             record_membership(&mut registry, &entry, None)?;
             memberships::delete(&mut registry, space, now)?;
         }
+        let nodes = nodes_to_dial(&entry, &replica);
         drop(replica);
         self.folder.remove_space(space)?;
+        Box::pin(self.report_renewals(space, &nodes)).await;
         self.sync_account().await.map(drop)
     }
 

@@ -32,6 +32,8 @@ pub enum Notice {
     SpaceAdded(ContentId),
     /// Another device of the account left this space.
     SpaceLeft(ContentId),
+    /// A space that the account has left still has a monthly payment at the host with this URL.
+    SpaceRenews(String),
     /// Neither a host nor this device has this many of a space's files.
     FilesMissing(ContentId, usize),
     /// A host warns of a loss of service or data.
@@ -90,6 +92,11 @@ impl fmt::Display for Notice {
                     "Left the space {space}, as another device of the account did"
                 )
             }
+            Notice::SpaceRenews(origin) => write!(
+                f,
+                "Leaving does not cancel the space's monthly payment. If you set it up, cancel it on \
+                 the host's page, {origin}, or through its operator."
+            ),
             Notice::FilesMissing(space, count) => write!(
                 f,
                 "Warning: neither the host nor this device has {count} of the files in {space}. Sync \
