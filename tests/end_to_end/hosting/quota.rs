@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use testkit::eventually;
 
 use crate::support::{
-    FREE_HOSTING, Kit, Operator, member, output_text, recover, register_secrets, restart_after_sql,
-    run_holdfast, run_member, try_member,
+    FREE_HOSTING, Kit, Operator, member, open_folder, output_text, recover, register_secrets,
+    restart_after_sql, run_holdfast, run_member, try_member,
 };
 
 /// The subscription's status, as signed by the host.
@@ -198,6 +198,15 @@ async fn a_slowed_account_still_downloads_and_everyone_can_see_why() {
         shown.contains("downloads in personal spaces: 1 GB of 160 MB"),
         "{shown}"
     );
+    // The command's settings may differ from the host's.
+    let space = open_folder(&second).spaces().unwrap()[0]
+        .space
+        .id()
+        .to_string();
+    let explain = ["explain", "--space", &space, "--hosting-enabled=false"];
+    let explained = run_holdfast(&kit.config().data, &explain).await;
+    let stderr = String::from_utf8_lossy(&explained.stderr);
+    assert!(stderr.contains("holdfast admin limited"), "{stderr}");
     let raised = operator
         .run_json(&["allowances", subscription, "1GB"])
         .await;

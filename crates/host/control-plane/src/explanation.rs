@@ -11,6 +11,9 @@ use store::{Store, StoreError, limits_report, remaining_quota};
 /// The maximum number of pending files in an overview.
 const MAX_LISTED_FILES: usize = 100;
 
+/// How long a limit that a payer has reached is mentioned.
+const RECENT_LIMIT_SECONDS: u64 = 24 * 60 * 60;
+
 /// Why a space cannot be explained.
 #[derive(Debug, thiserror::Error)]
 pub enum ExplainError {
@@ -82,6 +85,19 @@ impl StoredSpace<'_> {
             "every payer of this space is at or near a limit; see `holdfast admin subscription`. {}",
             warnings.join(" ")
         )))
+    }
+
+    /// A pointer to `admin limited` if any payer of the space was slowed or refused in the last day.
+    /// This reads what the workers recorded, so it does not depend on this process's settings.
+    pub async fn recent_limit(&self, now: u64) -> Result<Option<String>, ExplainError> {
+        for payer in self.store.payers(&self.space).await? {
+            let hits = self.store.recent_usage(&payer.subscription.id).await?.hits;
+            if hits.slowed_at.max(hits.refused_at) > now.saturating_sub(RECENT_LIMIT_SECONDS) {
+                let text = "a payer of this space reached a limit in the last day; see `holdfast admin limited`";
+                return Ok(Some(text.to_owned()));
+            }
+        }
+        Ok(None)
     }
 
     /// The constitution and unverified copies of the access versions, for an [`Explainer`].

@@ -74,7 +74,11 @@ pub fn run<'a>(args: &'a ExplainArgs, config: &'a Config) -> BoxFuture<'a, Resul
                     limits: config.space_limits(),
                     space,
                 };
-                let warning = stored.exceeded_limit(clock::unix_seconds()).await?;
+                let now = clock::unix_seconds();
+                let warning = match stored.exceeded_limit(now).await? {
+                    None => stored.recent_limit(now).await?,
+                    exceeded => exceeded,
+                };
                 (Source::Host(stored), warning)
             }
             (None, None) => bail!("specify --space ID or --constitution FILE"),
