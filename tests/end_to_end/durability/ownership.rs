@@ -155,3 +155,65 @@ async fn an_interrupted_first_start_can_be_repeated_on_postgres() {
         assert_eq!(std::fs::read(&record).unwrap(), complete);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_refusal_of_a_copied_data_folder_says_what_differs() {
+    let (mut kit, _, bucket) = used_host(&[]).await;
+    let copy = tempfile::tempdir().unwrap();
+    let mut command = std::process::Command::new("cp");
+    expect_success(
+        command
+            .arg("-a")
+            .arg(kit.config().data.join("."))
+            .arg(copy.path()),
+    );
+    let text = refusal(copy.path(), &[&bucket]).await;
+    assert!(
+        text.contains("the data folder is not the recorded one"),
+        "{text}"
+    );
+    assert!(
+        text.contains("new path") && !text.contains("older than"),
+        "{text}"
+    );
+
+    kit.restart().await;
+    kit.host_space(&new_account_with_space(Visibility::Public).1)
+        .await;
+    kit.stop().await;
+    let text = refusal(copy.path(), &[&bucket]).await;
+    assert!(
+        text.contains("the database is older than the bucket"),
+        "{text}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_address_in_the_url_file_is_recorded_without_a_restart() {
+    let mut server = Server::start();
+    migrate_with_shards(&server, 1).await;
+    let url_file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&url_file, server.url()).unwrap();
+    let store = format!("--store-url-file={}", url_file.path().display());
+    let mut kit = Kit::start_with(&[&store, "--lease-ttl=5s"]).await;
+    let owner = || std::fs::read(kit.bucket().join(backup::OWNER_KEY)).unwrap();
+    let before = owner();
+    // The URL ends with the folder of the server's socket.
+    let new_url = server.url() + "/.";
+    std::fs::write(&url_file, &new_url).unwrap();
+    testkit::eventually!(owner() != before);
+    kit.stop().await;
+    server.stop();
+    server.start_again();
+
+    // Like a new pod, this process has no data folder that the record knows.
+    let key = format!("--host-key={}", kit.config().host_key_file().display());
+    let bucket = format!("--bucket-folder={}", kit.bucket().display());
+    let pod = tempfile::tempdir().unwrap();
+    let flags = [&*key, &bucket, &store, "--lease-ttl=5s"];
+    std::fs::write(&url_file, server.url() + "/./.").unwrap();
+    let text = refusal(pod.path(), &flags).await;
+    assert!(text.contains("the database's address"), "{text}");
+    std::fs::write(&url_file, new_url).unwrap();
+    assert_eq!(refusal(pod.path(), &flags).await, "");
+}

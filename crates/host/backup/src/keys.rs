@@ -149,6 +149,11 @@ pub(crate) fn parse_space_document(name: &str) -> Option<ContentId> {
     ContentId::parse(name.strip_suffix(DOCUMENT_SUFFIX)?).ok()
 }
 
+/// The rest of `key` after `folder` and a `/`.
+pub(crate) fn below<'a>(key: &'a str, folder: &str) -> Option<&'a str> {
+    key.strip_prefix(folder)?.strip_prefix('/')
+}
+
 /// Key of the owner record.
 pub const OWNER_KEY: &str = "host/owner.json";
 

@@ -7,6 +7,7 @@
 //! - `metadata` stores the host's own documents, such as [`SpaceMetadata`].
 //! - `records` backs up subscriptions, ledgers and reminder addresses ([`Records`]), and compares them
 //!   with their backups ([`RecordPass`]).
+//! - `strays` finds objects whose names are not part of the layout ([`Strays`]).
 //! - `files` uploads, reads and garbage-collects files.
 //! - `segments` backs up versions ([`flush_space`]) and compacts the backup ([`Compaction`]).
 //! - `delete` removes a space ([`delete_space`]).
@@ -27,10 +28,11 @@ mod records;
 mod restore;
 mod scrub;
 mod segments;
+mod strays;
 
 pub use archive::{
-    ArchiveError, ArchiveReader, ArchiveWriter, ArchivedSpace, ExportStats, FileExportStats,
-    ImportStats,
+    AccountScanner, ArchiveError, ArchiveReader, ArchiveWriter, ArchivedSpace, ExportGaps,
+    ExportStats, FileExportStats, ImportStats,
 };
 pub use delete::delete_space;
 pub use error::BackupError;
@@ -38,7 +40,7 @@ pub use files::{FILE_PART_BYTES, ListedFile, delete_dropped_files};
 pub use history::{HISTORY_PAGE_BYTES, HistoryError, Step, load_history};
 pub use host_bucket::{
     BucketGuard, BucketProbe, CheckpointStatus, DeletionKind, DeletionLog, FolderIdentity,
-    HostBucket, Installation, LastRun, Site,
+    HostBucket, Installation, LastRun, ReadAddress, Site,
 };
 pub use keys::{FileLocation, OWNER_KEY, WriterId};
 pub use metadata::{OwnerRecord, SpaceMetadata, Writers, back_up_metadata, store_writer};
@@ -60,3 +62,4 @@ pub use segments::{
     MAX_SEGMENT_BYTES, PendingSegment, SegmentEntry, UnrecordedSegments, flush_space,
     parse_segment, unrecorded_segments,
 };
+pub use strays::{NameSample, StrayScope, Strays};

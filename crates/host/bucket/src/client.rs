@@ -11,12 +11,16 @@ use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 use crate::backend::remote::{OpenError, RemoteBucket};
 use crate::backend::{BucketMetrics, FolderStore, InstrumentedBackend, ObjectBackend};
 use crate::error::BucketError;
+use crate::spelling::{Spelling, possible_keys};
 
 /// The size of every part of a multipart upload except the last, in bytes.
 pub const PART_BYTES: u64 = 20 * minca_record::files::CHUNK_SIZE;
 
 /// Total reads of an object before corruption is attributed to storage instead of transit.
 pub const READ_ATTEMPTS: usize = 3;
+
+/// Concurrent requests with which a listing looks for an object's second spelling.
+const CONCURRENT_LOOKUPS: usize = 16;
 
 /// The result of [`Bucket::get_parsed`].
 pub enum ReadOutcome<T> {
@@ -28,38 +32,73 @@ pub enum ReadOutcome<T> {
     Corrupt,
 }
 
+impl<T> ReadOutcome<T> {
+    /// The better of two reads of one key. `self` wins a tie.
+    fn or_better(self, other: Self, revision: impl Fn(&T) -> u64) -> Self {
+        let rank = |outcome: &Self| match outcome {
+            ReadOutcome::Missing => (0, 0),
+            ReadOutcome::Corrupt => (1, 0),
+            ReadOutcome::Valid(value) => (2, revision(value)),
+        };
+        if rank(&other) > rank(&self) {
+            other
+        } else {
+            self
+        }
+    }
+}
+
 /// A blob store as specified in 05 §16, under an optional key prefix.
+///
+/// A key with a character outside `a-z 0-9 . _ -` has one name in a folder and another in object
+/// storage, and a copy of a bucket keeps the names of its source. The methods that take a key
+/// therefore read, list and delete both spellings. A write uses the storage's own, *native* spelling,
+/// and removes the object of the *foreign* one.
 #[derive(Clone, Debug)]
 pub struct Bucket {
     store: Arc<dyn ObjectBackend>,
     prefix: Path,
-    folder: Option<Arc<FolderStore>>,
+    /// The same objects as `store`, by the names that they have in the storage.
+    verbatim: Arc<dyn ObjectBackend>,
+    native: Spelling,
+    folder: Option<FolderStore>,
 }
 
 impl Bucket {
     /// Creates a bucket whose keys start with `prefix` and a `/`. An empty prefix uses the root.
     pub fn new(store: Arc<dyn ObjectBackend>, prefix: &str) -> Result<Self, BucketError> {
         let prefix = Path::parse(prefix).map_err(|_| BucketError::InvalidPrefix)?;
+        let folder = store.as_folder().cloned();
+        let (verbatim, native): (Arc<dyn ObjectBackend>, _) = match &folder {
+            Some(folder) => (Arc::new(folder.verbatim()), Spelling::Encoded),
+            None => (Arc::clone(&store), Spelling::Plain),
+        };
         Ok(Self {
             store,
             prefix,
-            folder: None,
+            verbatim,
+            native,
+            folder,
         })
     }
 
     /// Creates a bucket that occupies a whole folder.
     pub fn in_folder(folder: Arc<FolderStore>) -> Result<Self, BucketError> {
-        let mut bucket = Self::new(Arc::clone(&folder) as Arc<dyn ObjectBackend>, "")?;
-        bucket.folder = Some(folder);
-        Ok(bucket)
+        Self::new(folder, "")
     }
 
     /// Records this handle's requests in `metrics`.
     #[must_use]
     pub fn with_metrics(self, metrics: BucketMetrics) -> Self {
-        let inner = self.store;
-        let store = Arc::new(InstrumentedBackend { inner, metrics });
-        Self { store, ..self }
+        let instrument = |inner| {
+            let metrics = metrics.clone();
+            Arc::new(InstrumentedBackend { inner, metrics })
+        };
+        Self {
+            store: instrument(self.store),
+            verbatim: instrument(self.verbatim),
+            ..self
+        }
     }
 
     /// Removes a folder bucket's uploads that have been idle for a week at `now` (Unix seconds).
@@ -73,6 +112,7 @@ impl Bucket {
     }
 
     /// The backend, for requests that this type does not wrap. Its paths come from [`Self::path`].
+    /// It finds only the native spelling of a key.
     pub fn store(&self) -> &dyn ObjectBackend {
         &*self.store
     }
@@ -80,9 +120,18 @@ impl Bucket {
     /// Converts a key to an object path, preserving percent signs (08 §14.1). Only characters that
     /// are illegal in paths are escaped, and the host's keys contain none.
     pub fn path(&self, key: &str) -> Path {
-        key.split('/')
-            .map(|part| PathPart::parse(part).unwrap_or_else(|_| PathPart::from(part)))
-            .fold(self.prefix.clone(), Path::join)
+        join(self.prefix.clone(), key)
+    }
+
+    /// The path in `self.verbatim` of one spelling of `key`.
+    fn verbatim_path(&self, key: &str, spelling: Spelling) -> Path {
+        let prefix = join(Path::default(), &self.native.name(self.prefix.as_ref()));
+        join(prefix, &spelling.name(key))
+    }
+
+    /// The path in `self.verbatim` of the foreign spelling of `key`. `None` if `key` has only one.
+    fn foreign_path(&self, key: &str) -> Option<Path> {
+        (Spelling::Encoded.name(key) != key).then(|| self.verbatim_path(key, self.native.other()))
     }
 
     /// Creates or replaces an object.
@@ -90,24 +139,26 @@ impl Bucket {
         let path = self.path(key);
         let payload = PutPayload::from_bytes(bytes.into());
         let put = self.store.put(&path, payload).await;
-        put.map(drop).map_err(|error| match error {
+        put.map_err(|error| match error {
             // On a write, `NotFound` means that the bucket itself is missing.
             object_store::Error::NotFound { .. } => {
                 BucketError::Unavailable(crate::error::describe(&error, &path))
             }
             error => BucketError::from_request(error, &path),
-        })
+        })?;
+        // In a copy on the other kind of storage, the outdated object would take precedence.
+        self.delete_foreign(key).await
     }
 
     /// Reads an object. Returns `None` if it exceeds `max_bytes`.
     pub async fn get(&self, key: &str, max_bytes: u64) -> Result<Option<Bytes>, BucketError> {
-        let path = self.path(key);
-        let convert = |error| BucketError::from_request(error, &path);
-        let found = self.store.get(&path).await.map_err(convert)?;
-        if found.meta.size > max_bytes {
-            return Ok(None);
+        let native = get(&*self.store, &self.path(key), max_bytes).await;
+        match (native, self.foreign_path(key)) {
+            (Err(BucketError::NotFound), Some(path)) => {
+                get(&*self.verbatim, &path, max_bytes).await
+            }
+            (native, _) => native,
         }
-        found.bytes().await.map(Some).map_err(convert)
     }
 
     /// Reads and parses an object, retrying in case it was corrupted in transit.
@@ -117,16 +168,33 @@ impl Bucket {
         max_bytes: u64,
         parse: impl Fn(Bytes) -> Option<T>,
     ) -> Result<ReadOutcome<T>, BucketError> {
-        for _ in 0..READ_ATTEMPTS {
-            let bytes = match self.get(key, max_bytes).await {
-                Err(BucketError::NotFound) => return Ok(ReadOutcome::Missing),
-                bytes => bytes?,
-            };
-            if let Some(parsed) = bytes.and_then(&parse) {
-                return Ok(ReadOutcome::Valid(parsed));
+        let native = get_parsed(&*self.store, &self.path(key), max_bytes, &parse).await?;
+        match (native, self.foreign_path(key)) {
+            (native @ (ReadOutcome::Missing | ReadOutcome::Corrupt), Some(path)) => {
+                let foreign = get_parsed(&*self.verbatim, &path, max_bytes, &parse).await?;
+                Ok(native.or_better(foreign, |_| 0))
             }
+            (native, _) => Ok(native),
         }
-        Ok(ReadOutcome::Corrupt)
+    }
+
+    /// Like [`Bucket::get_parsed`], for an object that changes. If a copy has left both spellings,
+    /// returns the one with the higher `revision`.
+    pub async fn get_latest<T>(
+        &self,
+        key: &str,
+        max_bytes: u64,
+        parse: impl Fn(Bytes) -> Option<T>,
+        revision: fn(&T) -> u64,
+    ) -> Result<ReadOutcome<T>, BucketError> {
+        // In this order, because a concurrent write creates the native object and then removes the
+        // foreign one.
+        let foreign = match self.foreign_path(key) {
+            Some(path) => get_parsed(&*self.verbatim, &path, max_bytes, &parse).await?,
+            None => ReadOutcome::Missing,
+        };
+        let native = get_parsed(&*self.store, &self.path(key), max_bytes, &parse).await?;
+        Ok(native.or_better(foreign, revision))
     }
 
     /// Copies an object within the provider, so that a faulty read cannot affect the copy.
@@ -134,18 +202,33 @@ impl Bucket {
     /// # Errors
     /// [`BucketError::NotFound`] if `from` does not exist.
     pub async fn copy(&self, from: &str, to: &str) -> Result<(), BucketError> {
-        let from = self.path(from);
-        let copied = self.store.copy(&from, &self.path(to)).await;
-        copied.map_err(|error| BucketError::from_request(error, &from))
+        let source = self.path(from);
+        let copied = self.store.copy(&source, &self.path(to)).await;
+        let copied = copied.map_err(|error| BucketError::from_request(error, &source));
+        match (copied, self.foreign_path(from)) {
+            (Err(BucketError::NotFound), Some(source)) => {
+                let target = self.verbatim_path(to, self.native);
+                let copied = self.verbatim.copy(&source, &target).await;
+                copied.map_err(|error| BucketError::from_request(error, &source))?;
+            }
+            (copied, _) => copied?,
+        }
+        self.delete_foreign(to).await
     }
 
     /// Deletes an object. Succeeds if it does not exist.
     pub async fn delete(&self, key: &str) -> Result<(), BucketError> {
-        let path = self.path(key);
-        let deleted = self.store.delete(&path).await;
-        match deleted.map_err(|error| BucketError::from_request(error, &path)) {
-            Err(BucketError::NotFound) => Ok(()),
-            deleted => deleted,
+        self.delete_foreign(key).await?;
+        delete(&*self.store, &self.path(key)).await
+    }
+
+    async fn delete_foreign(&self, key: &str) -> Result<(), BucketError> {
+        // A versioned bucket would keep a delete marker even for an object that never existed.
+        match self.foreign_path(key) {
+            Some(path) if exists(&*self.verbatim, &path).await? => {
+                delete(&*self.verbatim, &path).await
+            }
+            _ => Ok(()),
         }
     }
 
@@ -156,7 +239,11 @@ impl Bucket {
         keys: impl Iterator<Item = String>,
         folder: &str,
     ) -> Result<(), BucketError> {
-        let paths: Vec<_> = keys.map(|key| Ok(self.path(&key))).collect();
+        let keys: Vec<String> = keys.collect();
+        for key in &keys {
+            self.delete_foreign(key).await?;
+        }
+        let paths: Vec<_> = keys.iter().map(|key| Ok(self.path(key))).collect();
         let mut deleted = self.store.delete_stream(stream::iter(paths).boxed());
         while let Some(result) = deleted.next().await {
             match result.map_err(|error| BucketError::from_request(error, &self.path(folder))) {
@@ -168,21 +255,95 @@ impl Bucket {
     }
 
     /// Lists the objects below `folder` that `parse` recognizes by their key relative to `folder`.
-    /// Other programs leave objects in buckets, so `parse` must match the whole key.
+    /// Other programs leave objects in buckets, so `parse` must match the whole key. An object
+    /// that exists in both spellings is listed once.
     pub fn list_parsed<T: Send + 'static>(
         &self,
         folder: &str,
         parse: fn(&str, &ObjectMeta) -> Option<T>,
     ) -> BoxStream<'static, Result<T, BucketError>> {
-        let prefix = format!("{}/", self.path(folder));
-        let parsed = self.list(folder).try_filter_map(move |object| {
-            let key = object.location.as_ref().strip_prefix(&prefix);
-            futures::future::ok(key.and_then(|key| parse(key, &object)))
-        });
-        parsed.boxed()
+        let mut listed = self.list_spelling(folder, self.native, parse);
+        if self.foreign_path(folder).is_some() {
+            let foreign = self.list_spelling(folder, self.native.other(), parse);
+            listed = foreign.chain(listed).boxed();
+        }
+        listed
     }
 
-    /// Lists the keys of all objects.
+    /// Lists the objects below one spelling of `folder`, except the foreign ones whose key also has a
+    /// native object.
+    fn list_spelling<T: Send + 'static>(
+        &self,
+        folder: &str,
+        spelling: Spelling,
+        parse: fn(&str, &ObjectMeta) -> Option<T>,
+    ) -> BoxStream<'static, Result<T, BucketError>> {
+        let listed = self.list_below(self.verbatim_path(folder, spelling));
+        let bucket = self.clone();
+        let folder = folder.to_owned();
+        // Returns the parsed value and, for a foreign object, the path of the native one.
+        let recognize = move |name: &str, object: &ObjectMeta| {
+            possible_keys(name).find_map(|relative| {
+                let value = parse(&relative, object)?;
+                let key = format!("{folder}/{relative}");
+                match bucket.foreign_path(&key) {
+                    None => Some((value, None)),
+                    Some(path) if path == object.location => Some((value, Some(bucket.path(&key)))),
+                    // A name that mixes the spellings cannot be read under any key.
+                    Some(_) => (bucket.verbatim_path(&key, bucket.native) == object.location)
+                        .then_some((value, None)),
+                }
+            })
+        };
+        let store = Arc::clone(&self.store);
+        let lookups = listed.map_ok(move |(name, object)| {
+            let recognized = recognize(&name, &object);
+            let store = Arc::clone(&store);
+            async move {
+                Ok(match recognized {
+                    Some((_, Some(native))) if exists(&*store, &native).await? => None,
+                    recognized => recognized.map(|(value, _)| value),
+                })
+            }
+        });
+        let values = lookups.try_buffered(CONCURRENT_LOOKUPS);
+        values.try_filter_map(futures::future::ok).boxed()
+    }
+
+    /// Lists the objects below `folder`, or all objects if it is empty. Yields each one's name as the
+    /// storage has it, relative to `folder`, and its size in bytes. See [`possible_keys`].
+    pub fn list_names(
+        &self,
+        folder: &str,
+    ) -> BoxStream<'static, Result<(String, u64), BucketError>> {
+        let listed = self.list_below(self.verbatim_path(folder, self.native));
+        listed.map_ok(|(name, object)| (name, object.size)).boxed()
+    }
+
+    /// Lists the objects below a path of `self.verbatim`, with their names relative to that path.
+    fn list_below(
+        &self,
+        path: Path,
+    ) -> BoxStream<'static, Result<(String, ObjectMeta), BucketError>> {
+        let prefix = if path.is_root() {
+            String::new()
+        } else {
+            format!("{path}/")
+        };
+        let listed = self.verbatim.list(Some(&path));
+        let listed = listed.map_err(move |error| BucketError::from_request(error, &path));
+        let named = listed.try_filter_map(move |object| {
+            let name = object
+                .location
+                .as_ref()
+                .strip_prefix(&prefix)
+                .map(str::to_owned);
+            futures::future::ok(name.map(|name| (name, object)))
+        });
+        named.boxed()
+    }
+
+    /// Lists the keys of all objects, without regard to foreign spellings.
     pub fn list_keys(&self) -> BoxStream<'_, Result<String, BucketError>> {
         let keys = self.store.list(Some(&self.prefix)).map_ok(|object| {
             let parts = object.location.parts().skip(self.prefix.parts_count());
@@ -192,13 +353,66 @@ impl Bucket {
             .boxed()
     }
 
-    /// Lists the objects below `key`.
+    /// Lists the objects below `key`, without regard to foreign spellings.
     pub fn list(&self, key: &str) -> BoxStream<'static, Result<ObjectMeta, BucketError>> {
         let path = self.path(key);
         let listed = self.store.list(Some(&path));
         listed
             .map_err(move |error| BucketError::from_request(error, &path))
             .boxed()
+    }
+}
+
+fn join(prefix: Path, key: &str) -> Path {
+    key.split('/')
+        .map(|part| PathPart::parse(part).unwrap_or_else(|_| PathPart::from(part)))
+        .fold(prefix, Path::join)
+}
+
+async fn get(
+    store: &dyn ObjectBackend,
+    path: &Path,
+    max_bytes: u64,
+) -> Result<Option<Bytes>, BucketError> {
+    let convert = |error| BucketError::from_request(error, path);
+    let found = store.get(path).await.map_err(convert)?;
+    if found.meta.size > max_bytes {
+        return Ok(None);
+    }
+    found.bytes().await.map(Some).map_err(convert)
+}
+
+async fn get_parsed<T>(
+    store: &dyn ObjectBackend,
+    path: &Path,
+    max_bytes: u64,
+    parse: &impl Fn(Bytes) -> Option<T>,
+) -> Result<ReadOutcome<T>, BucketError> {
+    for _ in 0..READ_ATTEMPTS {
+        let bytes = match get(store, path, max_bytes).await {
+            Err(BucketError::NotFound) => return Ok(ReadOutcome::Missing),
+            bytes => bytes?,
+        };
+        if let Some(parsed) = bytes.and_then(parse) {
+            return Ok(ReadOutcome::Valid(parsed));
+        }
+    }
+    Ok(ReadOutcome::Corrupt)
+}
+
+async fn exists(store: &dyn ObjectBackend, path: &Path) -> Result<bool, BucketError> {
+    let found = store.head(path).await;
+    match found.map_err(|error| BucketError::from_request(error, path)) {
+        Err(BucketError::NotFound) => Ok(false),
+        found => found.map(|_| true),
+    }
+}
+
+async fn delete(store: &dyn ObjectBackend, path: &Path) -> Result<(), BucketError> {
+    let deleted = store.delete(path).await;
+    match deleted.map_err(|error| BucketError::from_request(error, path)) {
+        Err(BucketError::NotFound) => Ok(()),
+        deleted => deleted,
     }
 }
 

@@ -3,15 +3,18 @@
 //!
 //! - `backend` has the object stores, [`FolderStore`] and [`RemoteBucket`].
 //! - `client` has the [`Bucket`] handle, and `error` classifies its failures.
+//! - `spelling` relates the names of objects in a folder to those in object storage.
 //! - `checks` tests a provider ([`Bucket::probe`], [`Bucket::check`]).
 
 mod backend;
 mod checks;
 mod client;
 mod error;
+mod spelling;
 
 pub use backend::remote::{self, RemoteBucket};
 pub use backend::{BucketMetrics, FolderStore, KeyError, ObjectBackend, OpenFolderError};
 pub use checks::{Check, CheckError, PROBE_PREFIX, ProbeError, ProbeStep};
 pub use client::{Bucket, PART_BYTES, READ_ATTEMPTS, ReadOutcome};
 pub use error::BucketError;
+pub use spelling::possible_keys;

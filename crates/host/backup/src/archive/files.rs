@@ -21,7 +21,7 @@ use crate::host_bucket::{HostBucket, READ_ATTEMPTS};
 use crate::keys::{self, FileLocation, WriterId};
 
 /// Tar entries are padded to a multiple of this size.
-const TAR_BLOCK_BYTES: u64 = 512;
+pub(super) const TAR_BLOCK_BYTES: u64 = 512;
 
 /// The result of exporting one space's files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -11,6 +11,7 @@
 //! ```
 
 mod files;
+mod gaps;
 mod read;
 mod write;
 
@@ -24,6 +25,7 @@ use crate::error::BucketError;
 use crate::keys::{self, WriterId};
 
 pub use files::FileExportStats;
+pub use gaps::{AccountScanner, ExportGaps};
 pub use read::{ArchiveReader, ArchivedSpace, ImportStats};
 pub use write::{ArchiveWriter, ExportStats};
 

@@ -31,12 +31,16 @@ const IDLE_PERIODS: u32 = 60;
 #[derive(Clone, Debug, Default)]
 pub struct LastRun(Arc<Mutex<Option<String>>>);
 
+/// Reads the current value of [`Site::address`]. Returns `None` if it is unreadable.
+pub type ReadAddress = Box<dyn Fn() -> Option<String> + Send + Sync>;
+
 /// One process's permission to change the bucket.
 pub struct BucketGuard {
     /// A handle that is not guarded.
     bucket: HostBucket,
     store: Arc<Store>,
-    site: Site,
+    site: Mutex<Site>,
+    read_address: Option<ReadAddress>,
     last_run: LastRun,
     period: Duration,
     /// Locked during a check.
@@ -94,7 +98,8 @@ impl BucketGuard {
         BucketGuard {
             bucket,
             store,
-            site,
+            site: Mutex::new(site),
+            read_address: None,
             last_run,
             period,
             checking: tokio::sync::Mutex::default(),
@@ -111,6 +116,17 @@ impl BucketGuard {
         BucketGuard { outdated, ..self }
     }
 
+    /// Keeps the database's address in the owner record current, for an address that can change while
+    /// the process runs.
+    #[must_use]
+    pub fn with_changing_address(self, read_address: ReadAddress) -> BucketGuard {
+        let read_address = Some(read_address);
+        BucketGuard {
+            read_address,
+            ..self
+        }
+    }
+
     /// Checks that this installation may use the bucket. Only reads. If the database has the owner's
     /// lineage, waits for up to `patience`, in which the owner's processes may record a restart or a failover.
     ///
@@ -123,7 +139,7 @@ impl BucketGuard {
             let is_related =
                 (reading.record()).is_some_and(|it| it.installation.lineage == reading.own.lineage);
             match self.admit(&reading).await {
-                Err(BackupError::Bucket(BucketError::OtherOwner))
+                Err(BackupError::Bucket(BucketError::OtherOwner(_)))
                     if is_related && Instant::now() < deadline =>
                 {
                     sleep(self.period / 3).await;
@@ -176,8 +192,8 @@ impl BucketGuard {
         Ok(previous.installation.run != reading.own.run)
     }
 
-    /// Checks the bucket if the database has changed its server or its record, if the process was
-    /// frozen since `last_call`, or if it has been idle for long. Call it three times per period.
+    /// Checks the bucket if the database has changed its server, its address or its record, if the
+    /// process was frozen since `last_call`, or if it has been idle for long. Call it three times per period.
     ///
     /// # Errors
     /// As for [`BucketGuard::verify`].
@@ -186,7 +202,7 @@ impl BucketGuard {
         let (own, in_database) = self.read_database().await?;
         let confirmed = self.status.lock().confirmed.clone();
         if confirmed.is_some_and(|(at, record)| {
-            record.installation.run == own.run
+            record.installation.continued_by(&own, false) == record.installation
                 && in_database == Some(record)
                 && last_call.elapsed() < self.period
                 && at.elapsed() < self.period * IDLE_PERIODS
@@ -314,7 +330,10 @@ impl BucketGuard {
         let started_at = Instant::now();
         let reading = self.read().await?;
         let admitted = self.admit(&reading).await;
-        if matches!(admitted, Err(BackupError::Bucket(BucketError::OtherOwner))) {
+        if matches!(
+            admitted,
+            Err(BackupError::Bucket(BucketError::OtherOwner(_)))
+        ) {
             self.status.lock().refused_since.get_or_insert(started_at);
         }
         admitted?;
@@ -345,7 +364,12 @@ impl BucketGuard {
     }
 
     async fn admit(&self, reading: &Reading) -> Result<(), BackupError> {
-        let Some(OwnerRecord { installation, .. }) = reading.record() else {
+        let Some(OwnerRecord {
+            installation,
+            store,
+            ..
+        }) = reading.record()
+        else {
             return Ok(());
         };
         let last_run = self.last_run.0.lock().clone();
@@ -357,13 +381,26 @@ impl BucketGuard {
             installation.timeline = installation.timeline.min(saved.installation.timeline);
         }
         let admits = |is_behind| installation.admits(&reading.own, last_run.as_deref(), is_behind);
-        if admits(true)
-            || (admits(reading.database_revision() < installation.revision)
-                && !self.bucket.checkpoint_status(&self.store).await?.is_ahead())
-        {
+        if admits(true) {
             return Ok(());
         }
-        Err(BucketError::OtherOwner.into())
+        let mut is_behind = reading.database_revision() < installation.revision;
+        if !is_behind {
+            match self.bucket.checkpoint_status(&self.store).await {
+                Ok(status) => is_behind = status.is_ahead(),
+                Err(error) if admits(false) => return Err(error),
+                // The checkpoints would only add to the explanation of the refusal.
+                Err(_) => {}
+            }
+        }
+        if admits(is_behind) {
+            return Ok(());
+        }
+        let mut differences = installation.differences(&reading.own, store);
+        if is_behind {
+            differences.push("the database is older than the bucket, as after a reverted snapshot or a restored backup");
+        }
+        Err(BucketError::OtherOwner(differences.join("; ")).into())
     }
 
     /// Writes the copies that differ from `record`, the database's first. Returns it with its revision.
@@ -404,7 +441,11 @@ impl BucketGuard {
     }
 
     async fn read_database(&self) -> Result<(Installation, Option<OwnerRecord>), BackupError> {
-        let own = Installation::new(&self.site, &self.store.server_identity().await?);
+        let server = self.store.server_identity().await?;
+        if let Some(address) = self.read_address.as_ref().and_then(|read| read()) {
+            self.site.lock().address = address;
+        }
+        let own = Installation::new(&self.site.lock(), &server);
         let text = self.store.host_property(OWNER_PROPERTY).await?;
         Ok((own, text.and_then(|text| serde_json::from_str(&text).ok())))
     }

@@ -105,6 +105,38 @@ impl Installation {
             || (is_in_place && (has_restarted || own.timeline > self.timeline))
     }
 
+    /// Tells an operator how `own` differs from this installation. `store` is the kind of database, as in
+    /// the owner record.
+    pub(super) fn differences(&self, own: &Installation, store: &str) -> Vec<&'static str> {
+        let (other_lineage, other_address) = match store {
+            "SQLite" => (
+                "the data folder is not the recorded one, as after a copy of the folder or on a file \
+                 system that renumbers its inodes",
+                "the data folder has a new path",
+            ),
+            _ => (
+                "the Postgres server or database is not the recorded one, as after a reloaded dump or \
+                 `pg_upgrade`",
+                "the database's address (its host, port or name in `store.url`) is new",
+            ),
+        };
+        let mut differences = Vec::new();
+        if self.lineage != own.lineage {
+            differences.push(other_lineage);
+        } else if own.timeline < self.timeline {
+            differences
+                .push("the Postgres server is on an earlier timeline, as a former primary is");
+        }
+        if !own
+            .addresses
+            .iter()
+            .all(|address| self.addresses.contains(address))
+        {
+            differences.push(other_address);
+        }
+        differences
+    }
+
     /// This record as `own` continues it, with the same revision. `is_starting` is false if the process has
     /// written its details before, so that processes which disagree do not keep rewriting the record.
     pub(super) fn continued_by(&self, own: &Installation, is_starting: bool) -> Installation {
@@ -199,6 +231,22 @@ mod tests {
                 [false, true].map(|it| owner.admits(&own, None, it)),
                 expected,
                 "{name}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_only_what_differs() {
+        let owner = postgres("a", "db", 2, "monday");
+        for (own, expected) in [
+            (postgres("a", "pooler", 2, "friday"), "address"),
+            (postgres("b", "db", 1, "friday"), "reloaded dump"),
+            (postgres("a", "db", 1, "friday"), "former primary"),
+        ] {
+            let differences = owner.differences(&own, "Postgres");
+            assert!(
+                matches!(differences[..], [only] if only.contains(expected)),
+                "{differences:?}"
             );
         }
     }

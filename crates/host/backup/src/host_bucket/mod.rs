@@ -22,7 +22,7 @@ use checkpoint::Checkpointer;
 pub(crate) use bucket::{READ_ATTEMPTS, ReadOutcome};
 pub use checkpoint::CheckpointStatus;
 pub use deletion_log::{DeletionKind, DeletionLog};
-pub use guard::{BucketGuard, LastRun};
+pub use guard::{BucketGuard, LastRun, ReadAddress};
 pub use installation::{FolderIdentity, Installation, Site};
 pub use probe::BucketProbe;
 pub(crate) use small_objects::{decode_with_checksum, encode_with_checksum};

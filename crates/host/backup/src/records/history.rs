@@ -285,7 +285,7 @@ impl<'a, K: Kind> History<'a, K> {
         };
         let decode = |document: Bytes| K::decode(&self.id, &document, self.secret);
         (self.bucket.objects())
-            .get_parsed(&key, MAX_DOCUMENT_BYTES, decode)
+            .get_latest(&key, MAX_DOCUMENT_BYTES, decode, K::revision)
             .await
     }
 
@@ -319,7 +319,8 @@ pub(super) fn list<K: Kind>(bucket: &HostBucket) -> Ids {
     }
     let mut seen = HashSet::new();
     let is_new = move |id: &String| {
-        // The objects of one folder are listed together, so only heads need a longer memory.
+        // The objects of one folder are listed together, so only heads need a longer memory. Only
+        // subscriptions, which have heads, can have a folder in each spelling.
         if K::HEADS.is_none() && !seen.contains(id) {
             seen.clear();
         }
@@ -330,23 +331,26 @@ pub(super) fn list<K: Kind>(bucket: &HostBucket) -> Ids {
 
 /// Lists the record of every revision and tombstone.
 pub(super) fn list_revisions<K: Kind>(bucket: &HostBucket) -> Ids {
-    bucket.objects().list_parsed(K::PREFIX, |key, _| {
-        if K::IS_IMMUTABLE {
-            return unescape::<K>(key);
-        }
-        let (name, entry) = key.rsplit_once('/')?;
-        Entry::parse(entry).and(unescape::<K>(name))
-    })
+    (bucket.objects()).list_parsed(K::PREFIX, |key, _| parse_revision_key::<K>(key))
+}
+
+/// The id in the key of a revision or a tombstone. `key` is relative to [`Kind::PREFIX`].
+pub(super) fn parse_revision_key<K: Kind>(key: &str) -> Option<String> {
+    if K::IS_IMMUTABLE {
+        return unescape::<K>(key);
+    }
+    let (name, entry) = key.rsplit_once('/')?;
+    Entry::parse(entry).and(unescape::<K>(name))
 }
 
 /// The colon is the only character of an id that keys escape.
-pub(super) fn escape(id: &str) -> String {
+pub(crate) fn escape(id: &str) -> String {
     id.replace(':', "%3A")
 }
 
 /// The id that `name` stands for in keys, if it is valid.
 pub(super) fn unescape<K: Kind>(name: &str) -> Option<String> {
-    Some(name.replace("%3A", ":")).filter(|id| K::parse_id(id).is_some())
+    Some(name.replace("%3A", ":")).filter(|id| escape(id) == name && K::parse_id(id).is_some())
 }
 
 pub(crate) fn random<const N: usize>() -> Result<[u8; N], BucketError> {

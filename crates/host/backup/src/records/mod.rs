@@ -55,12 +55,14 @@ use store::{RecordKey, RecordKind, Store};
 
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
+use crate::keys;
 
 pub use comparison::RecordMode;
 pub use history::Backup;
-pub(crate) use history::random;
+pub(crate) use history::{escape, random};
 pub use pass::{RecordCounts, RecordPass};
 pub use recipient_document::{Recipient, encrypt_document};
+pub(crate) use recipients::parse_reference_token;
 pub(crate) use subscriptions::parse_document_id;
 
 /// The host records in a database and in its bucket.
@@ -103,6 +105,16 @@ impl Records<'_> {
         }
         with_kind!(key.kind, K => Box::pin(comparison::back_up::<K>(self, &key.id)).await)
     }
+}
+
+/// Whether `key` is that of a record's revision or tombstone.
+pub(crate) fn is_revision_key(key: &str) -> bool {
+    RecordKind::ALL.into_iter().any(|kind| {
+        with_kind!(kind, K => {
+            let relative = keys::below(key, <K as kind::Kind>::PREFIX);
+            relative.and_then(history::parse_revision_key::<K>).is_some()
+        })
+    })
 }
 
 impl HostBucket {

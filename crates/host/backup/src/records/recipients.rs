@@ -99,10 +99,7 @@ impl HostBucket {
     }
 
     fn reference_tokens(&self) -> BoxStream<'static, Result<String, BucketError>> {
-        self.objects().list_parsed(REFERENCE_REMINDERS, |key, _| {
-            let token = key.strip_suffix(DOCUMENT_SUFFIX)?;
-            is_base64url(token, REFERENCE_TOKEN_CHARACTERS).then(|| token.to_owned())
-        })
+        (self.objects()).list_parsed(REFERENCE_REMINDERS, |name, _| parse_reference_token(name))
     }
 
     /// Whether a recipient has a tombstone.
@@ -146,6 +143,12 @@ impl Records<'_> {
         }
         Ok(unreadable)
     }
+}
+
+/// Parses the token from the name of a reference host's reminder request.
+pub(crate) fn parse_reference_token(name: &str) -> Option<String> {
+    let token = name.strip_suffix(DOCUMENT_SUFFIX)?;
+    is_base64url(token, REFERENCE_TOKEN_CHARACTERS).then(|| token.to_owned())
 }
 
 fn reference_key(token: &str) -> String {

@@ -24,8 +24,9 @@ use crate::error::BucketError;
 use crate::host_bucket::{HostBucket, ReadOutcome};
 use crate::keys::{self, WriterId};
 use crate::metadata::SpaceMetadata;
-use crate::records::{Backup, parse_document_id, random};
+use crate::records::{Backup, escape, parse_document_id, random};
 use crate::segments::parse_segment;
+use crate::strays::is_left_by_system;
 
 /// Size limit of a fund or spent payment. Larger objects are not read.
 const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
@@ -92,10 +93,17 @@ impl HostBucket {
     }
 
     /// The names of the objects below `folder`, except those that file managers leave there.
-    async fn document_names(&self, folder: &str) -> Result<Vec<String>, BucketError> {
-        let names = self.objects().list_parsed(folder, |name, _| {
-            (!name.starts_with('.')).then(|| name.to_owned())
-        });
+    async fn document_names(&self, folder: &str) -> Result<BTreeSet<String>, BucketError> {
+        let names = if folder == keys::SPENT_PAYMENTS {
+            self.objects().list_parsed(folder, |name, _| {
+                (!is_left_by_system(name)).then(|| name.to_owned())
+            })
+        } else {
+            // These keys escape their colons, so `space%3A…` is not the encoding of `space:…`.
+            self.objects().list_parsed(folder, |name, _| {
+                (!is_left_by_system(name)).then(|| escape(name))
+            })
+        };
         names.try_collect().await
     }
 

@@ -11,6 +11,7 @@ use minca_hosting::document::{BucketSecret, document_name};
 use minca_hosting::pass::{pass_body, pass_key};
 use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::file_name::encode_file_name;
 use minca_record::json::{Object, Value};
 use minca_record::segment::SEGMENT_FORMAT;
 use object_store::memory::InMemory;
@@ -233,4 +234,60 @@ async fn a_bucket_with_only_a_ledger_is_neither_empty_nor_a_reference_hosts() {
         .await
         .unwrap();
     assert!(!bucket.is_empty().await.unwrap() && !bucket.needs_migration().await.unwrap());
+}
+
+#[tokio::test]
+async fn a_reference_bucket_is_read_in_either_spelling_on_either_storage() {
+    let objects = reference_bucket().await;
+    let read = async |bucket: &HostBucket| {
+        let billing = backup::ReferenceBilling::read(bucket).await.unwrap();
+        let keys = billing.ledger_keys().map(|(id, key)| (*id, key.to_owned()));
+        let keys: Vec<_> = keys.collect();
+        (
+            Migration::read(bucket, &secret()).await.unwrap().report(),
+            keys,
+        )
+    };
+    let expected = read(&open(&objects)).await;
+    let listed: Vec<_> = objects.list(None).try_collect().await.unwrap();
+    let plain: fn(&str) -> String = str::to_owned;
+    for spellings in [
+        &[plain][..],
+        &[encode_file_name],
+        &[plain, encode_file_name],
+    ] {
+        let remote = Arc::new(InMemory::new());
+        let folder = tempfile::tempdir().unwrap();
+        for object in &listed {
+            let bytes = objects
+                .get(&object.location)
+                .await
+                .unwrap()
+                .bytes()
+                .await
+                .unwrap();
+            let key = object
+                .location
+                .as_ref()
+                .strip_prefix(&format!("{PREFIX}/"))
+                .unwrap();
+            for spell in spellings {
+                let name = key.split('/').map(spell).collect::<Vec<_>>().join("/");
+                let path = Path::parse(format!("{PREFIX}/{name}")).unwrap();
+                remote.put(&path, bytes.clone().into()).await.unwrap();
+                let file = folder.path().join("bucket").join(name);
+                std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+                std::fs::write(file, &bytes).unwrap();
+            }
+        }
+        let local = HostBucket::new(crate::support::in_folder(folder.path()).await, "").unwrap();
+        for bucket in [open(&remote), local] {
+            assert_eq!(read(&bucket).await, expected);
+            let strays = bucket
+                .find_strays(backup::StrayScope::Bucket)
+                .await
+                .unwrap();
+            assert_eq!(strays, backup::Strays::default());
+        }
+    }
 }

@@ -167,7 +167,7 @@ async fn faulty_reads_of_the_owner_record_start_no_scrub_but_its_loss_does() {
     assert!(!setup.is_scrub_requested().await);
     setup.bucket.objects().delete(OWNER_KEY).await.unwrap();
     let refused = setup.guarded("copy").checkpoint().await;
-    assert!(matches!(refused, Err(BucketError::OtherOwner)));
+    assert!(matches!(refused, Err(BucketError::OtherOwner(_))));
     bucket.checkpoint().await.unwrap();
     assert!(setup.is_scrub_requested().await);
     assert_eq!(setup.read(OWNER_KEY).await, record);

@@ -5,6 +5,8 @@ mod folder;
 mod metrics;
 pub mod remote;
 
+use std::any::Any;
+
 use object_store::ObjectStore;
 use object_store::multipart::MultipartStore;
 
@@ -13,6 +15,13 @@ pub use metrics::BucketMetrics;
 pub(crate) use metrics::InstrumentedBackend;
 
 /// An object store whose multipart uploads have ids, so that another process can resume them.
-pub trait ObjectBackend: ObjectStore + MultipartStore {}
+pub trait ObjectBackend: ObjectStore + MultipartStore {
+    /// This store, if it is a folder.
+    fn as_folder(&self) -> Option<&FolderStore>;
+}
 
-impl<T: ObjectStore + MultipartStore> ObjectBackend for T {}
+impl<T: ObjectStore + MultipartStore> ObjectBackend for T {
+    fn as_folder(&self) -> Option<&FolderStore> {
+        (self as &dyn Any).downcast_ref()
+    }
+}

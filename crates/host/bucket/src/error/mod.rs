@@ -35,13 +35,13 @@ pub enum BucketError {
     /// The database could not record the checkpoint that precedes a change. Worth retrying.
     #[error("the bucket was not changed because {0}")]
     Checkpoint(String),
-    /// The owner record names another installation.
+    /// The owner record names another installation. Contains what differs from this one.
     #[error(
-        "another running installation may be using this bucket: its owner record names a different \
-         database, so nothing was changed. If this database is a copy, give it a bucket of its own. If \
-         it replaces the previous one, stop the previous host and run `holdfast bucket take-over`"
+        "the bucket's owner record does not match this database: {0}. Nothing was changed, because \
+         another running installation may be using this bucket. If this database is a copy, give it a \
+         bucket of its own. Otherwise stop any previous host and run `holdfast bucket take-over`"
     )]
-    OtherOwner,
+    OtherOwner(String),
     /// A thread that compares data panicked or was cancelled. It says nothing about the data.
     #[error("the check was interrupted by a bug or a shutdown, and its result is unknown")]
     CheckInterrupted,

@@ -8,3 +8,4 @@
 
 mod folder_conformance;
 mod folder_safety;
+mod spellings;

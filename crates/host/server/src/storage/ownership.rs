@@ -191,7 +191,8 @@ pub fn guard(
             .map_or(0, |it| it.ino())
             .to_string(),
     };
-    let address = match config.postgres().map_err(DatabaseError::from)? {
+    let postgres = config.postgres().map_err(DatabaseError::from)?;
+    let address = match &postgres {
         Some(options) => options.address().map_err(DatabaseError::from)?,
         None => config
             .data
@@ -225,13 +226,12 @@ pub fn guard(
         folder,
     };
     let store = Arc::clone(database.store());
-    Ok(BucketGuard::new(
-        bucket.clone(),
-        store,
-        site,
-        last_run,
-        config.lease_ttl,
-    ))
+    let guard = BucketGuard::new(bucket.clone(), store, site, last_run, config.lease_ttl);
+    Ok(match postgres {
+        // New connections read `store.url-file` again.
+        Some(options) => guard.with_changing_address(Box::new(move || options.address().ok())),
+        None => guard,
+    })
 }
 
 /// Checks that no other installation owns the bucket. Only reads.

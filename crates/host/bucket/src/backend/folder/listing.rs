@@ -6,7 +6,7 @@ use std::io;
 use object_store::path::{Path, PathPart};
 use object_store::{ListResult, ObjectMeta};
 
-use super::names::{MAX_PARTS, key_part};
+use super::names::{MAX_PARTS, Naming};
 use super::staging::Folder;
 use super::stat::object_meta;
 use durable_fs::Directory;
@@ -16,6 +16,7 @@ use durable_fs::Directory;
 pub(super) struct Walk {
     /// The stack of open directories, from the prefix to the current position.
     levels: Vec<Level>,
+    naming: Naming,
 }
 
 #[derive(Debug)]
@@ -45,12 +46,17 @@ impl Child {
 }
 
 impl Walk {
-    pub(super) fn new(folder: &Folder, prefix: &Path, names: &[String]) -> io::Result<Self> {
+    pub(super) fn new(
+        folder: &Folder,
+        prefix: &Path,
+        names: &[String],
+        naming: Naming,
+    ) -> io::Result<Self> {
         let levels = match open(&folder.root, names)? {
-            Some(directory) => vec![Level::new(directory, prefix)?],
+            Some(directory) => vec![Level::new(directory, prefix, naming)?],
             None => Vec::new(),
         };
-        Ok(Self { levels })
+        Ok(Self { levels, naming })
     }
 
     /// Returns up to `limit` more objects.
@@ -70,7 +76,10 @@ impl Walk {
                     continue;
                 }
                 match level.directory.child(&child.name) {
-                    Ok(Some(directory)) => self.levels.push(Level::new(directory, &child.key)?),
+                    Ok(Some(directory)) => {
+                        self.levels
+                            .push(Level::new(directory, &child.key, self.naming)?)
+                    }
                     Ok(None) => {}
                     Err(error)
                         if error.kind() == io::ErrorKind::PermissionDenied
@@ -86,8 +95,8 @@ impl Walk {
 }
 
 impl Level {
-    fn new(directory: Directory, key: &Path) -> io::Result<Self> {
-        let remaining = children(&directory, key)?.into();
+    fn new(directory: Directory, key: &Path, naming: Naming) -> io::Result<Self> {
+        let remaining = children(&directory, key, naming)?.into();
         Ok(Self {
             directory,
             remaining,
@@ -100,13 +109,14 @@ pub(super) fn list_one_level(
     folder: &Folder,
     prefix: &Path,
     names: &[String],
+    naming: Naming,
 ) -> io::Result<ListResult> {
     let mut objects = Vec::new();
     let mut common_prefixes = Vec::new();
     if let Some(directory) = open(&folder.root, names)? {
-        for child in children(&directory, prefix)? {
+        for child in children(&directory, prefix, naming)? {
             if child.is_directory {
-                if contains_object(&directory, &child)? {
+                if contains_object(&directory, &child, naming)? {
                     common_prefixes.push(child.key);
                 }
             } else if let Some(stat) = directory.file_stat(&child.name)? {
@@ -124,13 +134,14 @@ pub(super) fn list_one_level(
 }
 
 /// Whether a directory tree contains a file. A crash can leave empty directories.
-fn contains_object(parent: &Directory, child: &Child) -> io::Result<bool> {
+fn contains_object(parent: &Directory, child: &Child, naming: Naming) -> io::Result<bool> {
     let Some(directory) = parent.child(&child.name)? else {
         return Ok(false);
     };
-    let level = Level::new(directory, &child.key)?;
+    let level = Level::new(directory, &child.key, naming)?;
     let mut walk = Walk {
         levels: vec![level],
+        naming,
     };
     Ok(!walk.next_page(1)?.is_empty())
 }
@@ -147,10 +158,10 @@ fn open(root: &Directory, names: &[String]) -> io::Result<Option<Directory>> {
 }
 
 /// A directory's children in key order. A subdirectory sorts as its key part followed by `/`.
-fn children(directory: &Directory, key: &Path) -> io::Result<Vec<Child>> {
+fn children(directory: &Directory, key: &Path, naming: Naming) -> io::Result<Vec<Child>> {
     let mut children: Vec<(Vec<u8>, Child)> = Vec::new();
     for entry in directory.entries()? {
-        let Some(part) = key_part(&entry.name) else {
+        let Some(part) = naming.key_part(&entry.name) else {
             continue;
         };
         let Some(key) = child_key(key, &part) else {

@@ -4,7 +4,7 @@ use std::io;
 
 use object_store::path::Path;
 
-use super::names::{KeyError, MAX_PARTS, file_name};
+use super::names::{KeyError, MAX_PARTS, Naming};
 use durable_fs::Directory;
 
 /// A key encoded as directory names and a file name (05 §14.1).
@@ -15,8 +15,8 @@ pub(super) struct Location {
 }
 
 impl Location {
-    pub(super) fn from_key(key: &Path) -> Result<Self, KeyError> {
-        let mut directories = file_names(key)?;
+    pub(super) fn from_key(key: &Path, naming: Naming) -> Result<Self, KeyError> {
+        let mut directories = file_names(key, naming)?;
         let file = directories.pop().ok_or(KeyError::Empty)?;
         Ok(Self { directories, file })
     }
@@ -78,9 +78,11 @@ impl Location {
 }
 
 /// Encodes each part of a key or prefix as a file name. Empty for the root.
-pub(super) fn file_names(key: &Path) -> Result<Vec<String>, KeyError> {
+pub(super) fn file_names(key: &Path, naming: Naming) -> Result<Vec<String>, KeyError> {
     if key.parts_count() > MAX_PARTS {
         return Err(KeyError::TooDeep);
     }
-    key.parts().map(|part| file_name(part.as_ref())).collect()
+    key.parts()
+        .map(|part| naming.file_name(part.as_ref()))
+        .collect()
 }

@@ -31,6 +31,7 @@ use object_store::{
 use listing::Walk;
 use location::{Location, file_names};
 pub use names::KeyError;
+use names::Naming;
 use staging::{Folder, PublishMode, StagedFile};
 use upload::FolderUpload;
 
@@ -65,6 +66,7 @@ pub enum OpenFolderError {
 #[derive(Clone, Debug)]
 pub struct FolderStore {
     folder: Arc<Folder>,
+    naming: Naming,
 }
 
 impl FolderStore {
@@ -90,7 +92,20 @@ impl FolderStore {
         let folder = opened.map_err(io::Error::other)??;
         Ok(Self {
             folder: Arc::new(folder),
+            naming: Naming::Encoded,
         })
+    }
+
+    /// A view of the same folder whose keys are the file names as they are on disk.
+    pub(crate) fn verbatim(&self) -> FolderStore {
+        FolderStore {
+            folder: Arc::clone(&self.folder),
+            naming: Naming::Verbatim,
+        }
+    }
+
+    fn locate(&self, key: &Path) -> Result<Location> {
+        Location::from_key(key, self.naming).map_err(invalid_key)
     }
 
     /// Removes this writer's staging directory and keeps its objects. Use it if the writer name
@@ -123,7 +138,7 @@ impl ObjectStore for FolderStore {
         if !options.attributes.is_empty() {
             return Err(unsupported("attributes"));
         }
-        let location = locate(key)?;
+        let location = self.locate(key)?;
         let folder = Arc::clone(&self.folder);
         blocking(key, move || {
             let staged = StagedFile::create(folder)?;
@@ -141,27 +156,27 @@ impl ObjectStore for FolderStore {
         if !options.attributes.is_empty() {
             return Err(unsupported("attributes"));
         }
-        let location = locate(key)?;
+        let location = self.locate(key)?;
         let folder = Arc::clone(&self.folder);
         let staged = blocking(key, move || StagedFile::create(folder)).await?;
         Ok(Box::new(FolderUpload::new(key.clone(), location, staged)))
     }
 
     async fn get_opts(&self, key: &Path, options: GetOptions) -> Result<GetResult> {
-        read::get(&self.folder, key, options).await
+        read::get(self, key, options).await
     }
 
     fn delete_stream(
         &self,
         keys: BoxStream<'static, Result<Path>>,
     ) -> BoxStream<'static, Result<Path>> {
-        let folder = Arc::clone(&self.folder);
+        let store = self.clone();
         keys.map(move |key| {
-            let folder = Arc::clone(&folder);
+            let store = store.clone();
             async move {
                 let key = key?;
-                let location = locate(&key)?;
-                blocking(&key, move || location.remove(&folder.root)).await?;
+                let location = store.locate(&key)?;
+                blocking(&key, move || location.remove(&store.folder.root)).await?;
                 Ok(key)
             }
         })
@@ -170,10 +185,10 @@ impl ObjectStore for FolderStore {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let folder = Arc::clone(&self.folder);
+        let store = self.clone();
         let prefix = prefix.cloned().unwrap_or_default();
         let pages = stream::try_unfold(None, move |walk| {
-            next_page(Arc::clone(&folder), prefix.clone(), walk)
+            next_page(store.clone(), prefix.clone(), walk)
         });
         let pages = pages.map_ok(|page| stream::iter(page).map(Ok));
         pages.try_flatten().boxed()
@@ -181,11 +196,12 @@ impl ObjectStore for FolderStore {
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
         let prefix = prefix.cloned().unwrap_or_default();
-        let names = file_names(&prefix).map_err(invalid_key)?;
+        let naming = self.naming;
+        let names = file_names(&prefix, naming).map_err(invalid_key)?;
         let folder = Arc::clone(&self.folder);
         let key = prefix.clone();
         blocking(&key, move || {
-            listing::list_one_level(&folder, &prefix, &names)
+            listing::list_one_level(&folder, &prefix, &names, naming)
         })
         .await
     }
@@ -195,7 +211,8 @@ impl ObjectStore for FolderStore {
             CopyMode::Overwrite => PublishMode::Replace,
             CopyMode::Create => PublishMode::CreateNew,
         };
-        let (source, target) = (locate(from)?, locate(to)?);
+        let source = self.locate(from)?;
+        let target = self.locate(to)?;
         let folder = Arc::clone(&self.folder);
         let opened = blocking(from, move || read::open(&folder, &source)).await?;
         let folder = Arc::clone(&self.folder);
@@ -211,15 +228,15 @@ impl ObjectStore for FolderStore {
 
 /// The next page of a listing and the walk that continues it. `walk` is `None` for the first page.
 async fn next_page(
-    folder: Arc<Folder>,
+    store: FolderStore,
     prefix: Path,
     walk: Option<Walk>,
 ) -> Result<Option<(Vec<ObjectMeta>, Option<Walk>)>> {
-    let names = file_names(&prefix).map_err(invalid_key)?;
+    let names = file_names(&prefix, store.naming).map_err(invalid_key)?;
     let key = prefix.clone();
     blocking(&key, move || {
         let mut walk = match walk {
-            None => Walk::new(&folder, &prefix, &names)?,
+            None => Walk::new(&store.folder, &prefix, &names, store.naming)?,
             Some(walk) => walk,
         };
         let page = walk.next_page(LIST_PAGE_SIZE)?;
@@ -243,10 +260,6 @@ fn put_result(file: &File) -> io::Result<PutResult> {
         version: None,
         extensions: Default::default(),
     })
-}
-
-fn locate(key: &Path) -> Result<Location> {
-    Location::from_key(key).map_err(invalid_key)
 }
 
 fn invalid_key(error: KeyError) -> object_store::Error {

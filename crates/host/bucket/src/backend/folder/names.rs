@@ -26,12 +26,43 @@ pub enum KeyError {
     TooDeep,
 }
 
+/// How key parts map to file names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Naming {
+    /// As in 05 §14.2.
+    Encoded,
+    /// Each key part is the file name itself.
+    Verbatim,
+}
+
+impl Naming {
+    /// The file name of a key part.
+    pub(super) fn file_name(self, part: &str) -> Result<String, KeyError> {
+        match self {
+            Naming::Encoded => file_name(part),
+            Naming::Verbatim => checked_name(part, part.to_owned()),
+        }
+    }
+
+    /// The key part of a file name. `None` if no key part has that name.
+    pub(super) fn key_part(self, name: &[u8]) -> Option<String> {
+        match self {
+            Naming::Encoded => key_part(name),
+            Naming::Verbatim => self.file_name(std::str::from_utf8(name).ok()?).ok(),
+        }
+    }
+}
+
 /// Encodes a key part as a file name.
-pub(super) fn file_name(part: &str) -> Result<String, KeyError> {
+fn file_name(part: &str) -> Result<String, KeyError> {
+    checked_name(part, encode_file_name(part))
+}
+
+/// Returns `name` if `part` may be stored under it.
+fn checked_name(part: &str, name: String) -> Result<String, KeyError> {
     if is_unsafe(part) {
         return Err(KeyError::Unsafe);
     }
-    let name = encode_file_name(part);
     if name.ends_with(TEMP_SUFFIX) {
         return Err(KeyError::ReservedSuffix);
     }
@@ -39,7 +70,7 @@ pub(super) fn file_name(part: &str) -> Result<String, KeyError> {
 }
 
 /// Decodes a file name to a key part. Returns `None` unless it is canonically encoded (05 §14).
-pub(super) fn key_part(name: &[u8]) -> Option<String> {
+fn key_part(name: &[u8]) -> Option<String> {
     let part = decode_file_name(std::str::from_utf8(name).ok()?)?;
     let is_canonical = file_name(&part).is_ok_and(|encoded| encoded.as_bytes() == name);
     is_canonical.then_some(part)
@@ -57,7 +88,9 @@ mod tests {
     #[test]
     fn path_traversal_is_rejected() {
         for part in ["", ".", "..", "a/b", "/", "a\\b", "\\", "a\0b", "\0"] {
-            assert_eq!(file_name(part), Err(KeyError::Unsafe), "{part:?}");
+            for naming in [Naming::Encoded, Naming::Verbatim] {
+                assert_eq!(naming.file_name(part), Err(KeyError::Unsafe), "{part:?}");
+            }
         }
     }
 

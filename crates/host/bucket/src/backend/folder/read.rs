@@ -15,7 +15,7 @@ use object_store::{Attributes, GetOptions, GetResult, GetResultPayload, Result};
 use super::location::Location;
 use super::staging::Folder;
 use super::stat::object_meta;
-use super::{STORE_NAME, blocking, locate};
+use super::{FolderStore, STORE_NAME, blocking};
 
 /// Bytes read per blocking task.
 const READ_BUFFER_BYTES: u64 = 256 * 1024;
@@ -32,13 +32,9 @@ pub(super) fn open(folder: &Folder, location: &Location) -> io::Result<File> {
         .ok_or_else(not_found)
 }
 
-pub(super) async fn get(
-    folder: &Arc<Folder>,
-    key: &Path,
-    options: GetOptions,
-) -> Result<GetResult> {
-    let location = locate(key)?;
-    let folder = Arc::clone(folder);
+pub(super) async fn get(store: &FolderStore, key: &Path, options: GetOptions) -> Result<GetResult> {
+    let location = store.locate(key)?;
+    let folder = Arc::clone(&store.folder);
     let (file, stat) = blocking(key, move || {
         let file = open(&folder, &location)?;
         let stat = rustix::fs::fstat(&file)?;

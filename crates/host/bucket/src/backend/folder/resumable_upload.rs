@@ -17,7 +17,7 @@ use object_store::{MultipartId, PutPayload, PutResult, Result};
 use super::names::TEMP_SUFFIX;
 use super::staging::move_into_place;
 use super::write::write_all_at;
-use super::{FolderStore, blocking, locate, put_result};
+use super::{FolderStore, blocking, put_result};
 use durable_fs::Directory;
 
 /// The upload directory, shared by all writers. The underscore keeps it distinct from writer names.
@@ -35,7 +35,7 @@ const SYNC_INTERVAL_BYTES: usize = 1 << 20;
 #[async_trait]
 impl MultipartStore for FolderStore {
     async fn create_multipart(&self, key: &Path) -> Result<MultipartId> {
-        locate(key)?;
+        self.locate(key)?;
         let folder = Arc::clone(&self.folder);
         blocking(key, move || {
             let mut id = [0; 16];
@@ -96,7 +96,7 @@ impl MultipartStore for FolderStore {
         id: &MultipartId,
         parts: Vec<PartId>,
     ) -> Result<PutResult> {
-        let location = locate(key)?;
+        let location = self.locate(key)?;
         let (folder, id) = (Arc::clone(&self.folder), id.clone());
         blocking(key, move || {
             let name = upload_file_name(&id)?;

@@ -1,0 +1,193 @@
+//! What an export could not include, and how the receiver of an account's archive finds that out.
+
+use std::fmt;
+use std::io::{self, Write};
+use std::ops::AddAssign;
+
+use serde::Deserialize;
+use tar::Header;
+
+use super::files::TAR_BLOCK_BYTES;
+use super::{ArchiveError, ExportStats, FileExportStats};
+use crate::keys::ARCHIVE_ACCOUNT;
+
+/// The items that an archive lacks. The fields are those of a space in `host/account.json`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+pub struct ExportGaps {
+    /// Versions whose rows are damaged.
+    pub damaged_versions: u64,
+    /// Files that are damaged in the bucket.
+    pub damaged_files: u64,
+    /// Referenced files that are not in the bucket.
+    pub missing_files: u64,
+}
+
+impl ExportGaps {
+    /// The gaps in the export of one space.
+    pub fn new(versions: &ExportStats, files: &FileExportStats) -> ExportGaps {
+        ExportGaps {
+            damaged_versions: versions.damaged,
+            damaged_files: files.corrupt,
+            missing_files: files.missing,
+        }
+    }
+
+    /// Whether the export is complete.
+    pub fn is_empty(&self) -> bool {
+        *self == ExportGaps::default()
+    }
+}
+
+impl AddAssign for ExportGaps {
+    fn add_assign(&mut self, other: ExportGaps) {
+        self.damaged_versions += other.damaged_versions;
+        self.damaged_files += other.damaged_files;
+        self.missing_files += other.missing_files;
+    }
+}
+
+impl fmt::Display for ExportGaps {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut separator = "";
+        for (count, noun, cause) in [
+            (
+                self.damaged_versions,
+                "version",
+                "left out because of damage in the database",
+            ),
+            (self.damaged_files, "file", "damaged in the bucket"),
+            (
+                self.missing_files,
+                "file",
+                "missing from the bucket (lost, or not uploaded yet)",
+            ),
+        ] {
+            if count > 0 {
+                write!(
+                    formatter,
+                    "{separator}{} {cause}",
+                    units::plural(count, noun)
+                )?;
+                separator = "; ";
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Passes an account's archive on to `out`, and keeps a copy of its `host/account.json`.
+pub struct AccountScanner<W> {
+    out: W,
+    /// The part of the next entry's header that has arrived.
+    header: Vec<u8>,
+    /// The bytes of the current entry that have yet to arrive, including its padding.
+    remaining: u64,
+    is_in_account: bool,
+    account: Vec<u8>,
+}
+
+impl<W: Write> AccountScanner<W> {
+    /// Expects the archive from its first byte.
+    pub fn new(out: W) -> AccountScanner<W> {
+        AccountScanner {
+            out,
+            header: Vec::new(),
+            remaining: 0,
+            is_in_account: false,
+            account: Vec::new(),
+        }
+    }
+
+    /// The total gaps of the archive's spaces.
+    ///
+    /// # Errors
+    /// [`ArchiveError::Incomplete`] if no valid `host/account.json` was written.
+    pub fn gaps(&self) -> Result<ExportGaps, ArchiveError> {
+        #[derive(Deserialize)]
+        struct Account {
+            spaces: Vec<ExportGaps>,
+        }
+        // This does not read the padding that follows the value.
+        let account =
+            Account::deserialize(&mut serde_json::Deserializer::from_slice(&self.account));
+        let account = account
+            .map_err(|_| ArchiveError::Incomplete("`host/account.json` is missing or invalid"))?;
+        let mut total = ExportGaps::default();
+        for gaps in account.spaces {
+            total += gaps;
+        }
+        Ok(total)
+    }
+
+    fn scan(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            let wanted = match self.remaining {
+                0 => TAR_BLOCK_BYTES - self.header.len() as u64,
+                remaining => remaining,
+            };
+            let (part, rest) = bytes.split_at(wanted.min(bytes.len() as u64) as usize);
+            bytes = rest;
+            if self.remaining > 0 {
+                self.remaining -= part.len() as u64;
+                if self.is_in_account {
+                    self.account.extend_from_slice(part);
+                }
+                continue;
+            }
+            self.header.extend_from_slice(part);
+            if self.header.len() as u64 == TAR_BLOCK_BYTES {
+                let header = Header::from_byte_slice(&self.header);
+                // The blocks that end an archive have no size.
+                let size = header.entry_size().unwrap_or(0);
+                self.remaining = size
+                    .div_ceil(TAR_BLOCK_BYTES)
+                    .saturating_mul(TAR_BLOCK_BYTES);
+                self.is_in_account = *header.path_bytes() == *ARCHIVE_ACCOUNT.as_bytes();
+                self.header.clear();
+            }
+        }
+    }
+}
+
+impl<W: Write> Write for AccountScanner<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.out.write(bytes)?;
+        self.scan(&bytes[..written]);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::archive::ArchiveWriter;
+
+    #[test]
+    fn gaps_are_found_however_the_archive_is_split() {
+        let space = r#"{"damaged_versions":1,"damaged_files":0,"missing_files":2}"#;
+        let mut archive = ArchiveWriter::new(Vec::new(), 0);
+        // A tenant's file may itself be an account's archive.
+        let mut nested = ArchiveWriter::new(Vec::new(), 0);
+        nested.add_account(br#"{"spaces":[]}"#).unwrap();
+        archive
+            .append_entry("file", &nested.finish().unwrap())
+            .unwrap();
+        let account = format!(r#"{{"spaces":[{space},{space}]}}"#);
+        archive.add_account(account.as_bytes()).unwrap();
+        let archive = archive.finish().unwrap();
+        for chunk_bytes in [1, 511, 512, 700, archive.len()] {
+            let mut scanner = AccountScanner::new(Vec::new());
+            assert!(scanner.gaps().is_err());
+            for chunk in archive.chunks(chunk_bytes) {
+                scanner.write_all(chunk).unwrap();
+            }
+            let gaps = scanner.gaps().unwrap();
+            assert_eq!((gaps.damaged_versions, gaps.missing_files), (2, 4));
+            assert_eq!(scanner.out, archive);
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! Finds the objects whose names are not part of the bucket's layout (08 §14.1).
+//!
+//! Listings skip such objects. That is right for another program's file, but an object that a copy
+//! has renamed would be lost without notice.
+
+use bucket::possible_keys;
+use futures::TryStreamExt;
+use minca_hosting::document::SUBSCRIPTIONS_PREFIX;
+use minca_record::content_id::ContentId;
+use minca_record::files::FileId;
+use minca_record::hex;
+use minca_record::segment::SegmentName;
+use serde::Serialize;
+
+use crate::error::BucketError;
+use crate::host_bucket::HostBucket;
+use crate::keys::{self, WriterId, below};
+use crate::records::{is_revision_key, parse_document_id, parse_reference_token};
+
+/// The number of names that a [`NameSample`] keeps.
+const MAX_NAMES: usize = 20;
+
+/// Every id and hash in a key has at least this many characters.
+const MIN_ID_LENGTH: usize = 24;
+
+/// The folders below `host/` that a restore reads by listing them.
+const LISTED_FOLDERS: [&str; 11] = [
+    SUBSCRIPTIONS_PREFIX,
+    keys::REVISIONS,
+    keys::LEDGER,
+    keys::RECIPIENTS,
+    keys::DECISIONS,
+    keys::AUDIT_LOG,
+    keys::SPACE_METADATA,
+    keys::WRITERS,
+    keys::PURGE,
+    keys::FUNDS,
+    keys::REFERENCE_REMINDERS,
+];
+
+/// The other objects and folders directly below `host/`, including the reference host's. Their contents
+/// have no names that a restore must parse.
+const OTHER_HOST_NAMES: [&str; 11] = [
+    "owner.json",
+    "account.json",
+    "migration",
+    "checkpoint",
+    "heartbeats",
+    "quarantine",
+    "probe",
+    "wallet",
+    "lines",
+    "rooms",
+    "struck",
+];
+
+/// The extensions of the objects that a restore reads.
+const EXTENSIONS: [&str; 4] = ["json", "deleted", "seg", "list"];
+
+/// The part of the bucket to search.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StrayScope {
+    /// The host's records and documents, below `host/`.
+    Host,
+    /// Also the segments and files.
+    Bucket,
+}
+
+/// The objects whose names are not part of the layout.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Strays {
+    /// Objects that resemble the host's own. A restore would miss their contents.
+    pub misnamed: NameSample,
+    /// Other programs' objects, which are harmless.
+    pub unrelated: NameSample,
+}
+
+/// A number of objects, and the first few of their names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct NameSample {
+    /// The number of objects.
+    pub count: u64,
+    /// Up to 20 names, as the storage has them. They may identify tenants: do not log them.
+    pub names: Vec<String>,
+}
+
+impl NameSample {
+    fn add(&mut self, name: String) {
+        self.count += 1;
+        if self.names.len() < MAX_NAMES {
+            self.names.push(name);
+        }
+    }
+}
+
+impl HostBucket {
+    /// Lists `scope` and reports its stray objects. Reads no object.
+    ///
+    /// # Errors
+    /// The bucket failed.
+    pub async fn find_strays(&self, scope: StrayScope) -> Result<Strays, BucketError> {
+        let mut objects = self.objects().list_names(match scope {
+            StrayScope::Host => keys::HOST,
+            StrayScope::Bucket => "",
+        });
+        let mut strays = Strays::default();
+        while let Some((name, size)) = objects.try_next().await? {
+            let name = match scope {
+                StrayScope::Host => format!("{}/{name}", keys::HOST),
+                StrayScope::Bucket => name,
+            };
+            match classify(&name, size) {
+                Class::Expected => {}
+                Class::Misnamed => strays.misnamed.add(name),
+                Class::Unrelated => strays.unrelated.add(name),
+            }
+        }
+        Ok(strays)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Class {
+    Expected,
+    Misnamed,
+    Unrelated,
+}
+
+fn classify(name: &str, size: u64) -> Class {
+    // A copy of a folder includes the directories in which writes are staged (05 §14.3).
+    let is_temporary = name.split('/').any(|part| part.ends_with(".tmp"));
+    // Some storages and tools represent a directory by an empty object.
+    let is_directory = size == 0 && !file_name(name).contains('.');
+    if is_temporary || is_directory {
+        Class::Expected
+    } else if is_left_by_system(name) {
+        Class::Unrelated
+    } else if possible_keys(name).any(|key| is_in_layout(&key)) {
+        Class::Expected
+    } else if resembles_layout(&name.to_ascii_lowercase()) {
+        Class::Misnamed
+    } else {
+        Class::Unrelated
+    }
+}
+
+/// Whether a file manager or a file system left this object, such as `.DS_Store` or a thumbnail in
+/// `@eaDir`. Its name may include that of one of the host's objects.
+pub(crate) fn is_left_by_system(name: &str) -> bool {
+    name.split('/').any(|part| {
+        part.starts_with(['.', '@']) || matches!(part, "lost+found" | "Thumbs.db" | "desktop.ini")
+    })
+}
+
+fn is_in_layout(key: &str) -> bool {
+    let is_space = |name| ContentId::parse(name).is_ok();
+    let is_writer = |name| {
+        let writer: Option<WriterId> = hex::decode_exact(name);
+        writer.is_some()
+    };
+    let parts: Vec<&str> = key.split('/').collect();
+    match parts[..] {
+        [keys::HOST, ..] => is_host_key(key),
+        [keys::FILES, space, writer, name] => {
+            let id = name.strip_suffix(keys::CHUNK_LIST_SUFFIX).unwrap_or(name);
+            is_space(space) && is_writer(writer) && FileId::parse(id).is_some()
+        }
+        [space, writer, name] => {
+            is_space(space) && is_writer(writer) && SegmentName::parse(name).is_some()
+        }
+        // An unpacked archive is a valid bucket.
+        [space, keys::ARCHIVE_CONSTITUTION] => is_space(space),
+        [keys::ARCHIVE_MANIFEST] => true,
+        _ => false,
+    }
+}
+
+fn is_host_key(key: &str) -> bool {
+    let Some((folder, name)) = split_listed_folder(key) else {
+        let name = below(key, keys::HOST).and_then(|rest| rest.split('/').next());
+        return name.is_some_and(|name| OTHER_HOST_NAMES.contains(&name));
+    };
+    match folder {
+        SUBSCRIPTIONS_PREFIX | keys::FUNDS => parse_document_id(name).is_some(),
+        keys::SPACE_METADATA | keys::PURGE => keys::parse_space_document(name).is_some(),
+        keys::REFERENCE_REMINDERS => parse_reference_token(name).is_some(),
+        keys::WRITERS => name.split_once('/').is_some_and(|(space, marker)| {
+            ContentId::parse(space).is_ok() && keys::parse_writer_marker(marker).is_some()
+        }),
+        _ => is_revision_key(key),
+    }
+}
+
+/// The one of [`LISTED_FOLDERS`] that contains `key`, and the rest of `key`.
+fn split_listed_folder(key: &str) -> Option<(&'static str, &str)> {
+    let mut folders = LISTED_FOLDERS.into_iter();
+    folders.find_map(|folder| Some((folder, below(key, folder)?)))
+}
+
+/// Whether a lower-case name is among the host's objects, and is like theirs.
+fn resembles_layout(name: &str) -> bool {
+    let in_space = below(name, keys::FILES).unwrap_or(name).split_once('/');
+    let relative = match (split_listed_folder(name), in_space) {
+        (Some((_, relative)), _) => relative,
+        (None, Some((space, relative))) if resembles_hash(space) => relative,
+        // One of the host's folders may have been renamed.
+        (None, Some((keys::HOST, relative))) => return relative.split('/').any(resembles_id),
+        _ => return false,
+    };
+    let file = file_name(relative);
+    let has_extension = file
+        .split('.')
+        .skip(1)
+        .any(|extension| (EXTENSIONS.iter()).any(|known| extension.starts_with(known)));
+    // Inside the folder of one record or store writer, a name need not have an id. Ledger entries and
+    // files have no extension.
+    let is_nested = relative.contains('/');
+    resembles_id(file) || (is_nested && (has_extension || !file.contains('.')))
+}
+
+/// Whether a lower-case name has a hash or a subscription id, however it was escaped.
+fn resembles_id(name: &str) -> bool {
+    let mut words = name.split(|character: char| !character.is_ascii_alphanumeric());
+    matches!(words.next(), Some("did" | "space")) || resembles_hash(name)
+}
+
+fn resembles_hash(name: &str) -> bool {
+    let is_separator = |character: char| !character.is_ascii_alphanumeric() && character != '%';
+    name.split(is_separator)
+        .any(|word| word.len() >= MIN_ID_LENGTH)
+}
+
+fn file_name(name: &str) -> &str {
+    name.rsplit_once('/').map_or(name, |(_, file)| file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_classified() {
+        let id = ContentId::of(b"an id");
+        let writer = "ab".repeat(16);
+        let segment = SegmentName::new(1, b"bytes");
+        let file = "cd".repeat(32);
+        let expected = [
+            format!("host/revisions/space%3A{id}/5.json"),
+            format!("host/revisions/space%253%41{id}/5.deleted"),
+            format!("host/subscriptions/space%253%41{id}.json"),
+            format!("host/ledger/space%3A{id}/{id}"),
+            format!("host/recipients/{id}/1.json"),
+            format!("host/writers/{id}/{writer}.json"),
+            format!("host/carried/{id}.json"),
+            format!("{id}/{writer}/{segment}"),
+            format!("{id}/space.json"),
+            format!("files/{id}/{writer}/{file}.list"),
+            "host/audit/7/1.json".to_owned(),
+            "host/owner.json".to_owned(),
+            "host/wallet/spent/card:cs_A1".to_owned(),
+            "writer.tmp/3.tmp".to_owned(),
+        ];
+        let misnamed = [
+            format!("host/revisions/space:{id}/5.json"),
+            format!("host/revisions/space%3a{id}/5.json"),
+            format!("host/revisions/space%25253%2541{id}/5.json"),
+            format!("host/revisions/space%3A{id}/5 (1).json"),
+            format!("host/revisions/space%3A{id}/5.json.gz"),
+            format!("host/revisions/space%3A{id}/5.JSON"),
+            format!("host/subscriptions/space_{id}.json"),
+            format!("host/ledger/space%3A{id}/{id}.bak"),
+            format!("host/ledger/space%3A{id}/truncated"),
+            format!("host/carried/{id} copy.json"),
+            format!("{id}/{writer}/{segment}.partial"),
+            format!("files/{id}/{writer}/{}", file.to_uppercase()),
+            "host/subscriptions/did%3Akey%3Az.json".to_owned(),
+            format!("host/ledger (1)/space%3A{id}/{id}"),
+            "host/audit/seven/1.json".to_owned(),
+        ];
+        let unrelated = [
+            format!("host/revisions/space%3A{id}/._5.json"),
+            format!("host/revisions/space%3A{id}/@eaDir/5.json"),
+            format!("host/ledger/space%3A{id}/Thumbs.db"),
+            format!("host/ledger/space%3A{id}/notes.txt"),
+            format!("{id}/{writer}/.DS_Store"),
+            format!("other-host/host/carried/{id}.json"),
+            "host/subscriptions/notes.json".to_owned(),
+            "host/.DS_Store".to_owned(),
+            "host/notes.txt".to_owned(),
+            "README".to_owned(),
+        ];
+        for (names, class) in [
+            (&expected[..], Class::Expected),
+            (&misnamed[..], Class::Misnamed),
+            (&unrelated[..], Class::Unrelated),
+        ] {
+            for name in names {
+                assert_eq!(classify(name, 1), class, "{name}");
+            }
+        }
+        let directory = format!("host/ledger/space%3A{id}_$folder$");
+        assert_eq!(classify(&directory, 0), Class::Expected);
+    }
+}
