@@ -16,6 +16,6 @@ mod runner;
 
 pub use coop::consume_budget_for;
 pub use job::{Error, Job, Next, backoff};
-pub use metrics::JobMetrics;
+pub use metrics::{JobFailure, JobMetrics};
 pub use queue::{Key, Queue};
 pub use runner::Runner;

@@ -1,9 +1,23 @@
 //! Per-job metrics. The label is `name`, because Prometheus reserves `job` for the scrape target.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use instrumentation::Registry;
+use parking_lot::Mutex;
 use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts};
+
+use crate::job::Error;
+
+/// The latest error of a job that has failing keys.
+#[derive(Clone, Debug)]
+pub struct JobFailure {
+    /// The job's name.
+    pub job: &'static str,
+    /// The error of its latest failed run.
+    pub error: Arc<Error>,
+}
 
 /// The metrics of all jobs in a process.
 #[derive(Clone, Debug)]
@@ -12,6 +26,7 @@ pub struct JobMetrics {
     duration: HistogramVec,
     last_success: GaugeVec,
     failing: IntGaugeVec,
+    failures: Arc<Mutex<BTreeMap<&'static str, JobFailure>>>,
 }
 
 impl JobMetrics {
@@ -43,6 +58,7 @@ impl JobMetrics {
                 "Items of a background job, such as spaces, whose last run failed.",
                 &[("name", &[])],
             )?,
+            failures: Arc::default(),
         })
     }
 
@@ -54,6 +70,16 @@ impl JobMetrics {
     /// The number of the job's keys whose last run failed.
     pub fn failing(&self, name: &str) -> i64 {
         self.failing.with_label_values(&[name]).get()
+    }
+
+    /// The jobs that have a key whose last run failed, by name.
+    pub fn failures(&self) -> Vec<JobFailure> {
+        self.failures.lock().values().cloned().collect()
+    }
+
+    pub(crate) fn record_failure(&self, job: &'static str, error: Error) {
+        let error = Arc::new(error);
+        self.failures.lock().insert(job, JobFailure { job, error });
     }
 
     /// Exports zeros, so that the first failure shows as an increase.
@@ -76,5 +102,8 @@ impl JobMetrics {
 
     pub(crate) fn set_failing(&self, name: &str, keys: i64) {
         self.failing.with_label_values(&[name]).set(keys);
+        if keys == 0 {
+            self.failures.lock().remove(name);
+        }
     }
 }

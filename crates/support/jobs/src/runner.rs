@@ -117,8 +117,7 @@ impl<K: Key> Supervisor<K> {
         let job = self.job.name;
         let next = result.as_ref().ok().copied();
         let failing = self.queue.finish(&self.job, key, next);
-        self.metrics.set_failing(job, failing);
-        if let Err(error) = result
+        if let Err(error) = &result
             && self
                 .last_warning
                 .is_none_or(|at| at.elapsed() >= LOG_INTERVAL)
@@ -127,6 +126,10 @@ impl<K: Key> Supervisor<K> {
             self.last_warning = Some(Instant::now());
             self.is_reported_failing = true;
         }
+        if let Err(error) = result {
+            self.metrics.record_failure(job, error);
+        }
+        self.metrics.set_failing(job, failing);
         if failing == 0 && std::mem::take(&mut self.is_reported_failing) {
             tracing::info!(job, "background job recovered");
         }

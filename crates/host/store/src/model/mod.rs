@@ -46,7 +46,7 @@ pub use payer::{PayerLoad, Resource, StorageRequest, StorageRoom};
 pub use rate_limit::RateLimit;
 pub use recipient::{Enrollment, ListedRecipient, RecipientLimits, RecipientRow};
 pub use record::{PendingBackup, RecordKey, RecordKind, RecordScrub};
-pub use recovery::{RollbackDetector, Watermark};
+pub use recovery::{IntegrityCheck, RollbackDetector, Watermark};
 pub use reference::{
     ChangedPass, HostingState, PassTarget, SpaceReferences, referencing_subscription,
 };

@@ -12,6 +12,15 @@ use super::Shard;
 use crate::codec::to_integer;
 use crate::error::{StoreResult, unavailable};
 
+/// How much of SQLite's file [`Store::is_file_intact`](crate::Store::is_file_intact) checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IntegrityCheck {
+    /// The structure of every page.
+    Pages,
+    /// Also that each index matches its table, which takes several times as long.
+    PagesAndIndexes,
+}
+
 /// The position of a database in its history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watermark {

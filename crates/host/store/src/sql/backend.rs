@@ -18,7 +18,7 @@ use super::row::{FromRow, Row};
 use crate::error::{StoreError, StoreResult};
 use crate::middleware::{Next, Operation};
 use crate::model::{
-    Holder, Lease, Listener, RollbackDetector, Shard, Topic, WorkerInfo, WorkerLoad,
+    Holder, IntegrityCheck, Lease, Listener, RollbackDetector, Shard, Topic, WorkerInfo, WorkerLoad,
 };
 
 /// The connection that a single statement needs.
@@ -160,6 +160,10 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
 
     async fn reclaim_disk(&self) -> StoreResult<()> {
         Ok(())
+    }
+
+    async fn is_file_intact(&self, _depth: IntegrityCheck) -> StoreResult<bool> {
+        Ok(true)
     }
 
     async fn runs(

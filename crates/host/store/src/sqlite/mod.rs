@@ -28,9 +28,9 @@ use minca_sync::shallow::Depth;
 use rows::StoredVersion;
 use sqlx::SqlitePool;
 
-use crate::error::StoreResult;
+use crate::error::{StoreError, StoreResult};
 use crate::middleware::{Next, Operation};
-use crate::model::{Notifier, RollbackDetector};
+use crate::model::{IntegrityCheck, Notifier, RollbackDetector};
 use crate::sql::backend::{Access, Backend, BackendTransaction, Fence, TransactionKind};
 use crate::sql::dialect::Sql;
 use crate::sql::list::ListStatement;
@@ -121,6 +121,18 @@ impl Backend for SqliteBackend {
 
     async fn reclaim_disk(&self) -> StoreResult<()> {
         self.reclaim_if_due().await
+    }
+
+    async fn is_file_intact(&self, depth: IntegrityCheck) -> StoreResult<bool> {
+        // Both stop at the first fault.
+        let check = sqlx::query_scalar::<_, String>(match depth {
+            IntegrityCheck::Pages => "PRAGMA quick_check(1)",
+            IntegrityCheck::PagesAndIndexes => "PRAGMA integrity_check(1)",
+        });
+        match check.fetch_one(&self.readers).await.map_err(store_error) {
+            Err(StoreError::Corrupt(_)) => Ok(false),
+            verdict => Ok(verdict? == "ok"),
+        }
     }
 
     async fn fetch_list(&self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>> {

@@ -8,7 +8,7 @@ use minca_hosting::policy::Policy;
 use crate::error::{StoreError, StoreFuture, StoreResult};
 use crate::middleware::OperationKind::{Commit, Read, Space};
 use crate::middleware::{Middleware, Operation};
-use crate::model::{LeaderLease, ServerIdentity, Totals};
+use crate::model::{IntegrityCheck, LeaderLease, ServerIdentity, Totals};
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
@@ -209,6 +209,12 @@ impl Store {
     pub fn reclaim_disk(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("reclaim_disk", "maintenance");
         self.run(op, self.backend.reclaim_disk())
+    }
+
+    /// On SQLite, reads the whole file and checks its structure. Always true on Postgres.
+    pub fn is_file_intact(&self, depth: IntegrityCheck) -> StoreFuture<'_, bool> {
+        let op = Operation::new("is_file_intact", "maintenance");
+        self.run(op, self.backend.is_file_intact(depth))
     }
 
     /// Waits until everything that was read so far is as durable as the database is configured for.
