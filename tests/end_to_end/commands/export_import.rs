@@ -15,7 +15,7 @@ use testkit::postgres_server::Server;
 
 use crate::support::{
     BINARY, FileFixture, Initiator, Kit, PopulatedHost, WAIT, body, content,
-    new_account_with_space, now, populate, tamper, texts,
+    new_account_with_space, now, output_text, populate, tamper, texts,
 };
 
 /// Runs the binary with the host's data folder and database.
@@ -271,8 +271,13 @@ async fn export_reports_damaged_and_missing_files() {
     assert!(!output.status.success());
     // The archive contains everything else.
     let target = Kit::start().await;
-    let text = run(&target, &["import", tar]).await;
+    let output = holdfast(&target, &["import", tar]).await;
+    let text = output_text(&output);
     assert!(text.contains("1 file, 1 skipped (damaged)"), "{text}");
+    assert!(
+        !output.status.success() && text.contains("the import is incomplete"),
+        "{text}"
+    );
     target.until_restored(1).await;
     target.finish().await;
 

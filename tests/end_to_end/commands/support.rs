@@ -496,3 +496,38 @@ async fn an_accounts_export_is_imported_from_standard_input() {
     other.until_restored(3).await;
     assert!(ann.recovered_notes(&other).await.contains("first note"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_incomplete_export_of_an_account_fails_and_says_why() {
+    let host = Fixture::start(&[]).await;
+    let ann = host.subscriber("ann").await;
+    let data = host.kit.config().data;
+    let client = holdfast::admin_client::AdminClient::new(&data);
+    // The console's button sends this request too.
+    let path = format!("/admin/subscriptions/{}/export", ann.account);
+    let download = async || {
+        client
+            .download(hyper::Method::POST, &path, Vec::new())
+            .await
+    };
+    download().await.unwrap();
+
+    std::fs::remove_dir_all(host.kit.bucket().join("files")).unwrap();
+    let cause = "1 file missing from the bucket";
+    assert!(download().await.is_err());
+    eventually!(host.admin(&["audit"]).await.contains(cause));
+    let archive = host.folder.path().join("ann.tar");
+    let archive = archive.to_str().unwrap();
+    for to in ["-", archive] {
+        let error = host
+            .operator
+            .run(&["export", &ann.account, "--to", to])
+            .await;
+        let error = error.unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+    // The archive has everything else.
+    let other = Kit::start().await;
+    let imported = run_holdfast(&other.config().data, &["import", archive]).await;
+    assert!(imported.status.success(), "{}", output_text(&imported));
+}

@@ -17,8 +17,8 @@ use tempfile::TempDir;
 use testkit::postgres_server::Server;
 
 use crate::support::{
-    Kit, PopulatedHost, WAIT, config_from_flags, flip_bit, member, populate, replica, run_holdfast,
-    segment_files, tamper, texts, verify,
+    Kit, PopulatedHost, WAIT, config_from_flags, flip_bit, member, output_text, populate, replica,
+    run_holdfast, segment_files, tamper, texts, verify,
 };
 
 /// Starts a host, populates it with [`populate`], and stops it.
@@ -383,4 +383,44 @@ async fn repairing_a_lost_bucket_backs_up_subscriptions_too() {
         .await
         .unwrap();
     assert_eq!(restored.subscriptions, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_command_that_checks_the_database_reports_a_corrupt_sqlite_file() {
+    let populated = populate_and_stop(Visibility::Private, 400).await;
+    let data = populated.kit.config().data;
+    let file = data.join(store::DATABASE_FILE);
+    let mut bytes = std::fs::read(&file).unwrap();
+    let start = bytes.len() / 4 * 3;
+    bytes[start..start + (32 << 10)].fill(0);
+    std::fs::write(&file, bytes).unwrap();
+    for command in [
+        &["verify"][..],
+        &["verify", "--repair"],
+        &["doctor"],
+        &["restore"],
+    ] {
+        let output = run_holdfast(&data, command).await;
+        let text = output_text(&output);
+        assert!(
+            !output.status.success() && text.contains("the SQLite file is corrupt"),
+            "{command:?}: {text}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_that_cannot_continue_ends_with_its_workers_error() {
+    let populated = populate_and_stop(Visibility::Public, 10).await;
+    let data = populated.kit.config().data;
+    // The file is sound, but the scrub's statements fail.
+    let sql = "UPDATE spaces SET is_hosted = is_hosted; ALTER TABLE versions RENAME COLUMN envelope TO lost";
+    tamper(&data, sql).await;
+    let output = run_holdfast(&data, &["verify", "--repair"]).await;
+    let text = output_text(&output);
+    assert!(!output.status.success(), "{text}");
+    assert!(
+        text.contains("the repair stopped") && text.contains("the schema does not match"),
+        "{text}"
+    );
 }

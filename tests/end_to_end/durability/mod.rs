@@ -1,5 +1,6 @@
 //! Acknowledged data survives crashes, outages, rollbacks and the loss of the database.
 
+mod copied_bucket;
 mod database_restore;
 mod deletion;
 

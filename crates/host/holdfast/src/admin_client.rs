@@ -138,7 +138,7 @@ impl AdminClient {
         while let Some(chunk) = response.chunk().await.map_err(request_failed)? {
             out.write_all(&chunk).map_err(request_failed)?;
         }
-        Ok(())
+        out.flush().map_err(request_failed)
     }
 
     /// Returns the response if its status is a success.

@@ -411,11 +411,8 @@ async fn a_lapsed_user_without_devices_pays_from_the_mail_after_a_restore_and_re
     log(service.cluster.run(service.workers[0], "restore").await);
     service.cluster.start_all(&nodes).await;
     until("a sweep has run", async || {
-        let report = service
-            .cluster
-            .run(service.fronts[0], "admin sweep --json")
-            .await;
-        serde_json::from_str::<Value>(&report).unwrap()["ran"] == true
+        let mut sweep = service.cluster.command(service.fronts[0], "admin sweep");
+        sweep.output().await.unwrap().status.success()
     })
     .await;
     assert_eq!(status(&lost).await["deleteAt"], date);

@@ -6,22 +6,24 @@ use std::io::{self, BufWriter};
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::Path;
+use axum::extract::{Path, Query};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::{BoxError, Extension};
-use backup::ArchiveWriter;
+use backup::{ArchiveWriter, ExportGaps};
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use minca_hosting::quota::PassState;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use store::{SpaceReader, SuspensionTarget};
 use tokio::net::unix::pipe::pipe;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio_util::io::ReaderStream;
+use utoipa::IntoParams;
 
 use super::Admin;
 use super::audit_writer::AuditEvent;
@@ -37,15 +39,25 @@ static EXPORTS: Semaphore = Semaphore::const_new(2);
 
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Streams a tar archive of one subscription, with its spaces, ledger and reminder addresses. `id` is as for an erasure.
+#[derive(Clone, Copy, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ExportQuery {
+    /// Finish the archive even if versions or files are damaged or missing. Its `host/account.json` counts them.
+    #[serde(default)]
+    allow_incomplete: bool,
+}
+
+/// Streams a tar archive of one subscription, with its spaces, ledger and reminder addresses. `id` is as for an erasure. The response is aborted if the export fails or is incomplete, and the audit log has the cause.
 #[utoipa::path(
     post,
     path = "/admin/subscriptions/{id}/export",
+    params(ExportQuery),
     responses((status = OK, body = String, content_type = "application/x-tar"), AdminError)
 )]
 pub(super) async fn export_account(
     Extension(admin): Extension<Arc<Admin>>,
     Path(id): Path<String>,
+    Query(query): Query<ExportQuery>,
 ) -> Result<Response, AdminError> {
     let ids = [admin.resolve(&id).await?];
     let (spaces, description) = admin.describe_account(&ids).await?;
@@ -58,23 +70,38 @@ pub(super) async fn export_account(
     let event = AuditEvent::new("export");
     let event = event.target(Vec::from_iter(ids.iter().map(ToString::to_string)).join(" "));
     let caller = Arc::clone(&admin);
+    let (finished, is_finished) = oneshot::channel();
     let export = async move {
         let _permit = EXPORTS.acquire().await;
         // The archive's writes block while the client is not reading.
-        let write =
-            move || Handle::current().block_on(caller.write_archive(out, spaces, description));
+        let write = move || {
+            Handle::current().block_on(caller.write_archive(out, spaces, description, query))
+        };
         let written = tokio::task::spawn_blocking(write).await;
-        written
+        let gaps = written
             .map_err(AdminError::unavailable)?
-            .map_err(AdminError::unavailable)
+            .map_err(AdminError::unavailable)?;
+        if gaps.is_empty() || query.allow_incomplete {
+            // The client may have disconnected.
+            let _ = finished.send(());
+        }
+        if gaps.is_empty() {
+            return Ok(());
+        }
+        Err(AdminError::unavailable(format!(
+            "the export is incomplete: {gaps}"
+        )))
     };
     let task = tokio::spawn(async move { admin.audited(event, export).await });
     // An error aborts the response, so that a client cannot mistake a part for the whole.
-    let outcome = stream::once(task).filter_map(async |outcome| match outcome {
-        Ok(Ok(())) => None,
-        _ => Some(Err(io::Error::other(
-            "the export failed; see the audit log",
-        ))),
+    let outcome = stream::once(async {
+        // The audit log has the outcome once the task has ended.
+        let _ = task.await;
+        is_finished.await
+    });
+    let outcome = outcome.filter_map(async |outcome| {
+        let error = io::Error::other("the export failed; see the audit log");
+        outcome.is_err().then_some(Err(error))
     });
     let body = ReaderStream::with_capacity(receiver, CHUNK_BYTES).chain(outcome);
     let headers = [
@@ -124,14 +151,18 @@ impl Admin {
         Ok((spaces, descriptions))
     }
 
+    /// Leaves out the manifest if the archive has gaps that `query` does not allow, so that no import
+    /// accepts it.
     async fn write_archive(
         &self,
         out: File,
         spaces: BTreeSet<ContentId>,
         subscriptions: Vec<Value>,
-    ) -> Result<(), BoxError> {
+        query: ExportQuery,
+    ) -> Result<ExportGaps, BoxError> {
         let mut archive = ArchiveWriter::new(BufWriter::new(out), (self.clock)());
         let mut summaries = Vec::new();
+        let mut gaps = ExportGaps::default();
         for space in spaces {
             let mut writer = [0; 16];
             getrandom::fill(&mut writer)?;
@@ -143,6 +174,7 @@ impl Admin {
             let files = archive
                 .add_files(self.records.bucket(), &space, writer)
                 .await?;
+            gaps += ExportGaps::new(&versions, &files);
             summaries.push(json!({
                 "space": space.to_string(),
                 "versions": versions.versions,
@@ -154,7 +186,9 @@ impl Admin {
         }
         let account = json!({ "subscriptions": subscriptions, "spaces": summaries });
         archive.add_account(&serde_json::to_vec_pretty(&account)?)?;
-        archive.finish()?;
-        Ok(())
+        if gaps.is_empty() || query.allow_incomplete {
+            archive.finish()?;
+        }
+        Ok(gaps)
     }
 }

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::{ArgMatches, FromArgMatches};
-use server::admin_access;
 use server::config::{Config, Environment, LoadedConfig, Resources, raise_descriptor_limit};
+use server::{admin_access, telemetry};
 
 use super::{Cli, Command, ConfigCommand, manuals};
 use crate::commands::output::{eprint_line, format_error, print};
@@ -55,7 +55,12 @@ fn run(matches: &ArgMatches) -> Result<bool> {
         Command::Migrate(args) => runtime.block_on(migrate::run(&args, &config()?))?,
         Command::Restore(args) => runtime.block_on(restore::run(&args, &config()?))?,
         Command::Verify(args) => {
-            let report = runtime.block_on(verify::run(&args, &config()?, &mut stderr()))?;
+            let config = config()?;
+            if args.repair {
+                // A repair may run a worker, which reports some errors only in its log.
+                telemetry::init_errors_only()?;
+            }
+            let report = runtime.block_on(verify::run(&args, &config, &mut stderr()))?;
             print(&report.render(args.json)?)?;
             return Ok(report.is_consistent());
         }

@@ -12,6 +12,7 @@ use clap::ArgMatches;
 use tokio::runtime::Handle;
 
 use super::output::{format_date, format_error};
+use super::storage_checks::check_sqlite_file;
 use crate::admin_client::AdminClient;
 use control_plane::payments::PaymentProvider;
 use server::admin_access;
@@ -23,10 +24,13 @@ use server::storage::bucket::CommandBucket;
 use server::storage::database::Database;
 use server::storage::ownership::{self, OpenMode, Ownership};
 use server::storage::{StorageError, data_folder, host_key};
-use store::{BucketHealth, Milestone};
+use store::{BucketHealth, IntegrityCheck, Milestone};
 
 /// Longest time that one check may take.
 const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Longest time for reading the SQLite file, which is part of the database's check.
+const FILE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Less free space than this in the data folder is a warning.
 const LOW_DISK_MIB: u64 = 128;
@@ -337,13 +341,23 @@ async fn check_database(config: Arc<Config>) -> Result<(Finding, Option<Database
             None,
         ));
     }
+    let file_check = check_sqlite_file(&config, IntegrityCheck::Pages);
+    let file_check = tokio::time::timeout(FILE_CHECK_TIMEOUT, file_check).await;
+    let is_file_checked = file_check.ok().transpose()?.is_some();
     let database = Database::open_unlocked(&config).await?;
     database.store().hosted_spaces(None, 1).await?;
     let text = format!(
         "{} is reachable and its schema is supported",
         config.store_kind()
     );
-    Ok((Finding::Ok(text), Some(database)))
+    let finding = if is_file_checked {
+        Finding::Ok(text)
+    } else {
+        Finding::Warn(format!(
+            "{text}, but the file is too large or slow to check here: `holdfast verify` reads all of it"
+        ))
+    };
+    Ok((finding, Some(database)))
 }
 
 async fn check_bucket(config: Arc<Config>) -> Result<(Finding, Option<CommandBucket>)> {

@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use backup::{ArchiveWriter, ExportStats, FileExportStats};
+use backup::{ArchiveWriter, ExportGaps, ExportStats, FileExportStats};
 use clock::unix_seconds;
 use minca_record::content_id::ContentId;
 
@@ -65,23 +65,12 @@ pub async fn run(args: &ExportArgs, config: &Config) -> Result<bool> {
             plural(versions.segments, "segment"),
             versions.bytes
         );
-        if versions.damaged > 0 {
-            let damaged = plural(versions.damaged, "version");
-            summary += &format!("; {damaged} left out because of damage in the database");
-            is_intact = false;
-        }
         if files.files > 0 {
             summary += &format!("; {}, {} bytes", plural(files.files, "file"), files.bytes);
         }
-        if files.corrupt > 0 {
-            summary += &format!("; {} damaged in the bucket", plural(files.corrupt, "file"));
-            is_intact = false;
-        }
-        if files.missing > 0 {
-            summary += &format!(
-                "; {} missing from the bucket (lost, or not uploaded yet)",
-                plural(files.missing, "file")
-            );
+        let gaps = ExportGaps::new(&versions, &files);
+        if !gaps.is_empty() {
+            summary += &format!("; {gaps}");
             is_intact = false;
         }
         if args.is_to_stdout() {

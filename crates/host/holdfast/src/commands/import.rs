@@ -49,6 +49,7 @@ type CheckedArchive = ArchiveReader<BufReader<File>>;
 ///
 /// # Errors
 /// The input is invalid, a space is taken down, or the admin API, the database or the bucket failed.
+/// Also fails after the import if it skipped a version or a file.
 pub async fn run(args: &ImportArgs, config: &Config) -> Result<()> {
     let imported = import(config, &args.file).await?;
     for (space, uploaded) in &imported.spaces {
@@ -71,6 +72,17 @@ pub async fn run(args: &ImportArgs, config: &Config) -> Result<()> {
     } else {
         "Start the host (`holdfast serve`) to finish the import."
     })?;
+    let skipped = imported
+        .spaces
+        .iter()
+        .map(|(_, uploaded)| uploaded.refused + uploaded.refused_files);
+    let skipped: u64 = skipped.sum();
+    ensure!(
+        skipped == 0,
+        "the import is incomplete, because it skipped {}. Keep the spaces on the old host, run \
+         `holdfast verify --repair` there, and export them again",
+        plural(skipped, "item")
+    );
     Ok(())
 }
 

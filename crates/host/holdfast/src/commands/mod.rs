@@ -18,6 +18,7 @@ mod offline;
 pub mod output;
 pub mod restore;
 pub mod serve;
+mod storage_checks;
 #[cfg(feature = "client")]
 pub mod try_out;
 pub mod verify;

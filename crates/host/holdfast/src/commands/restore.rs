@@ -1,12 +1,14 @@
 //! `holdfast restore`: rebuilds a lost or outdated database from the bucket.
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use backup::MigrationReport;
 use clap::Args;
 
 use super::output::print_line;
+use super::storage_checks::{check_sqlite_file, describe_strays, find_strays};
 use server::config::{Config, ConfigArgs};
 use server::storage::recovery;
+use store::IntegrityCheck;
 use units::plural;
 
 /// Arguments of `holdfast restore`.
@@ -26,11 +28,29 @@ pub struct RestoreArgs {
 /// Runs [`recovery::restore`] and prints its summary.
 ///
 /// # Errors
-/// The restore failed, or the bucket has unreadable documents.
+/// The restore failed, or the bucket has unreadable documents or misnamed objects.
 pub async fn run(args: &RestoreArgs, config: &Config) -> Result<()> {
+    // The names come first, because they may explain why the rest fails.
+    let strays = find_strays(config).await?;
+    describe_strays(&strays)
+        .into_iter()
+        .try_for_each(print_line)?;
     if args.dry_run {
-        return rehearse(config).await;
+        rehearse(config).await?;
+    } else {
+        check_sqlite_file(config, IntegrityCheck::PagesAndIndexes).await?;
+        restore(args, config).await?;
     }
+    ensure!(
+        strays.misnamed.count == 0,
+        "a restore is incomplete without the {} listed above: correct the bucket, then run this \
+         command again",
+        plural(strays.misnamed.count, "misnamed object")
+    );
+    Ok(())
+}
+
+async fn restore(args: &RestoreArgs, config: &Config) -> Result<()> {
     let restored = recovery::restore(config, args.all).await?;
     if let Some(migration) = &restored.migration {
         print_migration(migration, config)?;

@@ -3,15 +3,20 @@
 //! It has the scrub and restore jobs of a host. It opens no port and publishes no settings, and it neither
 //! bills, expires nor compacts anything.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use backup::HostBucket;
+use async_trait::async_trait;
+use backup::{BackupError, HostBucket};
+use bucket::BucketError;
 use control_plane::hosting::{LeaderJobs, SubscriptionService};
 use instrumentation::Registry;
+use jobs::{JobFailure, JobMetrics};
 use minca_hosting::policy::Policy;
-use store::Holder;
+use parking_lot::Mutex;
+use store::{Holder, Middleware, Next, Operation, ScrubStatus, StoreError, StoreResult};
 use worker::{Worker, WorkerConfig, WorkerMetrics};
 
 use super::membership::host_name;
@@ -24,11 +29,36 @@ use crate::storage::{host_key, recovery};
 /// The interval of the jobs that must not become due.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
+/// The jobs that work on the spaces of a repair, one item per space.
+const SPACE_JOBS: [&str; 2] = ["scrub", "restore"];
+
+/// The other jobs that a repair waits for.
+const OTHER_JOBS: [&str; 2] = ["scrub_listing", "record_scrub"];
+
+/// The error of each store operation whose last call failed. A space's task does not pass such errors on
+/// to the job that waits for it.
+#[derive(Default)]
+struct StoreFailures(Mutex<BTreeMap<&'static str, StoreError>>);
+
+#[async_trait]
+impl Middleware for StoreFailures {
+    async fn call(&self, operation: Operation, next: Next<'_>) -> StoreResult<()> {
+        let result = next.await;
+        match &result {
+            Ok(()) => self.0.lock().remove(operation.name),
+            Err(error) => self.0.lock().insert(operation.name, error.clone()),
+        };
+        result
+    }
+}
+
 /// A running worker without peers.
 pub struct RepairWorker {
     id: Holder,
     has_recovered: bool,
     worker: Worker,
+    jobs: JobMetrics,
+    store_failures: Arc<StoreFailures>,
     records: Arc<SubscriptionService>,
     leader_jobs: LeaderJobs,
     _link: link::FrontEnd,
@@ -76,7 +106,8 @@ impl RepairWorker {
             WorkerMetrics::register(&Registry::new())?,
         );
         let ((link, end), jobs) = (link::pair(), metrics.jobs.clone());
-        let stores = Arc::clone(store).into();
+        let store_failures = Arc::new(StoreFailures::default());
+        let stores = store.with_middleware(store_failures.clone()).into();
         let worker = Worker::start(settings, key.did(), id, stores, bucket, end, metrics).await?;
         Ok(RepairWorker {
             id,
@@ -84,8 +115,10 @@ impl RepairWorker {
             leader_jobs: LeaderJobs::start_without_hosting(
                 Arc::clone(&records),
                 worker.leadership(),
-                jobs,
+                jobs.clone(),
             ),
+            jobs,
+            store_failures,
             worker,
             records,
             _link: link,
@@ -102,6 +135,47 @@ impl RepairWorker {
         self.has_recovered
     }
 
+    /// The errors of the failing jobs, and of the database. Empty unless a job is failing.
+    pub fn failures(&self) -> Vec<String> {
+        let describe = |failure: &JobFailure| format!("{} failed: {}", failure.job, failure.error);
+        let mut failures: Vec<String> = self.jobs.failures().iter().map(describe).collect();
+        if !failures.is_empty() {
+            for error in self
+                .store_failures
+                .0
+                .lock()
+                .values()
+                .map(ToString::to_string)
+            {
+                if !failures.iter().any(|failure| failure.contains(&error)) {
+                    failures.push(error);
+                }
+            }
+        }
+        failures
+    }
+
+    /// Whether all the work that `status` still waits for is failing, and a retry cannot help.
+    pub fn is_blocked(&self, status: &ScrubStatus) -> bool {
+        let (jobs, items) = match status.pending_spaces {
+            0 => (OTHER_JOBS, 1),
+            pending => (SPACE_JOBS, pending),
+        };
+        let is_store_broken = self
+            .store_failures
+            .0
+            .lock()
+            .values()
+            .any(is_permanent_in_store);
+        let mut blocked_items = 0;
+        for JobFailure { job, error } in self.jobs.failures() {
+            if jobs.contains(&job) && (is_store_broken || is_permanent(&error)) {
+                blocked_items += self.jobs.failing(job).unsigned_abs();
+            }
+        }
+        blocked_items >= items
+    }
+
     /// Hands the shards over to a host's workers, or else flushes them.
     ///
     /// # Errors
@@ -115,4 +189,25 @@ impl RepairWorker {
         );
         Ok(())
     }
+}
+
+/// Whether a job's error lasts until an operator acts.
+fn is_permanent(error: &jobs::Error) -> bool {
+    let (store, bucket) = match error.downcast_ref() {
+        Some(BackupError::Store(error)) => (Some(error), None),
+        Some(BackupError::Bucket(error)) => (None, Some(error)),
+        None => (error.downcast_ref(), error.downcast_ref()),
+    };
+    store.is_some_and(is_permanent_in_store)
+        || matches!(
+            bucket,
+            Some(BucketError::Denied(_) | BucketError::OtherOwner(_))
+        )
+}
+
+fn is_permanent_in_store(error: &StoreError) -> bool {
+    matches!(
+        error,
+        StoreError::Corrupt(_) | StoreError::UnknownSchema { .. }
+    )
 }

@@ -68,6 +68,20 @@ pub fn init(log: &LogConfig, traces: &TracingConfig) -> Result<Telemetry, Teleme
     Ok(Telemetry(provider))
 }
 
+/// Like [`init`], for a command: logs only errors, as text, and exports no traces.
+///
+/// # Errors
+/// [`TelemetryError::AlreadyInitialized`].
+pub fn init_errors_only() -> Result<(), TelemetryError> {
+    let log = LogConfig {
+        filter: "error".to_owned(),
+        format: LogFormat::Text,
+    };
+    let with_colours = std::io::stderr().is_terminal();
+    let subscriber = subscriber(&log, with_colours, std::io::stderr, None)?;
+    Ok(tracing::subscriber::set_global_default(subscriber)?)
+}
+
 /// The subscriber that [`init`] installs, with logs going to `writer` and spans to `provider`.
 pub fn subscriber<W>(
     log: &LogConfig,

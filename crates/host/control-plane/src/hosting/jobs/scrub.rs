@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{RecordMode, RecordPass};
+use backup::{RecordMode, RecordPass, StrayScope};
 use jobs::{Error, Job, Next, Queue, Runner};
 use serde::{Deserialize, Serialize};
 use store::{Milestone, RecordScrub, StoreError, Topic};
@@ -65,7 +65,7 @@ impl SubscriptionService {
     pub async fn scrub_page(&self) -> Result<bool, Error> {
         let store = &self.store;
         let mut slot = self.scrub.lock().await;
-        let Some(_permit) = self.control.maintenance_permit().await? else {
+        let Some(permit) = self.control.maintenance_permit().await? else {
             return Ok(false);
         };
         // Taken out, so that a failed or cancelled page leaves only the saved state.
@@ -93,6 +93,15 @@ impl SubscriptionService {
             *slot = Some(state);
             return Ok(true);
         }
+        // This listing changes nothing, so a pause need not wait for it.
+        drop(permit);
+        let misnamed = self
+            .bucket
+            .find_strays(StrayScope::Host)
+            .await?
+            .misnamed
+            .count;
+        self.report_scrub(0, misnamed).await;
         let started_at = state.started_at;
         store
             .set_milestone(Milestone::RecordScrub, started_at)
@@ -100,7 +109,7 @@ impl SubscriptionService {
         let result = RecordScrub {
             started_at,
             repaired,
-            damaged,
+            damaged: damaged + misnamed,
         };
         store.set_record_scrub(result).await?;
         store.set_host_property(STATE_PROPERTY, None).await?;

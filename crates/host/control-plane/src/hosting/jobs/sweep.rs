@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use backup::DeletionKind;
+use backup::{DeletionKind, StrayScope};
 use futures::StreamExt;
 use jobs::Error;
 use minca_hosting::lifecycle::MAX_CLOCK_SKEW_SECONDS;
@@ -34,6 +34,10 @@ pub struct SweepReport {
     pub detached_subscriptions: u64,
     /// Spaces that a pass or a restore no longer retains.
     pub released_spaces: u64,
+    /// True if the sweep kept data that was due, because the bucket is unreachable or has unreadable or
+    /// misnamed objects.
+    #[serde(default)]
+    pub held_back: bool,
 }
 
 /// Who is trying to pay, according to the payment provider.
@@ -68,8 +72,26 @@ impl SubscriptionService {
         if !report.ran {
             return Ok(report);
         }
-        let mut has_unclaimed =
-            store.has_unclaimed_spaces().await? && self.has_all_subscriptions().await?;
+        let mut has_unclaimed = store.has_unclaimed_spaces().await?;
+        let scope = if has_unclaimed {
+            // A misnamed segment may hold the passes of those spaces.
+            Some(StrayScope::Bucket)
+        } else {
+            let due = store
+                .subscriptions_to_sweep(clocks.passed(), None, 1)
+                .await?;
+            (!due.is_empty()).then_some(StrayScope::Host)
+        };
+        if let Some(scope) = scope
+            && !self.are_names_valid(scope).await
+        {
+            report.held_back = true;
+            return Ok(report);
+        }
+        if has_unclaimed && !self.has_all_subscriptions().await? {
+            has_unclaimed = false;
+            report.held_back = true;
+        }
         while has_unclaimed {
             let delete_at = self.delete_at().await?;
             let released = store.orphan_unclaimed_spaces(delete_at, PAGE_SIZE).await?;
@@ -91,6 +113,19 @@ impl SubscriptionService {
         store.prune_readers().await?;
         store.prune_payer_usage().await?;
         result.map(|()| report)
+    }
+
+    /// Whether `scope` has no misnamed object. One may be anybody's subscription or payment.
+    async fn are_names_valid(&self, scope: StrayScope) -> bool {
+        match self.bucket.find_strays(scope).await {
+            Ok(strays) if strays.misnamed.count == 0 => return true,
+            Ok(strays) => tracing::warn!(
+                objects = strays.misnamed.count,
+                "sweeping nothing: the bucket has misnamed objects; `holdfast restore --dry-run` lists them"
+            ),
+            Err(error) => tracing::warn!(%error, "sweeping nothing until the bucket can be listed"),
+        }
+        false
     }
 
     /// Whether every subscription in the bucket is readable and in the database. A missing one may
@@ -172,6 +207,7 @@ impl SubscriptionService {
     ) -> Result<(), Error> {
         if let Err(error) = self.merge_backup(id).await {
             tracing::warn!(%error, "keeping a subscription's data until its backup can be read");
+            report.held_back = true;
             return Ok(());
         }
         let clocks = self.read_clocks().await?;

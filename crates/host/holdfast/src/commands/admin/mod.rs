@@ -287,11 +287,34 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
             let after = |last: &SuspendedView| format!("after={}", url_encode(&last.id));
             runner.list("suspensions", after, usize::MAX).await
         }
-        AdminCommand::Sweep(_) => runner.call::<SweepReport>(Method::POST, "sweep").await,
+        AdminCommand::Sweep(_) => {
+            let report: SweepReport = runner
+                .client
+                .call(Method::POST, "/admin/sweep", Vec::new())
+                .await?;
+            runner.print(&report)?;
+            ensure!(
+                report.ran,
+                "the sweep did not run: remove the cause, or try again later"
+            );
+            ensure!(
+                !report.held_back,
+                "the sweep kept data that is due, because the bucket is unreachable or has unreadable \
+                 or misnamed objects: run `holdfast restore --dry-run`, and read the host's log"
+            );
+            Ok(())
+        }
         AdminCommand::Reconcile(_) => {
-            runner
-                .call::<ReconcileReport>(Method::POST, "reconcile")
-                .await
+            let report: ReconcileReport = runner
+                .client
+                .call(Method::POST, "/admin/reconcile", Vec::new())
+                .await?;
+            runner.print(&report)?;
+            ensure!(
+                report.invalid == 0,
+                "the ledgers lack the Stripe records that cannot be applied"
+            );
+            Ok(())
         }
         AdminCommand::Audit { last, .. } => {
             let before = |last: &AuditView| format!("before={}", last.id);

@@ -278,8 +278,8 @@ impl Render for ReconcileReport {
 impl Render for SweepReport {
     fn render(&self) -> String {
         if !self.ran {
-            return "Sweep skipped: a restore or unprocessed passes are pending, or the host and \
-                 database clocks differ by more than a minute."
+            return "Sweep skipped: a restore or unprocessed passes are pending, the host and \
+                 database clocks differ by more than a minute, or the processes' settings differ."
                 .to_owned();
         }
         format!(

@@ -1,9 +1,10 @@
 //! The `holdfast admin` commands that answer users' requests and manage operators.
 
-use std::io::{BufRead, IsTerminal, stdin, stdout};
+use std::io::{BufRead, IsTerminal, Write, stdin, stdout};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
+use backup::{AccountScanner, ExportGaps};
 use clap::Subcommand;
 use control_plane::admin::{
     AccountView, ErasureRequest, ErasureView, OperatorRequest, OperatorView, SearchView, SpaceView,
@@ -17,6 +18,7 @@ use units::plural;
 
 use super::render::Render;
 use super::{CommandRunner, url_encode};
+use crate::admin_client::CallError;
 use crate::commands::export::create_archive;
 use crate::commands::output::{eprint_line, print_line};
 use crate::commands::output::{format_date, format_time};
@@ -240,24 +242,47 @@ fn confirm(effects: &str, is_confirmed: bool) -> Result<()> {
     Ok(())
 }
 
+/// Keeps an incomplete archive, because the missing data may never come back, but fails.
 async fn export(runner: &CommandRunner, id: &str, to: &Path) -> Result<()> {
-    let path = format!("/admin/subscriptions/{}/export", url_encode(id));
-    if to.as_os_str() == "-" {
-        return Ok(runner
-            .client
-            .download(Method::POST, &path, stdout())
-            .await?);
+    let gaps = if to.as_os_str() == "-" {
+        download_account(runner, id, stdout()).await?
+    } else {
+        let file = create_archive(to)?;
+        let downloaded = download_account(runner, id, &file).await;
+        if downloaded.is_err() {
+            let _ = std::fs::remove_file(to);
+        }
+        let gaps = downloaded?;
+        file.sync_all()?;
+        print_line(format!(
+            "Wrote {}. Its host/account.json lists the contents.",
+            to.display()
+        ))?;
+        gaps
+    };
+    ensure!(
+        gaps.is_empty(),
+        "the archive is incomplete: {gaps}. Before you erase the account, run `holdfast verify \
+         --repair`, let its devices resend what is lost, and export again"
+    );
+    Ok(())
+}
+
+async fn download_account(runner: &CommandRunner, id: &str, out: impl Write) -> Result<ExportGaps> {
+    let id = url_encode(id);
+    let path = format!("/admin/subscriptions/{id}/export?allow_incomplete=true");
+    let mut scanner = AccountScanner::new(out);
+    match runner
+        .client
+        .download(Method::POST, &path, &mut scanner)
+        .await
+    {
+        Err(error @ CallError::Failed(_)) => {
+            bail!("{error}. If the host ended the export, `holdfast admin audit` has the cause")
+        }
+        downloaded => downloaded?,
     }
-    let file = create_archive(to)?;
-    if let Err(error) = runner.client.download(Method::POST, &path, &file).await {
-        let _ = std::fs::remove_file(to);
-        bail!(error);
-    }
-    file.sync_all()?;
-    print_line(format!(
-        "Wrote {}. Its host/account.json lists the contents.",
-        to.display()
-    ))
+    Ok(scanner.gaps()?)
 }
 
 async fn list_accounts(runner: &CommandRunner) -> Result<()> {

@@ -14,8 +14,9 @@ use backup::{
 use bucket::BucketError;
 use futures::StreamExt;
 use minca_record::content_id::ContentId;
-use store::Store;
+use store::{IntegrityCheck, Store};
 
+use super::storage_checks::{check_sqlite_file, find_strays};
 use server::config::{Config, ConfigArgs};
 use server::storage::bucket::CommandBucket;
 use server::storage::database::{Database, DatabaseError};
@@ -39,7 +40,7 @@ pub struct VerifyArgs {
 
     /// Have the running host repair the differences now, or repair them here if no host is running
     #[arg(long)]
-    repair: bool,
+    pub repair: bool,
 
     /// Print JSON
     #[arg(long)]
@@ -63,6 +64,25 @@ pub async fn run(
     let requested: Vec<ContentId> = requested
         .collect::<Result<_, _>>()
         .context("invalid space id")?;
+    // With `admin-url`, the other settings need not be those of the host.
+    let is_local = !args.repair || config.admin_url.is_none();
+    if is_local {
+        check_sqlite_file(config, IntegrityCheck::PagesAndIndexes).await?;
+    }
+    let mut report = compare(args, config, requested, progress_out).await?;
+    if is_local && args.spaces.is_empty() {
+        report.strays = find_strays(config).await?;
+    }
+    Ok(report)
+}
+
+/// Compares the database with the bucket, and repairs them if requested.
+async fn compare(
+    args: &VerifyArgs,
+    config: &Config,
+    requested: Vec<ContentId>,
+    progress_out: &mut dyn Write,
+) -> Result<Report> {
     if args.repair
         && let Some(report) = repair::through_host(config, &requested, progress_out).await?
     {

@@ -24,6 +24,20 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The command gives up after this long without progress. One large file can take a minute.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// The time without progress after errors that a retry cannot cure. It is not zero, because another
+/// job may be about to repair the cause.
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The state of a repair.
+#[derive(Default)]
+struct Progress {
+    status: ScrubStatus,
+    /// The errors of this command's own worker.
+    failures: Vec<String>,
+    /// See [`RepairWorker::is_blocked`].
+    is_blocked: bool,
+}
+
 /// Repairs through the admin API. `None` if the database must be used instead.
 pub(super) async fn through_host(
     config: &Config,
@@ -42,7 +56,12 @@ pub(super) async fn through_host(
         requested => requested?,
     };
     let path = format!("{path}&requested_at={}", requested.requested_at);
-    let status = async || Ok(client.get::<RepairProgress>(&path).await?.status);
+    let status = async || {
+        Ok(Progress {
+            status: client.get::<RepairProgress>(&path).await?.status,
+            ..Progress::default()
+        })
+    };
     Report::of_repair(wait(status, out).await?).map(Some)
 }
 
@@ -73,7 +92,12 @@ pub(super) async fn through_database(
             Some(at) => at,
             None => *requested_at.insert(control.request_scrub(spaces).await?),
         };
-        Ok(store.scrub_status(at, spaces).await?)
+        let status = store.scrub_status(at, spaces).await?;
+        Ok(Progress {
+            failures: own.iter().flat_map(RepairWorker::failures).collect(),
+            is_blocked: own.as_ref().is_some_and(|own| own.is_blocked(&status)),
+            status,
+        })
     };
     let finished = wait(status, out).await;
     let stopped = match own {
@@ -90,22 +114,34 @@ pub(super) async fn through_database(
 
 /// Polls `status` until the repair has finished, and writes its progress to `out`.
 async fn wait(
-    mut status: impl AsyncFnMut() -> Result<ScrubStatus>,
+    mut status: impl AsyncFnMut() -> Result<Progress>,
     out: &mut dyn Write,
 ) -> Result<ScrubStatus> {
-    let (mut last, mut delay) = (status().await?, Duration::from_millis(50));
+    let (mut last, mut delay) = (status().await?.status, Duration::from_millis(50));
     let (mut changed_at, mut printed_at) = (Instant::now(), Instant::now());
     while !last.is_finished() {
         sleep(delay).await;
         delay = delay.mul_f32(1.1).min(MAX_POLL_INTERVAL);
         let current = status().await?;
-        if current != last {
-            (last, changed_at) = (current, Instant::now());
-        } else if changed_at.elapsed() > STALL_TIMEOUT {
+        let timeout = if current.is_blocked {
+            BLOCKED_TIMEOUT
+        } else {
+            STALL_TIMEOUT
+        };
+        if current.status != last {
+            last = current.status;
+            changed_at = Instant::now();
+        } else if changed_at.elapsed() > timeout {
+            let spaces = plural(last.pending_spaces, "space");
+            if current.failures.is_empty() {
+                bail!(
+                    "the repair has made no progress for 5 minutes, with {spaces} left. A running host \
+                     keeps trying; its log gives the cause, and `holdfast doctor` checks the bucket"
+                );
+            }
             bail!(
-                "the repair has made no progress for 5 minutes, with {} left. A running host keeps \
-                 trying; its log gives the cause, and `holdfast doctor` checks the bucket",
-                plural(last.pending_spaces, "space")
+                "the repair stopped with {spaces} left: {}",
+                current.failures.join("; ")
             );
         }
         if printed_at.elapsed() >= PROGRESS_INTERVAL {
@@ -116,6 +152,9 @@ async fn wait(
             );
             // The pipe may be closed.
             let _ = writeln!(out, "Checked and repaired {done} of {total}");
+            for failure in &current.failures {
+                let _ = writeln!(out, "Retrying: {failure}");
+            }
         }
     }
     Ok(last)

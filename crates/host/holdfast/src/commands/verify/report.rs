@@ -3,12 +3,13 @@
 use std::fmt::Write;
 
 use anyhow::Result;
-use backup::{Findings, ScrubReport, ScrubResult};
+use backup::{Findings, ScrubReport, ScrubResult, Strays};
 use minca_record::content_id::ContentId;
 use serde::Serialize;
 use store::ScrubStatus;
 
 use super::RecordReport;
+use crate::commands::storage_checks::describe_strays;
 use units::plural;
 
 /// The results for all verified spaces.
@@ -39,6 +40,8 @@ pub struct Report {
     pub needs_migration: bool,
     /// The keys of the objects that prevent that import.
     pub unreadable_objects: Vec<String>,
+    /// The objects whose names are not part of the bucket's layout.
+    pub strays: Strays,
     /// Whether the database is older than the bucket.
     pub rolled_back: bool,
     /// Whether `--repair` began a recovery from such a rollback.
@@ -95,6 +98,7 @@ impl Report {
             && !self.needs_migration
             && self.records.problems().is_empty()
             && self.unknown_spaces == 0
+            && self.strays.misnamed.count == 0
             && self.repair.is_none_or(|repair| repair.damaged_records == 0)
             && self.inconsistent_spaces.iter().all(is_repaired)
     }
@@ -188,6 +192,9 @@ impl Report {
         }
         for key in &self.unreadable_objects {
             writeln!(text, "Unreadable: {}", key.escape_debug())?;
+        }
+        for line in describe_strays(&self.strays) {
+            writeln!(text, "{line}")?;
         }
         for problem in self.records.problems() {
             writeln!(text, "{problem}")?;

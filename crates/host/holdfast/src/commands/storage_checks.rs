@@ -1,0 +1,72 @@
+//! Checks of the SQLite file and of the bucket's names, which several commands share.
+
+use anyhow::{Result, ensure};
+use backup::{NameSample, StrayScope, Strays};
+use server::config::Config;
+use server::storage::bucket::CommandBucket;
+use server::storage::database::Database;
+use store::IntegrityCheck;
+use units::plural;
+
+/// Reads the whole SQLite file, if there is one. A host may be running.
+///
+/// # Errors
+/// The file is corrupt or cannot be read.
+pub(super) async fn check_sqlite_file(config: &Config, depth: IntegrityCheck) -> Result<()> {
+    if config.uses_postgres() || !config.data.join(store::DATABASE_FILE).try_exists()? {
+        return Ok(());
+    }
+    let database = Database::open_unlocked(config).await?;
+    let is_intact = database.store().is_file_intact(depth).await;
+    database.close().await;
+    ensure!(
+        is_intact?,
+        "the SQLite file is corrupt, which no repair can cure: stop the host, move it aside and run \
+         `holdfast restore`. See \"The database is lost\" in docs/operations/restore.md"
+    );
+    Ok(())
+}
+
+/// Searches the configured bucket for stray objects. A folder that does not exist has none.
+///
+/// # Errors
+/// The bucket cannot be listed.
+pub(super) async fn find_strays(config: &Config) -> Result<Strays> {
+    if config.remote_bucket()?.is_none() && !config.bucket_folder().try_exists()? {
+        return Ok(Strays::default());
+    }
+    let opened = CommandBucket::open(config).await?;
+    let strays = opened.bucket.find_strays(StrayScope::Bucket).await;
+    opened.close().await;
+    Ok(strays?)
+}
+
+/// The lines that name the stray objects. Empty if there are none.
+pub(super) fn describe_strays(strays: &Strays) -> Vec<String> {
+    let mut lines = Vec::new();
+    if strays.unrelated.count > 0 {
+        let objects = plural(strays.unrelated.count, "unrelated object");
+        lines.push(format!(
+            "Warning: the host ignores {objects} in the bucket:"
+        ));
+        lines.extend(list_names(&strays.unrelated));
+    }
+    if strays.misnamed.count > 0 {
+        let objects = plural(strays.misnamed.count, "misnamed object");
+        lines.push(format!(
+            "The bucket has {objects} that the host cannot read. Give each its original name, or \
+             move it out of the bucket:"
+        ));
+        lines.extend(list_names(&strays.misnamed));
+    }
+    lines
+}
+
+fn list_names(sample: &NameSample) -> impl Iterator<Item = String> {
+    let names = sample
+        .names
+        .iter()
+        .map(|name| format!("  {}", name.escape_debug()));
+    let more = sample.count - sample.names.len() as u64;
+    names.chain((more > 0).then(|| format!("  and {more} more")))
+}
