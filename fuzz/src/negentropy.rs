@@ -125,7 +125,8 @@ fn check_responder(message: &[u8], set: &Set, limit: usize) {
 fn check_initiator(message: &[u8], set: &Set, limit: usize) {
     let mut reference = set.negentropy(limit);
     reference.initiate().expect("an initial message");
-    let (mut have, mut need) = (Vec::new(), Vec::new());
+    let mut have = Vec::new();
+    let mut need = Vec::new();
     let theirs = reference.reconcile_with_ids(message, &mut have, &mut need);
     let Ok(mut initiator) = Initiator::new(message.to_vec(), frame_limit(limit)) else {
         return;

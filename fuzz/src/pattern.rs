@@ -32,7 +32,8 @@ pub fn run(data: &[u8]) {
     };
     input.pattern.truncate(MAX_LEN);
     input.text.truncate(MAX_LEN);
-    let (pattern, text) = (to_text(&input.pattern), to_text(&input.text));
+    let pattern = to_text(&input.pattern);
+    let text = to_text(&input.text);
     assert_eq!(
         Pattern::new(&pattern).matches(&text),
         matches(&symbols(&pattern), &characters(&text)),

@@ -78,7 +78,8 @@ fn decode(state: u8, stream: &[u8], chunk_size: usize) -> Decoded {
         let mut chunk = chunk.to_vec();
         let mut used = 0;
         while (used < chunk.len() || decoder.is_inflating()) && error.is_none() {
-            let (before, was_inflating) = (used, decoder.is_inflating());
+            let before = used;
+            let was_inflating = decoder.is_inflating();
             match decoder.feed(&mut chunk, &mut used) {
                 Ok(Some(message)) => incoming.push(message),
                 Ok(None) => {}

@@ -141,7 +141,8 @@ impl Device {
             return None;
         }
         self.connection = Some(connection);
-        let (range, mut content) = (0..content_length(file.reference.size), Vec::new());
+        let range = 0..content_length(file.reference.size);
+        let mut content = Vec::new();
         self.replica.read_file(file, &range, &mut content).unwrap();
         Some(content)
     }

@@ -63,7 +63,8 @@ impl Load {
             });
             Ok(())
         };
-        let (stop, duration) = (CancellationToken::new(), Duration::from_secs(seconds));
+        let stop = CancellationToken::new();
+        let duration = Duration::from_secs(seconds);
         let running = runner::run(
             writers,
             duration,

@@ -266,7 +266,8 @@ async fn isolate(
     audit: &Audit,
     load: &mut Load,
 ) {
-    let (victim, name) = (workers[0], cluster[workers[0]].process_name());
+    let victim = workers[0];
+    let name = cluster[workers[0]].process_name();
     let partition = match fault {
         Fault::Lasting(partition) => *partition,
         Fault::Intermittent(route) => Fault::Reset(route),

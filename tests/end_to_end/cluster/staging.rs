@@ -18,7 +18,8 @@ pub struct Staging {
 
 impl Staging {
     pub fn start(cluster: &mut Cluster) -> Staging {
-        let (url, node) = (cluster.copy_database("staging"), cluster.define(Role::All));
+        let url = cluster.copy_database("staging");
+        let node = cluster.define(Role::All);
         let mut serve = cluster.command(node, "serve --link-listen=127.0.0.1:0");
         serve.env("HOLDFAST_STORE_URL", url).kill_on_drop(true);
         let stop = CancellationToken::new();

@@ -31,7 +31,8 @@ const THINK_TIME: Duration = Duration::from_millis(400);
 pub async fn subscribe(front: &Node) -> (Account, Space) {
     let (account, space) = new_account_with_space(Visibility::Private);
     let client = HostClient::new(&format!("http://{}", front.address()));
-    let (host, url) = (client.describe().await.unwrap(), front.url());
+    let host = client.describe().await.unwrap();
+    let url = front.url();
     let trial = Trial::start(
         client,
         &host,

@@ -179,7 +179,8 @@ async fn pending_files_are_explained_on_postgres() {
     let mut kit = Kit::start_with(&["--store-url", &url]).await;
     kit.register_secret(url.clone());
     let (space, version) = space_with_missing_file(&mut kit).await;
-    let (id, version) = (space.id().to_string(), version.id().to_string());
+    let id = space.id().to_string();
+    let version = version.id().to_string();
     let host_args = ["--space", &id, "--store-url", &url];
     assert_eq!(
         pending_reasons(files_section(&explain_json(&host_args).await)),
@@ -197,7 +198,8 @@ async fn a_pending_file_is_explained_by_the_ingest_mode_of_its_space() {
     kit.stop().await;
 
     let folder = kit.config().data;
-    let (id, data) = (space.id().to_string(), folder.to_str().unwrap());
+    let id = space.id().to_string();
+    let data = folder.to_str().unwrap();
     // The stored ingest modes: everything, and only `sys.*`.
     let all = [(0, "not-received"), (1, "carry-space-only")];
     for (takes, expected) in all {
@@ -244,7 +246,8 @@ async fn a_stalled_space_shows_in_the_metrics_and_names_its_missing_dependency()
     // The stall is reported from the database, although no device has the space open.
     restart_after_sql(&mut kit, "UPDATE waiting SET since = since - 60").await;
     eventually!(kit.metrics().await.contains(&gauge(1)));
-    let (operator, id) = (Operator::new(&kit), space.id().to_string());
+    let operator = Operator::new(&kit);
+    let id = space.id().to_string();
     let stalled = operator.run(&["stalled"]).await.unwrap();
     assert!(
         stalled.starts_with(&format!("{id}  1 version waiting")),

@@ -110,7 +110,8 @@ async fn a_space_exported_from_a_running_host_is_identical_after_import() {
 async fn an_export_leaves_out_a_damaged_row_and_fails() {
     let mut source = populate(Kit::start().await, Visibility::Private, 10).await;
     source.kit.stop().await;
-    let (id, config) = (source.space.id(), source.kit.config());
+    let id = source.space.id();
+    let config = source.kit.config();
     let intact = stored_state(&config, id).await.1.len() - 1;
     let sql = "UPDATE versions SET envelope = x'7b7d' WHERE no = (SELECT max(no) FROM versions)";
     tamper(&config.data, sql).await;

@@ -111,7 +111,8 @@ impl Device {
         is_done: impl Fn(&BTreeSet<String>) -> bool,
     ) {
         let folder = open_folder(&self.folder());
-        let (code, key) = (folder.account().recovery_code(), folder.device().did());
+        let code = folder.account().recovery_code();
+        let key = folder.device().did();
         let mut kept = contents(&folder);
         assert!(!is_done(&kept));
         kept.retain(|item| !removed.contains(&item.as_str()));
@@ -197,7 +198,8 @@ async fn kill_at_changes(
     let mut rounds: Vec<_> = (0_u32..).zip(rounds).collect();
     // Fibonacci hashing spreads the first rounds evenly over the command.
     rounds.sort_by_key(|(index, _)| index.wrapping_mul(0x9e37_79b9));
-    let (mut kills, mut torn_writes) = (0, 0);
+    let mut kills = 0;
+    let mut torn_writes = 0;
     for &(_, (point, is_torn)) in &rounds {
         println!("killing at {point}, torn: {is_torn}");
         let device = prepare().await;
@@ -309,7 +311,8 @@ fn contents(folder: &MemberFolder) -> BTreeSet<String> {
             };
             found.extend(body.as_str().map(|text| format!("note {text}")));
             for file in replica.attached_files(&record.id) {
-                let (range, mut bytes) = (0..content_length(file.reference.size), Vec::new());
+                let range = 0..content_length(file.reference.size);
+                let mut bytes = Vec::new();
                 replica.read_file(&file, &range, &mut bytes).unwrap();
                 found.insert(format!("file of {} bytes", bytes.len()));
             }
@@ -388,7 +391,8 @@ async fn write_with_compaction_survives() {
             .run(&["write", "app.note", &format!("\"{number}\"")])
             .await;
     }
-    let (write, compacted) = (["write", "app.note", "\"new\""], device.copy());
+    let write = ["write", "app.note", "\"new\""];
+    let compacted = device.copy();
     compacted.run(&write).await;
     assert_eq!(
         [&device, &compacted].map(|device| segment_count(&device.folder())),
@@ -416,10 +420,8 @@ async fn deletion_of_a_file_survives() {
         .run(&["file", "put", film.to_str().unwrap(), "--json"])
         .await;
     let put: serde_json::Value = serde_json::from_str(&put).unwrap();
-    let (delete, file) = (
-        ["delete", put["key"].as_str().unwrap()],
-        "file of 300000 bytes",
-    );
+    let delete = ["delete", put["key"].as_str().unwrap()];
+    let file = "file of 300000 bytes";
     device
         .assert_survives(&delete, &[file], |found| !found.contains(file))
         .await;
@@ -445,10 +447,8 @@ async fn space_removal_survives() {
     device
         .run(&["write", "app.note", "\"old\"", "--space", &old])
         .await;
-    let (leave, removed) = (
-        ["leave", "--force", "--space", &old],
-        ["space Old", "note old"],
-    );
+    let leave = ["leave", "--force", "--space", &old];
+    let removed = ["space Old", "note old"];
     device
         .assert_survives(&leave, &removed, |found| !found.contains("space Old"))
         .await;
@@ -460,7 +460,8 @@ async fn passphrase_change_leaves_the_old_or_the_new_way_to_unlock() {
     let account = open_folder(&device.folder()).account().clone();
     fs::write(device.path("new"), "correct horse\n").unwrap();
     let check = async |device: &Device, is_acknowledged: bool| {
-        let (folder, state) = (device.folder(), device.path("folder.state"));
+        let folder = device.folder();
+        let state = device.path("folder.state");
         let opened = match MemberFolder::open(&folder, &state, None) {
             Ok(opened) if !is_acknowledged => opened,
             locked => {
@@ -483,11 +484,9 @@ async fn passphrase_change_leaves_the_old_or_the_new_way_to_unlock() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sync_of_a_new_space_and_a_new_key_survives() {
-    let (kit, first, second) = (
-        Kit::start_with(FREE_HOSTING).await,
-        Device::with_note().await,
-        Device::empty(),
-    );
+    let kit = Kit::start_with(FREE_HOSTING).await;
+    let first = Device::with_note().await;
+    let second = Device::empty();
     first.run(&["host", "use", &kit.http_url()]).await;
     let code = open_folder(&first.folder()).account().recovery_code();
     recover(&second.folder(), &kit.http_url(), &code)
@@ -564,7 +563,8 @@ async fn sync_that_completes_a_join_resumes() {
 async fn host_use_resumes() {
     let flags = [FREE_HOSTING, &["--hosting-new-subscriptions-per-day=10000"]].concat();
     let kit = Kit::start_with(&flags).await;
-    let (url, admin) = (kit.http_url(), AdminClient::new(&kit.config().data));
+    let url = kit.http_url();
+    let admin = AdminClient::new(&kit.config().data);
     let expected = contents(&open_folder(&Device::with_file().await.folder()));
     let accounts = Cell::new(0);
     let finish = async |device: &Device| {

@@ -65,7 +65,8 @@ impl Fixture {
     }
 
     async fn subscriber(&self, name: &str) -> User {
-        let (user, file) = (self.new_user(name).await, self.folder.path().join("file"));
+        let user = self.new_user(name).await;
+        let file = self.folder.path().join("file");
         member(&user.folder, &["host", "use", &self.kit.http_url()]).await;
         std::fs::write(&file, name.repeat(30_000)).unwrap();
         member(&user.folder, &["file", "put", file.to_str().unwrap()]).await;
@@ -125,7 +126,8 @@ impl Fixture {
         };
         let options =
             SqliteConnectOptions::new().filename(self.kit.config().data.join("holdfast.sqlite"));
-        let (mut database, mut found) = (options.connect().await.unwrap(), Vec::new());
+        let mut database = options.connect().await.unwrap();
+        let mut found = Vec::new();
         let tables = sqlx::query_scalar("SELECT name FROM sqlite_schema WHERE type = 'table'");
         let tables: Vec<String> = tables.fetch_all(&mut database).await.unwrap();
         for table in tables {
@@ -183,7 +185,8 @@ const NONE: [&str; 0] = [];
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_erased_account_leaves_no_trace_after_a_rollback_or_a_restore() {
     let mut host = Fixture::start(&[]).await;
-    let (ann, bob) = (host.subscriber("ann").await, host.subscriber("bob").await);
+    let ann = host.subscriber("ann").await;
+    let bob = host.subscriber("bob").await;
     let ids = ann.identifiers();
     back_up(&host.kit).await;
     host.kit.stop().await;
@@ -290,9 +293,11 @@ async fn repeating_an_erasure_spares_a_newer_copy_without_a_metadata_backup() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn repeating_an_erasure_keeps_what_the_erasure_kept() {
     let mut host = Fixture::start(&[]).await;
-    let (ann, bob) = (host.subscriber("ann").await, host.subscriber("bob").await);
+    let ann = host.subscriber("ann").await;
+    let bob = host.subscriber("bob").await;
     back_up(&host.kit).await;
-    let (data, file) = (host.kit.config().data, host.folder.path().join("space"));
+    let data = host.kit.config().data;
+    let file = host.folder.path().join("space");
     std::fs::write(&file, member(&ann.folder, &["space"]).await).unwrap();
     let added = run_holdfast(&data, &["carry", "add", file.to_str().unwrap()]).await;
     assert!(added.status.success(), "{}", output_text(&added));
@@ -323,7 +328,8 @@ async fn a_space_that_only_a_takedown_keeps_survives_restores_and_cannot_be_impo
         eventually_eq!(host.state(&ann.space).await["data"]["versions"], versions);
     }
 
-    let (data, file) = (host.kit.config().data, host.folder.path().join("archive"));
+    let data = host.kit.config().data;
+    let file = host.folder.path().join("archive");
     let file = file.to_str().unwrap();
     let exported = run_holdfast(&data, &["export", &ann.space, "--to", file]).await;
     assert!(exported.status.success(), "{}", output_text(&exported));
@@ -395,7 +401,8 @@ async fn a_private_host_admits_by_code_and_remembers_its_accounts_and_operators(
         "--hosting-contact=help@host.example",
     ];
     let mut host = Fixture::start(&flags).await;
-    let (ann, url) = (host.new_user("ann").await, host.kit.http_url());
+    let ann = host.new_user("ann").await;
+    let url = host.kit.http_url();
     let token_file = host.folder.path().join("token");
     let as_sam = format!("--admin-token-file={}", token_file.display());
     std::fs::write(
@@ -462,7 +469,8 @@ async fn a_private_host_admits_by_code_and_remembers_its_accounts_and_operators(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_accounts_export_is_imported_from_standard_input() {
     let host = Fixture::start(&[]).await;
-    let (ann, bob) = (host.subscriber("ann").await, host.subscriber("bob").await);
+    let ann = host.subscriber("ann").await;
+    let bob = host.subscriber("bob").await;
     let export = run_holdfast(
         &host.kit.config().data,
         &["admin", "export", &ann.account, "--to", "-"],

@@ -134,7 +134,8 @@ async fn clients_cannot_exhaust_descriptors() {
     let host = Process::spawn(serve, data, &flags).until_serving();
     eventually!(log(data).contains("256 open file descriptors; `limits.sockets` is 103 "));
 
-    let (mut sockets, mut idle) = (Vec::new(), Vec::new());
+    let mut sockets = Vec::new();
+    let mut idle = Vec::new();
     // Each socket over the limit displaces an earlier handshake.
     for client in 0..256 {
         let stream = connect(host.address, client).await;

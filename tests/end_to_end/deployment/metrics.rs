@@ -90,7 +90,8 @@ async fn a_write_and_outages_move_the_metrics_of_each_role_in_a_cluster() {
     }
     let failed = r#"database_operations_total{operation="cluster",result="error"}"#;
     until_positive(&cluster, front, failed).await;
-    let (url, mut device) = (cluster[front].url(), tenant.device());
+    let url = cluster[front].url();
+    let mut device = tenant.device();
     let failed = r#"link_requests_total{operation="lookup",result="error"} handshakes_waiting"#;
     tokio::select! {
         _ = try_sync(&url, &mut device) => panic!("the handshake was not held"),

@@ -21,7 +21,8 @@ async fn serve_and_migrate_wait_for_a_database_that_is_down_and_then_read_only()
     migrate_with_shards(&server, 1).await;
     server.run_sql("ALTER SYSTEM SET default_transaction_read_only = on");
     server.stop();
-    let (folder, url) = (tempfile::tempdir().unwrap(), server.url());
+    let folder = tempfile::tempdir().unwrap();
+    let url = server.url();
     let command = |command: &str| {
         let mut command = holdfast(folder.path(), command);
         command.args(["--store-url", &url]);
@@ -79,7 +80,8 @@ async fn a_full_disk_makes_the_host_unready_and_it_recovers_without_traffic_as_r
     // The worker's monitor sees one brief failure, and from then on only its own probe writes. Wait
     // for the monitor's log line: the outbox job may log the same cause, but triggers no probe.
     server.run_sql("ALTER TABLE spaces RENAME read_key TO misplaced");
-    let (url, mut device) = (kit.url(), kit.device(&account, &space, Initiator::Device));
+    let url = kit.url();
+    let mut device = kit.device(&account, &space, Initiator::Device);
     tokio::select! {
         _ = minca_client::client::Connection::open(&url, &mut device, Default::default()) => {}
         () = async { eventually!(captured_logs().contains("a database operation failed")) } => {}

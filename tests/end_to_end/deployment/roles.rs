@@ -250,7 +250,8 @@ async fn a_cluster_recovers_from_a_rollback_and_mistakes_no_handover_for_one() {
     let nodes =
         [Role::Front, Role::All, Role::Worker, Role::Worker].map(|role| cluster.define(role));
     cluster.start_all(&nodes).await;
-    let (front, url) = (nodes[0], cluster[nodes[0]].url());
+    let front = nodes[0];
+    let url = cluster[nodes[0]].url();
     let add = |cluster: &Cluster| Tenant::add(cluster.command(front, "carry add").into_std());
     let mut tenants = Vec::from_iter((0..6).map(|_| add(&cluster)));
     cluster.postgres().base_backup();

@@ -115,7 +115,8 @@ fn records_and_a_file_larger_than_all_buffers_sync_over_tls() {
 
 #[tokio::test]
 async fn a_renewed_certificate_is_served_and_a_mismatched_one_is_not() {
-    let (old, new) = (self_signed(), self_signed());
+    let old = self_signed();
+    let new = self_signed();
     let secret = Secret::new(&old);
     let host = secret.serve("--limits-header-timeout=5m");
     let keep_alive = client(&old);
@@ -142,7 +143,8 @@ async fn plain_and_silent_clients_are_disconnected_and_counted() {
     let mut silent = connect().await;
     drop(connect().await);
 
-    let (mut plain, mut response) = (connect().await, Vec::new());
+    let mut plain = connect().await;
+    let mut response = Vec::new();
     plain
         .write_all(b"GET /health HTTP/1.1\r\n\r\n")
         .await
@@ -162,7 +164,8 @@ async fn plain_and_silent_clients_are_disconnected_and_counted() {
 
 #[test]
 fn serve_and_its_checks_refuse_unusable_files_before_creating_a_host() {
-    let (pair, other) = (self_signed(), self_signed());
+    let pair = self_signed();
+    let other = self_signed();
     let secret = Secret::new(&pair);
     let assert_refused = |flags: &[String], expected: &str| {
         for command in ["serve", "doctor", "config check"] {
@@ -180,7 +183,8 @@ fn serve_and_its_checks_refuse_unusable_files_before_creating_a_host() {
         &["--tls-domain=https://a.example".into()],
         "without https://",
     );
-    let (certificate, key) = (&pair.certificate.pem(), &pair.key_pem);
+    let certificate = &pair.certificate.pem();
+    let key = &pair.key_pem;
     for (certificate, key, expected) in [
         (key, key, "has no valid certificate"),
         (certificate, certificate, "has no valid private key"),
@@ -239,10 +243,8 @@ async fn doctor_and_a_metric_report_when_the_certificate_expires() {
 /// The test of the Debian package obtains and renews certificates from a real authority.
 #[tokio::test]
 async fn an_unreachable_authority_is_reported_and_the_host_is_private_by_default() {
-    let (folder, closed) = (
-        tempfile::tempdir().unwrap(),
-        testkit::cluster::reserve_port(),
-    );
+    let folder = tempfile::tempdir().unwrap();
+    let closed = testkit::cluster::reserve_port();
     let url = format!("--tls-acme-url=https://{}", closed.local_addr().unwrap());
     let flags = ["--tls-domain=Host.example", &url];
     let host = RunningHost::start(folder.path(), &flags);

@@ -164,7 +164,8 @@ async fn a_space_hosted_again_during_its_deletion_is_restored() {
 async fn a_deletion_in_progress_is_resumed_after_a_restore() {
     let (mut kit, _, space) = stopped_with_a_note().await;
     // The bucket's state after the first steps of a deletion.
-    let (id, host) = (space.id().to_string(), kit.bucket().join("host"));
+    let id = space.id().to_string();
+    let host = kit.bucket().join("host");
     std::fs::create_dir_all(host.join("purge")).unwrap();
     std::fs::write(host.join(format!("purge/{id}.json")), r#"{"v":1}"#).unwrap();
     std::fs::remove_file(host.join(format!("carried/{id}.json"))).unwrap();

@@ -146,7 +146,9 @@ async fn a_kill_during_an_upload_refetches_only_the_parts_in_flight() {
     let film = device.write_file("app.file", "a film", &mut &film[..], now());
     let (_, film) = film.unwrap();
     let chunks = film.reference.size.div_ceil(CHUNK_SIZE) as usize;
-    let (mut served, mut is_stored, mut killed) = (0, false, 0);
+    let mut served = 0;
+    let mut is_stored = false;
+    let mut killed = 0;
     while !is_stored {
         let mut host = Some(serve(folder.path()));
         let url = host.as_ref().unwrap().url.clone();
@@ -154,7 +156,8 @@ async fn a_kill_during_an_upload_refetches_only_the_parts_in_flight() {
         let mut connection = Connection::open(&url, &mut device, options).await.unwrap();
         let node = connection.node();
         // Varies the position of the kill within a part.
-        let (kill_after, mut served_here) = (101 + 7 * killed, 0);
+        let kill_after = 101 + 7 * killed;
+        let mut served_here = 0;
         let watch = |device: &Replica| {
             let chunks_served = device.sync().chunks_served(&node, &film.reference.id);
             served_here = chunks_served.max(served_here);

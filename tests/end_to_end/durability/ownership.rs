@@ -86,7 +86,8 @@ async fn a_host_on_postgres_never_falls_back_to_sqlite() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_owner_record_is_rewritten_only_by_its_own_database() {
-    let ((kit, ..), (other, ..)) = (used_host(&[]).await, used_host(&[]).await);
+    let (kit, ..) = used_host(&[]).await;
+    let (other, ..) = used_host(&[]).await;
     let record = kit.bucket().join(backup::OWNER_KEY);
     let intact = std::fs::read(&record).unwrap();
     std::fs::write(&record, "").unwrap();

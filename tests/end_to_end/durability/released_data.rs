@@ -94,7 +94,8 @@ impl Site {
     fn populate(&self, archive: &Path) {
         self.migrate();
         let prices = ["--billing-price-per-gb=0.10", "--free-tier-enabled=true"];
-        let (host, url) = (self.serve(&prices), self.url());
+        let host = self.serve(&prices);
+        let url = self.url();
         let member = |line: &str| self.run("alice", &format!("holdfast member {line}"));
         let created = member("init");
         self.write("recovery-code", &word_after(&created, "Recovery code:"));
@@ -174,7 +175,8 @@ impl Site {
             },
         );
         // Hosting is free here, so that the archive's subscriptions do not lapse as it ages.
-        let (host, url) = (self.serve(&[]), self.url());
+        let host = self.serve(&[]);
+        let url = self.url();
         let ledger = self.run(
             "host",
             &format!("holdfast admin ledger {}", self.read("subscription")),

@@ -219,7 +219,8 @@ async fn a_rehearsal_changes_nothing_and_reports_damage() {
     let mut fixture = FileFixture::start(&[]).await;
     fixture.upload(&content(1_000)).await;
     fixture.kit.stop().await;
-    let (data, bucket) = (fixture.kit.config().data, fixture.kit.bucket());
+    let data = fixture.kit.config().data;
+    let bucket = fixture.kit.bucket();
     let contents = || {
         Vec::from_iter(
             files_below(&bucket)
@@ -246,13 +247,12 @@ async fn a_rehearsal_changes_nothing_and_reports_damage() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_space_that_an_old_copy_of_the_bucket_has_is_deleted_again() {
     let mut host = populate(Kit::start().await, Visibility::Public, 1).await;
-    let (copy, bucket) = (tempfile::tempdir().unwrap(), host.kit.bucket());
+    let copy = tempfile::tempdir().unwrap();
+    let bucket = host.kit.bucket();
     host.kit.stop().await;
     copy_folder(&bucket, copy.path());
-    let (data, remove) = (
-        host.kit.config().data,
-        format!("carry remove --delete {}", host.space.id()),
-    );
+    let data = host.kit.config().data;
+    let remove = format!("carry remove --delete {}", host.space.id());
     expect_success(&mut holdfast(&data, &remove));
     for has_copy in [false, true] {
         host.kit.restart().await;
@@ -293,7 +293,8 @@ async fn a_process_on_a_copy_of_the_running_hosts_folder_is_refused() {
     let server = Server::start();
     migrate_with_shards(&server, 1).await;
     let kit = Kit::start_with(&["--store-url", &server.url(), "--lease-ttl=5s"]).await;
-    let (copy, mut config) = (tempfile::tempdir().unwrap(), kit.config());
+    let copy = tempfile::tempdir().unwrap();
+    let mut config = kit.config();
     copy_folder(&config.data, copy.path());
     config.data = copy.path().to_owned();
     let started = Box::pin(Host::start(&config, LinkKind::Channel)).await;

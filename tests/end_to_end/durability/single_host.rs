@@ -23,7 +23,8 @@ struct Deployment {
 
 impl Deployment {
     async fn new() -> Deployment {
-        let (s3, folder) = (S3Server::start().await, tempfile::tempdir().unwrap());
+        let s3 = S3Server::start().await;
+        let folder = tempfile::tempdir().unwrap();
         let secret = folder.path().join("secret");
         std::fs::write(&secret, OWNER.1).unwrap();
         let flags = vec![
@@ -85,10 +86,8 @@ async fn a_clone_with_the_same_settings_is_refused_and_a_moved_folder_is_not() {
     tenant.write(&host.url, "kept").await;
     assert!(host.stop());
 
-    let (path, moved) = (
-        deployment.data.clone(),
-        deployment.folder.path().join("moved"),
-    );
+    let path = deployment.data.clone();
+    let moved = deployment.folder.path().join("moved");
     std::fs::rename(&path, &moved).unwrap();
     copy(&moved, &path);
     let mut clone = deployment.command("serve --listen=127.0.0.1:0 --metrics-listen=127.0.0.1:0");
@@ -109,10 +108,8 @@ async fn a_clone_with_the_same_settings_is_refused_and_a_moved_folder_is_not() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stale_host_syncs_without_its_bucket_does_nothing_final_and_recovers_when_it_returns() {
     let deployment = Deployment::new().await;
-    let (database, backup) = (
-        deployment.data.join(store::DATABASE_FILE),
-        deployment.folder.path().join("backup"),
-    );
+    let database = deployment.data.join(store::DATABASE_FILE);
+    let backup = deployment.folder.path().join("backup");
     let host = deployment.start();
     let tenant = Tenant::add(deployment.command("carry add"));
     tenant.write(&host.url, "a").await;

@@ -124,7 +124,8 @@ async fn subscriptions_and_their_spaces_are_restored_from_the_key_and_bucket() {
     member(&second, &["join", card]).await;
     member(&second, &["sync", "--node", &node]).await;
     assert!(member(&second, &["list"]).await.contains("kept"));
-    let (key, out) = (put["key"].as_str().unwrap(), temporary.path().join("out"));
+    let key = put["key"].as_str().unwrap();
+    let out = temporary.path().join("out");
     member(&second, &["file", "get", key, out.to_str().unwrap()]).await;
     assert_eq!(std::fs::read(&out).unwrap(), std::fs::read(&film).unwrap());
     register_secrets(&mut kit, &second);
@@ -225,7 +226,8 @@ async fn client_reads_a_folder_bucket_as_a_mirror() {
     let temporary = tempfile::tempdir().unwrap();
     let path = |name: &str| temporary.path().join(name);
     let [card, film, copy] = ["card", "film", "copy"].map(|name| path(name).display().to_string());
-    let (first, second) = (path("first"), path("second"));
+    let first = path("first");
+    let second = path("second");
     std::fs::write(&film, vec![7; 300_000]).unwrap();
     member(&first, &["init"]).await;
     member(&first, &["found", "Notes"]).await;

@@ -75,11 +75,9 @@ async fn open_invites(folder: &Path) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn link_admits_guests_until_it_is_closed_or_the_key_changes() {
     let fixture = Box::pin(Fixture::start(&[])).await;
-    let (owner, guest, viewer) = (
-        &fixture.owner,
-        fixture.folder("guest"),
-        fixture.folder("viewer"),
-    );
+    let owner = &fixture.owner;
+    let guest = fixture.folder("guest");
+    let viewer = fixture.folder("viewer");
     let link = create_link(owner, &["open", "editor"]).await;
     assert!(link.len() < 70, "{link}");
     let in_url = format!("https://app.example/#invite={link}");
@@ -141,7 +139,8 @@ async fn no_invite_is_opened_if_the_host_has_no_mailbox() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn key_changes_after_a_guest_leaves() {
     let fixture = Box::pin(Fixture::start(&[])).await;
-    let (owner, guest) = (&fixture.owner, fixture.folder("guest"));
+    let owner = &fixture.owner;
+    let guest = fixture.folder("guest");
     join(&guest, &create_link(owner, &["open", "editor"]).await).await;
     member(&guest, &["write", "app.note", "\"goodbye\""]).await;
     member(&guest, &["leave"]).await;
@@ -159,10 +158,8 @@ async fn file_from_before_the_subscription_is_recovered() {
     let [old, new, film, copy] = ["old", "new", "film", "copy"].map(|name| fixture.folder(name));
     let json = |text: String| serde_json::from_str::<serde_json::Value>(&text).unwrap();
     let account = json(member(&old, &["init", "--json"]).await);
-    let (code, url) = (
-        account["recoveryCode"].as_str().unwrap(),
-        fixture.kit.http_url(),
-    );
+    let code = account["recoveryCode"].as_str().unwrap();
+    let url = fixture.kit.http_url();
     let error = recover(&new, &url, code).await.unwrap_err().to_string();
     assert!(error.contains("no data for this account"), "{error}");
     assert!(!new.exists());

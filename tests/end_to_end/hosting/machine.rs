@@ -34,7 +34,8 @@ pub(super) struct Machine {
 impl Machine {
     /// `flags` are added to every start of the host.
     pub(super) fn new(flags: &'static [&'static str]) -> Machine {
-        let (folder, port) = (tempfile::tempdir().unwrap(), reserve_port());
+        let folder = tempfile::tempdir().unwrap();
+        let port = reserve_port();
         Machine {
             folder,
             port,
@@ -151,7 +152,8 @@ impl Machine {
 
     /// Has the host store a device's three spaces. Returns the subscription.
     pub(super) async fn subscribe(&self) -> String {
-        let (device, url) = (self.path("device"), self.url());
+        let device = self.path("device");
+        let url = self.url();
         member(&device, &["init"]).await;
         member(&device, &["found", "Notes"]).await;
         let refusal = try_member(&device, &["host", "use", &url])

@@ -68,7 +68,8 @@ async fn an_account_over_quota_is_reported_full_and_recovers_by_deleting() {
 
     eventually!(status(&device).await["bytes"].as_u64() > Some(120_000));
     let initial = status(&device).await;
-    let (bytes, subscription) = (&initial["bytes"], initial["subscription"].as_str().unwrap());
+    let bytes = &initial["bytes"];
+    let subscription = initial["subscription"].as_str().unwrap();
     kit.register_secret(subscription);
     let bytes = bytes.as_u64().unwrap();
     assert_eq!(initial["full"], false);

@@ -28,7 +28,8 @@ fn sign_up(machine: &Machine, device: &str) -> String {
 #[tokio::test]
 async fn a_lapsed_user_is_told_the_date_and_uploads_the_files_again_after_the_deletion() {
     let machine = Machine::new(&[]);
-    let (host, url) = (machine.serve(0), machine.url());
+    let host = machine.serve(0);
+    let url = machine.url();
     let id = machine.subscribe().await;
     let [film, card, copy] =
         ["film", "card", "copy"].map(|name| machine.path(name).display().to_string());
@@ -105,10 +106,8 @@ async fn a_guests_sync_and_one_open_socket_each_keep_a_free_account() {
     let [_, visited, watched] = ["idle", "visited", "watched"].map(|name| sign_up(&machine, name));
     // These devices have no account at the host, so they sign no hosting request.
     for name in ["visited", "watched"] {
-        let (card, guest) = (
-            machine.path("card").display().to_string(),
-            format!("{name}-guest"),
-        );
+        let card = machine.path("card").display().to_string();
+        let guest = format!("{name}-guest");
         machine.member(name, &["card", &card]).unwrap();
         machine.member(&guest, &["join", &card]).unwrap();
         machine.member(&guest, &["sync"]).unwrap();
@@ -196,7 +195,8 @@ async fn an_account_over_its_quota_leaves_and_returns_to_its_subscription_and_al
         "--free-tier-enabled=true",
         "--free-tier-account-size=100KB",
     ]);
-    let (_host, url) = (machine.serve(0), machine.url());
+    let _host = machine.serve(0);
+    let url = machine.url();
     let large = sign_up(&machine, "device");
     for name in ["One", "Two", "Three"] {
         machine.member("device", &["found", name]).unwrap();

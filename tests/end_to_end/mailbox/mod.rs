@@ -79,14 +79,16 @@ async fn mail_is_paged_and_survives_a_restart() {
 
 /// `watcher` gets the drops and publishes of `sender`, which does not get its own.
 async fn check_watching(mut sender: Client, mut watcher: Client) {
-    let (topic, other) = (topic(1), topic(2));
+    let other = topic(2);
+    let topic = topic(1);
     watcher.watch(&topic).await;
     watcher.watch(&other).await;
     // Ignored, because the sender does not watch the topic yet.
     sender.publish(&topic, "early").await;
     sender.watch(&topic).await;
 
-    let (published, stored) = (blob(1, 12_000), blob(2, 12_000));
+    let published = blob(1, 12_000);
+    let stored = blob(2, 12_000);
     sender.publish(&topic, &published).await;
     let expected =
         json!({"type": "mail", "topic": topic, "items": [{"blob": published}], "more": false});

@@ -19,7 +19,8 @@ fn any_file_contains(folder: &Path, text: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plaintext_is_in_neither_the_memory_nor_the_disk_of_a_host() {
-    let (data, temporary) = (tempdir().unwrap(), tempdir().unwrap());
+    let data = tempdir().unwrap();
+    let temporary = tempdir().unwrap();
     let host = RunningHost::start(data.path(), FREE_HOSTING);
     let url = format!("http://{}", host.address);
     let [first, second, card] = ["first", "second", "card"].map(|name| temporary.path().join(name));

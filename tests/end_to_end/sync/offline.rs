@@ -38,11 +38,10 @@ async fn a_write_is_forwarded_to_a_connected_device_immediately() {
         let mut kit = Kit::start_with_link(link, &[]).await;
         let (account, space) = new_account_with_space(Visibility::Private);
         kit.host_space(&space).await;
-        let (mut a, mut b) = (
-            kit.device(&account, &space, Initiator::Device),
-            kit.device(&account, &space, Initiator::Host),
-        );
-        let (mut to_a, mut to_b) = (kit.connect(&mut a).await, kit.connect(&mut b).await);
+        let mut a = kit.device(&account, &space, Initiator::Device);
+        let mut b = kit.device(&account, &space, Initiator::Host);
+        let mut to_a = kit.connect(&mut a).await;
+        let mut to_b = kit.connect(&mut b).await;
         to_a.sync_until_level(&mut a, WAIT).await.unwrap();
         to_b.sync_until_level(&mut b, WAIT).await.unwrap();
         let version = a.create("app.note", body("live"), now()).unwrap();

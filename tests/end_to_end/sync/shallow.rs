@@ -50,10 +50,8 @@ async fn the_shallow_set_is_the_first_and_current_version_before_and_after_a_res
     let items = [first.item(), current].map(|(timestamp, id)| Item { timestamp, id });
     let items = SortedItems::from_iter(items);
 
-    let (id, device) = (
-        space.id().to_string(),
-        account.new_device(&mut SystemRandomness).unwrap(),
-    );
+    let id = space.id().to_string();
+    let device = account.new_device(&mut SystemRandomness).unwrap();
     for _ in 0..2 {
         let upgrade = UpgradeRequest::for_space(&id);
         let mut socket = RawSocket::open(kit.host().address(), &upgrade, WAIT)

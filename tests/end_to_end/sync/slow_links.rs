@@ -190,7 +190,8 @@ async fn twenty_mebibytes_and_a_second_file_download_over_three_megabits() {
     let link = WanProxy::start_with_bandwidth(host.kit.host().address(), 3_000_000 / 8).await;
     link.set_latency(LATENCY);
 
-    let (id, key) = (host.space.id().to_string(), host.device.device().key());
+    let id = host.space.id().to_string();
+    let key = host.device.device().key();
     let mut socket = RawSocket::open(link.address(), &UpgradeRequest::for_space(&id), WAIT)
         .await
         .unwrap();

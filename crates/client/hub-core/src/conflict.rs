@@ -112,7 +112,8 @@ pub(crate) fn report_losers(
                 ));
             }
             Effect::Cycle { slot, winner } => {
-                let (winner, loser) = (steps[winner].op, step.op);
+                let winner = steps[winner].op;
+                let loser = step.op;
                 conflicts.push((slots[slot].id, ConflictKind::Cycle { winner, loser }));
             }
             _ => {}

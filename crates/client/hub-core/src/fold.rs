@@ -283,7 +283,8 @@ impl Fold {
         if self.slots[slot].children == 0 || self.slots[slot].parent == parent {
             return None;
         }
-        let (mut at, mut winner) = (parent, 0);
+        let mut at = parent;
+        let mut winner = 0;
         while at != slot && at > TRASH_SLOT {
             winner = winner.max(self.slots[at].placed);
             at = self.slots[at].parent;

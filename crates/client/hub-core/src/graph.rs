@@ -127,7 +127,8 @@ impl Graph {
     pub(crate) fn difference(&self, heads: Vec<usize>, known: Vec<usize>) -> [Vec<usize>; 2] {
         let mut known = self.closure(known);
         let mut queue = BinaryHeap::from(heads);
-        let (mut outside, mut boundary) = (Vec::new(), Vec::new());
+        let mut outside = Vec::new();
+        let mut boundary = Vec::new();
         let mut previous = None;
         while let Some(op) = queue.pop() {
             if previous.replace(op) == Some(op) {

@@ -95,7 +95,8 @@ fn lineage(history: &History, steps: &[Step], file: &Slot) -> Vec<Edit> {
 /// Merges are left out, because they add nothing of their own. After two devices have merged each other's earlier
 /// edits, no single content is a valid base for a three-way merge. Equal concurrent edits count as one.
 fn patches(edits: &[Edit], winner: usize, loser: usize) -> Vec<[BlobId; 2]> {
-    let (mut is_included, of_loser) = (ancestors(edits, winner), ancestors(edits, loser));
+    let mut is_included = ancestors(edits, winner);
+    let of_loser = ancestors(edits, loser);
     let only_of_winner = (0..=winner).filter(|&at| is_included[at] && !of_loser[at]);
     let blobs: HashSet<_> = only_of_winner.map(|at| edits[at].blob).collect();
     for at in (0..=loser).rev().filter(|&at| of_loser[at]) {

@@ -233,7 +233,8 @@ pub(crate) fn report_moved(
                 let first = moves.partition_point(|at| at < span.start());
                 let inside = |&&at: &&usize| span.contains(&at.min(deleted));
                 for &at in moves[first..].iter().take_while(inside) {
-                    let (delete, moved) = (steps[deleted].op, steps[at].op);
+                    let delete = steps[deleted].op;
+                    let moved = steps[at].op;
                     if !history.precedes(delete.min(moved), delete.max(moved)) {
                         conflicts.push((slots[slot].id, ConflictKind::Revived { delete, moved }));
                     }

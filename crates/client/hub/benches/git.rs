@@ -111,7 +111,8 @@ impl Report {
                 .for_each(|run| self.note_memory(side, run[side]));
             median(runs.iter().map(|run| run[side].milliseconds).collect())
         });
-        let (ratio, target) = (format!("{:.2}x", hub / git), format!("<= {limit}x"));
+        let ratio = format!("{:.2}x", hub / git);
+        let target = format!("<= {limit}x");
         let verdict = self.verdict(hub / git <= limit);
         let [hub, git] = [hub, git].map(|time| format!("{time:.0}"));
         Report::line([measure, &hub, &git, &ratio, &target, verdict]);
@@ -134,7 +135,8 @@ impl Report {
 async fn run(files: usize) -> usize {
     let host = Host::start(&[]);
     let writes_before = host.bucket_writes().await;
-    let (ours, theirs) = (host.init("hub"), Device::new(host.path("git")));
+    let ours = host.init("hub");
+    let theirs = Device::new(host.path("git"));
     git(&theirs, &["init", "--quiet"]);
     let write = |number: usize, seed: &str| {
         let content = hex::encode(&noise(seed, 100 + number % 801));
@@ -144,7 +146,8 @@ async fn run(files: usize) -> usize {
     (0..files).for_each(|number| write(number, &number.to_string()));
     tokio::time::sleep(SETTLE_TIME).await;
 
-    let (mut report, title) = (Report::default(), format!("{files} files"));
+    let mut report = Report::default();
+    let title = format!("{files} files");
     println!();
     Report::line([&title, "hub", "git", "ratio", "target", ""]);
     let first = [hub(&ours, &["record"]), git_commit(&theirs)];
@@ -185,11 +188,13 @@ async fn run(files: usize) -> usize {
     report.value("peak memory, MB", hub_peak, Some(git_peak), Some(500.0));
 
     clone.sync();
-    let (_watchers, path) = ([ours.watch(), clone.watch()], numbered_path(0));
+    let _watchers = [ours.watch(), clone.watch()];
+    let path = numbered_path(0);
     let mut latencies = Vec::new();
     for run in 0..RUNS {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let (content, started) = (format!("watched edit {run}"), Instant::now());
+        let content = format!("watched edit {run}");
+        let started = Instant::now();
         ours.write(&path, &content);
         testkit::eventually_eq!(clone.read(&path).as_ref(), Some(&content));
         latencies.push(started.elapsed().as_secs_f64() * 1e3);
@@ -203,10 +208,8 @@ async fn run(files: usize) -> usize {
 async fn transfers() -> usize {
     let host = Host::start(&[]);
     let proxy = WanProxy::start(host.address()).await;
-    let (alice, mut report) = (
-        host.init_through("alice", proxy.address()),
-        Report::default(),
-    );
+    let alice = host.init_through("alice", proxy.address());
+    let mut report = Report::default();
     // Deleted and current files are recorded together, so that they share packs.
     for round in 0..10 {
         alice.shell(&format!(

@@ -51,7 +51,8 @@ where
         Some(_) => Vec::new(),
         None => store.access_ids(&space).await?,
     };
-    let (mut judge, mut remaining) = (Box::new(Judge::new(constitution)), &ids[..]);
+    let mut judge = Box::new(Judge::new(constitution));
+    let mut remaining = &ids[..];
     let mut page = preloaded.unwrap_or_default();
     while !page.is_empty() || !remaining.is_empty() || !judge.is_settled() {
         if !remaining.is_empty() {
@@ -65,7 +66,8 @@ where
             // Access versions disappear only with their space.
             remaining = &remaining[last.ok_or(StoreError::NotHosted)? + 1..];
         }
-        let (page, is_complete) = (std::mem::take(&mut page), remaining.is_empty());
+        let page = std::mem::take(&mut page);
+        let is_complete = remaining.is_empty();
         let step = run(Box::new(move || {
             judge.load(&page).ok()?;
             // Replaying a part would have to be undone.

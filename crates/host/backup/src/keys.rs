@@ -97,7 +97,8 @@ pub(crate) fn files(space: &ContentId) -> String {
 }
 
 pub(crate) fn file(location: &FileLocation) -> String {
-    let (space, writer) = (&location.space, hex::encode(&location.writer));
+    let space = &location.space;
+    let writer = hex::encode(&location.writer);
     format!("{FILES}/{space}/{writer}/{}", location.file)
 }
 

@@ -52,7 +52,9 @@ pub struct StoredSpace<'a> {
 impl StoredSpace<'_> {
     /// Why the host refuses to open the space or to store more of it, if it does.
     pub async fn exceeded_limit(&self, now: u64) -> Result<Option<String>, ExplainError> {
-        let (space, store, max) = (&self.space, self.store, self.limits.memory);
+        let space = &self.space;
+        let store = self.store;
+        let max = self.limits.memory;
         let size = store
             .load_size(space)
             .await?
@@ -114,7 +116,9 @@ impl StoredSpace<'_> {
 
     /// Adds the waiting versions and the pending files to the overview from an [`Explainer`].
     pub async fn complete(&self, overview: &mut Overview, now: u64) -> Result<(), ExplainError> {
-        let (space, store, limit) = (&self.space, self.store, MAX_LISTED_FILES + 1);
+        let space = &self.space;
+        let store = self.store;
+        let limit = MAX_LISTED_FILES + 1;
         let state = store.hosting_states(&[*space]).await?.pop().flatten();
         let files = SpaceFiles {
             to_fetch: store.files_to_fetch(space, None, limit).await?,

@@ -120,7 +120,8 @@ impl Connection {
         out.record_limit("malformed");
         self.malformed_messages += 1;
         if self.malformed_messages > max {
-            let (peer, code) = (self.id, Close::Malformed.code());
+            let peer = self.id;
+            let code = Close::Malformed.code();
             out.push(Effect::Close { peer, code });
         }
     }

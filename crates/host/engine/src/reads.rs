@@ -168,7 +168,8 @@ mod tests {
     #[test]
     fn lookups_wait_for_the_backoff_unless_their_peer_leaves() {
         let config = EngineConfig::default();
-        let (mut reads, out) = (StoreReads::new(&config), &mut Outbox::default());
+        let mut reads = StoreReads::new(&config);
+        let out = &mut Outbox::default();
         reads.check::<()>(Err(StoreFailure::Unavailable), 0, out);
         reads.start(Lookup::Retry(Vec::new()), Principal::HOST, out);
         reads.start(Lookup::Offer(PEER, Vec::new()), Principal::HOST, out);

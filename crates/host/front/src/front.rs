@@ -178,7 +178,8 @@ async fn accept(
                 continue;
             }
         };
-        let (shared, router) = (Arc::clone(&shared), router.clone());
+        let shared = Arc::clone(&shared);
+        let router = router.clone();
         let accepted = Accepted {
             from,
             predates_shutdown: shared.phase() == Phase::Serving,

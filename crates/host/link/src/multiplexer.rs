@@ -458,7 +458,8 @@ impl State {
         if let Some(origin) = self.remove(id)
             && let Some(session) = self.sessions.get_mut(&origin.session)
         {
-            let (connection, code) = (ConnectionId(origin.id), TRY_AGAIN_LATER);
+            let connection = ConnectionId(origin.id);
+            let code = TRY_AGAIN_LATER;
             session.ids.remove(&origin.id);
             session.queue.discard(origin.id);
             session

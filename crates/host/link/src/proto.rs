@@ -21,7 +21,8 @@ pub(crate) mod pb;
 impl From<Frame<ToWorker>> for pb::ToWorker {
     fn from(mut frame: Frame<ToWorker>) -> Self {
         use pb::to_worker::Kind;
-        let (id, remaining) = (*frame.message.id_mut(), frame.remaining as u64);
+        let id = *frame.message.id_mut();
+        let remaining = frame.remaining as u64;
         let digest = |space: ContentId| Bytes::copy_from_slice(space.digest());
         let kind = Some(match frame.message {
             ToWorker::Lookup {
@@ -58,7 +59,8 @@ impl pb::ToWorker {
     /// connections share.
     pub(crate) fn into_frame(self) -> Option<Frame<ToWorker>> {
         use pb::to_worker::Kind;
-        let (connection, mut remaining) = (ConnectionId(self.id), 0);
+        let connection = ConnectionId(self.id);
+        let mut remaining = 0;
         let space = |digest: &[u8]| digest.try_into().ok().map(ContentId::from_digest);
         let message = match self.kind? {
             Kind::Lookup(lookup) => ToWorker::Lookup {
@@ -92,7 +94,8 @@ impl pb::ToWorker {
 impl From<Frame<ToFront>> for pb::ToFront {
     fn from(mut frame: Frame<ToFront>) -> Self {
         use pb::to_front::Kind;
-        let (id, remaining) = (*frame.message.id_mut(), frame.remaining as u64);
+        let id = *frame.message.id_mut();
+        let remaining = frame.remaining as u64;
         let fragment = |data| pb::Fragment { data, remaining };
         let close = |code: u16, limited| pb::Close {
             code: code.into(),
@@ -121,7 +124,8 @@ impl pb::ToFront {
     /// `None` for an unknown kind or an invalid field.
     pub(crate) fn into_frame(self) -> Option<Frame<ToFront>> {
         use pb::to_front::Kind;
-        let (connection, mut remaining) = (ConnectionId(self.id), 0);
+        let connection = ConnectionId(self.id);
+        let mut remaining = 0;
         let message = match self.kind? {
             Kind::ReadPolicy(policy) => ToFront::ReadPolicy {
                 request: self.id,
@@ -211,10 +215,8 @@ mod tests {
         M: Clone + PartialEq + std::fmt::Debug,
         P: Message + Default + From<Frame<M>>,
     {
-        let (frame, golden) = (
-            Frame { message, remaining },
-            [ID, &golden.concat()].concat(),
-        );
+        let frame = Frame { message, remaining };
+        let golden = [ID, &golden.concat()].concat();
         assert_eq!(P::from(frame.clone()).encode_to_vec(), golden, "{frame:?}");
         let extended = [&golden, UNKNOWN].concat();
         assert_eq!(read(P::decode(&*extended).unwrap()), Some(frame));
@@ -224,8 +226,12 @@ mod tests {
     #[test]
     #[rustfmt::skip]
     fn the_encoding_is_stable_and_ignores_unknown_fields() {
-        let (connection, request, space) = (ConnectionId(7), 7, ContentId::from_digest(*DIGEST));
-        let (peer, did, hi) = (Did::parse(DID).unwrap(), DID.as_bytes(), || Bytes::from("hi"));
+        let connection = ConnectionId(7);
+        let request = 7;
+        let space = ContentId::from_digest(*DIGEST);
+        let peer = Did::parse(DID).unwrap();
+        let did = DID.as_bytes();
+        let hi = || Bytes::from("hi");
         let admit = |read_key, address| ToWorker::Admit { connection, space, peer, read_key, address };
         let read = pb::ToWorker::into_frame;
         let lookup = |read_keys| ToWorker::Lookup { request, space, read_keys };

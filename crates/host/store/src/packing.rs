@@ -129,7 +129,8 @@ pub(crate) fn pack(text: &[u8], context: Context<'_>) -> Vec<u8> {
 pub(crate) fn pack_unchecked(text: &[u8], context: Context<'_>) -> Vec<u8> {
     let mut packed = Vec::with_capacity(text.len());
     let mut runs: Vec<&[u8]> = Vec::new();
-    let (mut rest, mut starts_string) = (text, false);
+    let mut rest = text;
+    let mut starts_string = false;
     while let Some(&first) = rest.first() {
         let is_at_start = |known: &&[u8]| known.first() == Some(&first) && rest.starts_with(known);
         let mut entries = CONTEXT.zip(context.0).filter(|_| starts_string);
@@ -176,7 +177,8 @@ fn try_unpack(mut rest: &[u8], context: Context<'_>) -> Option<Vec<u8>> {
             let run = runs.get(usize::from(*rest.split_off_first()?))?;
             text.extend_from_within(run.clone());
         } else if RUNS.contains(&byte) {
-            let (start, length) = (text.len(), read_length(&mut rest)?);
+            let start = text.len();
+            let length = read_length(&mut rest)?;
             ALPHABETS[usize::from(byte - RUNS.start)].unpack(&mut rest, length, &mut text)?;
             runs.extend(is_repeatable(runs.len(), length).then_some(start..text.len()));
         } else if CONTEXT.contains(&byte) {
@@ -292,7 +294,8 @@ struct Alphabet {
 
 impl Alphabet {
     const fn new(characters: &'static [u8]) -> Alphabet {
-        let (mut values, mut value) = ([u8::MAX; 256], 0);
+        let mut values = [u8::MAX; 256];
+        let mut value = 0;
         while (value as usize) < characters.len() {
             values[characters[value as usize] as usize] = value;
             value += 1;
@@ -339,7 +342,8 @@ impl Alphabet {
 
     /// Appends eight characters per `BITS` bytes. A constant width lets the compiler unroll this.
     fn unpack_words<const BITS: usize>(&self, bytes: &[u8], text: &mut Vec<u8>) {
-        let (characters, mask) = (&self.characters[..1 << BITS], (1 << BITS) - 1);
+        let characters = &self.characters[..1 << BITS];
+        let mask = (1 << BITS) - 1;
         let mut append = |chunk: &[u8]| {
             let mut word = [0; 8];
             word[..chunk.len()].copy_from_slice(chunk);

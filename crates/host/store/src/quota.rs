@@ -60,7 +60,8 @@ pub async fn limits_report(
     let Some(allowances) = allowances.filter(|_| subscription.is_served()) else {
         return Ok(None);
     };
-    let (usage, mut storage) = (store.recent_usage(&subscription.id).await?, None);
+    let usage = store.recent_usage(&subscription.id).await?;
+    let mut storage = None;
     if let Some(ceiling) = allowances.ceiling {
         let ended_at = allowances.paid_plan_ended_at;
         let mut report = store

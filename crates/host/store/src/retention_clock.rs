@@ -250,7 +250,8 @@ mod tests {
 
     #[test]
     fn processes_that_tick_out_of_phase_do_not_speed_up_the_clock() {
-        let (mut state, mut counts) = (initial(), [None; 4]);
+        let mut state = initial();
+        let mut counts = [None; 4];
         for quarter_seconds in 0..=400 {
             for (phase, count) in (0..).zip(&mut counts) {
                 let next = UptimeCount::next(*count, state.uptime, (quarter_seconds + phase) / 4);

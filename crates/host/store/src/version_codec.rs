@@ -97,7 +97,8 @@ impl EncodedBatch {
 
 /// The value of `versions.envelope`.
 fn encode_envelope(space: &ContentId, row: &VersionRow) -> Vec<u8> {
-    let (ids, note) = ([&row.id, space], row.proof.as_deref());
+    let ids = [&row.id, space];
+    let note = row.proof.as_deref();
     with_envelope_context(ids, &row.collection, &row.key, note, |context, covered| {
         append_checksum(pack(&row.envelope, context), covered)
     })
@@ -202,7 +203,8 @@ pub(crate) fn decode_intact(
         body_bytes,
         ..
     } = columns;
-    let (key, proof) = (unpack_key(columns.key), columns.note.map(decode_note));
+    let key = unpack_key(columns.key);
+    let proof = columns.note.map(decode_note);
     let decode = |context: Context<'_>, covered: &[&[u8]]| {
         Some(unpack(strip_checksum(envelope, covered)?, context))
     };
@@ -235,10 +237,8 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_and_every_truncation_of_a_body_is_detected() {
-        let (id, body) = (
-            ContentId::of(b"version"),
-            br#"{"sealed":"OQp82un5iDvyTWw16"}"#,
-        );
+        let id = ContentId::of(b"version");
+        let body = br#"{"sealed":"OQp82un5iDvyTWw16"}"#;
         let column = encode_body(&id, body);
         assert_eq!(decode_body(&id, &column).unwrap(), body);
         assert_eq!(decode_body(&ContentId::of(b"other"), &column), None);

@@ -304,8 +304,11 @@ struct Lane {
 impl Lane {
     async fn run(self, mut commands: mpsc::Receiver<Command>) {
         while let Some(first) = commands.recv().await {
-            let (mut reads, mut commits, mut settled) = (Vec::new(), Vec::new(), Vec::new());
-            let (mut next, mut weight) = (Some(first), 0);
+            let mut reads = Vec::new();
+            let mut commits = Vec::new();
+            let mut settled = Vec::new();
+            let mut next = Some(first);
+            let mut weight = 0;
             while let Some(command) = next.take() {
                 weight += command.weight();
                 match command {
@@ -327,7 +330,8 @@ impl Lane {
 
     /// Halves a group that meets corrupt data, so that only the space at fault fails.
     async fn read(&self, reads: Vec<Read>) {
-        let (mut groups, mut splits) = (vec![reads], 0..MAX_SPLITS);
+        let mut groups = vec![reads];
+        let mut splits = 0..MAX_SPLITS;
         while let Some(mut group) = groups.pop().filter(|group| !group.is_empty()) {
             let queries: Vec<_> = group.iter().map(|read| (read.space, &read.query)).collect();
             match catch_panic(self.store.read_many(&queries)).await {
@@ -363,7 +367,8 @@ impl Lane {
             }));
         }
         commits.sort_by_key(|commit| commit.lease.shard);
-        let (mut groups, mut splits) = (vec![commits], 0..MAX_SPLITS);
+        let mut groups = vec![commits];
+        let mut splits = 0..MAX_SPLITS;
         while let Some(mut group) = groups.pop().filter(|group| !group.is_empty()) {
             let mut leases: Vec<_> = group.iter().map(|commit| commit.lease).collect();
             leases.dedup();

@@ -139,7 +139,8 @@ impl FlushQueue {
     }
 
     fn last_tick(&self) -> Instant {
-        let (now, period) = (Instant::now(), self.policy.max_age / TICKS);
+        let now = Instant::now();
+        let period = self.policy.max_age / TICKS;
         let since = (now - self.epoch).as_nanos().checked_rem(period.as_nanos());
         now - Duration::from_nanos_u128(since.unwrap_or(0))
     }
@@ -161,10 +162,8 @@ impl FlushQueue {
         let Some(pending) = state.pending.get(&space) else {
             return;
         };
-        let (policy, now) = (
-            self.policy(state.pulling.contains(&space)),
-            Instant::now().into_std(),
-        );
+        let policy = self.policy(state.pulling.contains(&space));
+        let now = Instant::now().into_std();
         if let Some(due) = pending.commits.due_at(&policy, now) {
             self.spaces
                 .schedule(space, due.saturating_duration_since(now));
@@ -176,10 +175,8 @@ impl FlushQueue {
     /// The work of the run that starts now; `None` if nothing is due.
     pub(crate) fn next_slice(&self, space: ContentId) -> Option<Slice> {
         let mut state = self.state.lock();
-        let (policy, now) = (
-            self.policy(state.pulling.contains(&space)),
-            Instant::now().into_std(),
-        );
+        let policy = self.policy(state.pulling.contains(&space));
+        let now = Instant::now().into_std();
         let pending = state.pending.get_mut(&space)?;
         let is_old = pending.commits.is_due(&self.policy(true), now);
         if pending.is_drain_requested || (is_old && pending.drain.is_none()) {

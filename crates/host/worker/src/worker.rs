@@ -133,7 +133,8 @@ impl Worker {
             // Leases and the write path.
             let flush_queue = Arc::new(FlushQueue::new(config.flush_policy()));
             let queues = Queues::new(flush_queue.clone());
-            let (scans, sharding) = (queues.clone(), store.clone());
+            let scans = queues.clone();
+            let sharding = store.clone();
             let table = LeaseTable::new(config.lease, move |shard| scans.scan(shard), &metrics);
             let leases = table.watch(move |space| sharding.shard_of(space));
             let batcher = Batcher::start(

@@ -123,10 +123,8 @@ impl Allowances {
         policy: &Policy,
         now: u64,
     ) -> Option<Allowances> {
-        let (quota, tier) = (
-            subscription.quota(policy, now),
-            policy.free_tier_for(&subscription.id),
-        );
+        let quota = subscription.quota(policy, now);
+        let tier = policy.free_tier_for(&subscription.id);
         let free_bytes = tier.map_or(0, |tier| subscription.quota.unwrap_or(tier.account_bytes));
         let size = match quota {
             Some(quota) => quota,

@@ -111,7 +111,8 @@ impl LimitsReport {
             warnings.extend((storage.waiting_files > 0).then_some(LimitWarning::FilesWaiting));
         }
         for allowance in &self.traffic {
-            let (kind, scope) = (allowance.kind, allowance.scope);
+            let kind = allowance.kind;
+            let scope = allowance.scope;
             // The margin keeps the hourly decay from ending the warning for a few seconds.
             if allowance.used >= allowance.limit / 100 * 99 {
                 warnings.push(LimitWarning::Slowed(kind, scope));

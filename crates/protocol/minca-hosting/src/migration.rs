@@ -32,7 +32,8 @@ impl ReferenceFund {
         let fund: Value = serde_json::from_slice(document).ok()?;
         let money = |value: &Value| integer(value).map(Money::from_micros);
         let unsigned = |value: &Value| u64::try_from(integer(value)?).ok();
-        let (amount, settled_at) = (money(&fund["balance"])?, unsigned(&fund["at"])?);
+        let amount = money(&fund["balance"])?;
+        let settled_at = unsigned(&fund["at"])?;
         let mut opening = Opening {
             amount,
             overdraft_limit: fund.get("last").map_or(Some(amount), money)?,

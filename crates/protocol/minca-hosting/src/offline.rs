@@ -210,7 +210,8 @@ impl<'a> OfflineTariff<'a> {
 
     /// The amount that a payment must exceed to bring `spaces` back at `at`. `None` if none is needed.
     fn shortfall(&self, spaces: &[OfflineSpace], at: u64) -> Option<Money> {
-        let (charge, balance) = (self.charge(spaces, at), self.subscription.ledger.balance());
+        let charge = self.charge(spaces, at);
+        let balance = self.subscription.ledger.balance();
         let is_free = if balance.state(self.now) == billing::State::Lapsed {
             charge == Money::ZERO && self.subscription.state(self.policy, self.now) != State::Lapsed
         } else {
@@ -229,7 +230,8 @@ impl<'a> OfflineTariff<'a> {
         let mut spaces = Vec::from_iter(spaces);
         // The allowance goes to the spaces that have been offline the longest.
         spaces.sort_by_key(|space| space.since);
-        let (mut charge, mut free_bytes) = (Money::ZERO, self.free_bytes);
+        let mut charge = Money::ZERO;
+        let mut free_bytes = self.free_bytes;
         let collection = subscription.lifecycle.collection;
         let mut free_rate = collection.map_or(Money::ZERO, |period| {
             Money::from_cents(period.amount.cents() * COLLECTION_FACTOR)

@@ -336,7 +336,8 @@ impl Progress {
         };
         let mut warnings = Vec::new();
         for notice in &notices {
-            let (told, urgency) = (self.told_of(notice, &notices), Urgency::of(notice, now));
+            let told = self.told_of(notice, &notices);
+            let urgency = Urgency::of(notice, now);
             reminder.is_closer |= told.is_some_and(|(told, _)| is_closer(notice, &told));
             match told.filter(|told| !self.is_outdated(*told, notice, now)) {
                 // A postponed notice is mailed again when it becomes urgent again.

@@ -163,7 +163,8 @@ impl Outlook<'_> {
     /// The endings that need a notice, and when that may next change by itself. A suspension has
     /// none, so nothing is deleted while it lasts.
     pub fn endings(&self) -> (Vec<Ending>, Option<u64>) {
-        let (subscription, clocks) = (self.subscription, self.clocks);
+        let subscription = self.subscription;
+        let clocks = self.clocks;
         let lifecycle = &subscription.lifecycle;
         if lifecycle.is_on_hold() || subscription.referrer_id().is_none() {
             return (Vec::new(), None);
@@ -211,7 +212,8 @@ impl Outlook<'_> {
     }
 
     fn lapse(&self) -> Option<Ending> {
-        let (subscription, policy) = (self.subscription, self.policy);
+        let subscription = self.subscription;
+        let policy = self.policy;
         let can_lapse = !policy.is_free && policy.free_tier_for(&subscription.id).is_none();
         can_lapse.then(|| Ending {
             cause: Cause::Lapsed,
@@ -228,7 +230,8 @@ impl Outlook<'_> {
 
     /// When the free quota will withhold a space that is hosted now.
     fn quota(&self) -> Option<Ending> {
-        let (subscription, usage) = (self.subscription, self.usage);
+        let subscription = self.subscription;
+        let usage = self.usage;
         let tier = self.policy.free_tier_for(&subscription.id)?;
         let notice_until = usage.notice.map(|notice| notice.until);
         let (quota, at) = match self.limits.quota {

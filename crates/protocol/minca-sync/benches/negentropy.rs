@@ -123,7 +123,8 @@ fn compare(
         bytes += message.len() + reply.len();
     }
     // Alternate between the two and keep each one's best time, to exclude background load.
-    let (mut our_time, mut their_time) = (Duration::MAX, Duration::MAX);
+    let mut our_time = Duration::MAX;
+    let mut their_time = Duration::MAX;
     for _ in 0..ROUNDS {
         let started = Instant::now();
         for message in messages {

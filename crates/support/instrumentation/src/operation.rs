@@ -105,7 +105,8 @@ mod tests {
     #[test]
     fn results_start_at_zero_and_a_dropped_operation_is_cancelled() {
         let registry = Registry::new();
-        let (total, duration) = (("a_total", "A"), ("a_seconds", "A"));
+        let total = ("a_total", "A");
+        let duration = ("a_seconds", "A");
         let metrics = OperationMetrics::register(&registry, total, duration, &["get", "put"]);
         let metrics = metrics.unwrap();
         let series = registry.gather().into_iter();

@@ -25,7 +25,8 @@ mod tests {
     async fn calls_before_yield(bytes: usize) -> usize {
         // Resets the budget.
         tokio::task::yield_now().await;
-        let (calls, is_other_done) = (Cell::new(0), Cell::new(false));
+        let calls = Cell::new(0);
+        let is_other_done = Cell::new(false);
         let working = async {
             while !is_other_done.get() {
                 calls.set(calls.get() + 1);

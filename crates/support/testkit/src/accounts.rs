@@ -126,7 +126,8 @@ pub fn invite(
 
 /// The invite with which the vectors' account shares its carry space.
 pub fn carry_invite() -> String {
-    let (space, key) = (space("carry"), space_key("carry", "key"));
+    let space = space("carry");
+    let key = space_key("carry", "key");
     invite(&space, Some(&key), None, &self::key("account"), None)
 }
 

@@ -21,7 +21,8 @@ impl Cgroup {
             Some(path) => (format!("memory{path}"), "memory.limit_in_bytes"),
             None => (find("0::").unwrap().to_owned(), "memory.max"),
         };
-        let (process, number) = (std::process::id(), CREATED.fetch_add(1, Ordering::Relaxed));
+        let process = std::process::id();
+        let number = CREATED.fetch_add(1, Ordering::Relaxed);
         let group =
             Cgroup(format!("/sys/fs/cgroup/{parent}/holdfast-test-{process}-{number}").into());
         fs::create_dir(&group.0).expect("permission to create a memory cgroup");

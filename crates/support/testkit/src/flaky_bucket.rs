@@ -320,7 +320,8 @@ impl<S: ObjectStore + MultipartStore + ?Sized> FlakyBucket<S> {
         self.state().put_fault_count += usize::from(fault.is_some());
         match fault.map(|entry| entry.1) {
             Some(PutFault::Error) => {
-                let (store, source) = ("test", "injected failure".into());
+                let store = "test";
+                let source = "injected failure".into();
                 return Err(object_store::Error::Generic { store, source });
             }
             Some(PutFault::Panic) => panic!("injected panic"),
@@ -490,8 +491,10 @@ impl<S: ObjectStore + MultipartStore + ?Sized> ObjectStore for FlakyBucket<S> {
         if is_head {
             return Ok(result);
         }
-        let (mut meta, attributes) = (result.meta.clone(), result.attributes.clone());
-        let (start, extensions) = (result.range.start, result.extensions.clone());
+        let mut meta = result.meta.clone();
+        let attributes = result.attributes.clone();
+        let start = result.range.start;
+        let extensions = result.extensions.clone();
         let bytes = result.bytes().await?;
         let bytes = self.state().maybe_corrupt(bytes);
         let length = bytes.len() as u64;
@@ -532,7 +535,8 @@ impl<S: ObjectStore + MultipartStore + ?Sized> ObjectStore for FlakyBucket<S> {
         self.state()
             .listings
             .push(prefix.map(Path::to_string).unwrap_or_default());
-        let (bucket, prefix) = (self.clone(), prefix.cloned());
+        let bucket = self.clone();
+        let prefix = prefix.cloned();
         stream::once(async move { stream::iter(bucket.list_all(prefix).await) })
             .flatten()
             .boxed()

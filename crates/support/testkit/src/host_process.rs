@@ -95,7 +95,8 @@ impl Process {
             let line = lines.find_map(|line| line.strip_prefix(prefix).map(str::to_owned));
             line.expect("the host exited during start-up")
         };
-        let (node, metrics) = (read_after("Serving on "), read_after("Metrics on "));
+        let node = read_after("Serving on ");
+        let metrics = read_after("Metrics on ");
         let parse = |url: &str| url.split('/').nth(2).unwrap().parse().unwrap();
         RunningHost {
             process: self,
@@ -171,7 +172,8 @@ impl RunningHost {
                 return false;
             }
             // The allocator reserves far more than it uses, so empty pages are skipped.
-            let (mut used, mut page) = (Vec::new(), [0; PAGE]);
+            let mut used = Vec::new();
+            let mut page = [0; PAGE];
             for at in (from..to).step_by(PAGE) {
                 // Unreadable mappings belong to the kernel.
                 if memory.read_exact_at(&mut page, at).is_ok() && page != [0; PAGE] {

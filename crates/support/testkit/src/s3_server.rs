@@ -167,7 +167,8 @@ async fn serve(stream: TcpStream, s3: S3Service, state: Arc<ServerState>) {
         let throttled = state
             .throttled
             .fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement);
-        let (s3, rules) = (s3.clone(), state.versioning.get().copied());
+        let s3 = s3.clone();
+        let rules = state.versioning.get().copied();
         async move {
             if throttled.is_ok() {
                 return Ok::<HttpResponse, HttpError>(slow_down());

@@ -82,7 +82,8 @@ impl SmtpServer {
 
     fn spawn(security: Security) -> SmtpServer {
         let folder = TempDir::with_prefix("holdfast-mailpit-").unwrap();
-        let (smtp_port, api) = (free_port(), SocketAddr::from(([127, 0, 0, 1], free_port())));
+        let smtp_port = free_port();
+        let api = SocketAddr::from(([127, 0, 0, 1], free_port()));
         let log = File::create(folder.path().join("log")).unwrap();
         // With `setpriv`, a killed test leaves no server.
         let mut command = Command::new("setpriv");

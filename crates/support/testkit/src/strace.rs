@@ -67,7 +67,8 @@ impl Trace {
 
     /// Returns the changes and the first output, as `name:when=N`.
     pub fn kill_points(&self) -> Vec<String> {
-        let (mut points, mut has_output) = (Vec::new(), false);
+        let mut points = Vec::new();
+        let mut has_output = false;
         for log in &self.logs {
             let mut counts = HashMap::new();
             for line in log.lines() {

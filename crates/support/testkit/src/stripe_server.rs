@@ -393,10 +393,8 @@ impl Account {
             Some(_) => "subscription_cycle",
             None => "subscription_create",
         };
-        let (id, subscription) = (
-            self.new_id("in"),
-            self.subscription(checkout, subscription_status),
-        );
+        let id = self.new_id("in");
+        let subscription = self.subscription(checkout, subscription_status);
         let price = &subscription["items"]["data"][0]["price"];
         let details =
             json!({ "metadata": subscription["metadata"], "subscription": subscription["id"] });

@@ -53,7 +53,8 @@ pub fn count(range: RangeInclusive<u32>) -> impl TypedValueParser<Value = u32> {
     move |text: &str| {
         let count = text.parse().ok().filter(|count| range.contains(count));
         count.ok_or_else(|| {
-            let (min, max) = (range.start(), range.end());
+            let min = range.start();
+            let max = range.end();
             format!("expected a whole number from {min} to {max}")
         })
     }
@@ -95,7 +96,8 @@ fn in_range<T: PartialOrd + Copy>(
 }
 
 fn out_of_range<T: Copy>(range: &RangeInclusive<T>, format: fn(T) -> String) -> String {
-    let (min, max) = (format(*range.start()), format(*range.end()));
+    let min = format(*range.start());
+    let max = format(*range.end());
     format!("expected {min} to {max}")
 }
 

@@ -47,7 +47,8 @@ async fn scenario() {
     cluster.start_all(&nodes).await;
     cluster.until_balanced().await;
     let url = |cluster: &Cluster, front: NodeId| format!("http://{}", cluster[front].address());
-    let (lost, kept) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let lost = tempfile::tempdir().unwrap();
+    let kept = tempfile::tempdir().unwrap();
     let alice = lost.path().join("alice");
     let [guest, carol, new_alice] = ["guest", "carol", "alice"].map(|name| kept.path().join(name));
 
@@ -59,11 +60,9 @@ async fn scenario() {
         member(folder, &["host", "use", &url(&cluster, a)]).await;
         id.as_str().unwrap().to_owned()
     };
-    let (club, diary, garden) = (
-        found(&alice, "Club").await,
-        found(&alice, "Diary").await,
-        found(&carol, "Garden").await,
-    );
+    let club = found(&alice, "Club").await;
+    let diary = found(&alice, "Diary").await;
+    let garden = found(&carol, "Garden").await;
     for (inviter, invitee, space) in [(&alice, &carol, &club), (&carol, &alice, &garden)] {
         let link = create_link(inviter, &["open", "editor", "--space", space]).await;
         member(invitee, &["join", &link]).await;
@@ -71,7 +70,8 @@ async fn scenario() {
         write(invitee, space, "joined").await;
     }
     write(&alice, &diary, "private").await;
-    let (film, content) = (kept.path().join("film"), vec![7; 600_000]);
+    let film = kept.path().join("film");
+    let content = vec![7; 600_000];
     fs::write(&film, &content).unwrap();
     let put = ["file", "put", film.to_str().unwrap(), "--space", &diary];
     let film_key = json(&alice, &put).await["key"].take();

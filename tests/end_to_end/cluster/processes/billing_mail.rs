@@ -33,10 +33,8 @@ struct Service {
 
 impl Service {
     async fn start(has_free_tier: bool) -> Service {
-        let (stripe, smtp) = (
-            StripeServer::start().await,
-            SmtpServer::start(Security::None),
-        );
+        let stripe = StripeServer::start().await;
+        let smtp = SmtpServer::start(Security::None);
         let flags = [
             "--hosting-free=false",
             "--hosting-review-interval=1s",
@@ -185,10 +183,8 @@ async fn create_account(device: &Path, name: &str) -> String {
 
 /// Another device of the same account, without any records.
 async fn empty_device(device: &Path) -> PathBuf {
-    let (card, second) = (
-        device.with_extension("card"),
-        device.with_extension("second"),
-    );
+    let card = device.with_extension("card");
+    let second = device.with_extension("second");
     let card = card.to_str().unwrap();
     member(device, &["card", card, "--with-account"]).await;
     member(&second, &["join", card]).await;
@@ -208,7 +204,8 @@ async fn is_served(device: &Path, space: &str) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_that_starts_without_its_bucket_sends_no_mail_and_leaves_stripe_alone() {
     let mut service = Service::start(true).await;
-    let (url, folder) = (service.url(), tempfile::tempdir().unwrap());
+    let url = service.url();
+    let folder = tempfile::tempdir().unwrap();
     let alice = folder.path().join("alice");
     let notes = create_account(&alice, "Notes").await;
     member(&alice, &["host", "use", &url]).await;
@@ -246,8 +243,10 @@ async fn a_host_that_starts_without_its_bucket_sends_no_mail_and_leaves_stripe_a
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subscribers_sign_up_pay_run_out_lapse_and_return() {
     let mut service = Service::start(true).await;
-    let (url, folder) = (service.url(), tempfile::tempdir().unwrap());
-    let (alice, club) = (folder.path().join("alice"), folder.path().join("club"));
+    let url = service.url();
+    let folder = tempfile::tempdir().unwrap();
+    let alice = folder.path().join("alice");
+    let club = folder.path().join("club");
 
     log("a stranger signs up for free");
     let notes = create_account(&alice, "Notes").await;
@@ -386,8 +385,10 @@ async fn subscribers_sign_up_pay_run_out_lapse_and_return() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lapsed_user_without_devices_pays_from_the_mail_after_a_restore_and_recovers() {
     let mut service = Service::start(false).await;
-    let (url, folder) = (service.url(), tempfile::tempdir().unwrap());
-    let (lost, new) = (folder.path().join("lost"), folder.path().join("new"));
+    let url = service.url();
+    let folder = tempfile::tempdir().unwrap();
+    let lost = folder.path().join("lost");
+    let new = folder.path().join("new");
     create_account(&lost, "Notes").await;
     let code = member(&lost, &["recovery-code", "--json"]).await;
     let code = serde_json::from_str::<Value>(&code).unwrap()["recoveryCode"].take();

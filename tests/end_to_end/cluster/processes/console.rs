@@ -78,14 +78,12 @@ async fn scenario() {
     let [front, worker, _] = nodes;
     cluster.start_all(&nodes).await;
     cluster.until_balanced().await;
-    let (url, folder) = (
-        format!("http://{}", cluster[front].address()),
-        tempfile::tempdir().unwrap(),
-    );
+    let url = format!("http://{}", cluster[front].address());
+    let folder = tempfile::tempdir().unwrap();
     let [leaver, abuser, newcomer, archive] =
         ["leaver", "abuser", "newcomer", "account.tar"].map(|name| folder.path().join(name));
-    let ((account, notes), (other, abusive)) =
-        (apply(&leaver, &url).await, apply(&abuser, &url).await);
+    let (account, notes) = apply(&leaver, &url).await;
+    let (other, abusive) = apply(&abuser, &url).await;
     for (device, account) in [(&leaver, &account), (&abuser, &other)] {
         cluster.run(worker, &format!("admin allow {account}")).await;
         member(device, &["host", "use", &url]).await;
@@ -100,7 +98,8 @@ async fn scenario() {
 
     // This device sends a record without the access change that it depends on.
     let tenant = Tenant::add(cluster.command(front, "carry add").into_std());
-    let (mut device, stalled) = (tenant.device(), tenant.space.id().to_string());
+    let mut device = tenant.device();
+    let stalled = tenant.space.id().to_string();
     let connection = Connection::open(&cluster[front].url(), &mut device, Options::default()).await;
     device
         .write(access::assign(&other, "editor"), now())

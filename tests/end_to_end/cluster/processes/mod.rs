@@ -65,14 +65,17 @@ async fn random_faults_break_no_invariant() {
     let mut cluster = Cluster::on_patroni(BINARY, &["--bucket-flush-interval=20s"]).await;
     let audit = Audit::install(&mut cluster);
     let (fronts, workers) = start(&mut cluster).await;
-    let (rounds, mut tasks) = (watch::Sender::new(()), JoinSet::new());
+    let rounds = watch::Sender::new(());
+    let mut tasks = JoinSet::new();
     for team in join_all((0..TEAMS).map(|_| Team::create(&cluster, fronts))).await {
         tasks.spawn(team.run(rounds.subscribe()));
     }
 
     let staging = Staging::start(&mut cluster);
     let mut nemesis = Nemesis::new(seed, fronts, workers);
-    let (mut receipts, mut redials, mut loads) = (Vec::new(), 0, 0);
+    let mut receipts = Vec::new();
+    let mut redials = 0;
+    let mut loads = 0;
     let all_rounds = Vec::from_iter(0..faults.div_ceil(FAULTS_PER_ROUND));
     for batch in all_rounds.chunks(ROUNDS_PER_LOAD) {
         let mut load = Load::start(&cluster, &fronts, 180 * batch.len() as u64).await;
@@ -312,7 +315,8 @@ async fn a_caller_without_credentials_gets_nothing_from_the_link() {
     cluster.start_all(&[front, worker]).await;
     let address = cluster[worker].link_address();
 
-    let (mut plain, mut response) = (TcpStream::connect(address).await.unwrap(), Vec::new());
+    let mut plain = TcpStream::connect(address).await.unwrap();
+    let mut response = Vec::new();
     plain
         .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         .await

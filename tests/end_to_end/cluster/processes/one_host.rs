@@ -75,7 +75,8 @@ async fn scenario() {
         Box::pin(Peer::connect(&cluster[b], new_device(&account, space))).await
     };
     let assert_refused = async |space: &Space, code: &str| {
-        let (url, mut replica) = (cluster[b].url(), new_device(&account, space));
+        let url = cluster[b].url();
+        let mut replica = new_device(&account, space);
         let opened = Box::pin(Connection::open(&url, &mut replica, Options::default())).await;
         assert_eq!(
             opened.err().map(|error| error.to_string().contains(code)),
@@ -85,10 +86,8 @@ async fn scenario() {
 
     // Attach and passes.
     let client = HostClient::new(&format!("http://{}", cluster[a].address()));
-    let (host, key) = (
-        client.describe().await.unwrap().did,
-        testkit::signer::key(1),
-    );
+    let host = client.describe().await.unwrap().did;
+    let key = testkit::signer::key(1);
     let subscriber = client.subscription(host, key.clone());
     let carry_space = account_spaces::carry_space(&account, &host, 0).unwrap();
     let mut carry = new_device(&account, &carry_space);

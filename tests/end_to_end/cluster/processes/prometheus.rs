@@ -53,10 +53,8 @@ async fn dashboards_and_alerts_match_a_loaded_cluster() {
     })
     .await;
 
-    let (rounds, team) = (
-        watch::Sender::new(()),
-        Team::create(&cluster, [front; 2]).await,
-    );
+    let rounds = watch::Sender::new(());
+    let team = Team::create(&cluster, [front; 2]).await;
     let writing = tokio::spawn(team.run(rounds.subscribe()));
     rounds.send_replace(());
     let load = format!(
@@ -91,7 +89,8 @@ async fn dashboards_and_alerts_match_a_loaded_cluster() {
 
 /// Every query must return a number, with the labels that its legend uses.
 async fn dashboard_problems(prometheus: &Prometheus) -> Vec<String> {
-    let (mut problems, mut queries) = (Vec::new(), 0);
+    let mut problems = Vec::new();
+    let mut queries = 0;
     for file in fs::read_dir(format!("{CHART}/dashboards")).unwrap() {
         let dashboard: Value =
             serde_json::from_slice(&fs::read(file.unwrap().path()).unwrap()).unwrap();
@@ -148,7 +147,8 @@ async fn dashboard_problems(prometheus: &Prometheus) -> Vec<String> {
 
 /// Every rule must evaluate, select series that exist, and be inactive.
 async fn rule_problems(prometheus: &Prometheus) -> Vec<String> {
-    let (mut problems, mut probes) = (Vec::new(), BTreeSet::new());
+    let mut problems = Vec::new();
+    let mut probes = BTreeSet::new();
     let data = prometheus.get("rules", "").await.unwrap();
     for rule in items(&data["groups"]).flat_map(|group| items(&group["rules"])) {
         if rule["health"] != "ok" {

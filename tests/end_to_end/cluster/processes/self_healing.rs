@@ -157,10 +157,8 @@ async fn a_front_end_that_alone_cannot_reach_workers_becomes_unready_and_no_shar
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_that_starts_without_the_bucket_is_ready_unless_another_serves_better() {
     let mut cluster = Cluster::new(BINARY, &[]);
-    let (good, worker) = (
-        cluster.add(Role::All).await,
-        cluster.add(Role::Worker).await,
-    );
+    let good = cluster.add(Role::All).await;
+    let worker = cluster.add(Role::Worker).await;
     let new = cluster.define(Role::All);
     cluster[new].proxy(Route::Bucket).reset();
     cluster.spawn(new);

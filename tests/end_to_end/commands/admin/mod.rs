@@ -48,11 +48,10 @@ async fn an_operator_sets_the_quota_and_paid_until_date_of_a_subscription() {
     }
     // Concurrent updates do not overwrite each other.
     for gigabytes in 1..=5 {
-        let (quota, day) = (format!("{gigabytes}GB"), format!("2100-02-0{gigabytes}"));
-        let (quota, day) = (
-            ["quota", SUBSCRIPTION, &quota],
-            ["paid-until", SUBSCRIPTION, &day],
-        );
+        let quota = format!("{gigabytes}GB");
+        let day = format!("2100-02-0{gigabytes}");
+        let quota = ["quota", SUBSCRIPTION, &quota];
+        let day = ["paid-until", SUBSCRIPTION, &day];
         let (one, other) = tokio::join!(operator.run(&quota), operator.run(&day));
         one.unwrap();
         other.unwrap();

@@ -232,7 +232,8 @@ impl OutageFixture {
         self.require_standby(true);
         let is_waiting = "SELECT EXISTS (SELECT FROM pg_stat_activity
             WHERE wait_event = 'SyncRep' AND query LIKE 'UPDATE shard_writes%')";
-        let (started, step) = (Instant::now(), Duration::from_millis(20));
+        let started = Instant::now();
+        let step = Duration::from_millis(20);
         while !sqlx::query_scalar::<_, bool>(is_waiting)
             .fetch_one(&mut self.admin)
             .await

@@ -159,7 +159,8 @@ async fn backed_up_versions_and_spaces_are_recovered_without_a_device() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_process_survives_a_database_outage_and_takes_over() {
     let mut deployment = Deployment::start(&["--lease-ttl=5s"]).await;
-    let (active, folder) = (deployment.folder.path(), tempfile::tempdir().unwrap());
+    let active = deployment.folder.path();
+    let folder = tempfile::tempdir().unwrap();
     std::fs::copy(active.join("host.key"), folder.path().join("host.key")).unwrap();
     let url = format!("--store-url={}", deployment.server.url());
     let bucket = format!("--bucket-folder={}", active.join("bucket").display());

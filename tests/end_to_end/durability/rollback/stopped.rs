@@ -69,7 +69,8 @@ async fn repair_restore_and_the_scrubber_do_not_depend_on_the_checkpoint() {
     let mut fixture = FileFixture::start(&[]).await;
     back_up(&fixture.kit).await;
     fixture.upload(&content(2_000)).await;
-    let (config, kit) = (fixture.kit.config(), &mut fixture.kit);
+    let config = fixture.kit.config();
+    let kit = &mut fixture.kit;
     for (method, checkpoint) in [("repair", 1_000), ("restore", 2_000), ("scrub", 3_000)] {
         roll_back(kit).await;
         execute(

@@ -52,10 +52,13 @@ impl ReferenceHost {
     /// Builds the bucket on `server`, or else in the data folder.
     pub async fn build(server: Option<S3Server>) -> ReferenceHost {
         let mut kit = Kit::start_with(FREE_HOSTING).await;
-        let (url, devices) = (kit.http_url(), tempfile::tempdir().unwrap());
+        let url = kit.http_url();
+        let devices = tempfile::tempdir().unwrap();
         let path = |name: &str| devices.path().join(name);
         let text = |name: &str| path(name).to_str().unwrap().to_owned();
-        let (payer, free, club) = (path("payer"), path("free"), path("club"));
+        let payer = path("payer");
+        let free = path("free");
+        let club = path("club");
         for device in [&payer, &free, &club] {
             member(device, &["init"]).await;
             member(device, &["found", "Notes"]).await;
@@ -129,7 +132,8 @@ impl ReferenceHost {
                 let old = decode(&key, &bytes, &secret).unwrap();
                 let mut document = json!({ "id": old.id.to_string(), "since": at - 400 * DAY });
                 if let Some(carry) = old.carry {
-                    let (account, space) = (carry.account.to_string(), carry.space.to_string());
+                    let account = carry.account.to_string();
+                    let space = carry.space.to_string();
                     document["carry"] =
                         json!({ "account": account, "space": space, "invite": carry.invite });
                     document["seen"] = json!(at - 179 * DAY);

@@ -226,7 +226,8 @@ async fn sync_new_device(process: &RunningHost, account: &Account, space: &Space
 /// Pushes a version and returns as soon as it is acknowledged.
 async fn push_until_stored(connection: &mut Connection, device: &mut Replica, version: &Version) {
     connection.push(device, version).await.unwrap();
-    let (id, node) = (version.id(), connection.node());
+    let id = version.id();
+    let node = connection.node();
     let is_stored = |device: &Replica| device.store().is_stored_by(&id, &node);
     connection.drive(device, WAIT, is_stored).await.unwrap();
 }

@@ -105,7 +105,8 @@ impl<'a> DemoPrinter<'a> {
 
     /// Prints the final summary.
     pub fn print_summary(&mut self, report: &Report) -> std::io::Result<()> {
-        let (records, versions) = (report.records, report.versions);
+        let records = report.records;
+        let versions = report.versions;
         let seconds = report.elapsed.as_secs_f64();
         writeln!(
             self.out,

@@ -126,7 +126,8 @@ async fn run_phases(args: LoadArgs, interrupt: impl Future<Output = ()>) -> Resu
         }
         Ok(out.flush()?)
     };
-    let (duration, grace) = (args.duration, args.grace);
+    let duration = args.duration;
+    let grace = args.grace;
     let report = |second| print(Line::Second(&second));
     let (mut total, mut receipts) =
         runner::run(writers, duration, grace, interrupt, report).await?;
@@ -170,7 +171,8 @@ pub async fn prepare(
     } else {
         Visibility::Public
     };
-    let (founder, now) = (account.did().to_string(), UnixTime::now());
+    let founder = account.did().to_string();
+    let now = UnixTime::now();
     let spaces: Vec<Space> = (0..args.spaces)
         .map(|_| Space::found("Load", visibility, &founder, now, &mut SystemRandomness))
         .collect::<Result<_, _>>()?;

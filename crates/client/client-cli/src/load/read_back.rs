@@ -87,7 +87,9 @@ impl Receipt {
     }
 
     async fn read(&mut self, retry_for: Duration) -> ReadBack {
-        let (mut result, mut failures, mut failing_since) = (ReadBack::default(), 0, None);
+        let mut result = ReadBack::default();
+        let mut failures = 0;
+        let mut failing_since = None;
         while let Err(error) = self.read_remaining(&mut result).await {
             // A held handshake takes far longer than the delay between two attempts.
             if failing_since

@@ -222,7 +222,8 @@ mod tests {
             (2, 2, 0, true, true),
             (2, 1, 0, true, false),
         ] {
-            let (mut stats, second) = (Stats::default(), Duration::from_secs(1));
+            let mut stats = Stats::default();
+            let second = Duration::from_secs(1);
             let live = stats.for_kind(PushKind::Live);
             live.plan(3);
             live.sent(sent, 1000, Duration::ZERO);

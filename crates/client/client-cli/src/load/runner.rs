@@ -38,7 +38,8 @@ pub async fn run(
     });
     let mut tasks = JoinSet::new();
     for writer in writers {
-        let (script, state) = (writer.script(), Arc::clone(&state));
+        let script = writer.script();
+        let state = Arc::clone(&state);
         state
             .stats
             .lock()

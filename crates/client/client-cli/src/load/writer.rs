@@ -147,7 +147,8 @@ async fn send(
                 break;
             }
             // Recorded first, because the acknowledgement may arrive before `send` returns.
-            let (versions, bytes) = (signed.ids.len() as u64, signed.message.len() as u64);
+            let versions = signed.ids.len() as u64;
+            let bytes = signed.message.len() as u64;
             run.stats
                 .lock()
                 .for_kind(script.kind)

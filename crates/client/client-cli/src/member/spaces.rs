@@ -127,7 +127,8 @@ pub(super) fn list(folder: &MemberFolder, args: &SpacesArgs, out: Output<'_>) ->
                 continue;
             }
         };
-        let (versions, records) = (replica.store().len(), app_records(&replica).len());
+        let versions = replica.store().len();
+        let records = app_records(&replica).len();
         if args.json {
             let nodes: Vec<Value> = entry
                 .nodes

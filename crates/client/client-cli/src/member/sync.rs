@@ -122,7 +122,8 @@ fn print_outcome(member: &Member, outcome: &SyncOutcome, out: Output<'_>) -> Res
                 .url
                 .as_ref()
                 .map(|url| format!(" with {}", escape_control(url)));
-            let (host, reason) = (host.unwrap_or_default(), explain(error));
+            let host = host.unwrap_or_default();
+            let reason = explain(error);
             return Ok(writeln!(out, "Sync of {name}{host} failed: {reason}")?);
         }
     };
@@ -204,7 +205,8 @@ fn space_name(member: &Member, space: ContentId) -> String {
 async fn watch(member: &mut Member, space: ContentId, out: Output<'_>) -> Result<()> {
     let mut entry = member.folder().space(space)?;
     let mut replica = member.replica(space)?;
-    let (mut backoff, mut last_check) = (ReconnectBackoff::default(), Instant::now());
+    let mut backoff = ReconnectBackoff::default();
+    let mut last_check = Instant::now();
     loop {
         let nodes = nodes_to_dial(&entry, &replica);
         let node = nodes.first().ok_or(MemberError::NoHost)?;
@@ -213,7 +215,8 @@ async fn watch(member: &mut Member, space: ContentId, out: Output<'_>) -> Result
             Ok(connection) => {
                 backoff.reset();
                 writeln!(out, "Connected. Waiting for changes; stop with Ctrl-C.")?;
-                let (replica, last_check) = (&mut replica, &mut last_check);
+                let replica = &mut replica;
+                let last_check = &mut last_check;
                 match watch_connection(connection, member, &mut entry, replica, last_check, out)
                     .await?
                 {
@@ -250,7 +253,8 @@ async fn watch_connection(
     last_check: &mut Instant,
     out: Output<'_>,
 ) -> Result<ConnectionError> {
-    let (mut known_count, mut last_hello) = (replica.store().len(), Instant::now());
+    let mut known_count = replica.store().len();
+    let mut last_hello = Instant::now();
     loop {
         let changed = |replica: &Replica| replica.store().len() != known_count;
         match connection.drive(replica, MIRROR_INTERVAL, changed).await {
@@ -272,10 +276,8 @@ async fn watch_connection(
         if !changed(replica) {
             continue;
         }
-        let (new, records) = (
-            replica.store().len() - known_count,
-            app_records(replica).len(),
-        );
+        let new = replica.store().len() - known_count;
+        let records = app_records(replica).len();
         writeln!(out, "New versions: {new} (total records: {records})")?;
         let written = member.maintain(entry, replica)?;
         print_notices(member, false, out)?;

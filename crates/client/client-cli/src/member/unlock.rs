@@ -316,13 +316,15 @@ impl FolderArgs {
 }
 
 pub(super) fn init(flags: &FolderArgs, args: &JsonArgs, out: Output<'_>) -> Result<()> {
-    let (data, path) = (flags.data_folder()?, flags.folder()?);
+    let data = flags.data_folder()?;
+    let path = flags.folder()?;
     let path = path.display();
     if flags.selects_any(&data.accounts()?) {
         bail!("{path}: this folder already has an account; add another with --account NEW_NAME");
     }
     let (folder, has_passphrase) = flags.create(&data, None)?;
-    let (account, device) = (folder.account().did(), folder.device().did());
+    let account = folder.account().did();
+    let device = folder.device().did();
     if args.json {
         let mut summary = recovery_code_json(&folder);
         summary.insert("device", device.to_string());

@@ -43,7 +43,9 @@ fn invalid_changes_are_refused() {
 #[test]
 fn a_revived_directory_outlives_the_file_that_revived_it() {
     let ([peer, ..], [a, b, x]) = revived_directory();
-    let (mut deleted, mut moved, mut created) = (peer.clone(), peer.clone(), peer);
+    let mut deleted = peer.clone();
+    let mut moved = peer.clone();
+    let mut created = peer;
     deleted.draft(|draft| draft.delete(x)).unwrap();
     assert_eq!(deleted.paths(), ["a", "b"]);
     moved.draft(|draft| draft.move_to(x, b, "x")).unwrap();

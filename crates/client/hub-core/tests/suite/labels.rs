@@ -96,7 +96,9 @@ pub(crate) fn random_labels(
     for _ in 0..30 {
         let at = random.below(3);
         let before = peers[at].clone();
-        let (peer, head, name) = (&mut peers[at], before.head(), before.id.to_string());
+        let peer = &mut peers[at];
+        let head = before.head();
+        let name = before.id.to_string();
         match random.below(10) {
             0 | 1 => _ = peer.write(touch(ROOT, "n")),
             2 | 3 => _ = peer.move_main(&head).unwrap(),
@@ -253,7 +255,8 @@ properties! { 24;
 
     fn property_19_a_delete_and_a_concurrent_move_converge(random) {
         let mut peers = synced(random);
-        let (order, head) = (random.shuffled(&[0, 1, 2]), peers[0].head());
+        let order = random.shuffled(&[0, 1, 2]);
+        let head = peers[0].head();
         let delete = peers[order[0]].delete_main().unwrap();
         let moved = peers[order[1]].move_main(&head).unwrap();
         sync_all(&mut peers);
@@ -297,7 +300,8 @@ properties! { 24;
 
     fn property_23_stamps_survive_a_restart(random) {
         let [mut peer, ..] = random_labels(random, |_, _| {});
-        let (known, refs) = (peer.moves(), peer.labels.local_refs().clone());
+        let known = peer.moves();
+        let refs = peer.labels.local_refs().clone();
         peer.labels = Labels::new(peer.labels.private().clone());
         known.iter().for_each(|record| peer.labels.receive_move(record.clone(), "disk"));
         let stamp = peer.move_main(&peer.head()).unwrap().stamp;
@@ -308,7 +312,8 @@ properties! { 24;
 
     fn property_24_unresolvable_moves_stay_pending(random) {
         let [source, ..] = synced(random);
-        let (heads, rejected) = (stamps(&source.main()), op(id(1, 9), &source.head(), rm(ROOT)));
+        let heads = stamps(&source.main());
+        let rejected = op(id(1, 9), &source.head(), rm(ROOT));
         let stuck = [forged(id(900, 9), &[rejected.id], &heads), forged(id(901, 9), &source.head(), &[heads[0], id(800, 9)])];
         let mut peer = receiver(random, &source, &stuck);
         peer.receive(&rejected);
@@ -345,7 +350,8 @@ properties! { 24;
 
     fn property_28_publishing_onto_a_ref_moves_it_forward(random) {
         let [mut peer, ..] = synced(random);
-        let (before, head) = (peer.main(), peer.head());
+        let before = peer.main();
+        let head = peer.head();
         peer.set_local("main", &[]).unwrap();
         assert_eq!((peer.publish_main(), &peer.main()), (Err(LabelError::NotFastForward), &before));
         peer.set_local("main", &head).unwrap();
@@ -443,7 +449,8 @@ fn example_ref_steps_1_to_7() {
     assert_eq!(b.main().value(), Some(&a1.into()));
 
     // Step 2: both move it.
-    let (a2, b1) = (a.write(mv(a1, ROOT, "q")), b.write(touch(a1, "f")));
+    let a2 = a.write(mv(a1, ROOT, "q"));
+    let b1 = b.write(touch(a1, "f"));
     assert_eq!(a.move_main(&[a2]), Ok(forged(id(3, 1), &[a2], &[id(2, 1)])));
     let mut sequential = b.clone();
     assert_eq!(b.move_main(&[b1]), Ok(forged(id(3, 2), &[b1], &[id(2, 1)])));

@@ -295,7 +295,8 @@ impl Model {
 
     /// Whether `shown` stands for its sibling `other`.
     fn includes(&self, shown: NodeId, other: NodeId) -> bool {
-        let (a, b) = (&self.state[&shown], &self.state[&other]);
+        let a = &self.state[&shown];
+        let b = &self.state[&other];
         let had_content = !self.edits.iter().any(|e| e.1 == other)
             || self.edits.iter().any(|e| (e.1, e.2) == (shown, b.blob));
         (&a.name, a.kind) == (&b.name, b.kind)
@@ -418,7 +419,9 @@ properties! { 24;
     }
 
     fn a_fold_that_follows_arriving_ops_matches_the_model(random) {
-        let (source, mut peer, mut fold) = (random_peer(random), Peer::new(9), Fold::new());
+        let source = random_peer(random);
+        let mut peer = Peer::new(9);
+        let mut fold = Fold::new();
         // Insertion order is causal but not sorted, so this undoes and redoes ops.
         for op in source.history.ops() {
             peer.receive(op);
@@ -428,7 +431,8 @@ properties! { 24;
     }
 
     fn a_fold_that_jumps_between_versions_matches_the_model(random) {
-        let (history, mut fold) = (random_peer(random).history, Fold::new());
+        let history = random_peer(random).history;
+        let mut fold = Fold::new();
         for _ in 0..12 {
             let version = random.version(&history);
             fold.update(&history, &version).unwrap();

@@ -49,7 +49,9 @@ fn check_names(tree: &Tree) {
 }
 
 fn check_convergence(random: &mut Random) {
-    let (source, mut peer, mut fold) = (random_peer(random), Peer::new(9), Fold::new());
+    let source = random_peer(random);
+    let mut peer = Peer::new(9);
+    let mut fold = Fold::new();
     for op in random.shuffled(source.history.ops()) {
         peer.receive(&op);
         fold.update(&peer.history, &peer.head()).unwrap();
@@ -130,7 +132,8 @@ properties! { 48;
 
     fn property_5_no_move_is_dropped_silently(random) {
         let peer = random_peer(random);
-        let (conflicts, ancestors) = (peer.conflicts(), ancestors(peer.history.ops()));
+        let conflicts = peer.conflicts();
+        let ancestors = ancestors(peer.history.ops());
         let count = |op: &Op, label| {
             let lost = |kind: &ConflictKind| kind.label() == label && kind.ops().last() == Some(&op.id);
             conflicts.iter().filter(|(_, kind)| lost(kind)).count()

@@ -13,7 +13,8 @@ fn scaled(size: usize) -> usize {
 
 #[allow(clippy::print_stdout, reason = "the timings are read by hand")]
 fn load(ops: Vec<Op>) -> (Tree, Projection) {
-    let (count, start) = (ops.len(), Instant::now());
+    let count = ops.len();
+    let start = Instant::now();
     let mut history = History::new();
     history.reserve(count);
     for op in ops {
@@ -32,7 +33,8 @@ fn load(ops: Vec<Op>) -> (Tree, Projection) {
 
 /// Appends a run of ops by a new replica, and returns its last op.
 fn run(ops: &mut Vec<Op>, deps: &[OpId], payloads: impl IntoIterator<Item = Payload>) -> OpId {
-    let (author, mut deps) = (ops.len() as u128 + 1, frontier(deps));
+    let author = ops.len() as u128 + 1;
+    let mut deps = frontier(deps);
     for payload in payloads {
         let id = id(deps.max_counter() + 1, author);
         ops.push(Op { id, deps, payload });
@@ -44,7 +46,9 @@ fn run(ops: &mut Vec<Op>, deps: &[OpId], payloads: impl IntoIterator<Item = Payl
 /// Appends `files` files in directories of 100, then `rounds` rounds of four concurrent runs.
 fn collaborate(ops: &mut Vec<Op>, files: usize, rounds: usize, abandoned: usize) {
     let mut head = run(ops, &[], [mkdir(ROOT, "top")]);
-    let (top, mut directory, mut nodes) = (head, head, Vec::new());
+    let top = head;
+    let mut directory = head;
+    let mut nodes = Vec::new();
     // Branches that are never merged occupy the vector clocks.
     for _ in 0..abandoned {
         run(ops, &[top], [touch(TRASH, "n")]);
@@ -62,7 +66,8 @@ fn collaborate(ops: &mut Vec<Op>, files: usize, rounds: usize, abandoned: usize)
         head = run(ops, &[file], [edit(file, "")]);
         nodes.push(file);
     }
-    let (mut heads, random) = (vec![head], &mut Random(1));
+    let mut heads = vec![head];
+    let random = &mut Random(1);
     for _ in 0..rounds {
         let changes = [(); 4].map(|()| {
             [(); 16].map(|()| Payload::SetContent {
@@ -77,7 +82,8 @@ fn collaborate(ops: &mut Vec<Op>, files: usize, rounds: usize, abandoned: usize)
 
 #[test]
 fn many_files() {
-    let (mut ops, files) = (Vec::new(), scaled(10_000));
+    let mut ops = Vec::new();
+    let files = scaled(10_000);
     collaborate(&mut ops, files, 0, 0);
     assert_eq!(load(ops).1.len(), 1 + files + files / 100);
 }
@@ -94,7 +100,8 @@ fn many_concurrent_runs() {
 
 #[test]
 fn an_edit_revives_a_deep_tree() {
-    let (mut ops, depth) = (Vec::new(), scaled(10_000));
+    let mut ops = Vec::new();
+    let depth = scaled(10_000);
     let mut nodes = vec![run(&mut ops, &[], [mkdir(ROOT, "d")])];
     for at in 1..depth {
         nodes.push(run(&mut ops, &[nodes[at - 1]], [mkdir(nodes[at - 1], "d")]));
@@ -125,7 +132,8 @@ fn an_edit_revives_a_deep_tree() {
 
 #[test]
 fn a_very_wide_history() {
-    let (mut ops, width) = (Vec::new(), scaled(5_000));
+    let mut ops = Vec::new();
+    let width = scaled(5_000);
     let file = run(&mut ops, &[], [touch(ROOT, "f")]);
     let changes = || [mkdir(ROOT, "f"), mv(file, ROOT, "f"), edit(file, "1")];
     let tips = Vec::from_iter((0..width).map(|_| run(&mut ops, &[file], changes())));

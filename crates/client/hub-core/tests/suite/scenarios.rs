@@ -173,7 +173,8 @@ fn row_13_three_edits_have_one_winner() {
 fn row_14_an_edit_revives_the_file_or_its_directory_in_either_order() {
     let (peers, [a, _, x]) = start();
     for restored in [x, a] {
-        let (mut first, mut second) = (peers.clone(), peers.clone());
+        let mut first = peers.clone();
+        let mut second = peers.clone();
         let [early, late] = race(&mut first, [edit(x, "E"), rm(restored)]);
         race(&mut second, [rm(restored), edit(x, "E")]);
         for (peers, edit, delete) in [(first, early, late), (second, late, early)] {

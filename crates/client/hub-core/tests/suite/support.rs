@@ -124,7 +124,8 @@ impl Random {
             );
             Vec::from_iter(ops.map(|op| op.id))
         };
-        let (mut directories, mut files) = (created(Kind::Directory), created(Kind::File));
+        let mut directories = created(Kind::Directory);
+        let mut files = created(Kind::File);
         let mut names = vec!["m", "n", "o"];
         if self.below(8) == 0 || directories.is_empty() || files.is_empty() {
             directories.extend([ROOT, TRASH, id(999, 9)]);
@@ -132,9 +133,11 @@ impl Random {
             files = directories.clone();
             names.extend(["", "..", "a/b"]);
         }
-        let (directory, file) = (self.pick(&directories), self.pick(&files));
+        let directory = self.pick(&directories);
+        let file = self.pick(&files);
         directories.push(ROOT);
-        let (parent, name) = (self.pick(&directories), self.pick(&names));
+        let parent = self.pick(&directories);
+        let name = self.pick(&names);
         match self.below(16) {
             0 => mkdir(parent, name),
             1 => touch(parent, name),

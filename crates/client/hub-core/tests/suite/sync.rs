@@ -26,7 +26,8 @@ fn check_1_a_malformed_message_gives_one_warning_per_peer() {
 #[test]
 fn check_2_an_op_waits_for_unknown_dependencies() {
     let ([source, ..], [a, ..]) = start();
-    let (ops, mut peer) = (source.history.ops(), Peer::new(9));
+    let ops = source.history.ops();
+    let mut peer = Peer::new(9);
     assert_eq!(
         peer.history.insert(ops[1].clone()),
         Err(Rejection::MissingDependency { dep: a })
@@ -77,7 +78,9 @@ fn check_4_the_first_of_two_ops_with_one_id_is_kept() {
 #[test]
 fn check_5_a_lamport_violation_is_rejected_and_its_descendants_are_stuck() {
     let ([mut peer, ..], [.., x]) = start();
-    let (bad, child, grandchild) = (id(2, 9), id(5, 9), id(6, 9));
+    let bad = id(2, 9);
+    let child = id(5, 9);
+    let grandchild = id(6, 9);
     peer.receive(&op(child, &[bad], rm(x)));
     let reason = Rejection::LamportViolation { dep: x };
     assert_eq!(
@@ -187,7 +190,8 @@ fn a_full_buffer_drops_early_ops_but_not_ready_ones() {
 properties! { 48;
     fn property_01_a_sync_reaches_the_union(random) {
         let [mut a, mut b, _] = random_peers(random);
-        let (union, heads) = (&a.ids() | &b.ids(), [a.head(), b.head()]);
+        let union = &a.ids() | &b.ids();
+        let heads = [a.head(), b.head()];
         a.sync(&mut b);
         let merged = a.history.merge(&heads[0], &heads[1]).unwrap();
         assert!([a, b].iter().all(|peer| peer.ids() == union && peer.head() == merged));
@@ -229,7 +233,8 @@ properties! { 48;
 
     fn property_06_an_interrupted_pull_resumes(random) {
         let [mut a, b, _] = random_peers(random);
-        let (union, delta) = (&a.ids() | &b.ids(), b.history.delta(&a.head()));
+        let union = &a.ids() | &b.ids();
+        let delta = b.history.delta(&a.head());
         for op in &delta[..random.below(delta.len() + 1)] {
             a.receive(op);
         }
@@ -240,7 +245,8 @@ properties! { 48;
 
     fn property_07_a_misleading_version_vector_loses_no_ops(random) {
         // The delta takes no hint, so it is complete even if replicas' ops do not form chains.
-        let (source, mut peer) = (Peer { history: random_graph(random), ..Peer::new(1) }, Peer::new(99));
+        let source = Peer { history: random_graph(random), ..Peer::new(1) };
+        let mut peer = Peer::new(99);
         for op in source.history.closure(&random.version(&source.history)).unwrap() {
             peer.receive(op);
         }
@@ -288,7 +294,8 @@ fn assert_example_result(peer: &Peer) {
 
 #[test]
 fn example_order_1() {
-    let ([mut a, mut b, mut c], [a1, a2, b1, c1]) = (example(), example_ops());
+    let [mut a, mut b, mut c] = example();
+    let [a1, a2, b1, c1] = example_ops();
     let old_a = a.clone();
     assert_eq!((a.pull(&b), b.pull(&old_a)), (vec![a1, b1], vec![a1, a2]));
     assert_eq!(format!("{:.8}", b.head().id()), "aadfb58d");
@@ -299,7 +306,8 @@ fn example_order_1() {
 
 #[test]
 fn example_order_2() {
-    let ([mut a, mut b, mut c], [a1, a2, b1, c1]) = (example(), example_ops());
+    let [mut a, mut b, mut c] = example();
+    let [a1, a2, b1, c1] = example_ops();
     assert_eq!(b.clone().pull(&c), [a1, a2, c1]);
     assert_eq!((c.pull(&b), b.pull(&c)), (vec![a1, b1], vec![a2, c1]));
     assert_eq!((a.pull(&c), c.pull(&a)), (vec![b1, c1], vec![]));
@@ -308,7 +316,8 @@ fn example_order_2() {
 
 #[test]
 fn example_variant_with_a_version_vector_that_is_too_high() {
-    let ([mut a, b, mut c], [.., b1, c1]) = (example(), example_ops());
+    let [mut a, b, mut c] = example();
+    let [.., b1, c1] = example_ops();
     c.pull(&b);
     for author in [2, 3] {
         a.receive(&op(id(9, author), &[], touch(ROOT, "n")));
@@ -318,7 +327,8 @@ fn example_variant_with_a_version_vector_that_is_too_high() {
 
 #[test]
 fn example_variant_with_an_interruption() {
-    let ([mut a, b, mut c], [_, a2, b1, c1]) = (example(), example_ops());
+    let [mut a, b, mut c] = example();
+    let [_, a2, b1, c1] = example_ops();
     c.pull(&b);
     a.receive(c.history.delta(&a.head())[0]);
     assert_eq!((a.head(), a.pull(&c)), (frontier(&[a2, b1]), vec![c1]));

@@ -57,7 +57,8 @@ impl Sets {
 
 properties! { 32;
     fn property_1_the_history_is_always_causally_closed(random) {
-        let (source, mut peer) = (random_peer(random), Peer::new(9));
+        let source = random_peer(random);
+        let mut peer = Peer::new(9);
         for op in random.shuffled(source.history.ops()) {
             peer.receive(&op);
             assert!(is_closed(peer.history.ops()));
@@ -101,7 +102,8 @@ properties! { 32;
         let sets = Sets::new(random_graph(random));
         for _ in 0..8 {
             let [a, b] = &[(); 2].map(|()| random.version(&sets.history));
-            let (set_a, set_b) = (&sets.closure(a), &sets.closure(b));
+            let set_a = &sets.closure(a);
+            let set_b = &sets.closure(b);
             assert_eq!(sets.history.merge(a, b).unwrap(), sets.maximal(&(set_a | set_b)));
             assert_eq!(sets.history.meet(a, b).unwrap(), sets.maximal(&(set_a & set_b)));
             assert_eq!(ids(sets.history.difference(a, b).unwrap()), set_a - set_b);
@@ -112,7 +114,8 @@ properties! { 32;
         let sets = Sets::new(random_peer(random).history);
         for _ in 0..16 {
             let [a, b] = &[(); 2].map(|()| random.version(&sets.history));
-            let (set_a, set_b) = (sets.closure(a), sets.closure(b));
+            let set_a = sets.closure(a);
+            let set_b = sets.closure(b);
             let expected = match (set_a.is_subset(&set_b), set_b.is_subset(&set_a)) {
                 (true, true) => Relation::Equal,
                 (true, false) => Relation::Ancestor,
@@ -134,7 +137,8 @@ properties! { 32;
     }
 
     fn property_8_a_version_has_the_same_tree_in_every_history(random) {
-        let (source, mut peer) = (random_peer(random), Peer::new(9));
+        let source = random_peer(random);
+        let mut peer = Peer::new(9);
         let version = random.version(&source.history);
         for op in random.shuffled(&source.history.closure(&version).unwrap()) {
             peer.receive(op);

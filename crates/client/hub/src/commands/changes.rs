@@ -119,7 +119,8 @@ pub(super) struct CheckedOut {
 
 impl fmt::Display for CheckedOut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (version, files) = (short(&self.version), count(self.updated, "file"));
+        let version = short(&self.version);
+        let files = count(self.updated, "file");
         writeln!(f, "Checked out {version}: updated {files}.")?;
         if self.pinned {
             writeln!(

@@ -92,7 +92,8 @@ impl Content {
                     Buffer::Memory(bytes) => String::from_utf8(bytes).ok(),
                     Buffer::File(_) => None,
                 };
-                let (blob, size) = (self.blob.to_string(), self.size);
+                let blob = self.blob.to_string();
+                let size = self.size;
                 let json = serde_json::json!({ "blob": blob, "size": size, "text": text });
                 writeln!(out, "{json}")?;
             }
@@ -220,7 +221,8 @@ pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Lo
     let losers: HashSet<_> = open
         .filter_map(|it| Some(it.kind.ops().get(1)?.replica))
         .collect();
-    let (mut labels, names) = (repository.label_names()?, repository.member_names());
+    let mut labels = repository.label_names()?;
+    let names = repository.member_names();
     let mut entries = Vec::new();
     for batch in repository.store().batches() {
         let Some(changes) = changes.remove(&batch.replica()) else {
@@ -259,7 +261,8 @@ fn changes_by_batch(
     tree: &Tree,
     selected: Option<&HashSet<NodeId>>,
 ) -> HashMap<ReplicaId, Vec<Change>> {
-    let (mut changes, mut listed) = (HashMap::<_, Vec<_>>::new(), HashSet::new());
+    let mut changes = HashMap::<_, Vec<_>>::new();
+    let mut listed = HashSet::new();
     let ops = repository.store().history().ops().iter();
     for op in ops.filter(|op| selected.is_none_or(|nodes| nodes.contains(&op.node()))) {
         let kind = match &op.payload {

@@ -63,7 +63,9 @@ pub(super) struct Published {
 
 impl fmt::Display for Published {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, name, version) = (self.kind, &self.name, short(&self.version));
+        let kind = self.kind;
+        let name = &self.name;
+        let version = short(&self.version);
         writeln!(
             f,
             "Published the {kind} {name:?} at {version}. The next sync shares it."

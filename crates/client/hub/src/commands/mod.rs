@@ -208,7 +208,8 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         Command::Rm { path, cached: true } => return edit(Edit::Untrack(relative(path)?)).await,
         Command::Resolve { path } => return edit(Edit::Resolve(relative(path)?)).await,
         Command::Mv { from, to } => {
-            let (from, to) = (relative(from)?, relative(to)?);
+            let from = relative(from)?;
+            let to = relative(to)?;
             return edit(Edit::Move { from, to }).await;
         }
         Command::Restore { path, at } => {

@@ -212,7 +212,8 @@ async fn folder_named(session: &Session<'_>, name: &str) -> Result<Option<Conten
         .map(|it| it.folders)
         .unwrap_or_default();
     let mut named = folders.iter().filter(|it| it.name.as_deref() == Some(name));
-    let (first, second) = (named.next(), named.next());
+    let first = named.next();
+    let second = named.next();
     ensure!(
         second.is_none(),
         "several folders are named {name:?}: use an id from `hub folders`"

@@ -63,7 +63,8 @@ impl Display for PathProblem {
 
 impl Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (version, head) = (short(&self.version), short(&self.head));
+        let version = short(&self.version);
+        let head = short(&self.head);
         match (self.pinned, self.behind) {
             _ if self.removed => writeln!(f, "At {version}.")?,
             (true, _) => writeln!(
@@ -161,11 +162,13 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
         warnings.push(warning.to_owned());
     }
     warnings.extend(scan.blocked().into_iter().map(|blocked| {
-        let (path, others) = (blocked.path, blocked.unmaterialized);
+        let path = blocked.path;
+        let others = blocked.unmaterialized;
         format!("{path:?} collides with {others:?}: rename or remove it before recording")
     }));
     let unmaterialized = index.unmaterialized();
-    let (skipped, ignored) = (scan.skipped().iter(), scan.ignored().iter());
+    let skipped = scan.skipped().iter();
+    let ignored = scan.ignored().iter();
     Ok(Status {
         version: index.base().id().to_string(),
         head: summary.head.id().to_string(),

@@ -44,7 +44,8 @@ pub(super) struct SyncReport {
 
 impl fmt::Display for SyncReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (recorded, updated) = (count(self.recorded, "change"), count(self.updated, "file"));
+        let recorded = count(self.recorded, "change");
+        let updated = count(self.updated, "file");
         let version = short(&self.version);
         let outcome = if self.synced {
             "Synced"
@@ -57,13 +58,11 @@ impl fmt::Display for SyncReport {
                 "{outcome}, but pinned at {version}: `hub checkout` returns to head."
             )?
         } else {
-            let (deleted, merged) = (
-                describe_deleted(self.deleted),
-                match self.merged {
-                    0 => String::new(),
-                    merged => format!(", merged {}", count(merged, "file")),
-                },
-            );
+            let deleted = describe_deleted(self.deleted);
+            let merged = match self.merged {
+                0 => String::new(),
+                merged => format!(", merged {}", count(merged, "file")),
+            };
             writeln!(
                 f,
                 "{outcome} at {version}: recorded {recorded}{deleted}{merged}, updated {updated}."
@@ -252,8 +251,11 @@ pub(super) async fn invite(
     long: bool,
     expires: Option<Duration>,
 ) -> Result<Invite> {
-    let (login, console, options) = (session.login()?, &session.console, SyncOptions::default());
-    let (space, role) = (login.space()?, (!view_only).then_some(EDITOR));
+    let login = session.login()?;
+    let console = &session.console;
+    let options = SyncOptions::default();
+    let space = login.space()?;
+    let role = (!view_only).then_some(EDITOR);
     let (repository, synced) = Box::pin(Repository::open(&login).await?.sync(&options)).await?;
     ensure!(
         !synced.hosts.is_empty(),
@@ -292,7 +294,8 @@ pub(super) async fn invite(
         ),
         "this account may not invite editors: ask the folder's founder for an invite"
     );
-    let ((invite, is_link), mut failure) = (created?, None);
+    let (invite, is_link) = created?;
+    let mut failure = None;
     if !is_link {
         // The invite works once the host has the record that opens it.
         (repository, failure) = repository.exchange_records(&options).await?;
@@ -327,7 +330,8 @@ pub(super) struct Reid {
 
 impl fmt::Display for Reid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (device, changes) = (&self.device, count(self.rescued, "withdrawn change"));
+        let device = &self.device;
+        let changes = count(self.rescued, "withdrawn change");
         if self.dry_run {
             writeln!(
                 f,

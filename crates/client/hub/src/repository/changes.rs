@@ -186,7 +186,8 @@ impl Repository {
         let mut batch = self.store.begin(&mut self.replica, tree.version())?;
         batch.set_space_limit(self.disk_space().for_packs());
         let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
-        let (mut progress, mut done) = (Progress::files("Recording"), 0);
+        let mut progress = Progress::files("Recording");
+        let mut done = 0;
         let mut recorded = scan.record(&mut draft, |file, size| {
             done += 1;
             progress.set(done, changes.len() as u64);
@@ -251,7 +252,9 @@ impl Repository {
         // Head lacks a removed account's last changes.
         let follows_head = version.is_none() && !self.index.is_pinned();
         ensure!(!(follows_head && self.is_removed()), REMOVED);
-        let (history, head, base) = (self.store.history(), self.store.head(), self.index.base());
+        let history = self.store.history();
+        let head = self.store.head();
+        let base = self.index.base();
         let version = version.unwrap_or_else(|| head.clone());
         let pinned = version != *head;
         let is_shrinking = !pinned && !self.index.is_pinned() && !history.includes(head, base)?;

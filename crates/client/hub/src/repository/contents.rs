@@ -47,7 +47,8 @@ impl DiskSpace {
 
 impl Repository {
     pub(super) fn disk_space(&self) -> DiskSpace {
-        let (own, folder) = (self.location().state_directory(), self.login.data_folder());
+        let own = self.location().state_directory();
+        let folder = self.login.data_folder();
         let device = |path: &std::path::Path| path.metadata().map(|it| it.dev()).ok();
         let free = |path: &std::path::Path| {
             // Some network file systems report no blocks at all.

@@ -31,7 +31,8 @@ impl Repository {
         if name == HEAD {
             return Ok(self.store.head().clone());
         }
-        let (labels, history) = (self.labels()?, self.store.history());
+        let labels = self.labels()?;
+        let history = self.store.history();
         if let Some(version) = labels.resolve_ref(history, name) {
             return Ok(version);
         }

@@ -294,7 +294,8 @@ fn folder_args(
     let flag = |name, path: &PathBuf| format!("--{name} {} ", shell_word(&path.to_string_lossy()));
     let state = config.state.as_ref().map(|state| flag("state", state));
     console.set_member_flags(flag("folder", &config.folder) + &state.unwrap_or_default());
-    let (folder, state) = (config.folder.clone(), config.state.clone());
+    let folder = config.folder.clone();
+    let state = config.state.clone();
     FolderArgs::new(Some(folder), state, account, args.passphrase_file.clone())
 }
 

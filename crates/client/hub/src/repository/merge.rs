@@ -130,7 +130,8 @@ pub(crate) fn is_comparable(old: &[u8], new: &[u8]) -> bool {
     // A single insertion or deletion is cheap at any size.
     let is_one_change =
         old[start..].ends_with(&new[start..]) || new[start..].ends_with(&old[start..]);
-    let (old_lines, new_lines) = (count_lines(old), count_lines(new));
+    let old_lines = count_lines(old);
+    let new_lines = count_lines(new);
     let surplus = |a: &HashMap<&[u8], usize>, b: &HashMap<&[u8], usize>| -> usize {
         a.iter()
             .map(|(line, count)| count.saturating_sub(b.get(line).copied().unwrap_or(0)))
@@ -167,7 +168,8 @@ fn merge_adjacent(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
     let merged = diffy::merge_bytes(&separate(base), &separate(ours), &separate(theirs)).ok()?;
     let merged = Vec::from_iter(lines(&merged).filter(|line| *line != SEPARATOR)).concat();
     // Separators are ambiguous, so a line that both sides have added could end up in the result twice.
-    let (ours, theirs) = (count_lines(ours), count_lines(theirs));
+    let ours = count_lines(ours);
+    let theirs = count_lines(theirs);
     let is_expected = |(line, count)| ours.get(line).max(theirs.get(line)) >= Some(count);
     let is_sound = count_lines(&merged).iter().all(is_expected);
     is_sound.then_some(merged)

@@ -115,7 +115,8 @@ impl Repository {
             Err(worktree::Error::DamagedIndex) => {}
             loaded => return Ok(loaded.map(|()| repository)?),
         }
-        let (worktree, store) = (login.location.worktree(), &repository.store);
+        let worktree = login.location.worktree();
+        let store = &repository.store;
         let last = worktree.last_target();
         let last = last.filter(|last| store.history().has_version(&last.version));
         let is_guess = last.is_none();
@@ -139,7 +140,8 @@ impl Repository {
         let mut member = login.member()?;
         let replica = member.replica(login.space()?)?;
         login.save_config()?;
-        let (location, summary) = (&login.location, Summary::load(&login.location));
+        let location = &login.location;
+        let summary = Summary::load(&login.location);
         let retained = retained_ops(location, summary.as_ref());
         let store = Store::open(location.state_path("snapshot"), &replica, &retained)?;
         if store.warnings().contains(&Warning::SnapshotIgnored) {

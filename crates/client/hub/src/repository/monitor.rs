@@ -49,7 +49,8 @@ impl Monitor {
     pub(super) fn new(login: &Login) -> Monitor {
         let (sender, paths) = sync_channel(MAX_PATHS);
         let has_lost_events = Arc::new(AtomicBool::new(false));
-        let (lost, own) = (has_lost_events.clone(), login.location.state_directory());
+        let lost = has_lost_events.clone();
+        let own = login.location.state_directory();
         let failure = Arc::new(OnceLock::new());
         let later_failure = failure.clone();
         let handler = move |event: notify::Result<Event>| {
@@ -217,8 +218,11 @@ mod tests {
 
     /// Returns the seconds at which a file is recorded that is written at each of `writes`, with a scan every second.
     fn records(size: u64, writes: impl Iterator<Item = u64>) -> Vec<u64> {
-        let (writes, start) = (Vec::from_iter(writes), Instant::now());
-        let (mut patience, mut changed_at, mut records) = (Patience::default(), None, Vec::new());
+        let writes = Vec::from_iter(writes);
+        let start = Instant::now();
+        let mut patience = Patience::default();
+        let mut changed_at = None;
+        let mut records = Vec::new();
         for second in 0..1000 {
             changed_at = writes.contains(&second).then_some(second).or(changed_at);
             let now = start + Duration::from_secs(second);

@@ -133,9 +133,8 @@ fn restore_entries(
     source: &Projection,
     scope: &str,
 ) -> Result<(), DraftError> {
-    let (tree, is_inside) = (draft.base(), |path: &str| {
-        Path::new(path).starts_with(scope)
-    });
+    let tree = draft.base();
+    let is_inside = |path: &str| Path::new(path).starts_with(scope);
     let place = |path| {
         let (parent, name) = split(path);
         Some((directory_at(current, parent)?, name))

@@ -83,11 +83,13 @@ impl Repository {
 
     fn summarize(&mut self) -> Result<Summary> {
         let last = self.summary.clone().unwrap_or_default();
-        let (target, head) = (self.target(), self.store.head().clone());
+        let target = self.target();
+        let head = self.store.head().clone();
         let tree_conflicts = if last.target.version == target.version {
             last.tree_conflicts
         } else {
-            let (tree, worktree) = (self.base_tree()?, self.location().worktree());
+            let tree = self.base_tree()?;
+            let worktree = self.location().worktree();
             conflicts::describe_tree(&tree, self.store.history(), worktree, &self.index)
         };
         let previous = last.target.version;
@@ -109,7 +111,8 @@ impl Repository {
                 ref_conflicts.push(conflicts::describe_ref(name, &state));
             }
             warnings.extend(state.warnings.iter().map(|warning| {
-                let (peer, reason) = (&warning.peer, warning.reason);
+                let peer = &warning.peer;
+                let reason = warning.reason;
                 format!("ignoring a move of the ref {name:?} by {peer}: {reason}")
             }));
         }

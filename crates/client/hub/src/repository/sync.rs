@@ -71,8 +71,11 @@ impl Repository {
     /// Exchanges with the hosts, records, checks out head and uploads the result. A pinned tree only
     /// exchanges. Each step runs even if an earlier one failed.
     pub(crate) async fn sync(mut self, options: &SyncOptions) -> Result<(Repository, Synced)> {
-        let (mut options, mut synced) = (options.clone(), Synced::default());
-        let (mut recorded, mut updated, mut failure) = (Ok(()), Ok(()), None);
+        let mut options = options.clone();
+        let mut synced = Synced::default();
+        let mut recorded = Ok(());
+        let mut updated = Ok(());
+        let mut failure = None;
         // Uploads come last, so that a refused one delays nothing else.
         let mut unawaited = self.store.unsent_packs(&self.replica);
         if let Some(host) = (options.host.as_ref()).filter(|_| options.repair == Repair::NoHost) {
@@ -341,7 +344,8 @@ impl Repository {
     /// Returns whether a copy of this device has made its key unusable. A revoked key is replaced
     /// only on request, since the revocation was deliberate.
     pub(super) fn is_key_forked(&self) -> bool {
-        let (key, account) = (self.replica.device().did(), self.replica.device().account());
+        let key = self.replica.device().did();
+        let account = self.replica.device().account();
         let needs_new_key = self.store.rescue_plan(&self.replica).needs_new_key;
         let mut history = self.replica.gatekeeper().history();
         needs_new_key && history.revoked(&key, &account.did()).is_empty()
@@ -357,7 +361,8 @@ impl Repository {
             self.member.replace_device_key(&mut self.replica)?;
             (self.login.console).notify(&Notice::DeviceKeyReplaced.to_string());
         }
-        let (plan, now) = (self.store.rescue_plan(&self.replica), UnixTime::now());
+        let plan = self.store.rescue_plan(&self.replica);
+        let now = UnixTime::now();
         let plan = plan.only_forks();
         let mut records = self.store.rescue(&mut self.replica, &plan, now)?;
         records.extend(self.store.adopt(&mut self.replica, now)?);

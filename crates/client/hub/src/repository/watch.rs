@@ -233,7 +233,8 @@ impl Watcher<'_> {
 
     async fn session(&mut self, mut repository: Repository) -> Result<Infallible> {
         let mut link: Option<Link> = None;
-        let (mut known, mut mirrored_at) = (None, Instant::now());
+        let mut known = None;
+        let mut mirrored_at = Instant::now();
         if !replace(&mut self.is_ready, true) {
             (self.report)(Event::Ready);
         }
@@ -350,7 +351,8 @@ impl Watcher<'_> {
         if !self.recording.start() {
             return Ok(Vec::new());
         }
-        let (started, mut has_deferred) = (Instant::now(), false);
+        let started = Instant::now();
+        let mut has_deferred = false;
         self.patience.expire(started);
         if self.recent_deletions.1.elapsed() > DELETION_WINDOW && !self.is_withholding {
             self.recent_deletions.0 = 0;
@@ -391,7 +393,8 @@ impl Watcher<'_> {
             )
         });
         let lasting = lasting.map(|it| format!("{:?} is not recorded: {}", it.path, it.reason));
-        let (count, version) = (self.recent_deletions.0, short_id(&self.before_deletions));
+        let count = self.recent_deletions.0;
+        let version = short_id(&self.before_deletions);
         let synced = recording.withheld.filter(|_| count > 0).map(|_| {
             format!("the deletion of {count} more files was synced just before. `hub restore --at {version} .` brings back all of them")
         });
@@ -566,7 +569,8 @@ impl Watcher<'_> {
         repository: &mut Repository,
         records: &[Version],
     ) -> Result<()> {
-        let (node, connection) = (link.connection.node(), &mut link.connection);
+        let node = link.connection.node();
+        let connection = &mut link.connection;
         for record in records {
             connection.push(&mut repository.replica, record).await?;
             link.upload_progress.1 = Instant::now();

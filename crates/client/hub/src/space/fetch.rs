@@ -97,8 +97,10 @@ impl Store {
         replica: &mut Replica,
         blobs: impl IntoIterator<Item = BlobId>,
     ) -> Result<Vec<MissingBlob>, SpaceError> {
-        let (index, mut reader) = (&self.state.index, self.reader(replica));
-        let (mut missing, mut has_chunk) = (Vec::new(), HashMap::new());
+        let index = &self.state.index;
+        let mut reader = self.reader(replica);
+        let mut missing = Vec::new();
+        let mut has_chunk = HashMap::new();
         for id in blobs {
             let mut missing_bytes = 0;
             for block in index.locations(&id).flatten() {
@@ -144,14 +146,16 @@ impl Store {
         timeout: Duration,
         mut on_progress: impl FnMut(u64, u64),
     ) -> Result<(), SpaceError> {
-        let (index, mut blobs) = (&self.state.index, blobs.to_vec());
+        let index = &self.state.index;
+        let mut blobs = blobs.to_vec();
         for attempt in 0.. {
             let locations = blobs
                 .iter()
                 .filter_map(|id| index.locations(id).nth(attempt));
             let ranges = self.missing_ranges(replica, locations.flatten())?;
             let size = |chunks: &Range<u32>| chunks.len() as u64 * CHUNK_SIZE;
-            let (mut done, total) = (0, ranges.iter().map(|(_, chunks)| size(chunks)).sum());
+            let mut done = 0;
+            let total = ranges.iter().map(|(_, chunks)| size(chunks)).sum();
             for (pack, chunks) in ranges {
                 let report = |bytes| on_progress(done + bytes, total);
                 match fetch_chunks(connection, replica, pack, &chunks, timeout, report).await {

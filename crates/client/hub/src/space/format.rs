@@ -202,7 +202,8 @@ pub(super) enum CompactOp {
 impl Manifest {
     /// Encodes the payloads, and returns the blobs that the caller must list in `blobs`, in order.
     pub(super) fn set_ops(&mut self, ops: &[Op]) -> Vec<BlobId> {
-        let (mut replicas, mut blobs) = (Interner::default(), Interner::default());
+        let mut replicas = Interner::default();
+        let mut blobs = Interner::default();
         let mut compact = |id: &OpId| (id.counter, replicas.intern(id.replica));
         let ops = ops.iter().map(|op| match &op.payload {
             Payload::Create { kind, parent, name } => {
@@ -249,7 +250,8 @@ impl Manifest {
             Some(&replica) => Ok(OpId { counter, replica }),
             None => Err(Defect::Malformed),
         };
-        let (mut ops, mut deps) = (Vec::with_capacity(self.ops.len()), self.base.clone());
+        let mut ops = Vec::with_capacity(self.ops.len());
+        let mut deps = self.base.clone();
         for (offset, op) in self.ops.iter().enumerate() {
             let payload = match op {
                 CompactOp::Create(kind, parent, name) => Payload::Create {
@@ -306,7 +308,8 @@ impl Manifest {
         let capacities = self.packs.iter().map(PackFile::capacity);
         let capacities: Vec<u64> = capacities.chain([inline_length as u64]).collect();
         for block in self.blobs.iter().flat_map(|(_, blocks)| blocks) {
-            let (pack, stored) = (block.pack as usize, u64::from(block.stored_length));
+            let pack = block.pack as usize;
+            let stored = u64::from(block.stored_length);
             let capacity = *capacities.get(pack).ok_or(Defect::InvalidBlob)?;
             if !(1..=block.length).contains(&block.stored_length)
                 || block.length as usize > MAX_BLOCK_SIZE

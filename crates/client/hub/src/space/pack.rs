@@ -68,7 +68,8 @@ impl PackFile {
 
     /// Returns whether the replica has a chunk of a file with the stated size.
     pub(super) fn has_chunk(&self, replica: &mut Replica, index: u32) -> io::Result<bool> {
-        let (files, id) = (replica.sync_mut().files_mut(), self.reference().id);
+        let files = replica.sync_mut().files_mut();
+        let id = self.reference().id;
         Ok(files.has_chunk(&id, index)?
             && (files.chunk_list(&id)?).is_some_and(|list| list.size() == self.size))
     }
@@ -92,7 +93,8 @@ impl PackFile {
         };
         let start = u64::from(index) * RECORD_CONTENT_SIZE as u64;
         let range = start..start + RECORD_CONTENT_SIZE as u64;
-        let (id, mut plaintext) = (file.reference.id, Vec::new());
+        let id = file.reference.id;
+        let mut plaintext = Vec::new();
         match replica.read_file(&file, &range, &mut plaintext) {
             Ok(()) => Ok(plaintext),
             Err(OpenError::Io(error)) => Err(error.into()),
@@ -113,7 +115,8 @@ impl PackFile {
     /// Removes a damaged copy, so that the next fetch replaces it, and returns the error to report.
     /// A pack that this device has yet to upload is kept, because no other copy may exist.
     fn discard_damaged(&self, replica: &mut Replica) -> io::Result<SpaceError> {
-        let (store, file) = (replica.store(), self.reference());
+        let store = replica.store();
+        let file = self.reference();
         let is_own = (store.versions())
             .any(|version| store.is_own(&version.id()) && file_refs(version).contains(&file));
         if self.is_confirmed(replica) || !is_own {
@@ -247,7 +250,8 @@ impl<'a> BlobReader<'a> {
         blocks: &[Block],
         out: &mut dyn Write,
     ) -> Result<u64, SpaceError> {
-        let (mut hasher, mut size) = (Sha256::new(), 0);
+        let mut hasher = Sha256::new();
+        let mut size = 0;
         for block in blocks {
             let bytes = self.read_block(block)?;
             hasher.update(&bytes);
@@ -263,7 +267,8 @@ impl<'a> BlobReader<'a> {
 
     /// Returns the content of an indexed block.
     pub(super) fn read_block(&mut self, block: &Block) -> Result<Vec<u8>, SpaceError> {
-        let (stored, length) = (self.read_stored(block)?, block.length as usize);
+        let stored = self.read_stored(block)?;
+        let length = block.length as usize;
         if block.stored_length == block.length {
             return Ok(stored);
         }
@@ -289,7 +294,8 @@ impl<'a> BlobReader<'a> {
     }
 
     fn chunk(&mut self, pack: Pack, index: u32) -> Result<&[u8], SpaceError> {
-        let (key, cache) = ((pack, index), &mut self.cache);
+        let key = (pack, index);
+        let cache = &mut self.cache;
         if !cache.chunks.contains_key(&key) {
             let chunk = match pack {
                 Pack::File(file) => file.decrypt(self.replica, index)?,

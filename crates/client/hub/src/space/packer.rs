@@ -167,11 +167,15 @@ impl Packer {
     ) -> Result<BlobId, SpaceError> {
         let threshold = (self.stored_bytes / OWN_PACK_BATCH_RATIO).min(self.pack_size as u64);
         let mut own = (size >= threshold.max(OWN_PACK_SIZE)).then(OpenPack::default);
-        let (first_pack, stored_before) = (self.packs.len() as u32, self.stored_bytes);
+        let first_pack = self.packs.len() as u32;
+        let stored_before = self.stored_bytes;
         let mut new_packs = Vec::new();
         let add_blocks = || {
-            let (mut hasher, mut blocks) = (Sha256::new(), Vec::new());
-            let (min, average, max) = (MIN_BLOCK_SIZE, AVERAGE_BLOCK_SIZE, MAX_BLOCK_SIZE);
+            let mut hasher = Sha256::new();
+            let mut blocks = Vec::new();
+            let min = MIN_BLOCK_SIZE;
+            let average = AVERAGE_BLOCK_SIZE;
+            let max = MAX_BLOCK_SIZE;
             let level = Normalization::Level1;
             for chunk in
                 StreamCDC::with_level_and_seed(content, min, average, max, level, self.seed)
@@ -217,7 +221,8 @@ impl Packer {
         if let Some(block) = self.new_blocks.get(&hash) {
             return Ok(*block);
         }
-        let (fingerprint, index) = (first_bytes(hash.as_bytes()), reader.index);
+        let fingerprint = first_bytes(hash.as_bytes());
+        let index = reader.index;
         let known = self.known_blocks.get_or_insert_with(|| {
             let mut blocks = Vec::from_iter(index.blocks().filter(|it| it.fingerprint != 0));
             blocks.sort_unstable_by_key(|block| block.pack);

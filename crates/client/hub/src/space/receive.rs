@@ -223,7 +223,8 @@ impl Store {
             return Ok(());
         };
         let Candidate { manifest, ops, .. } = candidate;
-        let (packs, version) = (packs_of(id, &manifest), replica.store().get(&id.version()));
+        let packs = packs_of(id, &manifest);
+        let version = replica.store().get(&id.version());
         let blocks = manifest.blobs.iter().map(|(_, blocks)| blocks.len() as u64);
         self.add_unsaved_work(blocks.sum());
         self.state.index.extend(packs, manifest.blobs);
@@ -259,7 +260,8 @@ impl Store {
         let in_head = closure(standing.map(Batch::id).collect(), |id| {
             batches.get(id).map_or(&[], |batch| &batch.deps)
         });
-        let (mut last_ops, mut bases) = (Vec::new(), HashSet::<OpId>::new());
+        let mut last_ops = Vec::new();
+        let mut bases = HashSet::<OpId>::new();
         let mut replicas = HashSet::new();
         self.labels = Labels::default();
         for batch in batches.values_mut() {
@@ -340,7 +342,8 @@ fn assemble(
     record: Record,
 ) -> Result<Option<Candidate>, Defect> {
     let parts = record.parts.unwrap_or_default();
-    let (mut chunks, mut attached) = (vec![record.data], BTreeSet::from_iter(file_refs(last)));
+    let mut chunks = vec![record.data];
+    let mut attached = BTreeSet::from_iter(file_refs(last));
     for (id, distance) in parts.iter().rev().zip(1..) {
         let version = replica.store().get(&id.version());
         let Some((version, part)) = version.zip(Record::load(replica, *id)?) else {
@@ -437,7 +440,8 @@ pub(super) fn signed_with_own_key(replica: &Replica) -> impl Fn(RecordId) -> boo
 }
 
 pub(super) fn is_standing(replica: &Replica, id: RecordId) -> bool {
-    let (gatekeeper, store) = (replica.gatekeeper(), replica.store());
+    let gatekeeper = replica.gatekeeper();
+    let store = replica.store();
     let version = store.get(&id.version());
     version.is_some_and(|version| gatekeeper.verdict(version, store) == Verdict::Stands)
 }

@@ -229,7 +229,8 @@ impl Peer {
 
     /// Returns everything that must not depend on the order of arrival or on the snapshot.
     fn summary(&mut self) -> impl PartialEq + std::fmt::Debug + use<> {
-        let (files, store) = (self.files(), &self.store);
+        let files = self.files();
+        let store = &self.store;
         let batches: Vec<_> = (store.batches())
             .map(|batch| (batch.id(), batch.is_standing(), batch.is_in_head()))
             .collect();
@@ -338,7 +339,8 @@ fn a_batch_beyond_every_limit_applies_only_when_complete() {
 fn records_of_the_default_size_fit_in_a_version() {
     let [mut a, mut b] = Peer::group();
     let name = "n".repeat(2 * Limits::DEFAULT.record_size - 4000);
-    let (small, large) = (noise(1, 2000), noise(2, 300_000).repeat(4));
+    let small = noise(1, 2000);
+    let large = noise(2, 300_000).repeat(4);
     assert_eq!(a.record(&[(&name, &small)]).len(), 2);
     a.record(&[("large", &large)]);
     b.pull(&mut a);
@@ -348,7 +350,8 @@ fn records_of_the_default_size_fit_in_a_version() {
 #[test]
 fn content_is_inlined_compressed_and_deduplicated() {
     let [mut a, mut b] = Peer::group();
-    let (text, random) = (b"line\n".repeat(2000), noise(1, 50_000));
+    let text = b"line\n".repeat(2000);
+    let random = noise(1, 50_000);
     assert_eq!(file_count(&a.record(&[("4 KiB", &noise(2, 4096))])), 1);
     assert_eq!(file_count(&a.record(&[("text", &text), ("empty", b"")])), 0);
     let first = a.record(&[("one", &random), ("two", &random)]);
@@ -452,7 +455,8 @@ fn removal_shrinks_head_except_for_dependencies_whose_packs_are_adopted() {
     assert!(editor.pull(&mut founder).head_shrank);
     assert_eq!(editor.names(), ["dependent", "used"]);
     assert_eq!(editor.store.batches().count(), 3);
-    let (author, batches) = (removed.account(), 1);
+    let author = removed.account();
+    let batches = 1;
     let warnings = [Warning::Withdrawn { author, batches }];
     assert_eq!(editor.store.warnings(), warnings);
 
@@ -572,7 +576,8 @@ fn a_published_label_keeps_its_withdrawn_target_in_head() {
 #[test]
 fn a_false_location_is_never_read_and_never_replaces_a_content() {
     let [mut honest, mut hostile, mut third] = Peer::group();
-    let (pack, zeros) = (hostile.add_pack(b"else"), vec![0; MAX_BLOCK_SIZE + 1]);
+    let pack = hostile.add_pack(b"else");
+    let zeros = vec![0; MAX_BLOCK_SIZE + 1];
     let mut wrong_key = encode(&hostile.add_pack(b"kept")).unwrap();
     *wrong_key.last_mut().unwrap() ^= 1;
     let in_pack = |pack, content| Manifest {
@@ -659,8 +664,10 @@ fn a_record_waits_for_its_key() {
 #[test]
 fn a_copied_device_rescues_both_branches_and_their_labels() {
     let [mut founder, mut original] = Peer::group();
-    let (space, device) = (original.replica.space(), original.replica.device());
-    let (store, randomness) = (LocalStore::in_memory(), Box::new(SystemRandomness));
+    let space = original.replica.space();
+    let device = original.replica.device();
+    let store = LocalStore::in_memory();
+    let randomness = Box::new(SystemRandomness);
     let mut copy = Peer::new(Replica::new(
         space.clone(),
         device.clone(),
@@ -742,7 +749,8 @@ fn a_ref_survives_the_withdrawal_of_a_move_that_it_supersedes() {
     assert!(matches!(backwards, Err(SpaceError::Label(_))));
     founder.write(access::remove(&removed.account(), Object::new()));
     founder.refresh();
-    let (labels, history) = (founder.store.labels(), founder.store.history());
+    let labels = founder.store.labels();
+    let history = founder.store.history();
     assert_eq!(labels.resolve_ref(history, "main"), Some(head));
 }
 
@@ -766,7 +774,8 @@ fn hostile_batches_are_excluded_without_blocking_others() {
     honest.store.limits = SMALL;
     let good = honest.record(&[(&"g".repeat(1500), b"good")]);
     hostile.pull(&mut honest);
-    let (head, good_id) = (honest.store.head().clone(), good[1].id().into());
+    let head = honest.store.head().clone();
+    let good_id = good[1].id().into();
     let on_head = |deps, first_counter| Manifest {
         deps,
         base: head.clone(),

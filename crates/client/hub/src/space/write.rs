@@ -154,7 +154,8 @@ impl Store {
         mut manifest: Manifest,
     ) -> Result<SealedBatch, SpaceError> {
         let blobs = Vec::from_iter(manifest.blobs.drain(..).map(|(id, _)| id));
-        let (provisional, mut reader) = (batch.provisional_id(), self.reader(replica));
+        let provisional = batch.provisional_id();
+        let mut reader = self.reader(replica);
         for id in &blobs {
             batch.packer.add_known(&mut reader, id)?;
         }
@@ -250,7 +251,8 @@ impl Store {
         if replica.device().did() != batch.signer {
             return Err(WriteError::DeviceKeyReused.into());
         }
-        let (data, inline) = (batch.data, batch.inline);
+        let data = batch.data;
+        let inline = batch.inline;
         let mut chunks = data.chunks(self.limits.record_size);
         let mut packs = batch.packs.chunks(MAX_FILES);
         // The last record also holds the inline pack and the ids of the others.

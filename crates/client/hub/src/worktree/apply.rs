@@ -234,7 +234,8 @@ impl Applier<'_> {
     /// Moves a staged file into the tree. It gets the permissions of the file that it replaces.
     fn write(&mut self, position: usize, replaces: Option<&Entry>) -> Result<(), Reason> {
         let entry = &self.checkout.index.entries[position];
-        let (path, name) = (entry.path.clone(), position.to_string());
+        let path = entry.path.clone();
+        let name = position.to_string();
         let old = replaces.and_then(|old| {
             self.cursor
                 .metadata(&old.path)
@@ -368,10 +369,8 @@ impl Applier<'_> {
 
     /// Caches the stat of a path that was just created.
     fn cache_stat(&mut self, position: usize) {
-        let (entry, time) = (
-            &mut self.checkout.index.entries[position],
-            SystemTime::now(),
-        );
+        let entry = &mut self.checkout.index.entries[position];
+        let time = SystemTime::now();
         entry.stat = match self.cursor.metadata(&entry.path) {
             Ok(metadata) if entry.is_directory() => Stat::of(&metadata),
             Ok(metadata) => entry.stat.renamed(Stat::of(&metadata), time),
@@ -381,7 +380,8 @@ impl Applier<'_> {
 
     /// Makes the failed paths and the entries below them unmaterialized. Returns those paths.
     fn remove_failed_entries(&mut self) -> Vec<String> {
-        let (index, failed) = (&mut self.checkout.index, &mut self.failed);
+        let index = &mut self.checkout.index;
+        let failed = &mut self.failed;
         index.entries.retain(|entry| {
             let failure = failed
                 .get(split(&entry.path).0)

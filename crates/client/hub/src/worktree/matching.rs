@@ -190,7 +190,8 @@ impl Matching {
 
 /// Whether `moved` has a path that an editor could give the previous content of `file`.
 fn is_backup(moved: &Item, file: &Item) -> bool {
-    let (name, original) = (split(&moved.path).1, split(&file.path).1);
+    let name = split(&moved.path).1;
+    let original = split(&file.path).1;
     let stem = original.rsplit_once('.').map_or(original, |(stem, _)| stem);
     moved.parent == file.parent
         && (name.starts_with(stem) || name.starts_with(['.', '~']) || name.ends_with(".tmp"))

@@ -140,7 +140,8 @@ struct Mover<'a> {
 
 impl Mover<'_> {
     fn visit(&mut self, target: &Entry) -> Result<(), Error> {
-        let (to, from) = (&target.path, self.paths.get(&target.node));
+        let to = &target.path;
+        let from = self.paths.get(&target.node);
         if from == Some(to) {
             return Ok(());
         }
@@ -248,7 +249,8 @@ impl Mover<'_> {
 
     /// Renames a tracked path on disk and in the index. One that is missing on disk is renamed only in the index.
     fn rename(&mut self, from: &str, to: &str) -> Result<Result<(), Errno>, Error> {
-        let (entry, found) = (&self.entries[from], self.cursor.metadata(from));
+        let entry = &self.entries[from];
+        let found = self.cursor.metadata(from);
         let is_present = match &found {
             Ok(it) if self.is_resumed => Stat::of(it).identity == entry.stat.identity,
             Ok(it) => it.is_dir() == entry.is_directory() && !it.is_symlink(),

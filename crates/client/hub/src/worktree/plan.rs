@@ -72,7 +72,8 @@ impl Plan {
         local_changes: LocalChanges,
         resumed: bool,
     ) -> Result<Self, Error> {
-        let (root, index) = (worktree.root(), &moved.index);
+        let root = worktree.root();
+        let index = &moved.index;
         let force = local_changes == LocalChanges::Discard;
         let forced = force.then(|| index_of_disk(worktree, index)).transpose()?;
         let mut withheld = index.withheld.clone();
@@ -339,9 +340,11 @@ impl Planner<'_> {
             }
         }
         self.plan.index.entries.reserve(wanted.entries.len());
-        let (mut created, mut skipped) = (HashSet::new(), HashMap::new());
+        let mut created = HashSet::new();
+        let mut skipped = HashMap::new();
         for (entry, tracked) in wanted.paired_with(old) {
-            let (path, parent) = (entry.path.as_str(), split(&entry.path).0);
+            let path = entry.path.as_str();
+            let parent = split(&entry.path).0;
             let is_current =
                 tracked.is_some_and(|old| old.node == entry.node && old.shows_same(entry));
             let action = match (
@@ -417,7 +420,8 @@ impl Planner<'_> {
 
     /// Decides how to put `entry` on disk. `old` is the tracked entry of the same path and kind.
     fn action(&mut self, entry: &Entry, old: Option<&Entry>) -> Action {
-        let (path, obstructed) = (entry.path.as_str(), Action::Skip(Reason::Obstructed));
+        let path = entry.path.as_str();
+        let obstructed = Action::Skip(Reason::Obstructed);
         let (stat, blob) = match Occupant::of(&mut self.cursor, path, old) {
             // The user may have moved it, and writing it again would duplicate it.
             Ok(Occupant::Missing)

@@ -67,7 +67,8 @@ impl Scan<'_> {
         let mut order: Vec<_> = (0..items.len()).collect();
         order.sort_unstable_by_key(|&item| &items[item].path);
         for position in order {
-            let (item, old) = (&items[position], self.entry(position));
+            let item = &items[position];
+            let old = self.entry(position);
             let previous = old.map(|old| (old.blob, old.stat));
             let content = match self.contents[position] {
                 Content::Same => Some((
@@ -186,7 +187,8 @@ impl Scan<'_> {
     /// The items that need new nodes, because a checkout could not remove them after their nodes were deleted, and the
     /// user has changed them or something below them. Ops on the deleted nodes would have no visible effect.
     fn recreated_items(&self, base: &Tree) -> HashSet<usize> {
-        let (mut recreated, mut has_new_child) = (HashSet::new(), HashSet::new());
+        let mut recreated = HashSet::new();
+        let mut has_new_child = HashSet::new();
         let items = self.listing.items.iter().enumerate().rev();
         for (position, item) in items.take_while(|_| !self.index.unmaterialized.is_empty()) {
             let is_placed = match self.entry(position) {

@@ -165,7 +165,8 @@ impl<'a> Scan<'a> {
     /// Whether most files are deleted, a mount point is, or earlier deletions still wait. `recent` is the number of files whose deletion was
     /// recorded just before, and probably belongs to the same command.
     pub fn mass_deletion(&self, recent: usize) -> Option<MassDeletion> {
-        let (deleted, total) = (self.deleted_files(), self.index.files().count());
+        let deleted = self.deleted_files();
+        let total = self.index.files().count();
         let is_most =
             deleted + recent >= MIN_MASS_DELETION && 2 * (deleted + recent) > total + recent;
         let has_mount = |entry: &&Entry| {

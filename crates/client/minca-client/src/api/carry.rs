@@ -151,7 +151,8 @@ impl Member {
 
     /// Removes a former host from every space that does not have its own subscription there.
     pub(super) fn remove_node_from_spaces(&mut self, node: &str) -> Result<()> {
-        let (registry, now) = (self.open_registry()?, UnixTime::now());
+        let registry = self.open_registry()?;
+        let now = UnixTime::now();
         self.edit_entries(|entry| {
             let listed = memberships::find(&registry, entry.space.id(), now);
             !listed.is_some_and(|listed| listed.is_synced_with(node)) && entry.remove_node(node)

@@ -371,7 +371,8 @@ pub(super) async fn offline_error(node: &str, space: ContentId) -> Option<Member
 
 /// The public status of `space` at the host of a pinned node URL, and that host's URL.
 async fn space_status(node: &str, space: ContentId) -> Option<(String, Status)> {
-    let (origin, host) = (origin_of(node)?, NodeUrl::parse(node).ok()?.pin()?);
+    let origin = origin_of(node)?;
+    let host = NodeUrl::parse(node).ok()?.pin()?;
     let client = HostClient::new(&origin).with_timeout(TIMEOUT);
     let response = client.space_subscription(host, space).status().await.ok()?;
     Some((origin, response.status))

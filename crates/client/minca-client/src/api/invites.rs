@@ -235,7 +235,8 @@ impl Member {
         for link in links.unwrap_or_default() {
             let until = link.until.unwrap_or(MAX_SAFE_INTEGER);
             let ttl = Duration::from_millis(until.saturating_sub(UnixTime::now().milliseconds()));
-            let (topic, blob) = (link.topic(), &link.sealed.blob);
+            let topic = link.topic();
+            let blob = &link.sealed.blob;
             for relay in relays(entry, replica) {
                 let stored = mailbox::fetch(&relay, &topic).await;
                 if !ttl.is_zero() && stored.is_ok_and(|blobs| !blobs.contains(blob)) {
@@ -267,7 +268,8 @@ impl Member {
         if nodes.is_empty() && !entry.invited_nodes.is_empty() {
             self.notices.push(Notice::InviteWithoutHost);
         }
-        let (key, now) = (space.current_key(), UnixTime::now());
+        let key = space.current_key();
+        let now = UnixTime::now();
         Ok(replica.sign_invitation(space.constitution(), key, role, &relays, &nodes, now)?)
     }
 
@@ -280,7 +282,9 @@ impl Member {
         ttl: Duration,
     ) -> Result<(Vec<RelayUrl>, Vec<(RelayUrl, MailboxError)>)> {
         let own_relays = self.own_relays()?;
-        let (mut places, mut refusals, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+        let mut places = Vec::new();
+        let mut refusals = Vec::new();
+        let mut failures = Vec::new();
         for relay in relays {
             match mailbox::store(&relay, &link.topic(), &link.sealed.blob, ttl).await {
                 Ok(()) => places.push(relay),

@@ -65,7 +65,9 @@ pub async fn resolve_invite(
 async fn fetch_link(link: &ShortLink, places: Vec<RelayUrl>) -> Result<Invite> {
     let topic = link.topic();
     let fetched = join_all(places.iter().map(|relay| mailbox::fetch(relay, &topic))).await;
-    let (mut blobs, mut failures, mut is_answered) = (Vec::new(), Vec::new(), false);
+    let mut blobs = Vec::new();
+    let mut failures = Vec::new();
+    let mut is_answered = false;
     for (relay, result) in places.into_iter().zip(fetched) {
         // The account's own relays cannot tell whether another host's link has expired.
         is_answered |=
@@ -87,7 +89,8 @@ async fn fetch_link(link: &ShortLink, places: Vec<RelayUrl>) -> Result<Invite> {
 /// only the access history can tell. An unreachable host proves nothing.
 async fn check_link(entry: &SpaceEntry) -> Result<()> {
     let device = Account::new(&mut SystemRandomness)?.new_device(&mut SystemRandomness)?;
-    let (store, randomness) = (LocalStore::in_memory(), Box::new(SystemRandomness));
+    let store = LocalStore::in_memory();
+    let randomness = Box::new(SystemRandomness);
     let holds = Holds::Only(BTreeSet::new());
     let mut replica = Replica::with_holds(entry.space.clone(), device, store, randomness, holds);
     let mut is_denied = false;
@@ -137,7 +140,8 @@ impl Member {
     /// [`MemberError::NotJoined`]. Unless the invite is closed, a later sync completes the join.
     pub async fn join(&mut self, invite: &str) -> Result<ContentId> {
         let entry = resolve_invite(invite, &[], &self.own_relays()?).await?;
-        let (space, has_role) = (entry.space.id(), entry.invite_secret.is_some());
+        let space = entry.space.id();
+        let has_role = entry.invite_secret.is_some();
         self.add_space(entry)?;
         self.sync_with_any_host(space).await?;
         if !has_role

@@ -85,7 +85,8 @@ impl Member {
         let unconfirmed = |error| MemberError::DepartureUnconfirmed(Box::new(error));
         // Sync with every host first: the removal withdraws the account's versions that it has not
         // seen, and the list of members may be outdated.
-        let (mut reached, mut failure) = (Vec::new(), MemberError::NoHost);
+        let mut reached = Vec::new();
+        let mut failure = MemberError::NoHost;
         for node in nodes_to_dial(entry, replica) {
             match self.pull(entry, &node, replica, PassAge::Established).await {
                 Ok(connection) => {

@@ -150,7 +150,8 @@ impl Member {
         for _ in 0..=MAX_CLOSED_GENERATIONS {
             let now = UnixTime::now();
             let mut carry = self.open(&self.carry_entry(&host, &info.node())?)?;
-            let (id, key) = (carry.space().id(), carry.space().current_key().cloned());
+            let id = carry.space().id();
+            let key = carry.space().current_key().cloned();
             let key = key.ok_or(SpaceError::CurrentKeyMissing)?;
             let invite = account_spaces::create_invite(&mut carry, &key, now)?;
             save_carrier(&mut registry, &id, &host, now)?;
@@ -325,7 +326,8 @@ fn parse_origin(url: &str) -> Result<String> {
 
 /// Saves the host in the registry, generating a subscription seed if the account never used it.
 fn register_host(registry: &mut Replica, info: &HostInfo) -> Result<RegisteredHost> {
-    let (now, did) = (UnixTime::now(), info.description.did);
+    let now = UnixTime::now();
+    let did = info.description.did;
     let mut host = match find_host(registry, &info.origin) {
         Some(host) => host,
         None => RegisteredHost {

@@ -193,7 +193,8 @@ impl Member {
     ) -> Result<SyncStats> {
         let before = replica.store().len();
         let mut connection = self.pull(entry, node, replica, pass_age).await?;
-        let (node, received) = (connection.node(), replica.store().len() - before);
+        let node = connection.node();
+        let received = replica.store().len() - before;
         let absent = match self.unawaited_files {
             None => replica.absent_files(),
             Some(_) => Vec::new(),

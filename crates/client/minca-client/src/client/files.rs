@@ -104,8 +104,8 @@ impl Connection {
                         self.apply_effects(effects);
                     }
                 }
-                let (served_before, interval) =
-                    (served(replica), intervals.next().unwrap_or(timeout));
+                let served_before = served(replica);
+                let interval = intervals.next().unwrap_or(timeout);
                 let is_done = |replica: &Replica| {
                     on_progress(replica);
                     window.iter().all(|file| is_stored(replica, file))

@@ -28,7 +28,8 @@ impl DataFolder {
     /// # Errors
     /// [`FolderError::StateInsideFolder`], or an I/O error.
     pub fn new(path: &Path, state: &Path) -> Result<DataFolder, FolderError> {
-        let (path, state) = (resolve(path)?, resolve(state)?);
+        let path = resolve(path)?;
+        let state = resolve(state)?;
         if state.starts_with(&path) {
             return Err(FolderError::StateInsideFolder(state));
         }

@@ -310,7 +310,8 @@ impl MemberFolder {
 
     /// Deletes the leftovers of the spaces whose removal is recorded in the folder.
     fn collect_removed_spaces(&self) -> Result<(), FolderError> {
-        let (names, device) = (self.state.spaces().subdirectories()?, self.device_key.did());
+        let names = self.state.spaces().subdirectories()?;
+        let device = self.device_key.did();
         for id in names.iter().filter_map(|name| ContentId::parse(name).ok()) {
             let Some(removal) = Removal::load(&self.registry, id) else {
                 continue;
@@ -373,7 +374,8 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError::InvalidMirror`] or [`FolderError::Storage`].
     pub fn add_mirror(&self, path: &Path) -> Result<(), FolderError> {
-        let (path, mut mirrors) = (resolve(path)?, self.mirrors()?);
+        let path = resolve(path)?;
+        let mut mirrors = self.mirrors()?;
         if path.starts_with(&self.data.path) || path.to_str().is_none() {
             return Err(FolderError::InvalidMirror(path));
         }
@@ -389,7 +391,8 @@ impl MemberFolder {
 
     /// Stops using a mirror, without deleting its contents. Returns whether it was in use.
     pub fn remove_mirror(&self, path: &Path) -> Result<bool, FolderError> {
-        let (path, mut mirrors) = (resolve(path)?, self.mirrors()?);
+        let path = resolve(path)?;
+        let mut mirrors = self.mirrors()?;
         let was_used = mirrors.contains(&path);
         mirrors.retain(|mirror| *mirror != path);
         self.state.set_mirrors(&mirrors)?;

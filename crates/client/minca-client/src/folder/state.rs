@@ -181,7 +181,8 @@ impl DeviceState {
         id: ContentId,
         device: Did,
     ) -> Result<SpaceState, StorageError> {
-        let (path, mut writer) = (self.space_path(id), self.writer(id, device)?);
+        let path = self.space_path(id);
+        let mut writer = self.writer(id, device)?;
         create_folder_if_missing(&path).map_err(StorageError::at(&path))?;
         let journal = path.join(JOURNAL);
         // The next free positions in the device's lines are lost with the journal (02 §4.10).
@@ -209,7 +210,8 @@ impl DeviceState {
     /// Deletes the local data of a space. If `device` has written there, the key is retired for
     /// that space, because the next free positions in its lines are lost (02 §4.10).
     pub(super) fn remove_space(&self, id: ContentId, device: Did) -> Result<(), StorageError> {
-        let (path, author) = (self.space_path(id), device.to_string());
+        let path = self.space_path(id);
+        let author = device.to_string();
         let has_written = |store: LocalStore| {
             let mut versions = store.versions();
             versions.any(|version| version.author().as_str() == Some(&author))

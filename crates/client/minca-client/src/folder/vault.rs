@@ -208,7 +208,8 @@ fn passphrase_key(passphrase: &str, wrap: &Object) -> Option<WrapKey> {
 fn stretch(passphrase: &str, salt: &[u8], iterations: u32) -> WrapKey {
     let normalized = Zeroizing::new(passphrase.nfkc().collect::<String>());
     let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MAX);
-    let (algorithm, mut key) = (pbkdf2::PBKDF2_HMAC_SHA256, WrapKey::default());
+    let algorithm = pbkdf2::PBKDF2_HMAC_SHA256;
+    let mut key = WrapKey::default();
     pbkdf2::derive(
         algorithm,
         iterations,

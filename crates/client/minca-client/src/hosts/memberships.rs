@@ -59,10 +59,8 @@ pub(crate) fn save(
         .as_ref()
         .map(|entry| (&entry.nodes[..], &entry.invited_nodes[..]));
     let (listed_nodes, listed_invited) = listed.unwrap_or_default();
-    let (nodes, invited_nodes) = (
-        union(listed_nodes, nodes),
-        union(listed_invited, invited_nodes),
-    );
+    let nodes = union(listed_nodes, nodes);
+    let invited_nodes = union(listed_invited, invited_nodes);
     if key == existing_key && listed == Some((&nodes, &invited_nodes)) {
         return Ok(());
     }

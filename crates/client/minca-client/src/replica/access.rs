@@ -386,8 +386,8 @@ mod tests {
             nests: &[],
         };
         let write = define_role(space, &issuer, &role, &mut randomness).unwrap();
-        let (mut actual, mut expected) =
-            (write.body.unwrap(), value_at(version, &["body"]).clone());
+        let mut actual = write.body.unwrap();
+        let mut expected = value_at(version, &["body"]).clone();
         for body in [&mut actual, &mut expected] {
             remove_nonces(body);
         }

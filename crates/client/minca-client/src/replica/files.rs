@@ -109,7 +109,8 @@ impl Replica {
         chunks: Option<Range<u32>>,
     ) -> Vec<Effect> {
         if !self.store.references_file(&reference.id) {
-            let (file, error) = (reference.id, TransferError::Unreferenced);
+            let file = reference.id;
+            let error = TransferError::Unreferenced;
             return vec![Effect::Event(Event::FileFetchFailed { from, file, error })];
         }
         self.sync.fetch_file(from, reference, chunks)

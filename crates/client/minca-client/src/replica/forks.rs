@@ -84,8 +84,10 @@ fn check_pair(replica: &Replica, one: &Version, other: &Version) -> Option<Detec
     } else {
         (other, one)
     };
-    let (a, b) = (without_body(a), without_body(b));
-    let (a_value, b_value) = (Value::from(a.clone()), Value::from(b.clone()));
+    let a = without_body(a);
+    let b = without_body(b);
+    let a_value = Value::from(a.clone());
+    let b_value = Value::from(b.clone());
     let proof = judge_pair(&a_value, &b_value, replica.space().id()).ok()?;
     Some(DetectedFork {
         writer: proof.writer,

@@ -29,7 +29,8 @@ impl Replica {
             relays,
             nodes: &nodes,
         };
-        let (note, random) = (self.note(now)?, random_bytes(self.randomness())?);
+        let note = self.note(now)?;
+        let random = random_bytes(self.randomness())?;
         Ok(draft.sign(self.device.key(), note, &now.to_string(), random))
     }
 }

@@ -69,7 +69,8 @@ impl Replica {
     /// Returns the keys that records may be encrypted with, the current one last.
     fn listed_keys(&self) -> Vec<ListedKey> {
         let state = self.gatekeeper().history().current();
-        let (struck, mut keys) = (self.struck_keys(&state), state.keys);
+        let struck = self.struck_keys(&state);
+        let mut keys = state.keys;
         // The first key stays first unless it is also the current one.
         let index = usize::from(keys.len() > 1);
         keys.splice(index..index, struck);
@@ -136,7 +137,8 @@ impl Replica {
         if missing.is_empty() {
             return Vec::new();
         }
-        let (account, member_key) = (self.device.account().did(), self.member_key());
+        let account = self.device.account().did();
+        let member_key = self.member_key();
         let to = account.to_string();
         let is_listed = |id: &str, read_key: &Did| is_missing(missing, id, || *read_key);
         self.boxes()
@@ -224,7 +226,8 @@ impl Replica {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        let (readers, managers) = (self.readers(), self.key_managers());
+        let readers = self.readers();
+        let managers = self.key_managers();
         if !managers.contains(&account) {
             return Ok(Vec::new());
         }

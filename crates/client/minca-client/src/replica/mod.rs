@@ -70,7 +70,8 @@ impl Replica {
     /// Creates an empty in-memory replica on a new device of `account`.
     pub fn in_memory(space: &Space, account: &Account) -> Result<Replica, RandomnessError> {
         let device = account.new_device(&mut SystemRandomness)?;
-        let (store, randomness) = (LocalStore::in_memory(), Box::new(SystemRandomness));
+        let store = LocalStore::in_memory();
+        let randomness = Box::new(SystemRandomness);
         Ok(Replica::new(space.clone(), device, store, randomness))
     }
 

@@ -92,7 +92,8 @@ impl Replica {
         let gatekeeper = self.sync.gatekeeper();
         let seen = write.seen.as_ref().unwrap_or(&heads);
         let status = gatekeeper.definition(&write.collection, seen, &self.store);
-        let (mut derived_key, mut tags) = (None, Vec::new());
+        let mut derived_key = None;
+        let mut tags = Vec::new();
         if let Some(definition) = status.definition() {
             derived_key = rules::one_per_key(gatekeeper.space(), definition, &write, &root)?;
             tags = rules::required_tags(gatekeeper.space(), definition, &write)?;

@@ -121,7 +121,8 @@ impl Replica {
 
     /// Returns whether this account may change the key, and this device has the first key.
     pub fn can_change_key(&self) -> bool {
-        let (space, account) = (self.space(), self.device.account().did());
+        let space = self.space();
+        let account = self.device.account().did();
         space.first_key().is_some()
             && self
                 .accounts_allowed_to_change_key(&[account].into())

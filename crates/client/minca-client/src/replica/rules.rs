@@ -23,7 +23,8 @@ pub(super) fn one_per_key(
         return Ok(None);
     };
     let secret = space.one_per_key().ok_or(WriteError::FirstKeyMissing)?;
-    let (root, links) = (root.to_string(), parse_links(write));
+    let root = root.to_string();
+    let links = parse_links(write);
     derived_key(&secret, &write.collection, parts, &root, body, &links)
         .map(Some)
         .ok_or(WriteError::NoOnePerKey)

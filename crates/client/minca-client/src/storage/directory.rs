@@ -125,7 +125,8 @@ impl Directory {
         let unique = hex::encode(&random_bytes::<8>(&mut SystemRandomness)?);
         let write = || -> io::Result<()> {
             let temp = format!("{name}.{unique}{TEMP_SUFFIX}");
-            let (name, temp) = (checked(name)?, temp.as_bytes());
+            let name = checked(name)?;
+            let temp = temp.as_bytes();
             let directory = self.open_or_create()?;
             let mut file = directory.create_file(temp)?;
             let written = fill(&mut file)

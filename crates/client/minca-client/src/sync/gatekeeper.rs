@@ -224,7 +224,8 @@ impl Gatekeeper {
             return false;
         }
         let mut cache = self.refused_chains.lock();
-        let (mut uncached, mut next) = (Vec::new(), Some(version));
+        let mut uncached = Vec::new();
+        let mut next = Some(version);
         while let Some(version) = next.filter(|version| !cache.contains_key(&version.id())) {
             uncached.push(version);
             next = version.prev().and_then(|prev| Some(&**store.get(&prev)?));
@@ -355,7 +356,8 @@ fn wait_for(dependency: Dependency) -> Decision {
 /// [`ChainError`] if the version's chain can never be valid.
 fn check_chain(version: &Version, store: &LocalStore) -> Result<ChainStatus, ChainError> {
     let stored = |id: Option<ContentId>| store.get(&id?).map(|stored| ChainEntry::from(&**stored));
-    let (prev, genesis) = (stored(version.prev()), stored(version.genesis()));
+    let prev = stored(version.prev());
+    let genesis = stored(version.genesis());
     check_chain_links(version, prev.as_ref(), genesis.as_ref())
 }
 

@@ -92,7 +92,8 @@ impl<'a> Ingest<'a> {
     /// Stages, defers or refuses a version. Repeats for each pending version that this unblocks.
     fn judge(&mut self, verified: VerifiedVersion, from: Did) {
         // The signature alone proves that the line position is taken, whatever the decision.
-        let (id, author) = (verified.version.id(), verified.version.author());
+        let id = verified.version.id();
+        let author = verified.version.author();
         if author.as_str() == Some(self.author) && !self.store.contains(&id) {
             self.outbox.emit(Event::DeviceKeyReused { id });
         }
@@ -100,7 +101,8 @@ impl<'a> Ingest<'a> {
         while let Some((mut verified, senders)) = queue.pop_front() {
             match self.gatekeeper.judge(&verified, self.store) {
                 Decision::Refuse(reason) => {
-                    let (version, id) = (&verified.version, verified.version.id());
+                    let version = &verified.version;
+                    let id = verified.version.id();
                     for sender in &senders {
                         self.refuse(*sender, Some(id), version.collection().into(), reason);
                     }

@@ -158,7 +158,8 @@ impl SyncMachine {
         batch: Vec<Value>,
         store: &mut LocalStore,
     ) -> Result<Vec<Effect>, JournalError> {
-        let (pending, mut outbox) = (&mut self.pending, Outbox::default());
+        let pending = &mut self.pending;
+        let mut outbox = Outbox::default();
         let ingest = Ingest::new(&self.author, &self.gatekeeper, pending, store, &mut outbox);
         ingest.run(self.did, batch, &self.holds)?;
         self.remove_freed_files(store);
@@ -372,7 +373,8 @@ impl SyncMachine {
             }
         }
         let history_len = self.gatekeeper.history().len();
-        let (pending, outbox) = (&mut self.pending, &mut self.outbox);
+        let pending = &mut self.pending;
+        let outbox = &mut self.outbox;
         let ingest = Ingest::new(&self.author, &self.gatekeeper, pending, store, outbox);
         let outcome = ingest.run(from, batch, &self.holds)?;
         for (sender, id, collection) in outcome.refused {

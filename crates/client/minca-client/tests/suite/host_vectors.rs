@@ -138,7 +138,8 @@ fn limits(mut example: Value) {
 /// The example's signature is not real, so the header must pass every check except that one.
 fn authorization(header: &str) {
     let fields: Vec<&str> = header.split(['=', ',']).collect();
-    let (did, at) = (fields[1].parse().unwrap(), fields[3].parse().unwrap());
+    let did = fields[1].parse().unwrap();
+    let at = fields[3].parse().unwrap();
     let request = Request {
         method: "GET",
         target: "/",

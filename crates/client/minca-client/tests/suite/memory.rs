@@ -56,7 +56,8 @@ fn exchange(pair: &mut [Replica; 2], mut effects: [Vec<Effect>; 2]) {
 fn large_file_transfer_uses_bounded_memory() {
     let folder = tempfile::tempdir().unwrap();
     let account = Account::from_seed([5; 16]);
-    let (founder, now) = (account.did().to_string(), UnixTime::now());
+    let founder = account.did().to_string();
+    let now = UnixTime::now();
     let mut randomness = SeededRandomness::new(1);
     let space = Space::found("Films", Visibility::Private, &founder, now, &mut randomness).unwrap();
     let mut pair = [1, 2].map(|number| {

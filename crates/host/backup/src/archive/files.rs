@@ -61,7 +61,8 @@ impl<W: Write> ArchiveWriter<W> {
         let mut entries = 0;
         let mut stats = FileExportStats::default();
         for listed in bucket.list_files(space).await? {
-            let (id, size) = (listed.location.file, listed.size);
+            let id = listed.location.file;
+            let size = listed.size;
             // A file that is being uploaded may have only its chunk list so far.
             if size == 0 || !missing.contains(&id) {
                 continue;

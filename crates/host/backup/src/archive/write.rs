@@ -69,7 +69,8 @@ impl<W: Write> ArchiveWriter<W> {
         writer: WriterId,
         mut versions: impl Stream<Item = Result<StoredVersion, StoreError>> + Unpin,
     ) -> Result<ExportStats, ArchiveError> {
-        let (space, metadata) = (&row.space, SpaceMetadata::from(row));
+        let space = &row.space;
+        let metadata = SpaceMetadata::from(row);
         let constitution = Value::Object(metadata.constitution_with_id()?).canonical();
         self.append_entry(&keys::archive_constitution(space), &constitution)?;
         self.append_entry(&keys::space_metadata(space), &metadata.encode()?)?;

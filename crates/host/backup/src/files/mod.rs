@@ -42,7 +42,8 @@ pub struct ListedFile {
 impl ListedFile {
     /// The store's representation of this file, assuming that it is complete.
     pub(crate) fn to_stored(self) -> StoredFile {
-        let (id, size) = (self.location.file, self.size);
+        let id = self.location.file;
+        let size = self.size;
         StoredFile {
             file_ref: FileRef { id, size },
             writer: self.location.writer,

@@ -139,8 +139,10 @@ impl HostBucket {
         list: &ChunkList,
         range: Range<u64>,
     ) -> Result<Option<Vec<Vec<u8>>>, BucketError> {
-        let (first, end) = (range.start / CHUNK_SIZE, range.end.div_ceil(CHUNK_SIZE));
-        let (mut chunks, mut index) = (Vec::new(), first);
+        let first = range.start / CHUNK_SIZE;
+        let end = range.end.div_ceil(CHUNK_SIZE);
+        let mut chunks = Vec::new();
+        let mut index = first;
         let visit = |chunk: &[u8]| {
             if list.matches_chunk(index, chunk) {
                 chunks.push(chunk.to_vec());

@@ -32,10 +32,8 @@ impl HostBucket {
         index: u32,
         bytes: Vec<Bytes>,
     ) -> Result<String, BucketError> {
-        let (path, upload_id) = (
-            self.objects().path(&keys::file(location)),
-            upload_id.to_owned(),
-        );
+        let path = self.objects().path(&keys::file(location));
+        let upload_id = upload_id.to_owned();
         let bytes = PutPayload::from_iter(bytes);
         let put = self
             .objects()
@@ -59,10 +57,8 @@ impl HostBucket {
         parts: Vec<String>,
     ) -> Result<(), BucketError> {
         self.ensure_owner().await?;
-        let (path, upload_id) = (
-            self.objects().path(&keys::file(location)),
-            upload_id.to_owned(),
-        );
+        let path = self.objects().path(&keys::file(location));
+        let upload_id = upload_id.to_owned();
         let parts = parts.into_iter().map(|content_id| PartId { content_id });
         let completed =
             self.objects()

@@ -147,7 +147,8 @@ impl Installation {
                 ..own.clone()
             };
         }
-        let (mut next, mut ended) = (self.clone(), Vec::new());
+        let mut next = self.clone();
+        let mut ended = Vec::new();
         if self.run != own.run {
             if own.lineage == self.lineage && own.timeline <= self.timeline {
                 ended.push(self.run.clone());
@@ -183,7 +184,8 @@ mod tests {
             address: address.to_owned(),
             ..Site::default()
         };
-        let (lineage, started_at) = (lineage.to_owned(), started_at.to_owned());
+        let lineage = lineage.to_owned();
+        let started_at = started_at.to_owned();
         Installation::new(
             &site,
             &ServerIdentity {
@@ -288,10 +290,8 @@ mod tests {
 
     #[test]
     fn the_original_takes_the_bucket_back_from_a_clone_that_looked_like_a_restart() {
-        let (original, clone) = (
-            postgres("a", "db", 1, "monday"),
-            postgres("a", "db", 1, "friday"),
-        );
+        let original = postgres("a", "db", 1, "monday");
+        let clone = postgres("a", "db", 1, "friday");
         let taken = original
             .continued_by(&postgres("a", "db", 1, "thursday"), true)
             .continued_by(&clone, true);

@@ -38,7 +38,8 @@ impl BucketProbe {
         // Each run has new keys, because a versioned bucket may limit the writes to one key.
         let nonce =
             getrandom::u64().map_err(|error| BucketError::Unavailable(error.to_string()))?;
-        let (space, name) = (ContentId::of(b"probe"), hex::encode(&nonce.to_be_bytes()));
+        let space = ContentId::of(b"probe");
+        let name = hex::encode(&nonce.to_be_bytes());
         let segment = keys::segment(&space, &[0; 16], &format!("000001-{name}.seg"));
         let file = format!("{}/{}/{name}", keys::files(&space), hex::encode(&[0; 16]));
         self.leftovers = vec![segment, file];

@@ -193,7 +193,8 @@ impl HostBucket {
 
     /// Writes a space's metadata unless the bucket has a later revision. Returns whether it wrote.
     pub async fn put_metadata(&self, metadata: &SpaceMetadata) -> Result<bool, BucketError> {
-        let (key, encoded) = (keys::space_metadata(&metadata.space), metadata.encode()?);
+        let key = keys::space_metadata(&metadata.space);
+        let encoded = metadata.encode()?;
         // The bucket may have the only intact copy, whatever a read of it returns.
         SpaceMetadata::parse(&encoded, &metadata.space)?;
         match self.get_metadata(&metadata.space).await {

@@ -155,8 +155,11 @@ impl<'a, K: Kind> Comparison<'a, K> {
     }
 
     async fn apply(&self, mode: RecordMode) -> Result<(), BackupError> {
-        let (records, history, backup) = (self.records, &self.history, &self.reading.backup);
-        let (store, id) = (records.store, &history.id);
+        let records = self.records;
+        let history = &self.history;
+        let backup = &self.reading.backup;
+        let store = records.store;
+        let id = &history.id;
         match &self.action {
             Action::None | Action::Keep => {}
             Action::Write(row) => {
@@ -220,7 +223,8 @@ pub(super) async fn back_up<K: Kind>(records: &Records<'_>, id: &str) -> Result<
             Action::Write(row) if is_change_to::<K>(pending, row) => return Ok(is_merged),
             // The pending change is also obsolete if its row was lost, or restored from the bucket.
             Action::None | Action::Write(_) | Action::Delete(_) => {
-                let (store, key) = (records.store, &found.key);
+                let store = records.store;
+                let key = &found.key;
                 store
                     .mark_backed_up(key, pending.revision, pending.is_deletion)
                     .await?;
@@ -261,7 +265,8 @@ async fn decide<K: Kind>(
 ) -> Result<Action<K::Value>, StoreError> {
     Ok(match (row, &reading.backup) {
         (Row::Present(row), backup) => {
-            let (revision, write) = (K::revision(row), Action::Write(row.clone()));
+            let revision = K::revision(row);
+            let write = Action::Write(row.clone());
             match backup {
                 Backup::Present(backup) if backup == row => {
                     if reading.is_complete && !is_pending {

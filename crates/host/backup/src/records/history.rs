@@ -112,7 +112,8 @@ impl<'a, K: Kind> History<'a, K> {
             let has_head = !matches!(head, ReadOutcome::Missing);
             let head = valid(head);
             let head_entry = (head.as_ref()).map(|head| Entry::document(K::revision(head)));
-            let (mut is_authentic, mut is_complete) = (false, false);
+            let mut is_authentic = false;
+            let mut is_complete = false;
             let backup = match entries.last().copied().max(head_entry) {
                 None if has_head => Backup::Unreadable(None),
                 None => Backup::Missing,
@@ -189,7 +190,8 @@ impl<'a, K: Kind> History<'a, K> {
             }
         };
         if entry.is_tombstone {
-            let (bucket, folder) = (self.bucket, self.quarantine_folder());
+            let bucket = self.bucket;
+            let folder = self.quarantine_folder();
             let names = (bucket.objects()).list_parsed(&folder, |name, _| Some(name.to_owned()));
             let names: Vec<String> = names.try_collect().await?;
             let keys: Vec<_> = names

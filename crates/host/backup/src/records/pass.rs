@@ -164,7 +164,8 @@ impl RecordPass {
                 Comparison::<K>::read(records, id).await.map(Some)
             }));
         }
-        let (mut lost, mut repairs) = (Vec::new(), Vec::new());
+        let mut lost = Vec::new();
+        let mut repairs = Vec::new();
         for read in run_all(reads).await {
             match read {
                 Ok(None) => {}

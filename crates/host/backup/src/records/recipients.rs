@@ -117,7 +117,9 @@ impl Records<'_> {
     /// Imports the reference host's confirmed addresses that this host has never stored or removed.
     /// Returns the number of unreadable documents.
     pub(crate) async fn import_reference_recipients(&self) -> Result<u64, BackupError> {
-        let (objects, secret, mut unreadable) = (self.bucket.objects(), self.secret, 0);
+        let objects = self.bucket.objects();
+        let secret = self.secret;
+        let mut unreadable = 0;
         let mut tokens = self.bucket.reference_tokens();
         while let Some(token) = tokens.try_next().await? {
             let id = ContentId::of(token.as_bytes());

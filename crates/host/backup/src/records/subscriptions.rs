@@ -73,7 +73,9 @@ impl Kind for Subscriptions {
         backups: &[(SubscriptionId, Subscription)],
         mode: RecordMode,
     ) -> Result<(), StoreError> {
-        let (store, mut page, mut was_free) = (records.store, Vec::new(), false);
+        let store = records.store;
+        let mut page = Vec::new();
+        let mut was_free = false;
         for (id, subscription) in backups {
             let is_hosted = subscription.referrer_id().is_some();
             if mode == RecordMode::Restore
@@ -174,7 +176,8 @@ impl Records<'_> {
     /// # Errors
     /// The store or the bucket failed, or one of the backups is unreadable.
     pub async fn merge_subscription(&self, id: &SubscriptionId) -> Result<bool, BackupError> {
-        let (mut pass, mode) = (RecordPass::default(), RecordMode::Restore);
+        let mut pass = RecordPass::default();
+        let mode = RecordMode::Restore;
         if self.policy.pricing.is_some() {
             let entries = list_ledger(self.bucket, id).await?;
             Box::pin(pass.compare::<LedgerEntries>(self, &entries, true, mode)).await?;

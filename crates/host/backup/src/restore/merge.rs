@@ -121,7 +121,8 @@ impl<'a> Merge<'a> {
     pub(super) async fn run(&self, scope: Scope) -> Result<RestoreSummary> {
         let mut restored = RestoreSummary::default();
         let secret = self.restore.secret()?;
-        let (policy, now) = (&self.restore.policy, (self.restore.clock)());
+        let policy = &self.restore.policy;
+        let now = (self.restore.clock)();
         let records = Records {
             store: self.store,
             bucket: self.bucket,
@@ -174,7 +175,8 @@ impl<'a> Merge<'a> {
         page: &[BackedUpSpace],
         scope: Scope,
     ) -> Result<u64> {
-        let (store, mut page) = (self.store, page.to_vec());
+        let store = self.store;
+        let mut page = page.to_vec();
         let ids = Vec::from_iter(page.iter().map(|entry| entry.space.space));
         let tombstones = store.tombstones(&ids).await?;
         let is_deleted = |it: &mut BackedUpSpace| {
@@ -227,7 +229,8 @@ impl<'a> Merge<'a> {
                 .await?;
             current.extend(unwritten.iter().map(|pending| pending.row.space));
         }
-        let (mut after, mut count) = (None, 0);
+        let mut after = None;
+        let mut count = 0;
         loop {
             let page = self.store.hosted_spaces(after, PAGE_SIZE).await?;
             for row in &page {

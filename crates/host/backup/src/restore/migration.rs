@@ -240,7 +240,8 @@ impl Migration {
     ) -> Result<(), BucketError> {
         let space = reader.space();
         for segment in bucket.list_segments(&space).await? {
-            let (writer, name) = (&segment.writer, &segment.name);
+            let writer = &segment.writer;
+            let name = &segment.name;
             let versions = match bucket.get_segment(&space, writer, name).await {
                 Err(BucketError::NotFound | BucketError::CorruptSegment) => None,
                 bytes => parse_segment(&bytes?),

@@ -33,7 +33,8 @@ pub async fn forget_missing_segments(
     if missing.is_empty() {
         return Ok(());
     }
-    let (mut backed_up, mut lost) = (HashSet::new(), HashSet::new());
+    let mut backed_up = HashSet::new();
+    let mut lost = HashSet::new();
     for row in store.segments(space).await? {
         if missing.contains(&SegmentKey::from(&row)) {
             lost.extend(row.versions)

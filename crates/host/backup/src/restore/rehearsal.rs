@@ -88,7 +88,8 @@ impl HostBucket {
     }
 
     async fn rehearse_space(&self, space: &ContentId) -> Result<Rehearsal, BucketError> {
-        let (mut found, mut versions) = (Rehearsal::default(), HashSet::new());
+        let mut found = Rehearsal::default();
+        let mut versions = HashSet::new();
         match self.get_metadata(space).await {
             Ok(_) => found.spaces = 1,
             Err(BucketError::NotFound) => found.unlisted_spaces = 1,

@@ -93,7 +93,9 @@ impl Scrubber<'_> {
         row: &KeptSpace,
         only: Option<FileId>,
     ) -> Result<(), BackupError> {
-        let (store, bucket, space) = (self.store, self.bucket, self.space);
+        let store = self.store;
+        let bucket = self.bucket;
+        let space = self.space;
         if row.file_refs > MAX_LISTED_FILES {
             return Ok(());
         }
@@ -104,10 +106,8 @@ impl Scrubber<'_> {
         if listed.is_empty() {
             return Ok(());
         }
-        let (mut writers, stored) = (
-            Writers::read(store, bucket, space).await?,
-            self.stored_locations().await?,
-        );
+        let mut writers = Writers::read(store, bucket, space).await?;
+        let stored = self.stored_locations().await?;
         for file in &listed {
             let writer = file.location.writer;
             // A restore adopts files without recording their store writers.
@@ -149,7 +149,8 @@ impl Scrubber<'_> {
     }
 
     async fn stored_locations(&self) -> Result<HashSet<FileLocation>, BackupError> {
-        let (mut known, mut after) = (HashSet::new(), None);
+        let mut known = HashSet::new();
+        let mut after = None;
         loop {
             let page = self
                 .store
@@ -166,10 +167,8 @@ impl Scrubber<'_> {
     /// Reads every chunk of a file and returns its fault, if any.
     async fn verify_file(&mut self, file: &StoredFile) -> Result<Option<FileFault>, BucketError> {
         let bucket = self.bucket;
-        let (location, size) = (
-            FileLocation::from_stored(self.space, file),
-            file.file_ref.size,
-        );
+        let location = FileLocation::from_stored(self.space, file);
+        let size = file.file_ref.size;
         let list = read_object(bucket, || bucket.chunk_list(&location, size))
             .await?
             .flatten();

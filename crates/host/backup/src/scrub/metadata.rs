@@ -16,7 +16,9 @@ use crate::metadata::{SpaceMetadata, Writers};
 
 impl Scrubber<'_> {
     pub(super) async fn check_metadata(&mut self, row: &KeptSpace) -> Result<(), BackupError> {
-        let (store, bucket, space) = (self.store, self.bucket, self.space);
+        let store = self.store;
+        let bucket = self.bucket;
+        let space = self.space;
         // A backup is written before it is recorded, so the row was read first.
         let backup = read_backup(bucket, space).await?;
         if is_row_damaged(space, row, backup.as_ref()) {
@@ -47,7 +49,8 @@ impl Scrubber<'_> {
 
     /// Without its marker, a restore would not recognize a store writer's objects as the host's.
     async fn check_writers(&mut self) -> Result<(), BackupError> {
-        let (store, space) = (self.store, self.space);
+        let store = self.store;
+        let space = self.space;
         if self.checked.markers && store.tombstones(&[*space]).await?.is_empty() {
             return Ok(());
         }

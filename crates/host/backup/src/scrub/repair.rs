@@ -57,8 +57,9 @@ impl Repair<'_> {
     /// # Errors
     /// The store failed, or the lease has expired.
     pub async fn apply(&self, report: &ScrubReport) -> Result<RepairOutcome, StoreError> {
-        let (mut outcome, mut unbacked, mut faulty) =
-            (RepairOutcome::default(), Vec::new(), Vec::new());
+        let mut outcome = RepairOutcome::default();
+        let mut unbacked = Vec::new();
+        let mut faulty = Vec::new();
         for found in &report.inconsistencies {
             match (&found.kind, found.repair_source) {
                 (kind, _) if kind.is_about_rows() => outcome.needs_rebuild = true,
@@ -180,10 +181,8 @@ impl Repair<'_> {
 
     /// Writes a file's chunk list if it is missing or invalid. False if the content is not intact either.
     async fn ensure_chunk_list(&self, file: &StoredFile) -> Result<bool, BackupError> {
-        let (location, size) = (
-            FileLocation::from_stored(self.space, file),
-            file.file_ref.size,
-        );
+        let location = FileLocation::from_stored(self.space, file);
+        let size = file.file_ref.size;
         if let Ok(Some(_)) = self.bucket.chunk_list(&location, size).await {
             return Ok(true);
         }
@@ -197,7 +196,8 @@ impl Repair<'_> {
     /// Deletes the objects that a store writer wrote before the space was deleted. The marker goes last,
     /// because it is the evidence.
     async fn delete_writer(&self, writer: WriterId) -> Result<(), BackupError> {
-        let (bucket, space) = (self.bucket, self.space);
+        let bucket = self.bucket;
+        let space = self.space;
         let mut segments = Vec::from_iter(
             bucket
                 .list_segments(space)
@@ -256,10 +256,8 @@ impl Repair<'_> {
             ..SegmentReplacement::default()
         };
         // The objects go first, because nothing could tell what a corrupt one without a row held.
-        let (own, mut objects) = (
-            Writers::read(store, bucket, space).await?.own,
-            replacement.old.clone(),
-        );
+        let own = Writers::read(store, bucket, space).await?.own;
+        let mut objects = replacement.old.clone();
         objects.retain(|segment| own.contains(&segment.writer));
         bucket.delete_segments(space, &objects).await?;
         Ok(store.replace_segments(lease, space, &replacement).await?)

@@ -48,7 +48,8 @@ impl Scrubber<'_> {
             return Ok(None);
         };
         self.report.segments += 1;
-        let (key, found) = (SegmentKey::from(&row), self.compare(&row).await?);
+        let key = SegmentKey::from(&row);
+        let found = self.compare(&row).await?;
         let mut lost = &(&found.absent | &found.damaged) - &found.backed_up;
         self.remove_backed_up(&mut lost, |other| *other != key)
             .await?;
@@ -94,8 +95,10 @@ impl Scrubber<'_> {
         &mut self,
         after: Option<[u8; 32]>,
     ) -> Result<Option<ScrubPosition>, BackupError> {
-        let (store, space) = (self.store, self.space);
-        let (mut unlisted, mut after) = (HashSet::new(), after.map(ContentId::from_digest));
+        let store = self.store;
+        let space = self.space;
+        let mut unlisted = HashSet::new();
+        let mut after = after.map(ContentId::from_digest);
         for _ in 0..COVERAGE_PAGES {
             let page = store.version_ids(space, after, PAGE_SIZE).await?;
             after = page.get(PAGE_SIZE - 1).copied();
@@ -129,7 +132,8 @@ impl Scrubber<'_> {
 
     /// Finds the versions that only unrecorded segments or quarantined copies have.
     pub(super) async fn check_unrestored(&mut self, row: &KeptSpace) -> Result<(), BackupError> {
-        let (store, space) = (self.store, self.space);
+        let store = self.store;
+        let space = self.space;
         let unrecorded = if self.checked.segments {
             UnrecordedSegments::default()
         } else {
@@ -210,11 +214,13 @@ impl Scrubber<'_> {
     /// Reads a segment and the versions that its row lists.
     pub(super) async fn compare(&mut self, row: &SegmentRow) -> Result<Comparison, BackupError> {
         let segment = self.fetch(row).await?;
-        let (mut stored, mut remaining) = (Vec::new(), &row.versions[..]);
+        let mut stored = Vec::new();
+        let mut remaining = &row.versions[..];
         while let Some(page) = self.next_page(&mut remaining).await? {
             stored.extend(page);
         }
-        let (space, compared) = (*self.space, row.clone());
+        let space = *self.space;
+        let compared = row.clone();
         let check = move || compare(space, &compared, &stored, segment);
         let mut found = join_check(tokio::task::spawn_blocking(check)).await?;
         if !found.absent.is_empty() {

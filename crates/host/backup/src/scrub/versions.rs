@@ -38,7 +38,8 @@ impl Scrubber<'_> {
         number: i64,
         from: Option<(u64, [u8; 32])>,
     ) -> Result<Option<ScrubPosition>, BackupError> {
-        let (store, space) = (self.store, self.space);
+        let store = self.store;
+        let space = self.space;
         let Some(collection) = store.next_collection(space, number).await? else {
             return Ok(None);
         };
@@ -60,7 +61,8 @@ impl Scrubber<'_> {
                 to: ends(&runs, index),
             });
         let spans: Vec<Span> = spans.collect();
-        let (mut differing, mut items) = (Vec::new(), Vec::new());
+        let mut differing = Vec::new();
+        let mut items = Vec::new();
         for depth in Depth::ALL {
             let found = store.items(space, &collection.name, depth, &spans).await?;
             for (index, (items, run)) in found.iter().zip(&runs).enumerate() {
@@ -95,8 +97,11 @@ impl Scrubber<'_> {
 
     /// Whether the sums of a collection differ from those of its runs, although no commit changed them.
     async fn is_total_wrong(&self, collection: &CollectionRow) -> Result<bool, StoreError> {
-        let (store, space, number) = (self.store, self.space, collection.number);
-        let (mut remaining, mut from) = (collection.sums, None);
+        let store = self.store;
+        let space = self.space;
+        let number = collection.number;
+        let mut remaining = collection.sums;
+        let mut from = None;
         loop {
             let runs = store
                 .run_page(space, number, from, RUNS_PER_QUERY + 1)
@@ -119,8 +124,10 @@ impl Scrubber<'_> {
             .map(|it| (ContentId::from_digest(it.id), it.timestamp));
         let ids: Vec<ContentId> = timestamps.clone().map(|(id, _)| id).collect();
         let timestamps: Arc<HashMap<_, _>> = Arc::new(timestamps.collect());
-        let (mut remaining, mut running) = (&ids[..], VecDeque::new());
-        let (mut found, mut cost) = (Vec::new(), 0);
+        let mut remaining = &ids[..];
+        let mut running = VecDeque::new();
+        let mut found = Vec::new();
+        let mut cost = 0;
         while let Some(versions) = self.next_page(&mut remaining).await? {
             self.report.versions += versions.len() as u64;
             cost += (versions
@@ -187,7 +194,8 @@ impl Scrubber<'_> {
         if let Some(checker) = &self.checker {
             return Ok(Arc::clone(checker));
         }
-        let (store, space) = (self.store, self.space);
+        let store = self.store;
+        let space = self.space;
         let is_small =
             store.access_bytes(space).await? <= self.throttle.slice_bytes / HISTORY_SHARE;
         let constitution = parse_constitution(*space, &row.constitution).filter(|_| is_small);

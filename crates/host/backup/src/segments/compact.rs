@@ -162,7 +162,8 @@ impl Compaction {
         new_writer_id: WriterId,
         now: u64,
     ) -> Result<CompactionStats, BackupError> {
-        let (lease, space) = (&self.lease, &self.space);
+        let lease = &self.lease;
+        let space = &self.space;
         let mut stats = CompactionStats::default();
         let mut replacement = SegmentReplacement::default();
         if let Some(old) = self.steps.pop_front() {

@@ -7,7 +7,8 @@ use rows::StoredVersion;
 
 /// The JSON encoding of a stored version, as it appears in a segment.
 pub(crate) fn encode_version(version: &StoredVersion) -> Vec<u8> {
-    let (proof, body) = (version.proof.as_deref(), version.body.as_deref());
+    let proof = version.proof.as_deref();
+    let body = version.body.as_deref();
     join(&version.envelope, proof, body)
 }
 
@@ -106,7 +107,8 @@ mod tests {
     fn segment_contains_versions_in_wire_format() {
         let versions = [version(1, Some(3)), version(2, None)];
         let packed = pack(10_000, &versions);
-        let (one, two) = (versions[0].id, versions[1].id);
+        let one = versions[0].id;
+        let two = versions[1].id;
         let expected = format!(
             "{{\"v\":8,\"versions\":[{{\"body\":\"xxx\",\"id\":\"{one}\",\"seq\":0}},{{\"proof\":{{\"sig\":1}},\"id\":\"{two}\",\"seq\":0}}]}}"
         );

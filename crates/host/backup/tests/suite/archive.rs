@@ -479,7 +479,9 @@ async fn invalid_archive_is_rejected_with_a_reason() {
 
 #[test]
 fn oversized_chunk_list_is_rejected_before_the_import_starts() {
-    let (space, writer, file) = (ContentId::of(b"a space"), "ab".repeat(16), "cd".repeat(32));
+    let space = ContentId::of(b"a space");
+    let writer = "ab".repeat(16);
+    let file = "cd".repeat(32);
     let path = format!("files/{space}/{writer}/{file}.list");
     let archive = |size| tar_with_file(&path, &vec![0; size], &[]);
     assert!(open_archive(&archive(256 << 10)).is_ok());

@@ -246,7 +246,8 @@ async fn missing_upload_is_distinguished_from_a_bucket_failure(backends: Backend
 async fn missing_or_truncated_file_reads_as_none(backends: Backends) {
     let setup = Setup::new(backends).await;
     let file = TestFile::new(4, 2 * CHUNK_SIZE as usize + 5);
-    let (size, location) = (file.bytes.len() as u64, &file.location);
+    let size = file.bytes.len() as u64;
+    let location = &file.location;
     for (backend, objects) in setup.backends().await {
         let bucket = HostBucket::new(objects, "").unwrap();
         assert_eq!(read(&bucket, location, 0..size).await, None, "{backend}");
@@ -320,7 +321,8 @@ async fn corrupt_chunk_list_read_is_retried() {
     let provider = FlakyBucket::without_faults(Arc::new(InMemory::new()));
     let bucket = HostBucket::new(Arc::new(provider.clone()), "").unwrap();
     let file = TestFile::new(6, 1_000_000);
-    let (size, location) = (file.bytes.len() as u64, &file.location);
+    let size = file.bytes.len() as u64;
+    let location = &file.location;
     bucket.put_chunk_list(location, &file.list).await.unwrap();
     provider.corrupt_reads(2);
     let found = bucket.chunk_list(location, size).await.unwrap();

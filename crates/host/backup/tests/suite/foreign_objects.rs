@@ -22,7 +22,8 @@ fn space() -> ContentId {
 
 /// Each suffix appended to every folder below `prefix`, plus near misses of the host's keys.
 fn foreign_keys(suffixes: &[&str]) -> Vec<String> {
-    let (space, writer) = (space(), hex::encode(&WRITER));
+    let space = space();
+    let writer = hex::encode(&WRITER);
     let mut keys = vec![
         format!("prefix-2/host/carried/{space}.json"),
         format!("prefix/nested/host/carried/{space}.json"),
@@ -108,7 +109,9 @@ async fn markers_and_unparsable_keys_on_garage_are_ignored_and_kept() {
         "/Icon%0D",
         "/a%01",
     ]);
-    let (space, writer, segment) = (space(), hex::encode(&WRITER), SegmentName::new(2, b""));
+    let space = space();
+    let writer = hex::encode(&WRITER);
+    let segment = SegmentName::new(2, b"");
     keys.push(format!("prefix/host/purge/{space}.json/"));
     keys.push(format!("prefix/{space}/{writer}/{segment}/"));
     for key in &keys {

@@ -56,9 +56,11 @@ fn open(objects: &Arc<InMemory>) -> HostBucket {
 
 /// A segment of the carry space with passes for the public and the private space.
 fn passes() -> Vec<u8> {
-    let (carry, carry_key) = (space("carry").id(), space_key("carry", "key"));
+    let carry = space("carry").id();
+    let carry_key = space_key("carry", "key");
     let pass = |name| {
-        let (record_key, body) = (pass_key(&space(name).id()), pass_body(&space(name), None));
+        let record_key = pass_key(&space(name).id());
+        let body = pass_body(&space(name), None);
         let record = Record {
             space: carry,
             collection: PASSES,
@@ -77,14 +79,16 @@ fn passes() -> Vec<u8> {
 async fn reference_bucket() -> Arc<InMemory> {
     let objects = Arc::new(InMemory::new());
     for (name, invite) in [("subscription", carry_invite()), ("other", "old".into())] {
-        let (owner, carry) = (did("account").to_string(), space("carry").id().to_string());
+        let owner = did("account").to_string();
+        let carry = space("carry").id().to_string();
         let document = json!({
             "id": account(name).to_string(), "paidUntil": NOW + DAY, "since": NOW - DAY,
             "carry": { "account": owner, "space": carry, "invite": invite },
         });
         put(&objects, &document_name(&account(name)), &document).await;
     }
-    let (payer, debtor) = (account("subscription"), SubscriptionId::Space(dummy_id(1)));
+    let payer = account("subscription");
+    let debtor = SubscriptionId::Space(dummy_id(1));
     for (id, balance) in [(payer, 700), (debtor, -200)] {
         let fund = json!({ "balance": balance, "at": NOW - DAY });
         put(&objects, &fund_key(&id), &fund).await;
@@ -105,7 +109,8 @@ async fn reference_bucket() -> Arc<InMemory> {
 }
 
 async fn migrate(bucket: &HostBucket) -> Result<MigrationReport, BucketError> {
-    let (secret, policy) = (secret(), Policy::paid());
+    let secret = secret();
+    let policy = Policy::paid();
     let migration = Migration::read(bucket, &secret).await?;
     let report = migration.report();
     let write = migration.write(bucket, &secret, &policy, NEW_DATABASE, NOW);
@@ -113,7 +118,8 @@ async fn migrate(bucket: &HostBucket) -> Result<MigrationReport, BucketError> {
 }
 
 async fn assert_converted(objects: &Arc<InMemory>) {
-    let (bucket, secret) = (open(objects), secret());
+    let bucket = open(objects);
+    let secret = secret();
     assert!(!bucket.needs_migration().await.unwrap());
     let checkpoint = Path::from(format!("{PREFIX}/host/checkpoint/1"));
     objects.head(&checkpoint).await.unwrap();
@@ -199,7 +205,8 @@ async fn a_conversion_that_is_killed_at_any_request_stays_pending_and_can_be_rep
 async fn unreadable_objects_are_reported_and_nothing_is_written() {
     let objects = reference_bucket().await;
     let bucket = open(&objects);
-    let (carry, writer) = (space("carry").id(), "ab".repeat(16));
+    let carry = space("carry").id();
+    let writer = "ab".repeat(16);
     let segment = bucket.put_segment(&carry, &WRITER, 2, "{").await.unwrap();
     let mut damaged = vec![
         format!("{carry}/{writer}/{segment}"),
@@ -225,10 +232,8 @@ async fn a_bucket_with_only_a_ledger_is_neither_empty_nor_a_reference_hosts() {
     let bucket = open(&Arc::new(InMemory::new()));
     bucket.put_heartbeat(NOW, &secret(), [0; 12]).await.unwrap();
     assert!(bucket.is_empty().await.unwrap());
-    let (id, entry) = (
-        account("other"),
-        minca_hosting::migration::spent_payment("card:1", NOW),
-    );
+    let id = account("other");
+    let entry = minca_hosting::migration::spent_payment("card:1", NOW);
     bucket
         .put_ledger_entry(&id, &entry, &secret())
         .await

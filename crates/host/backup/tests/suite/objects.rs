@@ -78,10 +78,8 @@ async fn segment_keys_match_the_test_vectors(backends: Backends) {
     for store in setup(backends).await.stores {
         let bucket = HostBucket::new(Arc::clone(&store), "").unwrap();
         for case in cases {
-            let (text, counter) = (
-                case["text"].as_str().unwrap(),
-                case["counter"].as_u64().unwrap(),
-            );
+            let text = case["text"].as_str().unwrap();
+            let counter = case["counter"].as_u64().unwrap();
             let name = bucket
                 .put_segment(&space(), &WRITER, counter, text.as_bytes().to_vec())
                 .await
@@ -182,8 +180,8 @@ fn sample_metadata(number: usize, revision: u64) -> (SpaceMetadata, Value) {
 async fn space_metadata_round_trips(backends: Backends) {
     for store in setup(backends).await.stores {
         let bucket = HostBucket::new(Arc::clone(&store), "").unwrap();
-        let ((public, public_json), (private, private_json)) =
-            (sample_metadata(0, 1), sample_metadata(1, 7));
+        let (public, public_json) = sample_metadata(0, 1);
+        let (private, private_json) = sample_metadata(1, 7);
         assert!(bucket.put_metadata(&public).await.unwrap());
         assert!(bucket.put_metadata(&private).await.unwrap());
 
@@ -264,7 +262,8 @@ async fn metadata_revision_never_decreases(backends: Backends) {
 async fn unreadable_metadata_does_not_end_the_listing(backends: Backends) {
     for store in setup(backends).await.stores {
         let bucket = HostBucket::new(Arc::clone(&store), "").unwrap();
-        let ((good, space_json), (other, _)) = (sample_metadata(0, 1), sample_metadata(1, 1));
+        let (good, space_json) = sample_metadata(0, 1);
+        let (other, _) = sample_metadata(1, 1);
         let key = format!("host/carried/{}.json", good.space);
         let mut forged = space_json.clone();
         forged["name"] = json!("Another name");

@@ -85,7 +85,8 @@ impl Setup {
             }),
             ..Site::default()
         };
-        let (bucket, store) = (self.bucket.clone(), Arc::clone(&self.store));
+        let bucket = self.bucket.clone();
+        let store = Arc::clone(&self.store);
         let guard = BucketGuard::new(bucket, store, site, LastRun::default(), Duration::ZERO);
         let bucket = self.bucket.clone().with_guard(Arc::new(guard));
         bucket.with_checkpoints(Arc::clone(&self.store), false)
@@ -143,7 +144,8 @@ async fn faulty_reads_of_checkpoints_neither_start_nor_hide_a_recovery() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn lasting_faulty_reads_overwrite_no_checkpoint() {
-    let (setup, rolled_back) = (Setup::new(1).await, Setup::new(0).await);
+    let setup = Setup::new(1).await;
+    let rolled_back = Setup::new(0).await;
     setup.objects.corrupt_reads(usize::MAX);
     assert!(
         setup

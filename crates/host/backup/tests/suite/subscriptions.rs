@@ -43,7 +43,8 @@ impl Setup {
         let seed = text(&vectors["keys"]["host"]["seed_base64url"]);
         let secret = BucketSecret::from_host_seed(&base64url::decode_exact(&seed).unwrap());
         let case = &vectors["sealed_subscription_document"];
-        let (name, document) = (text(&case["bucket_key"]), text(&case["bytes"]));
+        let name = text(&case["bucket_key"]);
+        let document = text(&case["bytes"]);
         let folder = tempfile::tempdir().unwrap();
         let objects = FolderStore::open(folder.path().join("bucket"), "host").await;
         let store = Store::open_sqlite(&folder.path().join("data"))
@@ -190,7 +191,8 @@ impl Setup {
 
     /// Raises the row's revision or deletes the row, and leaves the backup pending.
     async fn change(&self, revision: u64, deletes: bool) {
-        let (store, id) = (&self.store, &self.subscription.id);
+        let store = &self.store;
+        let id = &self.subscription.id;
         let row = Subscription {
             carry: None,
             ..self.at_revision(revision)
@@ -234,7 +236,8 @@ async fn step(mut future: Pin<&mut impl Future>) -> bool {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_leader_stalled_at_any_request_cannot_undo_its_successor() {
-    let (mut leader, mut former) = (Setup::new().await, Setup::new().await);
+    let mut leader = Setup::new().await;
+    let mut former = Setup::new().await;
     // The delay makes every request a point at which to stall.
     let delay = std::time::Duration::from_millis(1);
     let config = ThrottleConfig {

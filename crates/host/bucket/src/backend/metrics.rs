@@ -223,7 +223,8 @@ mod tests {
             inner: Arc::new(InMemory::new()),
             metrics: BucketMetrics::register(&Registry::new()).unwrap(),
         };
-        let (path, metrics) = (Path::from("a"), &objects.metrics);
+        let path = Path::from("a");
+        let metrics = &objects.metrics;
         objects.put(&path, "12345".into()).await.unwrap();
         objects.get_range(&path, 1..3).await.unwrap();
         objects.delete(&path).await.unwrap();
@@ -235,7 +236,8 @@ mod tests {
         assert_eq!(metrics.bytes_written.get(), 5);
         assert_eq!(metrics.bytes_read.get(), 2);
 
-        let (store, source) = ("test", "the second page failed".into());
+        let store = "test";
+        let source = "the second page failed".into();
         let pages = stream::iter([Ok(()), Err(Error::Generic { store, source })]).boxed();
         assert_eq!(objects.observe_stream("list", pages).count().await, 2);
         assert_eq!(metrics.operations.count("list", "error"), 1);

@@ -61,7 +61,8 @@ impl Bucket {
     pub async fn probe(&self) -> Result<(), ProbeError> {
         let mut nonce = [0; 8];
         getrandom::fill(&mut nonce).map_err(|error| ProbeStep::Put.error(error))?;
-        let (store, path) = (self.store(), self.path(&super::probe_key(&nonce)));
+        let store = self.store();
+        let path = self.path(&super::probe_key(&nonce));
         ProbeStep::Put.check(store.put(&path, CONTENT.into()).await)?;
 
         // Delete the object even if a step fails.

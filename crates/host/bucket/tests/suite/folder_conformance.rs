@@ -164,7 +164,8 @@ async fn assert_matches_in_memory(calls: &[Call]) {
     let (_folder, folder) = temp_store().await;
     let memory = InMemory::new();
     for call in calls {
-        let (in_folder, in_memory) = (apply(&folder, call).await, apply(&memory, call).await);
+        let in_folder = apply(&folder, call).await;
+        let in_memory = apply(&memory, call).await;
         assert_eq!(in_folder, in_memory, "{call:?} in {calls:?}");
     }
 }

@@ -44,10 +44,8 @@ async fn file_names_match_the_test_vectors() {
     let mut tried = 0;
     for case in cases {
         // A vector's key is one part of a blob key: its slashes are escaped.
-        let (text, name) = (
-            case["key"].as_str().unwrap(),
-            case["name"].as_str().unwrap(),
-        );
+        let text = case["key"].as_str().unwrap();
+        let name = case["name"].as_str().unwrap();
         if text.contains('/') {
             continue;
         }
@@ -189,7 +187,8 @@ async fn planted_links_are_neither_followed_nor_listed() {
     );
 
     for text in ["dir/secret", "a/file", "a/dangling", "a/loop/real"] {
-        let (read, head) = (store.get(&key(text)).await, store.head(&key(text)).await);
+        let read = store.get(&key(text)).await;
+        let head = store.head(&key(text)).await;
         assert!(
             matches!(read, Err(object_store::Error::NotFound { .. })),
             "{text}"
@@ -494,7 +493,8 @@ async fn resumable_upload_survives_restarts_for_a_week() {
 #[tokio::test]
 async fn incomplete_upload_is_not_published() {
     let folder = tempfile::tempdir().unwrap();
-    let (store, path) = (open(folder.path()).await, key("a"));
+    let store = open(folder.path()).await;
+    let path = key("a");
     let upload = store.create_multipart(&path).await.unwrap();
     let last = store.put_part(&path, &upload, 1, "last".into()).await;
     let last = last.unwrap();
@@ -509,7 +509,8 @@ async fn incomplete_upload_is_not_published() {
 async fn upload_id_cannot_escape_the_upload_directory() {
     let outside = tempfile::tempdir().unwrap();
     let folder = tempfile::tempdir().unwrap();
-    let (store, path) = (open(folder.path()).await, key("a"));
+    let store = open(folder.path()).await;
+    let path = key("a");
     store.create_multipart(&path).await.unwrap();
     let secret = outside.path().join("secret.tmp");
     std::fs::write(&secret, b"secret").unwrap();

@@ -71,7 +71,8 @@ async fn main() {
         count >= CHANGED,
         "expected at least {CHANGED} subscriptions"
     );
-    let (server, folder) = (Server::with_default_wal(), tempfile::tempdir().unwrap());
+    let server = Server::with_default_wal();
+    let folder = tempfile::tempdir().unwrap();
     let options = PostgresOptions::new(&server.url(), 16, Duration::from_secs(60)).unwrap();
     migrate(&options, Some(1)).await.unwrap();
     let store = Arc::new(Store::open_postgres(&options).await.unwrap());

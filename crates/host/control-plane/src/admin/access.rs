@@ -106,7 +106,8 @@ impl Authenticator {
             Some(it) => event = event.target(it.name),
             None => {}
         }
-        let (store, now) = (&self.context.store, (self.context.clock)());
+        let store = &self.context.store;
+        let now = (self.context.clock)();
         let key = ContentId::of(b"failed logins");
         let limit = RateLimit::per_hour(FAILED_LOGINS_PER_HOUR);
         let message = "the token is wrong, has expired or was revoked";
@@ -142,9 +143,11 @@ impl Admin {
     /// Adds these operations to `request` as an extension, if the operator's role allows its route.
     pub(super) fn authorize(self: Arc<Self>, request: &mut Request) -> Result<(), AdminError> {
         let path = request.extensions().get().map_or("", MatchedPath::as_str);
-        let (required, role) = (required_role(request.method(), path), self.operator.role);
+        let required = required_role(request.method(), path);
+        let role = self.operator.role;
         if role < required {
-            let (required, role) = (required.name(), role.name());
+            let required = required.name();
+            let role = role.name();
             let message = format!("this needs the role {required}, and your role is {role}");
             return Err(AdminError::new(StatusCode::FORBIDDEN, message));
         }

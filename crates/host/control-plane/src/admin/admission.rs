@@ -195,7 +195,8 @@ impl Admin {
         is_admitted: bool,
     ) -> Result<(), AdminError> {
         let event = AuditEvent::new(if is_admitted { "allow" } else { "deny" }).target(account);
-        let (admin, admission) = (Arc::clone(self), DecisionContent::Admission(account));
+        let admin = Arc::clone(self);
+        let admission = DecisionContent::Admission(account);
         let update = self.audited(event, async move {
             if is_admitted {
                 admin.decide(&admission).await?;

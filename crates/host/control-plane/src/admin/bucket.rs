@@ -19,7 +19,8 @@ use super::error::AdminError;
 pub(super) async fn flush(
     Extension(admin): Extension<Arc<Admin>>,
 ) -> Result<StatusCode, AdminError> {
-    let (control, service) = (admin.control.clone(), Arc::clone(&admin.records));
+    let control = admin.control.clone();
+    let service = Arc::clone(&admin.records);
     let flushed = admin.audited(AuditEvent::new("flush"), async move {
         control.flush().await?;
         if !service.flush().await {
@@ -97,7 +98,8 @@ pub(super) async fn request_repair(
     Extension(admin): Extension<Arc<Admin>>,
     Query(scope): Query<RepairScope>,
 ) -> Result<Json<RepairProgress>, AdminError> {
-    let (control, spaces) = (admin.control.clone(), scope.spaces()?);
+    let control = admin.control.clone();
+    let spaces = scope.spaces()?;
     let event = AuditEvent::new("repair").target(&scope.spaces);
     let requested = admin.audited(
         event,

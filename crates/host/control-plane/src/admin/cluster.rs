@@ -134,8 +134,10 @@ impl From<&ClusterSnapshot> for ClusterView {
 
 /// The outages and the warnings of a [`ClusterView`].
 fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
-    let (mut outages, mut warnings) = (Vec::new(), Vec::new());
-    let (shards, fronts) = (snapshot.shards.len(), snapshot.fronts().count());
+    let mut outages = Vec::new();
+    let mut warnings = Vec::new();
+    let shards = snapshot.shards.len();
+    let fronts = snapshot.fronts().count();
     let owned = |worker: &WorkerStatus| snapshot.shards_of(worker.info.id).count();
     let unserved = shards - snapshot.workers.iter().map(owned).sum::<usize>();
     if unserved > 0 {
@@ -145,7 +147,8 @@ fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
         outages.push("No front-end is running.".to_owned());
     }
     for worker in &snapshot.workers {
-        let (id, name) = (worker.info.id, &worker.info.name);
+        let id = worker.info.id;
+        let name = &worker.info.name;
         if let Some((rank, fault)) = snapshot.worker_fault(id) {
             let is_outage = rank == Rank::NoSync && owned(worker) > 0;
             let list = if is_outage {
@@ -180,7 +183,8 @@ fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
             } else {
                 &mut warnings
             };
-            let (missed, all) = (missed.len(), reachable.len());
+            let missed = missed.len();
+            let all = reachable.len();
             list.push(format!(
                 "{subject}: it cannot reach {missed} of {all} workers."
             ));
@@ -264,7 +268,8 @@ async fn set_draining(
     let store = Arc::clone(&admin.store);
     let snapshot = store.cluster_snapshot().await?;
     let worker = find_worker(&snapshot.workers, selector)?;
-    let (id, view) = (worker.info.id, WorkerView::new(&snapshot, worker));
+    let id = worker.info.id;
+    let view = WorkerView::new(&snapshot, worker);
     let mut others = snapshot.workers.iter().filter(|other| other.info.id != id);
     let is_last = others.all(|other| !other.is_active());
     let event = AuditEvent::new(if draining { "drain" } else { "drain undo" });

@@ -146,7 +146,8 @@ impl Admin {
         plan: &ErasurePlan,
         addresses: &[String],
     ) -> Result<Vec<String>, AdminError> {
-        let (service, mut warnings) = (self.service()?, Vec::new());
+        let service = self.service()?;
+        let mut warnings = Vec::new();
         let is_other = |id: &SubscriptionId| !plan.ids.contains(id);
         for subscription in &plan.subscriptions {
             let balance = subscription

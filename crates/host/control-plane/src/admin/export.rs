@@ -119,7 +119,8 @@ impl Admin {
         &self,
         ids: &[SubscriptionId],
     ) -> Result<(BTreeSet<ContentId>, Vec<Value>), AdminError> {
-        let (mut spaces, mut descriptions) = (BTreeSet::new(), Vec::new());
+        let mut spaces = BTreeSet::new();
+        let mut descriptions = Vec::new();
         for id in ids {
             let subscription = self.require_subscription(id).await?;
             if let Some(referrer) = subscription.referrer_id() {

@@ -112,7 +112,8 @@ impl Deref for Admin {
 impl Admin {
     /// Makes a decision and backs it up.
     async fn decide(&self, content: &DecisionContent) -> Result<(), AdminError> {
-        let (by, at) = (&self.operator.name, (self.clock)());
+        let by = &self.operator.name;
+        let at = (self.clock)();
         self.store.decide(content, by, at).await?;
         self.records.back_up_decision(&content.key()).await;
         Ok(())

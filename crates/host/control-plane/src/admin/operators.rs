@@ -62,7 +62,8 @@ impl OperatorView {
 pub(super) async fn list_operators(
     Extension(admin): Extension<Arc<Admin>>,
 ) -> Result<Json<Vec<OperatorView>>, AdminError> {
-    let (decisions, now) = (admin.store.operators().await?, (admin.clock)());
+    let decisions = admin.store.operators().await?;
+    let now = (admin.clock)();
     let views = decisions.into_iter().filter_map(|it| match it.content {
         DecisionContent::Operator(operator) => Some(OperatorView::new(operator, now)),
         _ => None,
@@ -95,7 +96,8 @@ pub(super) async fn add_operator(
             "expected 1 to {MAX_DAYS} days"
         )));
     }
-    let (now, token) = ((admin.clock)(), new_secret(&name)?);
+    let now = (admin.clock)();
+    let token = new_secret(&name)?;
     if admin
         .named_operator(&name)
         .await?
@@ -113,10 +115,8 @@ pub(super) async fn add_operator(
         token_hash: ContentId::of(token.as_bytes()),
         expires_at: now + days * DAY,
     };
-    let (caller, content) = (
-        Arc::clone(&admin),
-        DecisionContent::Operator(operator.clone()),
-    );
+    let caller = Arc::clone(&admin);
+    let content = DecisionContent::Operator(operator.clone());
     admin
         .audited(event, async move { caller.decide(&content).await })
         .await?;
@@ -134,7 +134,8 @@ pub(super) async fn revoke_operator(
 ) -> Result<StatusCode, AdminError> {
     let operator = admin.named_operator(&name).await?;
     let operator = operator.ok_or_else(|| AdminError::not_found("no operator has this name"))?;
-    let (caller, content) = (Arc::clone(&admin), DecisionContent::Operator(operator));
+    let caller = Arc::clone(&admin);
+    let content = DecisionContent::Operator(operator);
     let event = AuditEvent::new("operator revoke").target(name);
     admin
         .audited(event, async move { caller.withdraw(&content).await })

@@ -108,7 +108,8 @@ impl Admin {
         limit: usize,
     ) -> Result<Vec<SubscriptionView>, AdminError> {
         let service = self.service()?;
-        let (policy, now) = (&service.policy(), service.subscription_time().await?);
+        let policy = &service.policy();
+        let now = service.subscription_time().await?;
         let found = self.store.search_subscriptions(search, policy, now, limit);
         let view = |found: &SubscriptionMatch| SubscriptionView {
             bytes: Some(found.bytes),
@@ -169,7 +170,8 @@ impl Admin {
 
 fn ambiguous(ids: &[SubscriptionId]) -> AdminError {
     let listed = Vec::from_iter(ids.iter().take(LISTED_CANDIDATES).map(ToString::to_string));
-    let (count, listed) = (ids.len(), listed.join(", "));
+    let count = ids.len();
+    let listed = listed.join(", ");
     AdminError::conflict(format!(
         "this matches {count} subscriptions, which may belong to different people, so name one of \
          them: {listed}"

@@ -190,7 +190,8 @@ impl Admin {
         let found = self.store.references(&id).await?;
         let mut found =
             found.ok_or_else(|| AdminError::not_found("this host has no record of the space"))?;
-        let (mut limit, mut references) = (None, Vec::new());
+        let mut limit = None;
+        let mut references = Vec::new();
         if let Some(service) = &self.service {
             limit = service.shared_space_status(id).await?;
             let notice = service.offline_notice(&id).await?;
@@ -255,7 +256,8 @@ impl Admin {
     }
 
     fn stored_space<'a>(&'a self, space: ContentId, policy: Option<&'a Policy>) -> StoredSpace<'a> {
-        let (store, limits) = (&*self.store, self.space_limits);
+        let store = &*self.store;
+        let limits = self.space_limits;
         StoredSpace {
             store,
             policy,
@@ -299,7 +301,8 @@ impl Admin {
             ));
         }
         if let Some(ending) = subscription.lifecycle.ending() {
-            let (date, cause) = (ending.at.date(), ending.cause.as_str());
+            let date = ending.at.date();
+            let cause = ending.cause.as_str();
             return Ok(Some(format!(
                 "the subscription ended on {date} (cause: {cause})"
             )));

@@ -137,7 +137,8 @@ pub(super) async fn remove_space(
     if query.delete {
         event = event.detail("delete");
     }
-    let (control, store) = (admin.control.clone(), Arc::clone(&admin.store));
+    let control = admin.control.clone();
+    let store = Arc::clone(&admin.store);
     let removed = admin.audited(event, async move {
         let was_hosted = if query.delete {
             control.delete(space).await?

@@ -147,10 +147,8 @@ pub(super) async fn list_limited(
     Query(query): Query<ListSubscriptionsQuery>,
 ) -> Result<Json<Vec<SubscriptionDetails>>, AdminError> {
     admin.service()?;
-    let (mut after, mut limited) = (
-        query.after.as_deref().map(parse_id).transpose()?,
-        Vec::new(),
-    );
+    let mut after = query.after.as_deref().map(parse_id).transpose()?;
+    let mut limited = Vec::new();
     loop {
         let page = admin
             .store
@@ -239,7 +237,8 @@ impl Admin {
         id: &SubscriptionId,
     ) -> Result<SubscriptionDetails, AdminError> {
         let service = self.service()?;
-        let (policy, now) = (&service.policy(), service.subscription_time().await?);
+        let policy = &service.policy();
+        let now = service.subscription_time().await?;
         let found = self.require_subscription(id).await?;
         let usage = self.usage(&found, policy).await?;
         let bytes = usage.as_ref().map_or(0, |usage| usage.bytes);

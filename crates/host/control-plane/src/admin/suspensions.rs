@@ -161,7 +161,8 @@ pub(super) async fn take_down(
     Path(space): Path<String>,
     Json(request): Json<TakedownRequest>,
 ) -> Result<Json<SpaceView>, AdminError> {
-    let (space, reason) = (parse_space(&space)?, parse_reason(&request.reason)?);
+    let space = parse_space(&space)?;
+    let reason = parse_reason(&request.reason)?;
     let before = admin.space(space).await?;
     if request.erase && before.references.iter().any(|it| it.is_carry_space) {
         return Err(AdminError::conflict(
@@ -173,12 +174,14 @@ pub(super) async fn take_down(
     } else {
         "takedown"
     });
-    let (caller, target) = (Arc::clone(&admin), SuspensionTarget::Space(space));
+    let caller = Arc::clone(&admin);
+    let target = SuspensionTarget::Space(space);
     let update = admin.audited(event.target(space).detail(&reason), async move {
         caller
             .decide(&DecisionContent::Suspension(target, Some(reason)))
             .await?;
-        let (by, at) = (&caller.operator.name, (caller.clock)());
+        let by = &caller.operator.name;
+        let at = (caller.clock)();
         if request.erase
             && let Some(key) = caller.store.erase_space(&space, by, at).await?
         {

@@ -34,7 +34,8 @@ impl FormatNumber for u64 {
     }
 
     fn size(self) -> String {
-        let (mut value, mut unit) = (self as f64, "B");
+        let mut value = self as f64;
+        let mut unit = "B";
         for larger in ["kB", "MB", "GB", "TB", "PB"] {
             if value >= 999.5 {
                 (value, unit) = (value / 1_000.0, larger);
@@ -85,10 +86,12 @@ pub(crate) trait FormatMoney {
 
 impl FormatMoney for i64 {
     fn dollars(self, decimals: u32) -> String {
-        let (step, per_dollar) = (10_u64.pow(6 - decimals), 10_u64.pow(decimals));
+        let step = 10_u64.pow(6 - decimals);
+        let per_dollar = 10_u64.pow(decimals);
         let steps = (self.unsigned_abs() + step / 2) / step;
         let sign = if self < 0 { "−" } else { "" };
-        let (whole, width) = ((steps / per_dollar).grouped(), decimals as usize);
+        let whole = (steps / per_dollar).grouped();
+        let width = decimals as usize;
         format!("{sign}${whole}.{:0width$}", steps % per_dollar)
     }
 }

@@ -165,7 +165,8 @@ async fn replaying_an_attach_or_detach_has_no_effect() {
 
 #[tokio::test]
 async fn a_rejected_attach_changes_no_subscription() {
-    let (subscriber, account) = (key("subscription"), key("account"));
+    let subscriber = key("subscription");
+    let account = key("account");
     let valid_body = attach_body(&account, None);
     let host = Host::start(&settings()).await;
     let unpaid = SignedCall::new("PUT", &subscriber, valid_body.clone(), NOW);
@@ -273,7 +274,8 @@ async fn restore_updates_an_outdated_database() {
         WriteOutcome::Written
     );
     let restore = async || {
-        let (bucket, secret) = (host.bucket().await, secret());
+        let bucket = host.bucket().await;
+        let secret = secret();
         restore_records(&copy, &bucket, &secret, &Policy::paid(), NOW)
             .await
             .unwrap()
@@ -399,7 +401,8 @@ async fn a_revision_reused_after_a_rollback_keeps_both_changes() {
         .write_subscription(&SubscriptionChange::new(&renewed, None))
         .await
         .unwrap();
-    let (bucket, secret) = (host.bucket().await, secret());
+    let bucket = host.bucket().await;
+    let secret = secret();
     for changed in [1, 0] {
         assert_eq!(
             restore_records(&rolled_back, &bucket, &secret, &Policy::paid(), NOW)

@@ -127,9 +127,11 @@ async fn limits_are_shared_survive_a_restart_and_ignore_unknown_keys() {
 #[tokio::test]
 #[ignore = "needs Postgres"]
 async fn a_request_writes_its_backup_without_a_leader_and_replays_have_no_effect_anywhere() {
-    let (cluster, settings) = (Cluster::start().await, settings());
+    let cluster = Cluster::start().await;
+    let settings = settings();
     let add_host = || cluster.add_host(&settings, Policy::free(None), || NOW);
-    let (follower, leader) = (add_host().await, add_host().await);
+    let follower = add_host().await;
+    let leader = add_host().await;
     let subscriber = key("subscription");
     let attach = SignedCall::new("PUT", &subscriber, attach_body(&key("account"), None), NOW);
     assert_eq!(status(&attach.send(&follower).await)["carrying"], true);
@@ -150,9 +152,11 @@ async fn a_request_writes_its_backup_without_a_leader_and_replays_have_no_effect
 #[tokio::test]
 #[ignore = "needs Postgres"]
 async fn only_the_current_leader_runs_jobs_and_any_instance_sweeps_on_request() {
-    let (cluster, settings) = (Cluster::start().await, settings());
+    let cluster = Cluster::start().await;
+    let settings = settings();
     let add_host = || cluster.add_host(&settings, Policy::paid(), now);
-    let (old, new) = (add_host().await, add_host().await);
+    let old = add_host().await;
+    let new = add_host().await;
     let lapsed = Subscription::new(SubscriptionId::Account(key("subscription").did()), 1);
     let insert = SubscriptionChange::new(&lapsed, None);
     // Starts the retention clock before there is a subscription from 1970.
@@ -191,7 +195,8 @@ async fn only_the_current_leader_runs_jobs_and_any_instance_sweeps_on_request() 
 async fn an_operators_flush_and_the_last_workers_stop_include_subscriptions() {
     let cluster = Cluster::start().await;
     let host = cluster.add_host(&settings(), Policy::paid(), now).await;
-    let (bucket, secret) = (host.bucket().await, secret());
+    let bucket = host.bucket().await;
+    let secret = secret();
     let backups = || bucket.list_subscriptions(&secret).count();
     let subscribe = async |n| {
         let row = Subscription::new(SubscriptionId::Account(identity_key(&[n; 32]).did()), NOW);
@@ -222,7 +227,8 @@ async fn an_operators_flush_and_the_last_workers_stop_include_subscriptions() {
         address: None,
         version: "0".to_owned(),
     };
-    let (load, ttl) = (WorkerLoad::default(), Duration::from_secs(3_600));
+    let load = WorkerLoad::default();
+    let ttl = Duration::from_secs(3_600);
     host.store.heartbeat(&other, load, &[], ttl).await.unwrap();
     for (is_draining, expected) in [(false, 10), (true, 11)] {
         host.store

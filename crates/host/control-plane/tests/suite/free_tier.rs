@@ -88,7 +88,8 @@ impl Fixture {
     }
 
     async fn restart(&mut self, policy: Policy) {
-        let (store, folder) = (Arc::clone(&self.host.store), Arc::clone(&self.host.folder));
+        let store = Arc::clone(&self.host.store);
+        let folder = Arc::clone(&self.host.folder);
         self.host = Host::start_follower(store, folder, &settings(), policy, self.clock.1).await;
         self.round().await;
     }
@@ -195,7 +196,8 @@ impl Fixture {
             key: format!("card:{}", self.now()),
             event: Event::Payment(Money::from_cents(100 * dollars)),
         }];
-        let (store, terms) = (&self.host.store, policy(Some(TIER)).terms(&id, 0));
+        let store = &self.host.store;
+        let terms = policy(Some(TIER)).terms(&id, 0);
         store
             .append_to_ledger(&id, terms, &payment, self.now())
             .await
@@ -258,7 +260,8 @@ async fn an_account_gets_notice_loses_its_largest_space_pays_and_runs_out() {
     fixture.run_until(until - 1).await;
     assert_eq!(fixture.status("subscription").await["full"], notice);
     assert_eq!(fixture.hosted().await, [0, 1]);
-    let (store, space) = (Arc::clone(&fixture.host.store), numbered(1));
+    let store = Arc::clone(&fixture.host.store);
+    let space = numbered(1);
     let remaining = store::remaining_quota(&store, &policy(Some(TIER)), &space, until).await;
     assert_eq!(
         remaining.unwrap(),
@@ -279,10 +282,8 @@ async fn an_account_gets_notice_loses_its_largest_space_pays_and_runs_out() {
     fixture.round().await;
     assert_eq!(fixture.hosted().await, [0, 1, 2]);
     assert_eq!(fixture.references(numbered(1)).await.delete_at, None);
-    let (paid, runs_out) = (
-        fixture.status("subscription").await,
-        fixture.now() + 30 * DAY,
-    );
+    let paid = fixture.status("subscription").await;
+    let runs_out = fixture.now() + 30 * DAY;
     assert_eq!(
         (&paid["plan"], &paid["paidUntil"]),
         (&json!("paid"), &json!(runs_out))
@@ -337,8 +338,10 @@ async fn neither_a_clock_jump_nor_a_restore_ends_a_notice_or_an_idle_period_earl
 
     // The database may have been rolled back, and have lost later requests and notices.
     fixture.run_until(real_time()).await;
-    let (bucket, store) = (fixture.host.bucket().await, Arc::clone(&fixture.host.store));
-    let (policy, now) = (policy(Some(TIER)), fixture.now());
+    let bucket = fixture.host.bucket().await;
+    let store = Arc::clone(&fixture.host.store);
+    let policy = policy(Some(TIER));
+    let now = fixture.now();
     backup::restore_records(&store, &bucket, &secret(), &policy, now)
         .await
         .unwrap();
@@ -468,7 +471,8 @@ async fn accounts_get_a_grace_period_if_the_free_tier_is_off_after_a_restore() {
     let mut fixture = Fixture::start::<9>(policy(Some(TIER)), 20).await;
     fixture.subscribe("subscription", &[GB]).await;
     fixture.run_for(1).await;
-    let (bucket, store) = (fixture.host.bucket().await, Arc::clone(&fixture.host.store));
+    let bucket = fixture.host.bucket().await;
+    let store = Arc::clone(&fixture.host.store);
     let now = fixture.now();
     backup::restore_records(&store, &bucket, &secret(), &policy(Some(TIER)), now)
         .await

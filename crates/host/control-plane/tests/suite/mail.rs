@@ -375,7 +375,8 @@ async fn a_scanner_changes_nothing_and_a_post_confirms_or_unsubscribes() {
     let response = node.send_signed("POST", "remind", json).await;
     assert_eq!((response.status, body(&response)), (200, json!({})));
     let mail = &world.smtp.mails().await[0];
-    let (confirm, stop) = (confirm_link(mail), unsubscribe_link(mail));
+    let confirm = confirm_link(mail);
+    let stop = unsubscribe_link(mail);
     let scan = async || {
         let before = node.rows().await;
         for link in [confirm, stop] {
@@ -461,10 +462,8 @@ async fn unknown_subscriptions_have_their_own_daily_total() {
     assert_eq!(node.remind(200, "ann@a.example").await.status, 200);
 
     // One request at this rate uses up a whole day's budget.
-    let (total, limit) = (
-        secret().keyed_hash("remind total known"),
-        store::RateLimit::per_day(1),
-    );
+    let total = secret().keyed_hash("remind total known");
+    let limit = store::RateLimit::per_day(1);
     let charged = node
         .store
         .charge_rate_limit(&total, limit, now() + 3_600)
@@ -515,10 +514,8 @@ async fn a_failed_login_or_tls_handshake_sends_nothing_and_drops_no_address() {
     let node = world.node("data").await;
     node.set_paid_until(now() + DAY).await;
     world.enroll(&node, 1, "ann@a.example").await;
-    let (lease, plain) = (
-        acquire_leadership(&node.store).await,
-        SmtpServer::start(Security::None),
-    );
+    let lease = acquire_leadership(&node.store).await;
+    let plain = SmtpServer::start(Security::None);
     for url in [
         world.smtp.url().replace("p%40ss", "wrong"),
         world.smtp.url().replace("host:p%40ss@", ""),
@@ -585,12 +582,10 @@ async fn faulty_relay(server: SocketAddr) -> String {
             let has_dropped = Arc::clone(&has_dropped);
             tokio::spawn(async move {
                 let mut server = TcpStream::connect(server).await.unwrap();
-                let ((commands, mut to_client), (replies, mut to_server)) =
-                    (client.split(), server.split());
-                let (mut commands, mut replies) = (
-                    BufReader::new(commands).lines(),
-                    BufReader::new(replies).lines(),
-                );
+                let (commands, mut to_client) = client.split();
+                let (replies, mut to_server) = server.split();
+                let mut commands = BufReader::new(commands).lines();
+                let mut replies = BufReader::new(replies).lines();
                 loop {
                     let (line, to) = tokio::select! {
                         line = commands.next_line() => (line, &mut to_server),
@@ -643,10 +638,8 @@ async fn a_lost_reply_repeats_the_message_id_and_a_slow_recipient_blocks_no_othe
 #[tokio::test]
 #[ignore = "needs Postgres and Mailpit"]
 async fn two_leaders_and_leader_changes_on_postgres_send_each_mail_once() {
-    let (world, server) = (
-        World::new(Security::None).await,
-        testkit::postgres_server::Server::start(),
-    );
+    let world = World::new(Security::None).await;
+    let server = testkit::postgres_server::Server::start();
     let options = PostgresOptions::new(&server.url(), 8, Duration::from_secs(3_600)).unwrap();
     migrate(&options, Some(1)).await.unwrap();
     let open = async || {
@@ -669,7 +662,8 @@ async fn two_leaders_and_leader_changes_on_postgres_send_each_mail_once() {
     };
     // Each term ends as soon as one more mail is out, while others are in flight.
     loop {
-        let (before, _terms) = (sent(), [nodes[0].lead(lease), nodes[1].lead(lease)]);
+        let before = sent();
+        let _terms = [nodes[0].lead(lease), nodes[1].lead(lease)];
         if before >= 8 {
             nodes[0].until_recorded(1).await;
             nodes[1].until_scanned().await;
@@ -684,7 +678,8 @@ async fn two_leaders_and_leader_changes_on_postgres_send_each_mail_once() {
 #[ignore = "needs Mailpit"]
 async fn a_restore_repeats_no_mail_and_revives_no_unsubscribed_address() {
     let world = World::new(Security::None).await;
-    let (node, rolled_back) = (world.node("data").await, world.node("old").await);
+    let node = world.node("data").await;
+    let rolled_back = world.node("old").await;
     node.set_paid_until(now() + 10 * DAY).await;
     world.enroll(&node, 1, "ann@a.example").await;
     let bob = world.enroll(&node, 1, "bob@b.example").await;

@@ -279,8 +279,10 @@ async fn responses_match_the_test_vectors() {
     let vectors = vectors();
     let mut status_reads = 0;
     for case in vectors["signed_requests"].as_array().unwrap() {
-        let (method, path) = (text(&case["method"]), text(&case["path"]));
-        let (authorization, request_body) = (text(&case["authorization"]), text(&case["body"]));
+        let method = text(&case["method"]);
+        let path = text(&case["path"]);
+        let authorization = text(&case["authorization"]);
+        let request_body = text(&case["body"]);
         let response = host
             .request(method, path, Some(authorization), request_body.as_bytes())
             .await;
@@ -377,7 +379,8 @@ async fn the_description_is_public_and_lists_only_supported_features() {
 #[tokio::test]
 async fn unsigned_stale_or_altered_requests_are_rejected() {
     let host = Host::start(&settings()).await;
-    let (subscriber, other) = (key("subscription"), key("other"));
+    let subscriber = key("subscription");
+    let other = key("other");
     for signed_at in [NOW - 300, NOW + 300] {
         assert_eq!(
             host.status(&subscriber, &subscriber, signed_at)
@@ -454,7 +457,8 @@ async fn only_the_overall_rate_limit_applies_to_valid_status_reads() {
         let seconds: u64 = response.header("retry-after").unwrap().parse().unwrap();
         assert!((1..=60).contains(&seconds), "{seconds}");
     };
-    let (subscriber, other) = (key("subscription"), key("other"));
+    let subscriber = key("subscription");
+    let other = key("other");
     let host = Host::start(&settings).await;
     let get = async |host: &Host, path: &str| host.request("GET", path, None, b"").await;
     let space = format!(

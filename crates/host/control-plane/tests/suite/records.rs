@@ -78,7 +78,8 @@ impl Fixture {
             key: key.into(),
             event: Event::Payment(Money::from_cents(500)),
         });
-        let (store, secret) = (&fixture.store, &fixture.secret);
+        let store = &fixture.store;
+        let secret = &fixture.secret;
         store
             .merge_into_ledger(&id(0), &entries, false)
             .await
@@ -139,7 +140,8 @@ impl Fixture {
     }
 
     fn service(&self) -> SubscriptionService {
-        let (store, bucket) = (Arc::clone(&self.store), self.bucket.clone());
+        let store = Arc::clone(&self.store);
+        let bucket = self.bucket.clone();
         SubscriptionService::new(store, bucket, self.secret.clone(), Policy::paid(), || NOW)
     }
 
@@ -191,7 +193,8 @@ impl Fixture {
     }
 
     async fn contents(&self) -> BTreeMap<Path, Bytes> {
-        let (mut listed, mut all) = (self.memory.list(None), BTreeMap::new());
+        let mut listed = self.memory.list(None);
+        let mut all = BTreeMap::new();
         while let Some(object) = listed.try_next().await.unwrap() {
             let bytes = self.memory.get(&object.location).await.unwrap().bytes();
             all.insert(object.location, bytes.await.unwrap());
@@ -228,7 +231,8 @@ impl Fixture {
 #[tokio::test]
 async fn each_lost_or_damaged_object_is_found_and_written_again() {
     let fixture = Fixture::new().await;
-    let (rows, paths) = (fixture.rows().await, fixture.contents().await);
+    let rows = fixture.rows().await;
+    let paths = fixture.contents().await;
     assert_eq!(paths.len(), 5);
     let rehearsal = fixture
         .bucket
@@ -292,10 +296,8 @@ async fn each_lost_or_damaged_row_is_restored_and_never_replaces_its_backup() {
 #[tokio::test]
 async fn an_altered_head_changes_no_row() {
     let fixture = Fixture::new().await;
-    let (rows, path) = (
-        fixture.rows().await,
-        Path::parse(document_name(&id(0))).unwrap(),
-    );
+    let rows = fixture.rows().await;
+    let path = Path::parse(document_name(&id(0))).unwrap();
     let head = String::from_utf8(fixture.contents().await[&path].to_vec()).unwrap();
     fixture
         .put(&path, head.replace(r#""paidUntil":1"#, r#""paidUntil":2"#))
@@ -482,7 +484,8 @@ async fn a_failing_record_blocks_neither_later_records_nor_the_end_of_the_scrub(
 #[tokio::test]
 async fn without_hosting_the_leader_backs_up_records_and_serves_each_scrub_request() {
     let fixture = Fixture::new().await;
-    let (store, rows) = (&fixture.store, fixture.rows().await);
+    let store = &fixture.store;
+    let rows = fixture.rows().await;
     let metrics = jobs::JobMetrics::register(&instrumentation::Registry::new()).unwrap();
     let (_leadership, lease) = watch::channel(Some(super::acquire_leadership(store).await));
     fixture.subscribe(1).await;

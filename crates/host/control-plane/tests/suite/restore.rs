@@ -43,7 +43,8 @@ async fn neither_a_free_tier_account_nor_a_balance_starts_a_grace_period() {
     assert!(!starts_grace(&bucket, &with_free_tier).await);
 
     let id = SubscriptionId::Account(key("subscription").did());
-    let (entry, secret) = (spent_payment("card:1", NOW), secret());
+    let entry = spent_payment("card:1", NOW);
+    let secret = secret();
     let put = bucket.put_ledger_entry(&id, &entry, &secret);
     put.await.unwrap();
     assert!(!starts_grace(&bucket, &Policy::paid()).await);

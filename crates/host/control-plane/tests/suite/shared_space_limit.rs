@@ -51,7 +51,8 @@ async fn host_shared_space(host: &Host, club: &Constitution) {
     let attach = SignedCall::new("PUT", &key("subscription"), body, NOW);
     status(&attach.send(host).await);
     let carry_space = host.subscription_row().await.unwrap().carry.unwrap().space;
-    let (store, shards) = (&host.store, [host.store.shard_of(&carry_space)]);
+    let store = &host.store;
+    let shards = [host.store.shard_of(&carry_space)];
     let leases = store.acquire_leases(Holder([2; 16]), &shards, Duration::from_secs(600));
     let lease = leases.await.unwrap()[0];
     let changed = ChangedPass {
@@ -82,7 +83,8 @@ async fn a_space_over_the_limit_is_stopped_after_its_notice_until_it_pays() {
     static CLOCK: AtomicU64 = AtomicU64::new(NOW);
     let clock = || CLOCK.load(Relaxed);
     let host = start(clock).await;
-    let (club, subscriber) = (space("public"), key("subscription"));
+    let club = space("public");
+    let subscriber = key("subscription");
     let review = async || {
         host.service.review_shared_spaces().await.unwrap();
         assert!(host.service.billing_round().await.unwrap());
@@ -124,14 +126,16 @@ async fn a_space_over_the_limit_is_stopped_after_its_notice_until_it_pays() {
 
 #[tokio::test]
 async fn a_host_that_ends_its_free_tier_deletes_its_counts_and_limits() {
-    let (host, club) = (start(|| NOW).await, space("public"));
+    let host = start(|| NOW).await;
+    let club = space("public");
     host_shared_space(&host, &club).await;
     host.become_leader().await;
     testkit::eventually!(host.metrics.runs("shared_space_limit", "ok") > 0);
     assert!(host.space_status(&club).await["over"].is_array());
     host.jobs.stop().await;
 
-    let (store, folder) = (Arc::clone(&host.store), Arc::clone(&host.folder));
+    let store = Arc::clone(&host.store);
+    let folder = Arc::clone(&host.folder);
     let paid = Host::start_follower(store, folder, &settings(), Policy::paid(), || NOW).await;
     assert_eq!(paid.space_status(&club).await["usage"], Value::Null);
     paid.service.review_shared_spaces().await.unwrap();

@@ -74,7 +74,8 @@ impl Host {
 async fn a_space_is_hosted_with_its_own_pass_once_paid() {
     let host = Host::start(&settings()).await;
     let club = space("private");
-    let (first, later) = (space_key("key"), space_key("later_key"));
+    let first = space_key("key");
+    let later = space_key("later_key");
     let unknown = host.space_status(&club).await;
     assert_eq!(
         (&unknown["state"], &unknown["carrying"]),
@@ -122,7 +123,8 @@ async fn a_space_is_hosted_with_its_own_pass_once_paid() {
 #[tokio::test]
 async fn a_rejected_pass_creates_no_subscription() {
     let host = Host::start_with(&settings(), Policy::free(None), || NOW).await;
-    let (club, private) = (space("public"), space("private"));
+    let club = space("public");
+    let private = space("private");
     let other_spaces_pass = pass(&private, Some(&space_key("key")));
     for invalid_body in [&b"{}"[..], b"not JSON", &other_spaces_pass] {
         assert_error(&host.submit_pass(&club, invalid_body).await, 400);
@@ -227,7 +229,8 @@ async fn a_restored_space_survives_an_unreadable_document_or_pass() {
     let host = Host::start_with(&settings(), Policy::free(None), clock).await;
     // Only this test's sweeps run.
     host.jobs.stop().await;
-    let (club, current) = (space("private"), space_key("later_key").read_key().did());
+    let club = space("private");
+    let current = space_key("later_key").read_key().did();
     let backed_up = BackedUpSpace {
         space: NewSpace {
             read_key: Some(current),

@@ -173,7 +173,8 @@ impl Presence {
             *close_at = now + DISCONNECT_DELAY;
         } else {
             self.state = State::Gone;
-            let (peer, code) = (self.id, Close::Normal.code());
+            let peer = self.id;
+            let code = Close::Normal.code();
             out.push(Effect::Close { peer, code });
         }
         false

@@ -20,7 +20,9 @@ impl Engine {
                     .map(|peer| peer.sync.note_dependencies(missing))
                     .is_some()
             };
-            let (judge, cpu, out) = (&mut self.judge, &mut self.cpu, &mut self.out);
+            let judge = &mut self.judge;
+            let cpu = &mut self.cpu;
+            let out = &mut self.out;
             match self
                 .ingest
                 .judge_next(judge, cpu, &mut self.reads, now, out, on_deferred)

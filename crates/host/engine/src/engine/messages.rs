@@ -188,7 +188,9 @@ impl Engine {
                     .on_who(payload, now, &mut self.out)
             }
             PeerMessage::Sync(message) if peer.connection.is_open() => {
-                let (sync, sets, ingest) = (&mut peer.sync, &mut self.sets, &self.ingest);
+                let sync = &mut peer.sync;
+                let sets = &mut self.sets;
+                let ingest = &self.ingest;
                 let io = &mut peer
                     .connection
                     .io(&self.judge, &mut self.cpu, &mut self.out, now);
@@ -256,7 +258,8 @@ impl Engine {
 
     pub(super) fn tick_peers(&mut self, now: Millis) {
         for (id, peer) in self.peers.iter_mut() {
-            let (has_input, is_open) = (!peer.inbox.is_empty(), peer.connection.is_open());
+            let has_input = !peer.inbox.is_empty();
+            let is_open = peer.connection.is_open();
             let io = &mut peer
                 .connection
                 .io(&self.judge, &mut self.cpu, &mut self.out, now);

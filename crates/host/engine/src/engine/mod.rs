@@ -216,7 +216,8 @@ impl Engine {
                 break;
             }
         }
-        let (reads, out) = (&mut self.reads, &mut self.out);
+        let reads = &mut self.reads;
+        let out = &mut self.out;
         self.ingest.report_restored(out);
         self.sets.poll(self.ingest.pipeline(), reads, out);
         // A restore finds most files in the bucket.
@@ -382,7 +383,8 @@ impl Engine {
 
     /// Estimates the space's memory use, in time linear in the number of peers.
     pub fn memory(&self) -> MemoryEstimate {
-        let (ingest, sets) = (self.ingest.memory(), self.sets.memory());
+        let ingest = self.ingest.memory();
+        let sets = self.sets.memory();
         let pinned = self.judge.memory() + self.fetcher.memory() + self.peers.memory();
         MemoryEstimate {
             bytes: memory::ENGINE + pinned + ingest.bytes + sets.bytes,

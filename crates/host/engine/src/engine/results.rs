@@ -96,7 +96,8 @@ impl Engine {
     ) {
         if let Some((Read::Items(collection, depth), items)) = self.finish_read(job, items, now) {
             let charge = |id, micros| self.peers.charge(id, micros, &self.judge, &mut self.cpu);
-            let (key, pipeline) = ((collection, depth), self.ingest.pipeline());
+            let key = (collection, depth);
+            let pipeline = self.ingest.pipeline();
             if self.sets.on_items_read(job, key, items, pipeline, charge) {
                 self.out.push(Effect::ReportMissingRows);
                 // A concurrent commit can shrink only the shallow set. Otherwise the peer would be
@@ -177,13 +178,16 @@ impl Engine {
                     .record_outcome(version.id(), version.collection(), true);
             }
         }
-        let (cpu, out) = (&mut self.cpu, &mut self.out);
+        let cpu = &mut self.cpu;
+        let out = &mut self.out;
         self.ingest
             .on_verified(job, outcomes, &discarded, notes_checked, cpu, out);
     }
 
     pub(super) fn on_file_event(&mut self, event: FileEvent, now: Millis) {
-        let (fetcher, reads, out) = (&mut self.fetcher, &mut self.reads, &mut self.out);
+        let fetcher = &mut self.fetcher;
+        let reads = &mut self.reads;
+        let out = &mut self.out;
         match event {
             FileEvent::PendingListed {
                 job,

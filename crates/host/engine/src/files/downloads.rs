@@ -172,7 +172,8 @@ impl Downloads {
         io: &mut PeerIo<'_>,
         config: &EngineConfig,
     ) {
-        let (job, now) = (io.out().next_job(), io.now());
+        let job = io.out().next_job();
+        let now = io.now();
         let Some(first) = want.selection.parts().next() else {
             return;
         };
@@ -212,7 +213,8 @@ impl Downloads {
         };
         reply.is_slowed = read.is_slowed;
         reply.reader = read.missing.map_or(Reader::Idle, |mut missing| {
-            let (requested, capped) = (reply.want.selection.parts(), reply.want.selection.capped());
+            let requested = reply.want.selection.parts();
+            let capped = reply.want.selection.capped();
             missing.extend(requested.filter(|part| !capped.includes(*part)));
             Reader::Done(missing)
         });
@@ -224,7 +226,8 @@ impl Downloads {
 
     /// Advances the replies as far as the socket and the rate limits allow.
     pub(crate) fn poll(&mut self, io: &mut PeerIo<'_>, config: &EngineConfig) {
-        let (next_wake, now) = (self.next_wake(), io.now());
+        let next_wake = self.next_wake();
+        let now = io.now();
         self.send_frames(io, config.file_backlog_bytes);
         self.finish_replies(io);
         self.start_replies(io, config);
@@ -311,7 +314,8 @@ impl Downloads {
         for reply in &mut self.active {
             if reply.ready.is_empty() && reply.reader == Reader::Idle {
                 reply.reader = Reader::Reading;
-                let (peer, job) = (io.id(), reply.job);
+                let peer = io.id();
+                let job = reply.job;
                 io.out().push_file(FileEffect::Read { peer, job });
             }
         }
@@ -321,7 +325,8 @@ impl Downloads {
         for reply in self.active.iter_mut().chain(&mut self.queued) {
             if reply.last_frame_at + KEEPALIVE_AFTER <= io.now() {
                 reply.last_frame_at = io.now();
-                let (want, (part, offset)) = (&reply.want, reply.next);
+                let want = &reply.want;
+                let (part, offset) = reply.next;
                 io.send_priority(io.encode(|buffer| {
                     write_file_bytes(buffer, want.id, &want.file, part, offset, &[]);
                 }));
@@ -341,7 +346,8 @@ mod tests {
     #[test]
     fn a_stalled_reply_gets_keepalives_and_then_ends() {
         let config = &EngineConfig::default();
-        let (mut bench, mut downloads) = (Bench::new(config), Downloads::new(config));
+        let mut bench = Bench::new(config);
+        let mut downloads = Downloads::new(config);
         let want = WantFile {
             id: RequestId::from(1),
             file: FileId::from_bytes([1; 32]),

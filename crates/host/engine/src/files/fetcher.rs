@@ -339,7 +339,8 @@ impl Fetcher {
     ) {
         loop {
             let fetch = &mut self.fetches[index];
-            let (file, step) = (fetch.file(), fetch.next_step(self.config.parts_per_file));
+            let file = fetch.file();
+            let step = fetch.next_step(self.config.parts_per_file);
             let needs_budget = matches!(step, Some(Step::Reserve(..)));
             let source =
                 self.sources
@@ -413,7 +414,8 @@ impl Fetcher {
         now: Millis,
         out: &mut Outbox,
     ) {
-        let (id, fetch) = (out.next_request(), &mut self.fetches[index]);
+        let id = out.next_request();
+        let fetch = &mut self.fetches[index];
         if let Some(connection) = peers.connection(peer) {
             connection.send(
                 |buffer| write_want_file(buffer, id, &fetch.file().id, &parts),

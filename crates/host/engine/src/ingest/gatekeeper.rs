@@ -37,7 +37,8 @@ fn decide_as_new(
     round: &Round,
     judge: &mut Judge,
 ) -> Decision {
-    let (checked, version) = (&candidate.validated.checked, candidate.version());
+    let checked = &candidate.validated.checked;
+    let version = candidate.version();
     let is_duplicate = |stored: &VersionMeta| {
         if candidate.is_withheld() {
             !stored.whole

@@ -99,7 +99,8 @@ impl Ingest {
     ) -> Progress {
         let step_limit = judge.spent().saturating_add(self.config.replay_steps);
         while let Some(candidate) = round.pop() {
-            let (principal, spent_before) = (candidate.sender.principal, judge.spent());
+            let principal = candidate.sender.principal;
+            let spent_before = judge.spent();
             let view = self.pipeline.view(round.rows());
             let is_new_change =
                 candidate.is_access_change() && view.version(&candidate.id()).is_none();
@@ -196,7 +197,8 @@ impl Ingest {
         out: &mut Outbox,
         on_deferred: &mut OnDeferred<'_>,
     ) {
-        let (sender, version) = (candidate.sender, candidate.version());
+        let sender = candidate.sender;
+        let version = candidate.version();
         missing.extend(judge.unknown_changes(version.seen()));
         missing.dedup();
         let absent = missing.iter().filter(|id| !self.waiting.contains(id));

@@ -293,7 +293,8 @@ impl Ingest {
         if lane == Lane::Live {
             self.commits.on_live_write(now);
         }
-        let (job, count) = (out.next_job(), versions.len());
+        let job = out.next_job();
+        let count = versions.len();
         self.inbound.insert(job, sender, &versions, bytes, now);
         let is_from_peer = !matches!(sender.peer, PeerId::BUCKET | PeerId::WAITING);
         out.push(Effect::Verify {

@@ -85,7 +85,8 @@ impl Outsiders {
         judge: &mut Judge,
         waiting: &WaitingSet,
     ) -> Decision {
-        let (root, bytes) = (candidate.validated.checked.root, candidate.bytes as u64);
+        let root = candidate.validated.checked.root;
+        let bytes = candidate.bytes as u64;
         match decision {
             Decision::Store(None) => {
                 self.unreplayed.push((candidate.id(), root, bytes));

@@ -287,11 +287,12 @@ impl Pipeline {
         is_in_bucket: bool,
     ) {
         let version = candidate.version();
-        let (id, view) = (version.id(), self.view(rows));
+        let id = version.id();
+        let view = self.view(rows);
         let stored = view.version(&id).cloned();
         let record = view.record(version.key());
-        let (old_current, old_first) =
-            (record.map(|it| it.current), record.and_then(|it| it.first));
+        let old_current = record.map(|it| it.current);
+        let old_first = record.and_then(|it| it.first);
         let current = old_current.and_then(|id| view.version(&id)).cloned();
         let placed_record = current.as_ref().map(|current| PlacedRecord {
             current: current.placed(),

@@ -81,9 +81,11 @@ impl Inbox {
         if io.is_backlogged(&self.config) {
             return None;
         }
-        let (peer, capacity) = (io.id(), ingest.capacity());
+        let peer = io.id();
+        let capacity = ingest.capacity();
         let can_pipeline = ingest.batch_count(peer) < self.config.batches_per_peer;
-        let (is_change, awaits_budget) = (has_only_changes(message), self.awaits_budget());
+        let is_change = has_only_changes(message);
+        let awaits_budget = self.awaits_budget();
         let is_ready = match message {
             _ if has_versions(message) => {
                 let fits = (capacity == Capacity::Free && slots.is_available_to(peer))
@@ -139,7 +141,8 @@ impl Inbox {
 
     /// `change_at` is when a throttled access change behind the next message may pass.
     fn start_throttle(&mut self, limit: Throttled, change_at: Option<Millis>, io: &mut PeerIo<'_>) {
-        let (before, timer) = (self.throttle, self.next_wake());
+        let before = self.throttle;
+        let timer = self.next_wake();
         let retry_at = timer.or(limit.retry_at().into_iter().chain(change_at).min());
         if matches!(limit, Throttled::Cpu(_)) && !self.awaits_budget() {
             io.await_budget();
@@ -234,8 +237,10 @@ mod tests {
             wants_per_minute: 1,
             ..EngineConfig::default()
         });
-        let (mut bench, ingest) = (Bench::new(&config), idle_ingest(&config));
-        let (mut inbox, mut slots) = (Inbox::new(config), IngestSlots::default());
+        let mut bench = Bench::new(&config);
+        let ingest = idle_ingest(&config);
+        let mut inbox = Inbox::new(config);
+        let mut slots = IngestSlots::default();
         let want = Message::Want(Want {
             id: RequestId::from(1),
             ids: Vec::new(),

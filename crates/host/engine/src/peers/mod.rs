@@ -237,7 +237,8 @@ impl Peers {
             .filter(|row| !commit.batch().in_bucket.contains(&row.id))
         {
             has_new = true;
-            let (senders, mut message) = (senders.get(&row.id), None);
+            let senders = senders.get(&row.id);
+            let mut message = None;
             for (id, peer) in &mut self.peers {
                 let is_sender = senders.is_some_and(|senders| senders.contains(id));
                 if is_sender || !peer.connection.is_open() || !peer.sync.holds(&row.collection) {

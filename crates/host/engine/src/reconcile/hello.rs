@@ -221,7 +221,8 @@ impl PeerSync {
         sets: &mut ItemSets,
         ingest: &Ingest,
     ) {
-        let (hellos, initiates) = (&mut self.hellos, io.host_initiates());
+        let hellos = &mut self.hellos;
+        let initiates = io.host_initiates();
         if reply {
             hellos.reply_at = None;
         }
@@ -234,8 +235,10 @@ impl PeerSync {
         let is_first = hellos.greeted_at.is_none();
         hellos.greeted_at.get_or_insert(io.now());
         let pages = if is_first && !initiates { MAX_PAGES } else { 1 };
-        let (holds, collections) = (ingest.filter().holds(), sets.collections());
-        let (total, mut rotated) = (collections.len(), 0);
+        let holds = ingest.filter().holds();
+        let collections = sets.collections();
+        let total = collections.len();
+        let mut rotated = 0;
         for _ in 0..pages {
             let page = collections.next_page(holds, hellos.depth);
             let is_last = page.rotating == 0 || rotated + page.fingerprints.len() >= total;

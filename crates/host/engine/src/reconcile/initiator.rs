@@ -88,7 +88,8 @@ impl PeerSync {
         if queued.is_empty() || slots == 0 || self.tracked_ids() >= self.config.ids_per_peer {
             return;
         }
-        let (wanted, offered) = (self.wants.ids(), self.offers.ids());
+        let wanted = self.wants.ids();
+        let offered = self.offers.ids();
         // Outbound `sys.*` versions are already stored here, so they block nothing.
         let is_system_pending = active.iter().any(|it| is_system(it.collection()))
             || queued
@@ -157,7 +158,8 @@ impl PeerSync {
         ingest: &Ingest,
     ) {
         let max_ids = self.config.ids_per_peer.saturating_sub(self.tracked_ids());
-        let (max_rounds, now) = (self.config.rounds_per_session, io.now());
+        let max_rounds = self.config.rounds_per_session;
+        let now = io.now();
         let step = match sets.get(session.key(), now) {
             Some(items) => session.step(items, max_ids, max_rounds, ingest.waiting(), now),
             None => Step::Needs(Vec::new()),
@@ -165,7 +167,8 @@ impl PeerSync {
         match step {
             Step::Needs(ranges) => sets.wait(session.key(), io.id(), &ranges),
             Step::Send(message) => {
-                let (id, (collection, depth)) = (session.id(), session.key());
+                let id = session.id();
+                let (collection, depth) = session.key();
                 io.send(|buffer| write_reconcile(buffer, id, collection, *depth, &message));
             }
             Step::Done => return self.end_session(session, io, ingest),

@@ -293,10 +293,12 @@ mod tests {
     #[test]
     fn commits_wait_while_runs_are_read_and_a_failed_read_is_repeated() {
         let config = Arc::new(EngineConfig::default());
-        let (reads, out) = (&mut StoreReads::new(&config), &mut Outbox::default());
+        let reads = &mut StoreReads::new(&config);
+        let out = &mut Outbox::default();
         let key = ("app.note".to_owned(), Depth::Full);
         let sums = vec![(key.0.clone(), Sums::for_version(&[1; 32], true))];
-        let (mut sets, pipeline) = (ItemSets::new(sums, config), &Pipeline::default());
+        let mut sets = ItemSets::new(sums, config);
+        let pipeline = &Pipeline::default();
         assert!(sets.get(&key, 0).is_none());
         sets.wait(&key, PEER, &[]);
 

@@ -214,7 +214,8 @@ mod tests {
             hellos_per_minute: 1,
             ..EngineConfig::default()
         });
-        let (mut bench, ingest) = (Bench::new(&config), &idle_ingest(&config));
+        let mut bench = Bench::new(&config);
+        let ingest = &idle_ingest(&config);
         let sets = &mut ItemSets::new(Vec::new(), Arc::clone(&config));
         let mut sync = PeerSync::new(Arc::clone(&config), &MessageSizes::new(&config), 0);
         sync.send_hello(false, &mut bench.io(0), sets, ingest);

@@ -200,7 +200,8 @@ impl PeerSync {
         ingest: &Ingest,
         sizes: &mut MessageSizes,
     ) {
-        let (id, filter) = (reconcile.id, ingest.filter());
+        let id = reconcile.id;
+        let filter = ingest.filter();
         let collection = reconcile.collection.unwrap_or_default().into_string();
         if !filter.holds().includes(&collection) {
             return io.send(|buffer| write_not_held(buffer, id));

@@ -274,7 +274,8 @@ fn a_long_replay_is_interleaved_with_peer_messages() {
 
 /// A private space with one founder and a guest who may change the read key.
 fn private_host_and_pens() -> (Host, VersionSigner, VersionSigner) {
-    let (founder, guest) = (key(1), key(2));
+    let founder = key(1);
+    let guest = key(2);
     let space = private_space(&[&founder], &[&guest], &key(50).did());
     let mut host = Host::new(key(900).did(), &space);
     host.join(1, founder.did());
@@ -440,12 +441,11 @@ fn slow_replay_host(space: &Constitution) -> Host {
 
 #[test]
 fn versions_never_commit_before_the_changes_they_were_judged_by() {
-    let (founder, guest) = (key(1), key(2));
+    let founder = key(1);
+    let guest = key(2);
     let space = private_space(&[&founder], &[&guest], &key(50).did());
-    let (mut founder, mut guest) = (
-        VersionSigner::new(founder, &space),
-        VersionSigner::new(guest, &space),
-    );
+    let mut founder = VersionSigner::new(founder, &space);
+    let mut guest = VersionSigner::new(guest, &space);
     let struck = guest.change_key(&key(51).did(), &[]);
     let unassign = founder.assign(&guest.did, "guest", false, &[]);
     let other = founder.assign(&key(3).did(), "guest", true, &[]);

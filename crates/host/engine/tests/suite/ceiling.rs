@@ -101,7 +101,8 @@ fn a_history_stops_growing_before_it_is_too_large_to_open() {
 
 #[test]
 fn a_removed_member_can_store_only_a_small_unbilled_amount() {
-    let (owner, guest) = (key(1), key(2));
+    let owner = key(1);
+    let guest = key(2);
     let space = space(&[&owner], &[&guest]);
     for are_changes in [false, true] {
         let mut host = Host::new(key(900).did(), &space);
@@ -113,10 +114,8 @@ fn a_removed_member_can_store_only_a_small_unbilled_amount() {
             &VersionSigner::new(owner.clone(), &space).remove(&guest.did(), &[])
         ));
         host.join(2, guest.did());
-        let (mut signer, text) = (
-            VersionSigner::new(guest.clone(), &space),
-            "x".repeat(40_000),
-        );
+        let mut signer = VersionSigner::new(guest.clone(), &space);
+        let text = "x".repeat(40_000);
         let versions = [0, 1, 2, 3].map(|number| {
             if are_changes {
                 large_definition(&mut signer, number, &[])
@@ -145,7 +144,8 @@ fn only_the_waiting_versions_of_members_count_toward_the_ceiling() {
     let (mut host, mut member) = host_and_signer(EngineConfig::default());
     host.engine.set_ceiling(Some(CEILING));
     host.join(2, key(2).did());
-    let (missing, text) = ([ContentId::of(b"missing")], "x".repeat(20_000));
+    let missing = [ContentId::of(b"missing")];
+    let text = "x".repeat(20_000);
     let mut stranger = VersionSigner::new(key(2), &host.space);
     for number in 0..10 {
         let name = format!("r{number}");

@@ -344,10 +344,8 @@ fn replay_and_judging_are_charged_to_the_sender() {
     host.push(1, &removal);
     while host.step() {}
     assert_eq!(host.rows.versions.len(), 1);
-    let (mine, others) = (
-        signer.write(&Draft::first("a", "one")),
-        signer.write(&Draft::first("b", "one")),
-    );
+    let mine = signer.write(&Draft::first("a", "one"));
+    let others = signer.write(&Draft::first("b", "one"));
     host.push(1, &mine);
     host.receive_versions(2, &[others]);
     while host.step() {}

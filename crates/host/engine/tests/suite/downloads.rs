@@ -181,7 +181,8 @@ fn a_request_survives_a_backlog_of_versions() {
         .collect();
     sim.host.receive_versions(PEER, &versions);
     for id in 0..6 {
-        let (id, ids) = (id.into(), versions.iter().map(version_id).collect());
+        let id = id.into();
+        let ids = versions.iter().map(version_id).collect();
         sim.host.receive_sync(PEER, Message::Want(Want { id, ids }));
     }
     run_ready(&mut sim.host);

@@ -226,7 +226,8 @@ fn a_source_is_found_and_a_peer_without_the_file_is_asked_once() {
 
 #[test]
 fn an_unavailable_file_blocks_nothing_and_is_retried() {
-    let (lost, file) = (file_content(300_000, 3), file_content(400_000, 4));
+    let lost = file_content(300_000, 3);
+    let file = file_content(400_000, 4);
     let mut fixture = Fixture::new(EngineConfig::default());
     fixture.push("a", &[named_file(&lost)]);
     fixture.push("b", &[named_file(&file)]);
@@ -274,7 +275,8 @@ fn new_files_do_not_postpone_the_retry_of_an_unavailable_file() {
 #[test]
 #[ignore = "slow"]
 fn a_device_that_lacks_the_newest_files_is_asked_for_the_older_ones_later() {
-    let (old, new) = (file_content(300, 1), file_content(300, 2));
+    let old = file_content(300, 1);
+    let new = file_content(300, 2);
     let mut fixture = Fixture::new(EngineConfig::default());
     fixture.push("old", &[named_file(&old)]);
     let lacking: Vec<FileRef> = (1..=4_300)
@@ -427,7 +429,8 @@ fn a_slow_uplink_gets_its_file_through_as_long_as_it_sends() {
 
 #[test]
 fn an_overdue_request_times_out_while_the_peer_answers_others() {
-    let (video, file) = (file_content(700_000, 7), file_content(1, 8));
+    let video = file_content(700_000, 7);
+    let file = file_content(1, 8);
     let mut fixture = Fixture::new(EngineConfig::default());
     fixture.push("a", &[named_file(&video)]);
     let _list = fixture.take_requests(7);

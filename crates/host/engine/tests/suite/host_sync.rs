@@ -11,7 +11,8 @@ use testkit::signer::{Draft, VersionSigner, key, space, to_stub, version_id};
 
 /// Two DIDs, the lower first.
 fn nodes() -> (Did, Did) {
-    let (a, b) = (key(901).did(), key(902).did());
+    let a = key(901).did();
+    let b = key(902).did();
     if a.to_string() < b.to_string() {
         (a, b)
     } else {
@@ -50,7 +51,8 @@ fn sync_late_joiner(lower_has_history: bool) {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let (lower, higher) = nodes();
-    let (mut a, mut b) = (Host::new(lower, &space), Host::new(higher, &space));
+    let mut a = Host::new(lower, &space);
+    let mut b = Host::new(higher, &space);
     let mut signer = VersionSigner::new(founder.clone(), &space);
     let holder = if lower_has_history { &mut a } else { &mut b };
     holder.join(7, founder.did());
@@ -86,7 +88,8 @@ fn missing_versions_sync_in_both_directions() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let (lower, higher) = nodes();
-    let (mut a, mut b) = (Host::new(lower, &space), Host::new(higher, &space));
+    let mut a = Host::new(lower, &space);
+    let mut b = Host::new(higher, &space);
     let mut signer = VersionSigner::new(founder.clone(), &space);
     let common = history(&mut signer, 60);
     for (host, extra) in [(&mut a, 40), (&mut b, 30)] {
@@ -240,7 +243,8 @@ fn a_push_reaches_every_peer_that_holds_its_collection_and_no_other() {
 
 #[test]
 fn a_stalled_peer_has_a_bounded_backlog_and_gets_a_hello_later() {
-    let (writer, reader) = (key(1), key(2));
+    let writer = key(1);
+    let reader = key(2);
     let space = space(&[&writer], &[]);
     let config = EngineConfig {
         max_backlog_bytes: 4_000,

@@ -145,15 +145,15 @@ fn a_stub_is_completed_by_its_whole_version_while_it_is_current() {
 
 #[test]
 fn a_stranger_is_refused_and_a_guest_may_change_only_its_own_records() {
-    let (founder, guest, stranger) = (key(1), key(2), key(3));
+    let founder = key(1);
+    let guest = key(2);
+    let stranger = key(3);
     let space = space(&[&founder], &[&guest]);
     let mut host = Host::new(key(900).did(), &space);
     host.join(1, founder.did());
-    let (mut founder, mut guest, mut stranger) = (
-        VersionSigner::new(founder, &space),
-        VersionSigner::new(guest, &space),
-        VersionSigner::new(stranger, &space),
-    );
+    let mut founder = VersionSigner::new(founder, &space);
+    let mut guest = VersionSigner::new(guest, &space);
+    let mut stranger = VersionSigner::new(stranger, &space);
     let by_founder = founder.write(&Draft::first("a", "one"));
     let by_guest = guest.write(&Draft::first("b", "one"));
     let by_stranger = stranger.write(&Draft::first("c", "one"));

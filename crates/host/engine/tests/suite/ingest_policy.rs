@@ -44,10 +44,8 @@ fn hellos(messages: Vec<PeerMessage>) -> Vec<Hello> {
 #[test]
 fn a_carry_space_holds_and_advertises_only_system_collections() {
     let (mut host, mut signer) = host_with_policy(SYSTEM_ONLY);
-    let (pass_version, note) = (
-        signer.write(&pass("a")),
-        signer.write(&Draft::first("b", "one")),
-    );
+    let pass_version = signer.write(&pass("a"));
+    let note = signer.write(&Draft::first("b", "one"));
     host.receive_versions(1, &[note, pass_version.clone()]);
     host.settle();
     assert_eq!(host.acknowledged(1), [version_id(&pass_version)]);

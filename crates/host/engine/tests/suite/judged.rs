@@ -68,7 +68,8 @@ fn row(version: &Value) -> VersionRow {
 fn every_case_gets_its_expected_verdict() {
     let vectors = vectors();
     let spaces = list(&vectors, "spaces");
-    let (public, private) = (space(&spaces[0]), space(&spaces[1]));
+    let public = space(&spaces[0]);
+    let private = space(&spaces[1]);
     let named = [
         list(&vectors, "versions"),
         list(&vectors, "definitionVersions"),

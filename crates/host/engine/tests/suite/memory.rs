@@ -31,7 +31,8 @@ fn check_estimate(label: &str, count: usize, open: impl Fn() -> Host) -> Vec<Eng
     let mut engines: Vec<Engine> = (0..count).map(|_| open().engine).collect();
     let actual = resident().saturating_sub(before);
     let estimated: usize = engines.iter().map(|engine| engine.memory().bytes).sum();
-    let (estimated_each, actual_each) = (estimated / count, actual / count);
+    let estimated_each = estimated / count;
+    let actual_each = actual / count;
     assert!(
         estimated_each < 2 * actual_each && actual_each < 2 * estimated_each,
         "{label}: estimated {estimated_each} bytes, measured {actual_each}"

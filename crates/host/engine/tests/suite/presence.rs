@@ -29,7 +29,9 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Fixture {
-        let (founder, bob, carol) = (key(1), key(BOB), key(CAROL));
+        let founder = key(1);
+        let bob = key(BOB);
+        let carol = key(CAROL);
         let space = private_space(&[&founder], &[&bob, &carol], &key(50).did());
         let node = key(900).did();
         let host = Host::with_config(node, &space, EngineConfig::default());
@@ -106,7 +108,8 @@ impl Fixture {
 
     /// Sends a `who` message with a note that has this subject and this policy, in JSON.
     fn send_scoped_note(&mut self, from: u64, account: u64, subject: &str, policy: &str) {
-        let (account, session) = (key(account), key(from).did());
+        let account = key(account);
+        let session = key(from).did();
         let note = note(&account, &session, "/record");
         let payload = note.as_object().unwrap().get("payload").unwrap();
         let mut payload = payload.as_object().unwrap().clone();
@@ -458,13 +461,15 @@ fn a_removed_member_with_an_earlier_key_can_neither_read_nor_write() {
     fixture.remove_carol();
     fixture.change_key();
     let secret = fixture.write();
-    let (device, stored) = (key(70), fixture.host.rows.versions.len());
+    let device = key(70);
+    let stored = fixture.host.rows.versions.len();
     assert!(fixture.join_with_first_key(7, &device));
     // The host would store these versions, because they do not cite her removal.
     let mut attack = |fixture: &mut Fixture, name| {
         let version = carol.write(&Draft::first(name, "x"));
         fixture.host.receive_versions(7, &[version]);
-        let (id, ids) = (1.into(), vec![secret]);
+        let id = 1.into();
+        let ids = vec![secret];
         fixture
             .host
             .receive_sync(7, Message::Want(Want { id, ids }));
@@ -510,7 +515,8 @@ fn an_anonymous_peer_with_an_earlier_key_is_barred_for_a_minute() {
 #[test]
 fn a_revoked_device_needs_the_current_key() {
     let mut fixture = Fixture::new();
-    let (connected, offline) = (key(70), key(71));
+    let connected = key(70);
+    let offline = key(71);
     fixture.host.join(7, connected.did());
     fixture.send_note(7, &key(1), &connected, "/");
     for device in [&connected, &offline] {
@@ -543,11 +549,10 @@ fn no_earlier_key_is_admitted_while_the_history_lacks_the_current_key() {
 fn an_earlier_key_needs_a_note_that_applies_to_the_space() {
     let mut fixture = Fixture::new();
     fixture.change_key();
-    let (id, bob) = (fixture.space.id(), key(BOB).did().to_string());
-    let (here, elsewhere) = (
-        format!(r#"["==",".space","{id}"]"#),
-        r#"["==",".space","other"]"#,
-    );
+    let id = fixture.space.id();
+    let bob = key(BOB).did().to_string();
+    let here = format!(r#"["==",".space","{id}"]"#);
+    let elsewhere = r#"["==",".space","other"]"#;
     let collection = r#"["==",".collection","app.note"]"#;
     let cases = [
         (format!("space:{id}"), "[]".to_owned(), true),

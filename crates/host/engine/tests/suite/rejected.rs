@@ -47,7 +47,8 @@ fn a_record_is_rejected_if_never_authorized_but_not_by_a_later_removal() {
     let space = space(&[&founder], &[]);
     let mut founder = VersionSigner::new(founder, &space);
     let mut member = VersionSigner::new(key(2), &space);
-    let (member_did, other_did) = (key(2).did(), key(3).did());
+    let member_did = key(2).did();
+    let other_did = key(3).did();
     let assignment = founder.assign(&member_did, "guest", true, &[]);
     let seen: [ContentId; 1] = [version_id(&assignment)];
     let removal = founder.remove(&member_did, &seen);

@@ -88,7 +88,8 @@ fn three_hosts_in_a_ring_reach_the_same_rows() {
 #[test]
 fn unrequested_versions_in_a_response_are_ignored() {
     let (lower, higher) = {
-        let (a, b) = (key(900).did(), key(901).did());
+        let a = key(900).did();
+        let b = key(901).did();
         if a < b { (a, b) } else { (b, a) }
     };
     let founder = key(1);
@@ -191,7 +192,8 @@ fn missing_versions_are_sent_newest_first_and_grouped_by_record() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
     let (lower, higher) = {
-        let (a, b) = (key(900).did(), key(901).did());
+        let a = key(900).did();
+        let b = key(901).did();
         if a < b { (a, b) } else { (b, a) }
     };
     let config = EngineConfig {

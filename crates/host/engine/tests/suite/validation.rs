@@ -35,7 +35,8 @@ fn cached_and_uncached_validation_agree() {
     let cases = member(vectors.get("judged").unwrap(), "cases");
     let cases = cases.as_array().unwrap();
     let mut validator = Validator::default();
-    let (mut passed, mut refused) = (0, 0);
+    let mut passed = 0;
+    let mut refused = 0;
     // Run every case in both spaces, twice, so that the second pass has warm caches.
     for case in cases.iter().chain(cases) {
         for id in &spaces {
@@ -63,7 +64,9 @@ fn cached_and_uncached_validation_agree() {
 
 #[test]
 fn a_note_cached_for_one_key_is_rejected_for_another() {
-    let (account, device, thief) = (key(1), key(2), key(3));
+    let account = key(1);
+    let device = key(2);
+    let thief = key(3);
     let constitution = space(&[&account], &[]);
     let space = constitution.id();
     let payload = Object::from([

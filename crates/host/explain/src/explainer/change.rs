@@ -23,7 +23,8 @@ impl Explainer {
                 (Some((**checked).clone()), None)
             }
             Some(AccessVersion::Refused(value, refusal)) => {
-                let (value, refusal) = (value.clone(), *refusal);
+                let value = value.clone();
+                let refusal = *refusal;
                 return self.explain_refused(*id, &value, &refusal);
             }
             None => (None, None),

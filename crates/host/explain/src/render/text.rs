@@ -134,7 +134,8 @@ impl Lines {
 
     /// Adds the verdict and its rule. The reason code is omitted if it only repeats the verdict.
     fn details(&mut self, depth: usize, rule_depth: usize, details: &VerdictDetails) {
-        let (name, step) = (details.verdict.as_str(), &details.step);
+        let name = details.verdict.as_str();
+        let step = &details.step;
         match details.reason.filter(|reason| *reason != name) {
             Some(reason) => self.line(depth, &format!("{name} ({reason}), by {step}")),
             None => self.line(depth, &format!("{name}, by {step}")),

@@ -89,7 +89,9 @@ impl FileFacts {
         max_bytes: Option<u64>,
         now: u64,
     ) -> FileFacts {
-        let (files, mode, mut withheld) = (state.to_fetch, state.ingest_mode, state.withheld);
+        let files = state.to_fetch;
+        let mode = state.ingest_mode;
+        let mut withheld = state.withheld;
         let bytes = files.stored_bytes;
         let is_pending_truncated = files.files.len() > max_listed;
         let is_withheld_truncated = withheld.len() > max_listed;

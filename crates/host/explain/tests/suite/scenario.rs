@@ -254,7 +254,8 @@ impl Scenario {
         let ids: Vec<ContentId> = copies.iter().flat_map(predecessor_ids).collect();
         let predecessors = self.copies(&ids);
         let explanation = self.explainer().explain(&id, copies, predecessors).unwrap();
-        let (text, json) = (explanation.to_text(), explanation.to_json());
+        let text = explanation.to_text();
+        let json = explanation.to_json();
         let json = String::from_utf8(json.canonical()).unwrap();
         for output in [&text, &json] {
             assert!(

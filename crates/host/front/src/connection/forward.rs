@@ -18,7 +18,8 @@ pub(crate) async fn run<S>(peer: &mut Peer<S>, route: &Route) -> Disconnect
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let (connection, link) = (route.id(), route.link());
+    let connection = route.id();
+    let link = route.link();
     let mut window = Window::new(INBOUND_WINDOW);
     let mut read_ahead: Option<Bytes> = None;
     while !peer.permit.inbox.is_detached() {

@@ -90,7 +90,8 @@ mod tests {
 
     fn claim(space: &str, policy: ReadPolicy) -> Result<VerifiedPeer, Close> {
         let identity = HostIdentity::new(key(1));
-        let (session, read) = (key(2), key(3));
+        let session = key(2);
+        let read = key(3);
         let nonce = Nonce([4; 16]);
         let did = session.did();
         let client = ClientView {

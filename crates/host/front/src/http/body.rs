@@ -29,12 +29,14 @@ pub(super) async fn receive(
     address: AddressKey,
     shared: &Shared,
 ) -> Result<(Body, MemoryShare), StatusCode> {
-    let (inbox, started) = (Arc::new(Inbox::default()), Instant::now());
+    let inbox = Arc::new(Inbox::default());
+    let started = Instant::now();
     let mut memory = shared.sockets.body_share(address, Arc::clone(&inbox));
     let read = async {
         let length = body.size_hint().upper().and_then(|it| it.try_into().ok());
         let length = length.unwrap_or(usize::MAX).min(MAX_BODY + 1);
-        let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
+        let mut chunks = body.into_data_stream();
+        let mut bytes = Vec::new();
         while bytes.len() < length {
             // Memory is reserved before each read. Otherwise hundreds of bodies could exceed the
             // budget at once, and use up what is kept for light addresses.

@@ -224,7 +224,8 @@ impl Connection {
     /// The client's address. It is resolved per request, because a proxy reuses one connection for
     /// many clients.
     fn client_address(&self, headers: &HeaderMap) -> AddressKey {
-        let (peer, proxy) = (self.accepted.from.ip(), self.shared.trusted_proxy.as_ref());
+        let peer = self.accepted.from.ip();
+        let proxy = self.shared.trusted_proxy.as_ref();
         AddressKey::of(proxy.map_or(peer, |proxy| proxy.client_address(peer, headers)))
     }
 

@@ -48,7 +48,8 @@ impl HttpConnections {
         self: &Arc<Self>,
         client: Option<AddressKey>,
     ) -> Result<(HttpPermit, bool), Rejection> {
-        let (mut inner, client) = (self.inner.lock(), client.map(AddressKey::site));
+        let mut inner = self.inner.lock();
+        let client = client.map(AddressKey::site);
         let own = client.map_or(0, |client| inner.ranking.count_of(&client));
         let is_full = inner.open.len() >= self.capacity;
         if is_full && inner.ranking.largest() <= own + 1 {
@@ -62,7 +63,8 @@ impl HttpConnections {
             victim.cancel();
         }
         inner.last_id += 1;
-        let (id, evicted) = (inner.last_id, CancellationToken::new());
+        let id = inner.last_id;
+        let evicted = CancellationToken::new();
         inner.open.insert(id, evicted.clone());
         if let Some(client) = client {
             inner.ranking.insert(client, id);

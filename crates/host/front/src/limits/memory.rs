@@ -317,7 +317,8 @@ mod tests {
         };
         let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
         let memory = Arc::new(MemoryBudget::new(&limits, metrics));
-        let (mut heavy, light) = (socket(&memory, 1, 1), socket(&memory, 2, 2));
+        let mut heavy = socket(&memory, 1, 1);
+        let light = socket(&memory, 2, 2);
         heavy.set(unsent(2 << 20));
         assert!(memory.is_full_for(heavy.address) && !memory.is_full_for(light.address));
     }
@@ -444,7 +445,8 @@ mod tests {
         // The limit of one address, then the global one.
         for (address, backlog) in [(1, 40), (2, 80)] {
             let memory = budget();
-            let (mut upload, mut other) = (socket(&memory, 0, 1), socket(&memory, 1, address));
+            let mut upload = socket(&memory, 0, 1);
+            let mut other = socket(&memory, 1, address);
             other.set(in_flight(backlog));
             upload.set(incomplete(20, Instant::now()));
             assert!(!upload.may_read() && !is_evicted(&upload));

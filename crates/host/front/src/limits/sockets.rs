@@ -125,7 +125,8 @@ impl SocketRegistry {
         client: AddressKey,
         now: Instant,
     ) -> Result<SocketPermit, Rejection> {
-        let (limits, address) = (&self.limits, (self.limit_key)(client));
+        let limits = &self.limits;
+        let address = (self.limit_key)(client);
         let mut inner = self.inner.lock();
         // Checked under the lock, so that `close_suspended` cannot miss a concurrent registration.
         if self.suspended.contains(client) {
@@ -333,7 +334,8 @@ impl SocketPermit {
     /// Stops counting the socket as a pending handshake. In a full process, it displaces a socket of
     /// a heavier payer. Returns false if there is none, and the socket must be refused.
     pub(crate) fn try_mark_admitted(&mut self) -> bool {
-        let (payer, capacity) = (self.inbox.take_payer(), self.sockets.limits.sockets);
+        let payer = self.inbox.take_payer();
+        let capacity = self.sockets.limits.sockets;
         let mut inner = self.sockets.inner.lock();
         if inner.admitted >= capacity {
             self.sockets.metrics.record_limit("sockets");
@@ -434,7 +436,8 @@ mod tests {
 
     #[test]
     fn a_full_process_refuses_the_heaviest_payer_and_makes_room_for_others() {
-        let (sockets, now) = (sockets(|limits| limits.sockets = 40), Instant::now());
+        let sockets = sockets(|limits| limits.sockets = 40);
+        let now = Instant::now();
         let join = |last, payer| {
             let mut permit = sockets.try_acquire(address(last), now).unwrap();
             permit.inbox.set_payer(payer);
@@ -454,7 +457,8 @@ mod tests {
 
     #[test]
     fn by_default_a_thousand_devices_behind_one_address_reconnect_at_once() {
-        let (sockets, start) = (sockets(|_| {}), Instant::now());
+        let sockets = sockets(|_| {});
+        let start = Instant::now();
         let _others = admit(&sockets, 2, 4_000, start);
         for minutes in [0, 1, 3] {
             let now = start + Duration::from_secs(60 * minutes);
@@ -464,7 +468,8 @@ mod tests {
 
     #[test]
     fn by_default_eight_greedy_addresses_leave_sockets_for_another() {
-        let (sockets, now) = (sockets(|_| {}), Instant::now());
+        let sockets = sockets(|_| {});
+        let now = Instant::now();
         let greedy: Vec<_> = (0..8).map(|n| admit(&sockets, n, 20_000, now)).collect();
         assert_eq!((greedy[0].len(), greedy[1].len()), (13_333, 4_445));
         assert!(sockets.try_acquire(address(9), now).is_ok());
@@ -472,7 +477,8 @@ mod tests {
 
     #[test]
     fn by_default_an_address_uploads_at_gigabit_speed_but_no_faster_with_more_sockets() {
-        let (sockets, start) = (sockets(|_| {}), Instant::now());
+        let sockets = sockets(|_| {});
+        let start = Instant::now();
         let permits = admit(&sockets, 1, 2, start);
         let second = |n| start + Duration::from_secs(n);
         for millis in 0..60_000 {
@@ -495,7 +501,8 @@ mod tests {
             burst: 1000,
         };
         let sockets = Arc::into_inner(sockets(|_| {})).unwrap();
-        let (sockets, now) = (Arc::new(sockets.anonymous(total)), Instant::now());
+        let sockets = Arc::new(sockets.anonymous(total));
+        let now = Instant::now();
         let [one, two] = [1, 2].map(|last| sockets.try_acquire(address(last), now).unwrap());
         assert_eq!(one.charge_read(now, 1000), None);
         assert!(two.charge_read(now, 1000).is_some());

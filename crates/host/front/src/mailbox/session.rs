@@ -256,7 +256,8 @@ impl Session {
 
     /// A watch beyond a limit is ignored.
     fn watch(&mut self, topic: &str) {
-        let (watchers, inbox) = (&self.mailbox.watchers, Arc::clone(&self.inbox));
+        let watchers = &self.mailbox.watchers;
+        let inbox = Arc::clone(&self.inbox);
         if self.watching.len() >= MAX_WATCHES || !watchers.add(topic, self.id, self.site, inbox) {
             return self.mailbox.metrics.record_limit("watches");
         }

@@ -162,7 +162,8 @@ mod tests {
 
     #[test]
     fn a_watcher_that_does_not_read_is_dropped() {
-        let (watchers, inbox) = (watchers(64), Arc::new(Inbox::default()));
+        let watchers = watchers(64);
+        let inbox = Arc::new(Inbox::default());
         assert!(watchers.add("topic", 1, address(1), Arc::clone(&inbox)));
         for _ in 0..200 {
             watchers.deliver(Delivery {

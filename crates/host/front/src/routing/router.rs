@@ -182,7 +182,8 @@ impl Router {
 
     /// Connects and reconnects for as long as the worker is live.
     async fn maintain_session(self: Arc<Self>, worker: WorkerRef) {
-        let (id, address) = (worker.id(), worker.address());
+        let id = worker.id();
+        let address = worker.address();
         let failures = &self.metrics.link_failures;
         let mut delays = backoff();
         let mut has_warned = false;

@@ -245,7 +245,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             return Some(OutgoingFrame::new(header, payload, None));
         }
         if let Some(payload) = inbox.next_outgoing() {
-            let (kind, size) = (self.inbox_frames, payload.len());
+            let kind = self.inbox_frames;
+            let size = payload.len();
             let header = data_frame_header(kind, size);
             return Some(OutgoingFrame::new(header, payload, Some(size)));
         }

@@ -54,7 +54,8 @@ async fn only_large_messages_that_shrink_are_compressed_and_the_order_is_kept() 
     let mut host = Host::start(|_| {}).await;
     let (mut client, connection) = admitted(&mut host).await;
     let file = write_sync(&key(1).did(), |out| {
-        let (id, file) = (RequestId::from(1), FileId::from_bytes([1; 32]));
+        let id = RequestId::from(1);
+        let file = FileId::from_bytes([1; 32]);
         write_file_bytes(out, id, &file, Part::Chunk(0), 0, &[0; 60_000]);
     });
     let messages = [
@@ -206,7 +207,8 @@ async fn echo_through(client: &str) -> [u64; 3] {
     testkit::services::require("node");
     let mut host = Host::start(|_| {}).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (proxy, address) = (listener.local_addr().unwrap(), host.address);
+    let proxy = listener.local_addr().unwrap();
+    let address = host.address;
     let counted = tokio::spawn(async move {
         let mut device = listener.accept().await.unwrap().0;
         let mut front = TcpStream::connect(address).await.unwrap();

@@ -187,7 +187,8 @@ async fn held_handshakes_free_their_slot_and_notice_a_disconnect() {
     pipelining.send(FIN | TEXT, hello.as_bytes()).await;
     pipelining.send(FIN | BINARY, b"first").await;
     pipelining.send(FIN | BINARY, b"second").await;
-    let (mut waiting, abandoned) = (cluster.dial(space).await, cluster.dial(space).await);
+    let mut waiting = cluster.dial(space).await;
+    let abandoned = cluster.dial(space).await;
     eventually_eq!(cluster.metrics.waiting_handshakes.get(), 3);
     cluster.join(private_space()).await;
     drop(abandoned);

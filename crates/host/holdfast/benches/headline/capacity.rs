@@ -144,10 +144,8 @@ fn row(tenant: &Tenant) -> String {
     let space = &tenant.space;
     let mut constitution = space.constitution_json().into_object().unwrap();
     constitution.remove("id");
-    let (id, read_key) = (
-        hex::encode(space.id().digest()),
-        space.read_key().unwrap().did(),
-    );
+    let id = hex::encode(space.id().digest());
+    let read_key = space.read_key().unwrap().did();
     format!(
         "{id}\t{read_key}\t{}\n",
         hex::encode(&constitution.canonical())
@@ -177,10 +175,8 @@ async fn start_generator([from, to]: [usize; 2], front: SocketAddr) -> (Child, S
         .kill_on_drop(true)
         .spawn()
         .unwrap();
-    let (mut output, mut rows) = (
-        BufReader::new(process.stdout.take().unwrap()),
-        String::new(),
-    );
+    let mut output = BufReader::new(process.stdout.take().unwrap());
+    let mut rows = String::new();
     for _ in from..to {
         assert!(output.read_line(&mut rows).await.unwrap() > 0);
     }
@@ -189,7 +185,8 @@ async fn start_generator([from, to]: [usize; 2], front: SocketAddr) -> (Child, S
 
 /// The number of open spaces when all `devices` have connected or no more do, and the seconds until then.
 async fn until_connected(cluster: &Cluster, worker: NodeId, devices: usize) -> (f64, f64) {
-    let (started, mut most) = (Instant::now(), (0.0, Instant::now()));
+    let started = Instant::now();
+    let mut most = (0.0, Instant::now());
     for second in 0_u32.. {
         let open = cluster[worker].metric("minca_host_open_spaces").await;
         if second.is_multiple_of(15) {
@@ -228,7 +225,8 @@ pub(crate) async fn generate(arguments: &str) {
 
 /// Behaves like an idle reference client. Only its first dial waits for a turn.
 async fn stay_connected(tenant: Tenant, front: SocketAddr, first_dials: Arc<Semaphore>) {
-    let (mut turn, mut failures) = (first_dials.acquire().await.ok(), 0);
+    let mut turn = first_dials.acquire().await.ok();
+    let mut failures = 0;
     let hello = tenant.hello();
     loop {
         let dialled = Box::pin(tenant.dial(front)).await;

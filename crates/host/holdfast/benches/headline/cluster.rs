@@ -44,7 +44,8 @@ pub(crate) async fn cluster(run: Run, report: &mut Report) {
     let target = f64::from(LEASE_SECONDS + 2) * 1e3;
     report("longest unowned time after a crash, ms", crash, target);
 
-    let (one, four) = (Box::pin(cost(1, rate)).await, Box::pin(cost(4, rate)).await);
+    let one = Box::pin(cost(1, rate)).await;
+    let four = Box::pin(cost(4, rate)).await;
     // Space ids are random, which alone gives each share a standard deviation of 3 points.
     let deviation = |shares: &[f64]| {
         shares
@@ -321,7 +322,8 @@ async fn cost(count: usize, rate: u32) -> Cost {
     };
     let [writes, cpu @ ..] = deltas;
     assert!(sum(&writes) > 0.0, "no writes were counted");
-    let (write_shares, cpu_shares) = (shares(&writes), shares(&cpu[0]));
+    let write_shares = shares(&writes);
+    let cpu_shares = shares(&cpu[0]);
     let [workers, fronts, postgres] = cpu.map(|seconds| 1e6 * sum(&seconds) / sum(&writes));
     eprintln!(
         "  {count} worker(s), µs per write: workers {workers:.0}, front-ends {fronts:.0}, Postgres {postgres:.0}"

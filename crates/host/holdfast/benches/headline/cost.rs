@@ -32,7 +32,8 @@ pub(crate) async fn cost(run: Run, report: &mut Report) {
     let mut tenants = enroll(&host, SPACES).await;
     let sockets = join_all(tenants.iter().map(|tenant| tenant.connect(host.address))).await;
     let mut sockets: Vec<_> = sockets.into_iter().map(Result::unwrap).collect();
-    let (mut wire_bytes, mut flush) = (0, [0.0; 2]);
+    let mut wire_bytes = 0;
+    let mut flush = [0.0; 2];
     let bursts = scaled(BURSTS, run.scale);
     for burst in 1..=bursts {
         let pushes = tenants
@@ -126,7 +127,9 @@ pub(crate) async fn unused(run: Run, report: &mut Report) {
         line.unwrap().parse::<f64>().unwrap()
     };
     sleep(IDLE_TIME).await;
-    let (metrics, bytes, seconds) = (host.metrics().await, written(), UNUSED_SECONDS * run.scale);
+    let metrics = host.metrics().await;
+    let bytes = written();
+    let seconds = UNUSED_SECONDS * run.scale;
     sleep(Duration::from_secs_f64(seconds)).await;
     let per_day = |count: f64| count * 86_400.0 / seconds;
     let requests = (host.metrics().await).since(&metrics, "bucket_operations_total");
@@ -140,9 +143,11 @@ pub(crate) async fn unused(run: Run, report: &mut Report) {
 
 /// The PUTs and LISTs, and the statements, per space during `work`.
 async fn per_space(storage: &Storage, host: &Host, work: impl Future<Output = ()>) -> [f64; 2] {
-    let (metrics, statements) = (host.metrics().await, storage.statements());
+    let metrics = host.metrics().await;
+    let statements = storage.statements();
     work.await;
-    let (after, statements) = (host.metrics().await, storage.statements() - statements);
+    let after = host.metrics().await;
+    let statements = storage.statements() - statements;
     let requests = ["put", "list"].map(|name| {
         after.since(
             &metrics,

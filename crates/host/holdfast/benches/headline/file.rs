@@ -62,7 +62,8 @@ pub(crate) struct FullDevice(Replica);
 impl FullDevice {
     pub(crate) fn new(tenant: &Tenant) -> FullDevice {
         let Tenant { space, device, .. } = tenant.other_device();
-        let (store, randomness) = (LocalStore::in_memory(), Box::new(SystemRandomness));
+        let store = LocalStore::in_memory();
+        let randomness = Box::new(SystemRandomness);
         FullDevice(Replica::new(space, device, store, randomness))
     }
 
@@ -74,7 +75,8 @@ impl FullDevice {
             Ok(chunk)
         });
         let list = self.0.sync_mut().files_mut().add(&mut chunks).unwrap();
-        let (id, size) = (list.id(), list.size());
+        let id = list.id();
+        let size = list.size();
         let file = FileRef { id, size };
         let body = Object::from([("text", "a file")]).into();
         let write = Write {

@@ -79,7 +79,8 @@ async fn preload(storage: &Storage, tenants: &mut [Tenant]) {
     let leases = store.acquire_leases(Holder([1; 16]), &shards, LEASE_TTL);
     let leases = leases.await.unwrap();
     let commits = stream::iter(tenants).for_each_concurrent(4, async |tenant| {
-        let (space, batch) = (tenant.space.id(), history(tenant));
+        let space = tenant.space.id();
+        let batch = history(tenant);
         let shard = store.shard_of(&space);
         let lease = leases.iter().find(|lease| lease.shard == shard).unwrap();
         commit_flushed(store, lease, space, batch).await;
@@ -115,10 +116,8 @@ async fn commit_flushed(store: &Store, lease: &Lease, space: ContentId, batch: B
 fn history(tenant: &mut Tenant) -> Batch {
     let model = tenant.other_device().write();
     let parts = VersionParts::split(&model);
-    let (owner, root) = (
-        owner_part(model.key()).unwrap(),
-        tenant.device.account().did(),
-    );
+    let owner = owner_part(model.key()).unwrap();
+    let root = tenant.device.account().did();
     let mut batch = Batch::default();
     for number in 0..VERSIONS_PER_SPACE {
         let mut row = VersionRow {
@@ -149,7 +148,8 @@ fn history(tenant: &mut Tenant) -> Batch {
         tenant.sum.add(row.id.digest());
         // The measured edits reach a sample of the old records.
         if number % 20 == 0 {
-            let (prev, genesis) = (row.id, row.id);
+            let prev = row.id;
+            let genesis = row.id;
             let chain = Some(Chain { prev, genesis });
             tenant
                 .records

@@ -146,7 +146,8 @@ async fn main() -> ExitCode {
     }
     let runs: Vec<_> = names.into_iter().flat_map(select).collect();
     let mut report = Report::new(&arguments.output);
-    let (started, scale) = (Instant::now(), arguments.scale);
+    let started = Instant::now();
+    let scale = arguments.scale;
     for ((name, _, scenario), backend) in runs {
         let name = format!("{name}-{}", backend.name());
         eprintln!("[{:3} s] {name}", started.elapsed().as_secs());

@@ -42,7 +42,8 @@ async fn relay_cost(run: Run, connections: usize, writes: usize) -> Cost {
     let mut clients = Vec::new();
     for script in scripts {
         let socket = RawSocket::open(address, &UpgradeRequest::new("/"), TIMEOUT).await;
-        let (socket, requests) = (socket.unwrap(), script.into_iter());
+        let socket = socket.unwrap();
+        let requests = script.into_iter();
         clients.push(Client { socket, requests });
     }
     client::run(&mut clients, WARM_UP).await;
@@ -64,7 +65,8 @@ async fn start_relay(storage: &Storage) -> (Process, SocketAddr) {
         .stdout(Stdio::null())
         .spawn()
         .expect("no relay on PATH: install protoc, then run `cargo install nostr-rs-relay`");
-    let (mut relay, address) = (Process(relay), SocketAddr::from(([127, 0, 0, 1], port)));
+    let mut relay = Process(relay);
+    let address = SocketAddr::from(([127, 0, 0, 1], port));
     while TcpStream::connect(address).await.is_err() {
         assert!(relay.0.try_wait().unwrap().is_none(), "the relay exited");
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -75,7 +77,8 @@ async fn start_relay(storage: &Storage) -> (Process, SocketAddr) {
 /// Signs an event (NIP-01).
 fn event(key: &SigningKey) -> Request {
     let author = hex::encode(&key.verifying_key().to_bytes());
-    let (now, content) = (UnixTime::now().seconds(), random_text());
+    let now = UnixTime::now().seconds();
+    let content = random_text();
     let digest = sha256(
         json!([0, author, now, 1, [], content])
             .to_string()

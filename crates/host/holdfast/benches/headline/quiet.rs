@@ -69,7 +69,8 @@ impl<'a> Meter<'a> {
         let postgres = self.storage.postgres.as_ref().map(Server::pid);
         let cpu = || [Some(self.host.pid()), postgres].map(|pid| pid.map(cpu_seconds));
         let calibration = Calibration::new();
-        let (metrics, before) = (self.host.metrics().await, cpu());
+        let metrics = self.host.metrics().await;
+        let before = cpu();
         let ((), verification) = calibration.during(work).await;
         let processes = ["host", "Postgres"].into_iter().zip(targets);
         for (((name, target), before), after) in processes.zip(before).zip(cpu()) {

@@ -100,7 +100,8 @@ pub(crate) async fn download(run: Run, report: &mut Report) {
     host.flush().await;
     let work = async {
         for _ in 0..DEVICES {
-            let (space, device) = (writer.space.clone(), writer.other_device().device);
+            let space = writer.space.clone();
+            let device = writer.other_device().device;
             let random = Box::new(SystemRandomness);
             let mut replica = Replica::new(space, device, LocalStore::in_memory(), random);
             let connection = Connection::open(&host.url, &mut replica, Options::default());
@@ -121,17 +122,16 @@ pub(crate) async fn download(run: Run, report: &mut Report) {
         |upgrade: UpgradeRequest| upgrade.header("Sec-WebSocket-Extensions", "permessage-deflate");
     let compressed = writer.other_device().dial_with(host.address, offer).await;
     for (name, mut socket) in [("plain", socket), ("compressed", compressed.unwrap())] {
-        let (records, mut bytes) = (DEVICES * batches * 200, 0);
+        let records = DEVICES * batches * 200;
+        let mut bytes = 0;
         let fetch = async {
             for want in wants.iter().cycle().take(DEVICES * batches) {
                 socket.send_binary(want).await.unwrap();
                 bytes += versions_bytes(&mut socket).await;
             }
         };
-        let (meter, operation) = (
-            Meter::new(&storage, &host, records),
-            format!("{name} fetch"),
-        );
+        let meter = Meter::new(&storage, &host, records);
+        let operation = format!("{name} fetch");
         meter.measure(report, &operation, [None; 2], fetch).await;
         let target = (name == "compressed").then_some(AtMost(850.0));
         let per_record = bytes as f64 / records as f64;

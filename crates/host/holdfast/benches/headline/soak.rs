@@ -148,7 +148,8 @@ impl Soak<'_> {
         loop {
             let mut tenant = Tenant::new(number);
             self.host.add(&tenant.space).await;
-            let (departure, mut in_flight) = (self.random_deadline(4 * self.unit), None);
+            let departure = self.random_deadline(4 * self.unit);
+            let mut in_flight = None;
             while Instant::now() < departure {
                 sleep_until(self.random_deadline(self.unit * 3 / 4)).await;
                 self.count_error(self.session(&mut tenant, &mut in_flight).await);
@@ -201,7 +202,8 @@ impl Soak<'_> {
     async fn write_files(&self, number: usize) {
         let tenant = Tenant::new(number);
         self.host.add(&tenant.space).await;
-        let (mut writer, mut reader) = (FullDevice::new(&tenant), FullDevice::new(&tenant));
+        let mut writer = FullDevice::new(&tenant);
+        let mut reader = FullDevice::new(&tenant);
         let mut records = VecDeque::new();
         while Instant::now() < self.end {
             let (file, record) = writer.add_file(rand::random_range(1..6 << 20));
@@ -216,7 +218,8 @@ impl Soak<'_> {
     }
 
     async fn record_samples(&self, report: &Report) -> Vec<Sample> {
-        let (mut samples, mut csv) = (Vec::new(), String::new());
+        let mut samples = Vec::new();
+        let mut csv = String::new();
         let started = Instant::now();
         while Instant::now() + SAMPLE_INTERVAL < self.end {
             sleep(SAMPLE_INTERVAL).await;
@@ -236,7 +239,8 @@ impl Soak<'_> {
     }
 
     async fn sample(&self) -> Sample {
-        let (pid, metrics) = (self.host.pid(), self.host.metrics().await);
+        let pid = self.host.pid();
+        let metrics = self.host.metrics().await;
         let descriptors = std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap();
         let lag = |job| metrics.sum(&format!("backup_lag_seconds{{operation=\"{job}\""));
         let mut sample = vec![

@@ -49,7 +49,8 @@ pub(crate) async fn idle(run: Run, report: &mut Report) {
     let sockets: Vec<_> = sockets.buffer_unordered(CONCURRENCY).collect().await;
 
     eprintln!("  measuring: pid {}", host.pid());
-    let (before, cpu_before) = (host.metrics().await, cpu_seconds(host.pid()));
+    let before = host.metrics().await;
+    let cpu_before = cpu_seconds(host.pid());
     let tasks = sockets.into_iter().map(|(mut socket, hello)| async move {
         let offset = HELLO_INTERVAL.mul_f64(rand::random());
         for pause in [offset, HELLO_INTERVAL] {
@@ -60,7 +61,8 @@ pub(crate) async fn idle(run: Run, report: &mut Report) {
         socket
     });
     let _sockets = tasks.collect::<JoinSet<_>>().join_all().await;
-    let (after, cpu) = (host.metrics().await, cpu_seconds(host.pid()) - cpu_before);
+    let after = host.metrics().await;
+    let cpu = cpu_seconds(host.pid()) - cpu_before;
     after.log_increases(&before, "database_operations_total");
 
     let hellos = 2.0 * count;
@@ -89,7 +91,8 @@ fn space_queries(metrics: &Metrics) -> f64 {
 pub(crate) async fn redial(run: Run, report: &mut Report) {
     let storage = Storage::new(run.backend);
     let (host, devices) = restarted_host(&storage, scaled(10_000, run.scale), 2).await;
-    let (count, address) = (devices.len(), host.address);
+    let count = devices.len();
+    let address = host.address;
     eprintln!("  measuring: pid {}", host.pid());
     let before = host.metrics().await;
     let started = Instant::now();

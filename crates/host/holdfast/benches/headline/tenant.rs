@@ -45,7 +45,8 @@ impl Tenant {
     pub(crate) fn new(number: usize) -> Tenant {
         let random = &mut SystemRandomness;
         let account = Account::new(random).unwrap();
-        let (founder, now) = (account.did().to_string(), UnixTime::now());
+        let founder = account.did().to_string();
+        let now = UnixTime::now();
         Tenant {
             space: Space::found("Bench", Visibility::Private, &founder, now, random).unwrap(),
             device: new_device(&account),
@@ -179,7 +180,8 @@ impl Tenant {
         let upgrade = change(UpgradeRequest::for_space(&space));
         let opened = RawSocket::open_on(stream, &upgrade, TIMEOUT).await;
         let mut socket = opened.map_err(|e| e.to_string())?;
-        let (key, nonce) = (self.device.key(), Nonce(rand::random()));
+        let key = self.device.key();
+        let nonce = Nonce(rand::random());
         let handshake = socket.handshake(TIMEOUT, |challenge| {
             RawHello::new(&space, &challenge.node, &challenge.nonce, key, &nonce)
                 .with_read_key(self.space.read_key().unwrap())

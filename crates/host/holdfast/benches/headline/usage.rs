@@ -53,7 +53,8 @@ impl Calibration {
     pub(crate) async fn during<T>(self, work: impl Future<Output = T>) -> (T, f64) {
         let (running, stop) = sync_channel::<()>(0);
         let sampler = std::thread::spawn(move || {
-            let (before, mut count) = (thread_cpu_seconds(), 0);
+            let before = thread_cpu_seconds();
+            let mut count = 0;
             for batch in self.signed.chunks(50).cycle() {
                 for (message, signature) in batch {
                     assert!(black_box(&self.key).verify(message, signature));

@@ -111,7 +111,8 @@ pub(crate) async fn measure(storage: &Storage, pid: u32, clients: &mut Vec<Clien
     let calibration = Calibration::new();
     let postgres = storage.postgres.as_ref().map(Server::pid);
     let wal_bytes = || storage.query("SELECT pg_current_wal_lsn() - '0/0'");
-    let (size_before, wal_before) = (storage.database_bytes(), wal_bytes());
+    let size_before = storage.database_bytes();
+    let wal_before = wal_bytes();
     eprintln!("  measuring: pid {pid}, database {}", storage.location());
     let cpu = || (cpu_seconds(pid), postgres.map(cpu_seconds));
     let before = cpu();

@@ -9,7 +9,8 @@ use clap_complete::Shell;
 
 /// The completion script. It offers only the settings that each command's help shows.
 pub(super) fn completions(shell: Shell) -> String {
-    let (mut command, mut script) = (without_hidden_flags(&super::command()), Vec::new());
+    let mut command = without_hidden_flags(&super::command());
+    let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, "holdfast", &mut script);
     String::from_utf8_lossy(&script).into_owned()
 }

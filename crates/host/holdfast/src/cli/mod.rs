@@ -99,7 +99,8 @@ fn command() -> clap::Command {
 /// The layout of the main help, with the commands under headings, which clap cannot do itself.
 fn help_template(command: &clap::Command) -> String {
     let styles = command.get_styles();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (heading, names) in GROUPS {
         let _ = writeln!(text, "\n{header}{heading}:{header:#}");

@@ -218,7 +218,8 @@ async fn check_certificate(source: &CertificateSource, config: &Config) -> Resul
         ensure!(!is_running(config).await, "there is none yet: {remedy}");
         return Ok(Finding::Ok("the first start obtains one".to_owned()));
     };
-    let (Range { start, end }, now) = (certificate.validity(), clock::unix_seconds());
+    let Range { start, end } = certificate.validity();
+    let now = clock::unix_seconds();
     let date = format_date(end);
     ensure!(
         now < end,
@@ -431,7 +432,8 @@ impl Storage {
         if self.config.is_stateless() {
             host_key::read_did(&file)?;
         }
-        let (key, path) = (host_key::open(&file, &existing)?, file.display());
+        let key = host_key::open(&file, &existing)?;
+        let path = file.display();
         Ok(match (key, host_key::exposure_warning(&file)) {
             (_, Some(warning)) => Finding::Warn(warning),
             (Some(_), None) => Finding::Ok(format!("{path} is valid")),
@@ -450,7 +452,8 @@ impl Storage {
         let Some(database) = &self.database else {
             return Ok(not_running);
         };
-        let (store, mut shards) = (database.store(), Vec::new());
+        let store = database.store();
+        let mut shards = Vec::new();
         if !database.is_shared() && !store::is_folder_locked(&self.config.data)? {
             return Ok(not_running);
         }

@@ -57,7 +57,8 @@ struct Exported {
 pub async fn run(args: &ExportArgs, config: &Config) -> Result<bool> {
     let mut is_intact = true;
     for exported in export(args, config).await? {
-        let (versions, files) = (exported.versions, exported.files);
+        let versions = exported.versions;
+        let files = exported.files;
         let mut summary = format!(
             "{}  {} in {}, {} bytes",
             exported.space,
@@ -135,10 +136,8 @@ async fn write_archive<W: Write>(
     let mut exported = Vec::with_capacity(spaces.len());
     for space in spaces {
         // Reopened for each space, so that no database snapshot is held for the whole export.
-        let (readers, writer) = (
-            [open_reader(config).await?, open_reader(config).await?],
-            random()?,
-        );
+        let readers = [open_reader(config).await?, open_reader(config).await?];
+        let writer = random()?;
         let versions = archive.add_stored_space(readers, space, writer).await?;
         let versions =
             versions.with_context(|| format!("space {space} was removed during the export"))?;

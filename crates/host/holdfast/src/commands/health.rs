@@ -36,7 +36,8 @@ pub async fn run(args: &HealthArgs) -> Result<String> {
     let mut response = client.get(url.clone()).send().await.map_err(failed)?;
     let body = outbound::read_body(&mut response, MAX_BODY_BYTES).await;
     let body = body.map_err(failed)?.unwrap_or_default();
-    let (status, body) = (response.status(), String::from_utf8_lossy(&body));
+    let status = response.status();
+    let body = String::from_utf8_lossy(&body);
     let line = format!("{url}: {status}: {}", body.trim());
     ensure!(status.is_success(), line);
     Ok(line + "\n")

@@ -160,7 +160,8 @@ async fn import_directly(
     database: &Database,
     archive: &mut CheckedArchive,
 ) -> Result<Imported> {
-    let (store, mut is_running) = (database.store(), false);
+    let store = database.store();
+    let mut is_running = false;
     for archived in archive.spaces() {
         let space = archived.constitution.id();
         let target = SuspensionTarget::Space(space);

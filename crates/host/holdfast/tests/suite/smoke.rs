@@ -36,10 +36,8 @@ fn records_and_a_file_survive_a_kill_and_the_loss_of_the_database() {
     let [data, laptop, phone, tablet] =
         ["data", "laptop", "phone", "tablet"].map(|name| root.path().join(name));
     let host = RunningHost::start(&data, &[]);
-    let (url, listen) = (
-        format!("http://{}", host.address),
-        format!("--listen={}", host.address),
-    );
+    let url = format!("http://{}", host.address);
+    let listen = format!("--listen={}", host.address);
     let member = |home: &Path, passphrase: &str, arguments: &[&str]| {
         holdfast(home, passphrase, &[&["member"], arguments].concat())
     };

@@ -50,7 +50,8 @@ impl Worker {
             inbound_bytes: 2 * message_memory,
             outbound_bytes: 2 * message_memory,
         });
-        let ((address, listener), shutdown) = (listen().await, CancellationToken::new());
+        let (address, listener) = listen().await;
+        let shutdown = CancellationToken::new();
         let server = grpc::serve(
             listener,
             b"id",
@@ -208,7 +209,8 @@ async fn front_ends_may_use_the_same_ids_and_fail_independently() {
 async fn a_large_message_delays_only_its_own_connections_ordinary_data() {
     let mut worker = Worker::start(64 * MIB).await;
     let mut front = worker.connect(Grpc).await;
-    let (a, b) = (worker.admit(&front, A).await, worker.admit(&front, B).await);
+    let a = worker.admit(&front, A).await;
+    let b = worker.admit(&front, B).await;
     let large = MAX_MESSAGE_BYTES;
 
     send(
@@ -271,10 +273,8 @@ async fn a_stalled_front_end_blocks_no_other_and_its_queue_is_bounded() {
         let mut worker = Worker::start(MIB).await;
         let mut stalled = worker.connect(transport).await;
         let mut healthy = worker.connect(transport).await;
-        let (heavy, light) = (
-            worker.admit(&stalled, A).await,
-            worker.admit(&stalled, B).await,
-        );
+        let heavy = worker.admit(&stalled, A).await;
+        let light = worker.admit(&stalled, B).await;
         let other = worker.admit(&healthy, A).await;
         for _ in 0..8 {
             send(
@@ -308,11 +308,10 @@ async fn a_stalled_front_end_blocks_no_other_and_its_queue_is_bounded() {
 #[tokio::test]
 async fn unprocessed_messages_are_bounded_across_front_ends() {
     let mut worker = Worker::start(500).await;
-    let (mut first, second) = (worker.connect(Grpc).await, worker.connect(Local).await);
-    let (heavy, light) = (
-        worker.admit(&first, A).await,
-        worker.admit(&second, A).await,
-    );
+    let mut first = worker.connect(Grpc).await;
+    let second = worker.connect(Local).await;
+    let heavy = worker.admit(&first, A).await;
+    let light = worker.admit(&second, A).await;
     send(&first, [upload(A, 600)]);
     expect(&mut worker.end, [upload(heavy, 600)]).await;
     for length in [400, 400, 401] {
@@ -337,7 +336,8 @@ async fn unprocessed_messages_are_bounded_across_front_ends() {
 #[tokio::test]
 async fn eviction_picks_the_address_with_the_most_bytes() {
     let mut worker = Worker::start(500).await;
-    let (first, second) = (worker.connect(Grpc).await, worker.connect(Local).await);
+    let first = worker.connect(Grpc).await;
+    let second = worker.connect(Local).await;
     let mut ids = Vec::new();
     for (address, front, id, length) in [
         (1, &first, A, 310),
@@ -355,7 +355,8 @@ async fn eviction_picks_the_address_with_the_most_bytes() {
 #[tokio::test]
 async fn front_ends_share_the_connection_and_outbound_limits() {
     let mut worker = Worker::start(2 * MIB).await;
-    let (first, mut second) = (worker.connect(Local).await, worker.connect(Local).await);
+    let first = worker.connect(Local).await;
+    let mut second = worker.connect(Local).await;
     let connection = ConnectionId(1);
     let heavy = worker.admit(&first, A).await;
     let other = worker.admit(&first, B).await;
@@ -434,7 +435,8 @@ async fn both_ends_detect_a_partition_and_tolerate_a_pause() {
     let mut worker = Worker::start(64 * MIB).await;
     let mut sessions = Vec::new();
     for outage in [2, 3600, 3600].map(Duration::from_secs) {
-        let ((address, proxy), freeze) = (listen().await, CancellationToken::new());
+        let (address, proxy) = listen().await;
+        let freeze = CancellationToken::new();
         let mut server = TcpStream::connect(&worker.address).await.unwrap();
         let frozen = freeze.clone();
         tokio::spawn(async move {
@@ -491,7 +493,8 @@ async fn a_full_worker_closes_the_oldest_connection_of_the_heaviest_payer() {
         expect(&mut front, [ToFront::Payer { connection, payer }]).await;
     }
     // Another socket of the heaviest payer is refused before its welcome, and displaces nothing.
-    let (code, payer) = (1013, 8);
+    let code = 1013;
+    let payer = 8;
     let connection = worker.admit_from(5, &front, ConnectionId(5)).await;
     send(
         &worker.end,
@@ -512,7 +515,8 @@ async fn a_full_worker_closes_the_oldest_connection_of_the_heaviest_payer() {
             payer: 7,
         }],
     );
-    let (connection, payer) = (ConnectionId(6), 7);
+    let connection = ConnectionId(6);
+    let payer = 7;
     expect(&mut front, [ToFront::Payer { connection, payer }]).await;
     let connection = ConnectionId(2);
     expect(&mut front, [ToFront::Close { connection, code }]).await;

@@ -61,7 +61,8 @@ impl CertificateUpdater {
             CertificateSource::Files { chain, key } => (Update::Files([chain, key], None), "files"),
             CertificateSource::Acme(acme) => (Update::Acme(acme::Renewal::new(acme)), "acme"),
         };
-        let (request, expiry) = (Arc::new(Notify::new()), expiry.with_label_values(&[label]));
+        let request = Arc::new(Notify::new());
+        let expiry = expiry.with_label_values(&[label]);
         let requested = Arc::clone(&request);
         let task = tokio::spawn(async move {
             let export = || {

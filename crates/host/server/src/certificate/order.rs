@@ -87,10 +87,8 @@ async fn validation_problem(order: &mut Order) -> Option<Problem> {
 }
 
 fn challenge_certificate(domain: &str, digest: &[u8]) -> Result<CertifiedKey, AcmeError> {
-    let (key, mut params) = (
-        KeyPair::generate()?,
-        CertificateParams::new([domain.to_owned()])?,
-    );
+    let key = KeyPair::generate()?;
+    let mut params = CertificateParams::new([domain.to_owned()])?;
     params.custom_extensions = vec![CustomExtension::new_acme_identifier(digest)];
     let chain = vec![params.self_signed(&key)?.der().clone()];
     let key = any_ecdsa_type(&PrivatePkcs8KeyDer::from(key.serialize_der()).into());

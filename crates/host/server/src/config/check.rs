@@ -26,7 +26,8 @@ impl LoadedConfig {
     /// source in a comment. Unset settings are commented out. Secrets are written as `""`, so that
     /// the file fails to load unless the environment supplies them.
     pub fn to_toml(&self) -> String {
-        let (values, derived) = (values(&self.config), values(&self.config.resolved()));
+        let derived = values(&self.config.resolved());
+        let values = values(&self.config);
         let mut text = String::new();
         if let Some(path) = &self.file {
             let _ = writeln!(text, "# file: {}", path.display());

@@ -154,7 +154,8 @@ fn overview(command: &Command) -> String {
     const USAGE_WIDTH: usize = 37;
     const TEXT_WIDTH: usize = 60;
     let style = command.get_styles().get_header();
-    let (mut text, mut current) = (String::new(), "");
+    let mut text = String::new();
+    let mut current = "";
     for setting in command.get_arguments() {
         let Some(heading) = setting
             .get_help_heading()
@@ -171,7 +172,8 @@ fn overview(command: &Command) -> String {
             .unwrap_or_default();
         let help = help.split(" [default: ").next().unwrap_or_default();
         let sentence = help.split(". ").next().unwrap_or_default().to_owned() + &default(setting);
-        let (mut usage, mut line) = (usage(setting), String::new());
+        let mut usage = usage(setting);
+        let mut line = String::new();
         for word in sentence.split(' ') {
             if line.len() + word.len() >= TEXT_WIDTH {
                 let _ = writeln!(text, "  {:<USAGE_WIDTH$}{line}", std::mem::take(&mut usage));

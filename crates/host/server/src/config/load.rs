@@ -64,7 +64,8 @@ impl LoadedConfig {
         };
 
         let mut command = keys::command();
-        let (mut flags, mut sources) = (Vec::new(), BTreeMap::new());
+        let mut flags = Vec::new();
+        let mut sources = BTreeMap::new();
         for key in keys::all() {
             let on_command_line = matches
                 .get_raw(&key)

@@ -290,12 +290,11 @@ impl LoadedConfig {
             )));
         }
         let available = saturate(limit - reserve);
-        let (default_sockets, default_http) = (
-            self.is_default("limits.sockets"),
-            self.is_default("limits.http-connections"),
-        );
+        let default_sockets = self.is_default("limits.sockets");
+        let default_http = self.is_default("limits.http-connections");
         let limits = &mut self.config.limits;
-        let (wanted_sockets, wanted_http) = (limits.sockets, limits.http_connections);
+        let wanted_sockets = limits.sockets;
+        let wanted_http = limits.http_connections;
         let http = wanted_http.min(available.saturating_sub(wanted_sockets).max(available / 5));
         let sockets = wanted_sockets.min(available - http);
         (limits.sockets, limits.http_connections) = (sockets, http);

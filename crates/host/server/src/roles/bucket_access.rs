@@ -39,7 +39,8 @@ impl BucketAccess {
         let bucket = open_bucket(config)
             .await?
             .with_metrics(metrics.bucket.clone());
-        let (store, purpose) = (database.store(), process.purpose());
+        let store = database.store();
+        let purpose = process.purpose();
         let guard = ownership::guard(config, database, &bucket, process.last_run())?;
         let guard = Arc::new(guard.with_counter(metrics.outdated_bucket.clone()));
         let watermark = store.watermark().await?;
@@ -104,10 +105,8 @@ impl BucketMonitor {
         period: Duration,
         health: watch::Sender<Health>,
     ) -> BucketMonitor {
-        let (guard, probe) = (
-            Arc::clone(&access.guard),
-            BucketProbe::new(access.bucket.clone()),
-        );
+        let guard = Arc::clone(&access.guard);
+        let probe = BucketProbe::new(access.bucket.clone());
         let mut monitor = BucketMonitor {
             store,
             guard,
@@ -124,7 +123,8 @@ impl BucketMonitor {
 
     /// Never returns.
     pub(super) async fn run(mut self) {
-        let (guard, interval) = (Arc::clone(&self.guard), self.period / 3);
+        let guard = Arc::clone(&self.guard);
+        let interval = self.period / 3;
         let maintain = async {
             loop {
                 let last_call = Instant::now();

@@ -55,7 +55,8 @@ impl Membership {
         metrics: &Metrics,
     ) -> Result<Membership, StoreError> {
         let (health, changes) = watch::channel(Health::default());
-        let (requests, ttl) = (metrics.bucket.clone(), config.lease_ttl);
+        let requests = metrics.bucket.clone();
+        let ttl = config.lease_ttl;
         let monitor =
             BucketMonitor::start(Arc::clone(&store), access, requests, ttl, health.clone());
         let monitor = Box::pin(monitor).await;
@@ -215,7 +216,8 @@ impl Reporter {
     async fn read_settings(&mut self) -> Result<(), StoreError> {
         let mut running = SharedSettings::of_running(&self.store).await?;
         running.retain(|settings| *settings != self.own);
-        let (now, was_interrupted) = (Instant::now(), self.last.1.elapsed() > self.ttl / 2);
+        let now = Instant::now();
+        let was_interrupted = self.last.1.elapsed() > self.ttl / 2;
         self.others.retain_mut(|(settings, seen_at)| {
             if was_interrupted {
                 *seen_at = now;

@@ -138,7 +138,8 @@ tenant. See [Monitoring](../operations/monitoring.md) for dashboards and alerts.
 
     /// The reference's table row of each metric that `role` exports.
     fn rows(role: Role) -> BTreeMap<String, String> {
-        let (registry, process) = (Registry::new(), ProcessState::new(LinkKind::Channel));
+        let registry = Registry::new();
+        let process = ProcessState::new(LinkKind::Channel);
         Metrics::register(&registry, &process.unwrap(), role, true).unwrap();
         let families = registry.gather();
         let mut rows = BTreeMap::new();
@@ -170,7 +171,8 @@ tenant. See [Monitoring](../operations/monitoring.md) for dashboards and alerts.
 
     #[test]
     fn metrics_reference_is_current() {
-        let (front, worker) = (rows(Role::Front), rows(Role::Worker));
+        let front = rows(Role::Front);
+        let worker = rows(Role::Worker);
         let all = rows(Role::All);
         let mut text = INTRODUCTION.to_owned();
         for (title, roles) in [

@@ -120,8 +120,10 @@ impl Host {
         port: Arc<MetricsPort>,
     ) -> Result<Host, HostError> {
         let operator = OperatorPorts::bind(config, port)?;
-        let (secrets, tls) = (SecretHashes::read(config), load_tls(config)?);
-        let (api, payments) = (config.hosting.api(), config.payments()?);
+        let secrets = SecretHashes::read(config);
+        let tls = load_tls(config)?;
+        let api = config.hosting.api();
+        let payments = config.payments()?;
         let registry = operator.registry();
         let metrics = Metrics::register(registry, &process, config.role, config.uses_postgres())?;
         let database = services::open_database(config, &operator, &metrics).await?;

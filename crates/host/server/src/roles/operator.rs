@@ -97,7 +97,8 @@ impl OperatorPorts {
         metrics: Arc<MetricsPort>,
     ) -> Result<OperatorPorts, HostError> {
         let (admin, admin_address) = listen(config.admin_listen)?;
-        let (registry, admin_routes) = (Registry::new(), DeferredRoutes::default());
+        let registry = Registry::new();
+        let admin_routes = DeferredRoutes::default();
         metrics.registry.send_replace(registry.clone());
         metrics.set_unready("waiting for the database");
         Ok(OperatorPorts {

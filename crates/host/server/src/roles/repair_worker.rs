@@ -101,11 +101,10 @@ impl RepairWorker {
             pull_interval: None,
             ..config.worker()
         };
-        let (id, metrics) = (
-            Holder(random()?),
-            WorkerMetrics::register(&Registry::new())?,
-        );
-        let ((link, end), jobs) = (link::pair(), metrics.jobs.clone());
+        let id = Holder(random()?);
+        let metrics = WorkerMetrics::register(&Registry::new())?;
+        let (link, end) = link::pair();
+        let jobs = metrics.jobs.clone();
         let store_failures = Arc::new(StoreFailures::default());
         let stores = store.with_middleware(store_failures.clone()).into();
         let worker = Worker::start(settings, key.did(), id, stores, bucket, end, metrics).await?;

@@ -79,7 +79,8 @@ impl Services {
         payments: Option<Arc<dyn PaymentProvider>>,
         metrics: &Metrics,
     ) -> Result<Services, StorageError> {
-        let (store, id) = (database.store(), process.holder());
+        let store = database.store();
+        let id = process.holder();
         let access = Box::pin(BucketAccess::open(config, process, &database, metrics)).await?;
         let membership = Membership::join(config, id, Arc::clone(store), &access, metrics).await?;
         let BucketAccess {
@@ -142,7 +143,8 @@ impl Services {
     /// The subscription service. Without hosting, it only maintains the backups of the host records.
     pub(super) fn records(&self) -> Arc<SubscriptionService> {
         self.subscriptions.clone().unwrap_or_else(|| {
-            let (store, bucket) = (Arc::clone(self.database.store()), self.bucket.clone());
+            let store = Arc::clone(self.database.store());
+            let bucket = self.bucket.clone();
             let secret = (*self.secret).clone();
             Arc::new(SubscriptionService::new(
                 store,

@@ -119,7 +119,8 @@ impl TotalsJob {
         job_metrics: JobMetrics,
     ) {
         while leadership.wait_for(Option::is_some).await.is_ok() {
-            let (runner, queue) = (Runner::new(job_metrics.clone()), Queue::default());
+            let runner = Runner::new(job_metrics.clone());
+            let queue = Queue::default();
             queue.trigger(());
             let job = Job::new("totals").backoff(MIN_INTERVAL / 4, MIN_INTERVAL * 10);
             runner.spawn(job, &queue, self.clone(), |job, ()| job.refresh());

@@ -60,8 +60,10 @@ impl WorkerRole {
                 secret: Arc::clone(&services.secret),
             }),
         };
-        let (did, bucket) = (services.key.did(), services.bucket.clone());
-        let (job_metrics, scrubs) = (metrics.jobs.clone(), metrics.scrubs.clone());
+        let did = services.key.did();
+        let bucket = services.bucket.clone();
+        let job_metrics = metrics.jobs.clone();
+        let scrubs = metrics.scrubs.clone();
         let scrub_interval = config.scrub_interval;
         let worker = Arc::new(Worker::start(config, did, id, stores, bucket, end, metrics).await?);
         let reported = Arc::downgrade(&worker);

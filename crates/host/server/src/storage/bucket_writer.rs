@@ -33,7 +33,8 @@ mod tests {
 
     #[test]
     fn the_writer_name_is_stable_and_differs_between_data_folders() {
-        let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let one = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         let name = open_or_create(one.path(), &[1; 8]).unwrap();
         assert_eq!(name, "host-0101010101010101");
         assert_eq!(open_or_create(one.path(), &[2; 8]).unwrap(), name);

@@ -159,7 +159,8 @@ pub async fn wait_for<T, F: Future<Output = Result<T, DatabaseError>>>(
         .with_max_delay(Duration::from_secs(2))
         .without_max_times()
         .with_jitter();
-    let (started, mut reported) = (Instant::now(), String::new());
+    let started = Instant::now();
+    let mut reported = String::new();
     attempt
         .retry(backoff)
         .when(|error| {

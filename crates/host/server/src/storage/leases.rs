@@ -20,7 +20,8 @@ pub async fn ensure_no_workers(database: &Database) -> Result<()> {
 
 /// Acquires a shard's lease. Fails if a running process keeps renewing it.
 pub async fn acquire_lease(config: &Config, database: &Database, shard: Shard) -> Result<Lease> {
-    let (holder, ttl) = (Holder(random()?), config.lease_ttl);
+    let holder = Holder(random()?);
+    let ttl = config.lease_ttl;
     // A killed process's lease expires before the second attempt. A running process renews it.
     for _ in 0..2 {
         let outcome = database.store().acquire_lease(shard, holder, ttl).await?;

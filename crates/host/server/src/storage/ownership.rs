@@ -269,7 +269,9 @@ pub(crate) async fn ensure_same_bucket(
     store: &Store,
     guard: &BucketGuard,
 ) -> Result<(), StorageError> {
-    let (own, started_at, mut challenge) = (SharedSettings::new(config), Instant::now(), None);
+    let own = SharedSettings::new(config);
+    let started_at = Instant::now();
+    let mut challenge = None;
     loop {
         let is_last_attempt = started_at.elapsed() > 2 * config.lease_ttl;
         let others = SharedSettings::of_running(store).await?;
@@ -339,7 +341,8 @@ pub(crate) fn claim<'a>(
     purpose: OpenMode,
 ) -> BoxFuture<'a, Result<(SigningKey, KeyOrigin), StorageError>> {
     Box::pin(async move {
-        let (store, holder) = (database.store(), Holder(random()?));
+        let store = database.store();
+        let holder = Holder(random()?);
         let ttl = config.lease_ttl;
         // The first shard's lease serializes first starts, so that one key and one bucket win.
         while database.is_shared() && store.host_property(HOST_DID_PROPERTY).await?.is_none() {
@@ -374,7 +377,8 @@ async fn check_and_record(
     if let Some(warning) = host_key::exposure_warning(&key_file) {
         tracing::warn!("{warning}");
     }
-    let (store, did) = (database.store(), key.did().to_string());
+    let store = database.store();
+    let did = key.did().to_string();
     if !found.is_claimed() {
         let id = match &found.record {
             Some(record) if purpose == OpenMode::Restart => record.database.clone(),

@@ -54,7 +54,8 @@ async fn restore_into(config: &Config, database: &Database, all: bool) -> Result
 /// The bucket cannot be read or is empty, or the host key is another host's.
 pub async fn rehearse(config: &Config) -> Result<Rehearsal> {
     let key_file = config.host_key_file();
-    let (did, secret) = (read_did(&key_file)?, read_bucket_secret(&key_file)?);
+    let did = read_did(&key_file)?;
+    let secret = read_bucket_secret(&key_file)?;
     if config.remote_bucket()?.is_none() && !config.bucket_folder().try_exists()? {
         bail!("the bucket's folder does not exist; check the bucket settings");
     }

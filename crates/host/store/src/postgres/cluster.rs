@@ -198,7 +198,8 @@ impl Coordinator for PostgresBackend {
             .with_connection(Traffic::Coordination, acquire)
             .await?
         {
-            let (shard, term) = (row.get(0)?, row.get(1)?);
+            let shard = row.get(0)?;
+            let term = row.get(1)?;
             detector.record_writes(shard, row.get(2)?);
             leases.push(Lease {
                 shard,

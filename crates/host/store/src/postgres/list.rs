@@ -44,7 +44,8 @@ pub(super) async fn write(
         combined.push(statement);
     }
     if !combined.is_empty() {
-        let (binding, mut parameters) = (Binding::of(combined.iter().copied()), 0);
+        let binding = Binding::of(combined.iter().copied());
+        let mut parameters = 0;
         let texts = combined.iter().enumerate().map(|(index, statement)| {
             let text = text(statement, binding, &mut parameters);
             format!("write_{index} AS ({text})")
@@ -81,10 +82,8 @@ fn text(statement: &ListStatement<'_>, binding: Binding, parameters: &mut usize)
             Binding::Arrays => format!("${parameters}::{element}[]"),
         }
     });
-    let (columns, names) = (
-        Vec::from_iter(columns).join(", "),
-        names(&statement.columns),
-    );
+    let columns = Vec::from_iter(columns).join(", ");
+    let names = names(&statement.columns);
     let rows = match binding {
         Binding::Scalars => format!("(SELECT {columns}) AS requested ({names})"),
         Binding::Arrays => format!("unnest({columns}) AS requested ({names})"),

@@ -127,7 +127,8 @@ async fn has_live_leases(connection: &mut PgConnection) -> StoreResult<bool> {
 /// Returns the schema's version. Refuses an older schema, and a newer one unless it is declared
 /// compatible with this program.
 pub(super) async fn check_schema(connection: &mut PgConnection) -> StoreResult<i64> {
-    let (found, known) = (database_version(&mut *connection).await?, program_version());
+    let found = database_version(&mut *connection).await?;
+    let known = program_version();
     let is_compatible = sqlx::query_scalar::<_, bool>(schema::IS_COMPATIBLE).bind(known);
     if found < known
         || (found > known

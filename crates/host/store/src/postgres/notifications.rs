@@ -56,7 +56,8 @@ impl Notifications {
     pub(super) fn listen(&self, topic: Topic, poll_interval: Duration) -> Listener {
         let listener = self.notifier.listen(topic, poll_interval);
         if let Some(task) = self.task.lock().as_mut().filter(|task| task.is_empty()) {
-            let (options, pool) = (self.options.clone(), Arc::clone(&self.pool));
+            let options = self.options.clone();
+            let pool = Arc::clone(&self.pool);
             task.spawn(run(
                 options.clone(),
                 Arc::clone(&pool),
@@ -101,7 +102,8 @@ async fn follow_primary(options: PostgresOptions, pool: Arc<Pool>) {
 }
 
 async fn run(options: PostgresOptions, pool: Arc<Pool>, notifier: Notifier) {
-    let (keepalive, sessions) = (keepalive(&options), pool.sessions());
+    let keepalive = keepalive(&options);
+    let sessions = pool.sessions();
     let backoff = ExponentialBuilder::new()
         .with_min_delay(MIN_RECONNECT_DELAY)
         .with_max_delay(MAX_RECONNECT_DELAY)

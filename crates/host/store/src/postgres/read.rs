@@ -152,7 +152,8 @@ pub(super) async fn unflushed_versions(
     max_bytes: usize,
 ) -> StoreResult<Vec<(i64, StoredVersion)>> {
     let mut versions = Vec::new();
-    let (mut after, mut remaining) = (0_i64, to_limit(max_bytes));
+    let mut after = 0_i64;
+    let mut remaining = to_limit(max_bytes);
     loop {
         // Every version has at least one byte, so a tiny limit needs only a tiny page.
         let page = remaining.clamp(1, UNFLUSHED_PAGE);

@@ -56,7 +56,8 @@ impl BackupBatchQueue {
         if waiting.is_empty() {
             return None;
         }
-        let (mut spaces, mut versions) = (HashSet::new(), 0);
+        let mut spaces = HashSet::new();
+        let mut versions = 0;
         let batch = waiting.extract_if(.., |(request, _)| {
             let joins = versions < MAX_VERSIONS && spaces.insert(request.space);
             versions += request.change.versions();

@@ -75,7 +75,8 @@ mod tests {
         let folders = [("postgres", POSTGRES), ("sqlite", SQLITE)];
         let lines = folders.iter().flat_map(|(folder, files)| {
             files.iter().map(move |(version, description, sql)| {
-                let (digest, name) = (sha256(sql.as_bytes()), description.replace(' ', "_"));
+                let digest = sha256(sql.as_bytes());
+                let name = description.replace(' ', "_");
                 format!("{}  {folder}/{version:04}_{name}.sql", hex::encode(&digest))
             })
         });

@@ -47,7 +47,8 @@ pub(super) fn text(
     binding: Binding,
     parameters: &mut usize,
 ) -> String {
-    let (json, strings) = (*parameters + 1, *parameters + 2);
+    let json = *parameters + 1;
+    let strings = *parameters + 2;
     let mut elements = (0..).map(|index| format!("value ->> {index}"));
     let mut next = || elements.next().unwrap_or_default();
     let columns = statement
@@ -77,7 +78,8 @@ pub(super) fn text(
 }
 
 fn build(statements: &[&ListStatement<'_>]) -> SqliteQuery {
-    let (binding, mut parameters) = (Binding::of(statements.iter().copied()), 0);
+    let binding = Binding::of(statements.iter().copied());
+    let mut parameters = 0;
     let texts = statements
         .iter()
         .map(|it| text(it, binding, &mut parameters));
@@ -95,7 +97,8 @@ fn build(statements: &[&ListStatement<'_>]) -> SqliteQuery {
 
 fn bind_arrays(query: SqliteQuery, statement: &ListStatement<'_>) -> SqliteQuery {
     // `substr` of an empty blob is NULL, so `strings` starts with padding.
-    let (mut json, mut strings) = (String::from("["), vec![0]);
+    let mut json = String::from("[");
+    let mut strings = vec![0];
     for row in 0..statement.len {
         json.push_str(if row == 0 { "[" } else { ",[" });
         for column in &statement.columns {

@@ -220,7 +220,9 @@ pub(super) async fn unflushed_versions(
     max_bytes: usize,
 ) -> StoreResult<Vec<(i64, StoredVersion)>> {
     let query = sqlx::query(UNFLUSHED).bind(space.digest().as_slice());
-    let (mut rows, mut versions, mut bytes) = (query.fetch(readers), Vec::new(), 0);
+    let mut rows = query.fetch(readers);
+    let mut versions = Vec::new();
+    let mut bytes = 0;
     while let Some(row) = rows.try_next().await.map_err(store_error)? {
         let row = Row::Sqlite(row);
         let version = decode_version(space, &row, 0);

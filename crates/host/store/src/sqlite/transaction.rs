@@ -100,7 +100,8 @@ impl<'a> SqliteTransaction<'a> {
             _ => (&backend.writer, None),
         };
         let mut inner = begin(pool).await?;
-        let (mut fenced_spaces, mut writes) = (None, None);
+        let mut fenced_spaces = None;
+        let mut writes = None;
         let mut leases = fence.map_or(&[][..], |fence| fence.leases);
         // One call instead of three, because each call wakes the connection's thread.
         if let (TransactionKind::Commit, Some(fence), [lease]) = (kind, fence, leases) {

@@ -57,7 +57,8 @@ async fn complete_batches(store: &Store) -> u64 {
     let hosted = store.hosted_spaces(None, 10).await.unwrap();
     let row = hosted.iter().find(|row| row.space == space(0));
     let versions = row.map_or(0, |row| row.versions);
-    let (mut batches, mut counted) = (0, 0);
+    let mut batches = 0;
+    let mut counted = 0;
     while counted < versions {
         counted += batch_versions(batches).len() as u64;
         batches += 1;

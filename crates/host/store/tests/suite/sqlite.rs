@@ -124,7 +124,8 @@ async fn a_reader_sees_a_snapshot_and_does_not_block_a_running_host() {
 
     let Fixture { store, folder } = setup().await;
     let (space_id, lease) = conformance::host_space(&store, 1).await;
-    let (first, second) = (version(1), version(2));
+    let first = version(1);
+    let second = version(2);
     let ids = [first.id, second.id];
     commit(&store, &lease, space_id, insert_batch(vec![first.clone()])).await;
 

@@ -126,7 +126,8 @@ impl Accounts {
         if let Some(policy) = &self.policy {
             let found = self.store.payers(&space).await?;
             for found in found.into_iter().filter(|it| it.subscription.is_served()) {
-                let (subscription, now) = (found.subscription, clock::unix_seconds());
+                let subscription = found.subscription;
+                let now = clock::unix_seconds();
                 let allowances = Allowances::of(&subscription, found.bytes, &policy.get(), now);
                 let usage = self.usage_of(subscription.id);
                 if allowances.is_some() && !usage.is_loaded() {

@@ -125,7 +125,8 @@ impl PayerUsage {
     /// The usage that the database lacks, if it is worth recording or `includes_small` is set.
     pub(super) fn pending(&self, includes_small: bool) -> Option<RecentUsage> {
         let Usage { recorded, pending } = *self.usage.lock();
-        let (hits, known) = (pending.hits, recorded.unwrap_or_default().hits);
+        let hits = pending.hits;
+        let known = recorded.unwrap_or_default().hits;
         let totals = pending.traffic.map(|scopes| scopes.iter().sum::<u64>());
         let is_large = pending.cpu >= MIN_RECORDED_MICROS
             || pending.backlog_ms >= MIN_RECORDED_BACKLOG_MS

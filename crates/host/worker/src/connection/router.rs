@@ -149,7 +149,8 @@ impl Router {
                 space,
                 read_keys,
             } => {
-                let (store, to_front) = (Arc::clone(&self.store), self.to_front.clone());
+                let store = Arc::clone(&self.store);
+                let to_front = self.to_front.clone();
                 let lookups = self.lookups.clone();
                 tokio::spawn(async move {
                     let permit = lookups.acquire(Submitter::host(space), 1);
@@ -251,7 +252,8 @@ impl Router {
     }
 
     fn start(&mut self, space: ContentId, mut inputs: mpsc::Receiver<Input>) {
-        let (opener, to_front) = (Arc::clone(&self.opener), self.to_front.clone());
+        let opener = Arc::clone(&self.opener);
+        let to_front = self.to_front.clone();
         self.tasks.spawn(async move {
             opener.serve(space, &mut inputs, to_front).await;
             (space, inputs)

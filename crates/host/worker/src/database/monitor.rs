@@ -116,7 +116,8 @@ impl StoreMonitor {
             tracing::error!(%error, "a database operation failed");
             return;
         }
-        let (now, cause) = (Instant::now(), error.to_string());
+        let now = Instant::now();
+        let cause = error.to_string();
         let mut outage = self.outage.lock();
         let outage = outage.get_or_insert_with(|| {
             tracing::error!(%error, "database operations are failing; retrying");

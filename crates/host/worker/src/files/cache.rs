@@ -85,7 +85,8 @@ pub(super) async fn read_list_cached(
     space: ContentId,
     file: &StoredFile,
 ) -> Result<Option<ChunkList>, BucketError> {
-    let (id, size) = (file.file_ref.id, file.file_ref.size);
+    let id = file.file_ref.id;
+    let size = file.file_ref.size;
     if let Some(bytes) = cache.get(space, id) {
         return Ok(ChunkList::parse(&id, size, &bytes).ok());
     }

@@ -245,7 +245,8 @@ impl Download {
         if reader.offset == reader.end {
             return None;
         }
-        let (index, offset) = (reader.offset / CHUNK_SIZE, reader.offset % CHUNK_SIZE);
+        let index = reader.offset / CHUNK_SIZE;
+        let offset = reader.offset % CHUNK_SIZE;
         let remaining = chunk_len(reader.file.size, index)? - offset;
         let length = BATCH_BYTES.min(usize::try_from(remaining).ok()?);
         let bytes = reader.read(&self.downloader.bucket, length).await;
@@ -258,7 +259,8 @@ impl Download {
 
     /// Encodes `bytes` of a part as frames. `None` if that panics.
     async fn encode(&mut self, part: Part, offset: u64, bytes: Bytes) -> Option<Vec<FileFrame>> {
-        let (node, want) = (self.downloader.node, self.want.clone());
+        let node = self.downloader.node;
+        let want = self.want.clone();
         self.downloader.bytes_served.inc_by(bytes.len() as u64);
         let cost = estimate_micros(bytes.len());
         let encode = move || file_frames(&node, &want, part, offset, &bytes);

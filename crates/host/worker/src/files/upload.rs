@@ -89,7 +89,8 @@ impl SpaceUploads {
         &self,
         file: FileRef,
     ) -> impl Future<Output = Option<ChunkList>> + use<> {
-        let (uploader, space) = (Arc::clone(&self.uploader), self.space);
+        let uploader = Arc::clone(&self.uploader);
+        let space = self.space;
         async move {
             let upload = uploader.store.file_upload(&space, &file).await.ok()??;
             let location = FileLocation {
@@ -237,7 +238,8 @@ impl Upload {
             return Ok(UploadOutcome::NotWanted);
         };
         let Multipart { writer, name } = &upload;
-        let (bucket, location) = (self.bucket(), self.location(*writer));
+        let bucket = self.bucket();
+        let location = self.location(*writer);
         let put = bucket.upload_part(&location, name, index, pieces.to_vec());
         let tag = match put.await {
             Err(BucketError::UploadNotFound) => return self.reset_multipart(&upload).await,
@@ -269,7 +271,8 @@ impl Upload {
         let Some(name) = upload.filter(|_| parts.len() as u64 == count) else {
             return Ok(UploadOutcome::Expired);
         };
-        let (bucket, location) = (self.bucket(), self.location(writer));
+        let bucket = self.bucket();
+        let location = self.location(writer);
         let tags = parts.into_values().collect();
         match bucket.complete_upload(&location, &name, tags).await {
             Err(BucketError::UploadNotFound) => {
@@ -359,7 +362,8 @@ impl Upload {
 
     async fn writer(&self) -> Result<[u8; 16], UploadError> {
         let new_id = random_writer_id().map_err(|_| UploadError::NoRandomness)?;
-        let (store, bucket) = (self.store(), self.bucket());
+        let store = self.store();
+        let bucket = self.bucket();
         let now = unix_seconds();
         Ok(store_writer(store, bucket, &self.lease, &self.space, new_id, now).await?)
     }

@@ -312,7 +312,8 @@ impl PassApplier {
                 }
             }
             if !links.is_empty() {
-                let (store, now) = (self.hosting.store(), clock::unix_seconds());
+                let store = self.hosting.store();
+                let now = clock::unix_seconds();
                 let written = store.apply_links(context.lease, &carry_space, &links, now);
                 self.hosting.write(written).await?;
             }

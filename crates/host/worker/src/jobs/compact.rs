@@ -80,7 +80,8 @@ impl Compactor {
     /// A repair may have scheduled a restore in the meantime. The rows are then incomplete, and the end of
     /// the restore queues another compaction.
     async fn compact(&self, lease: &Lease, space: ContentId) -> Result<(), Error> {
-        let (store, bucket) = (&*self.store, &self.bucket);
+        let store = &*self.store;
+        let bucket = &self.bucket;
         let (mut compaction, reading) = {
             let _reserved = self
                 .budget

@@ -157,7 +157,8 @@ pub(super) struct MaintenanceRequests {
 
 impl MaintenanceRequests {
     pub(super) fn spawn(self, runner: &Runner, flushes: &Queue) {
-        let (requests, pauses) = (Arc::new(self), Queue::default());
+        let requests = Arc::new(self);
+        let pauses = Queue::default();
         for queue in [flushes, &pauses] {
             let listener = (requests.store).listen(Topic::Maintenance, MAINTENANCE_POLL_INTERVAL);
             spawn_listener(runner, listener, queue);

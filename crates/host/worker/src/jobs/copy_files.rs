@@ -104,7 +104,8 @@ impl SpaceJob for FileCopier {
     const SCAN_NAME: &'static str = "copy_files_scan";
 
     fn settings(&self) -> Job {
-        let (initial, max) = (Duration::from_secs(15), Duration::from_secs(3_600));
+        let initial = Duration::from_secs(15);
+        let max = Duration::from_secs(3_600);
         // An unshared bucket rarely has anything to copy, so keep its load low after a start.
         let concurrency = if self.interval.is_some() { 4 } else { 1 };
         Job::new("copy_files")
@@ -201,7 +202,8 @@ impl FileCopier {
     /// Applies the same limits as a fetch from a peer. A partly stored file has already passed the
     /// payers' limits.
     async fn fits_quota(&self, space: &ContentId, file: &PendingFile) -> Result<bool, StoreError> {
-        let (bytes, is_started) = (file.remaining_bytes(), !file.stored_parts.is_empty());
+        let bytes = file.remaining_bytes();
+        let is_started = !file.stored_parts.is_empty();
         let state = self.store.hosting_states(&[*space]).await?.pop().flatten();
         let is_allowed = match state.map(|state| state.policy.mode) {
             None | Some(IngestMode::SystemOnly) => false,
@@ -232,7 +234,8 @@ impl FileCopier {
         pending: &PendingFile,
         copies: &[FileLocation],
     ) -> Result<(), Error> {
-        let (bucket, file) = (&self.bucket, pending.file_ref);
+        let bucket = &self.bucket;
+        let file = pending.file_ref;
         let Some(list) = self
             .first_intact(copies, |copy| bucket.chunk_list(copy, file.size))
             .await?
@@ -246,7 +249,8 @@ impl FileCopier {
             .file(file, Arc::clone(&list));
         let parts = u32::try_from(file.size.div_ceil(FILE_PART_BYTES))?;
         for part in (0..parts).filter(|part| !pending.stored_parts.contains(part)) {
-            let (start, bytes) = (u64::from(part) * FILE_PART_BYTES, part_bytes(&file, part));
+            let start = u64::from(part) * FILE_PART_BYTES;
+            let bytes = part_bytes(&file, part);
             let _memory = self
                 .budget
                 .reserve(bytes.try_into()?, FirstPartSlot::default())

@@ -193,8 +193,10 @@ impl Flusher {
         space: ContentId,
         on_packed: impl FnOnce(u64) -> F,
     ) -> Result<FlushStats, Error> {
-        let (store, bucket) = (&*self.store, &self.bucket);
-        let (now, size) = (unix_seconds(), self.policy.max_bytes as usize);
+        let store = &*self.store;
+        let bucket = &self.bucket;
+        let now = unix_seconds();
+        let size = self.policy.max_bytes as usize;
         let writer = random_writer_id()?;
         let report_damage = || {
             tracing::error!("damaged rows were left out of a backup");

@@ -161,7 +161,8 @@ impl SpaceJob for FileDeletion {
     }
 
     async fn find(&self, lease: &Lease, limit: usize) -> ScanResult {
-        let (gc, shard) = (&self.0, lease.shard);
+        let gc = &self.0;
+        let shard = lease.shard;
         if gc.defer_for_restore(shard).await? {
             return Ok(Vec::new());
         }

@@ -130,7 +130,8 @@ pub(super) struct RepairGuard<'a> {
 
 impl Drop for RepairGuard<'_> {
     fn drop(&mut self) {
-        let (leases, queue) = (self.repairs.leases.current(), &self.repairs.queue);
+        let leases = self.repairs.leases.current();
+        let queue = &self.repairs.queue;
         let max_delay = self.repairs.max_request_delay;
         if !leases.is_valid(&self.lease) {
             for delay in [Duration::ZERO, max_delay] {
@@ -158,7 +159,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_newly_hosted_space_is_found_and_backed_up_once() {
-        let (folder, metrics) = (tempfile::tempdir().unwrap(), WorkerMetrics::for_test());
+        let folder = tempfile::tempdir().unwrap();
+        let metrics = WorkerMetrics::for_test();
         let store = Store::open_sqlite(&folder.path().join("db")).await.unwrap();
         let store: Arc<Store> = Arc::new(store);
         let objects = FolderStore::open(folder.path().join("bucket"), "test").await;

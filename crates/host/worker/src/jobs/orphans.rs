@@ -32,7 +32,8 @@ pub(super) struct OrphanCollector {
 
 impl OrphanCollector {
     pub(super) fn spawn(self, runner: &Runner, expire: &Queue<Shard>, prune: &ScanQueue) {
-        let (job, collector) = (deletion_job("expire", self.interval), Arc::new(self));
+        let job = deletion_job("expire", self.interval);
+        let collector = Arc::new(self);
         prune.spawn(runner, &collector.leases, Arc::clone(&collector));
         runner.spawn(job, expire, collector, Self::expire);
     }

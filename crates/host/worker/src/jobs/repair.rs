@@ -64,7 +64,8 @@ pub(super) struct Repairer {
 
 impl Repairer {
     pub(super) fn spawn(self: &Arc<Self>, runner: &Runner) {
-        let (initial, max) = (Duration::from_secs(1), Duration::from_secs(300));
+        let initial = Duration::from_secs(1);
+        let max = Duration::from_secs(300);
         let job = Job::new("repair").concurrency(4).backoff(initial, max);
         runner.spawn(job, &self.queues.damage, Arc::clone(self), Self::run);
     }
@@ -224,7 +225,8 @@ impl Repairer {
         space: ContentId,
         outcome: RepairOutcome,
     ) -> Result<(), Error> {
-        let (store, cause) = (&self.store, DisconnectCause::RestoreNeeded);
+        let store = &self.store;
+        let cause = DisconnectCause::RestoreNeeded;
         if outcome.needs_rebuild {
             // No commit that is based on the old rows may reach the new ones.
             store.set_damaged(lease, &space).await?;

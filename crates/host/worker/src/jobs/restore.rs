@@ -25,7 +25,8 @@ impl SpaceJob for Restorer {
     const SCAN_NAME: &'static str = "restore_scan";
 
     fn settings(&self) -> Job {
-        let (initial, max) = (Duration::from_secs(15), Duration::from_secs(60));
+        let initial = Duration::from_secs(15);
+        let max = Duration::from_secs(60);
         Job::new("restore").concurrency(8).backoff(initial, max)
     }
 

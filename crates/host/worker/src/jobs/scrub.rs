@@ -116,9 +116,11 @@ impl Scrubber {
         queues.scrub.spawn(runner, leases, Arc::clone(&scrubber));
         let listener = store.listen(Topic::Maintenance, poll_interval);
         spawn_listener(runner, listener, &queues.scrub_requests);
-        let (job, context) = (Job::new("scrub_request"), Arc::clone(&scrubber));
+        let job = Job::new("scrub_request");
+        let context = Arc::clone(&scrubber);
         runner.spawn(job, &queues.scrub_requests, context, Self::read_requests);
-        let (job, context) = (Job::new("scrub_listing"), Arc::clone(&scrubber));
+        let job = Job::new("scrub_listing");
+        let context = Arc::clone(&scrubber);
         runner.spawn(job, &scrubber.listings, context, Self::scrub_listing);
         (scrubber.listings).schedule((), scrubber.interval.min(FIRST_LISTING_DELAY));
         let interval = scrubber.scan_interval().min(Duration::from_secs(300));
@@ -251,7 +253,8 @@ impl Scrubber {
 
     async fn report_age(self: Arc<Self>) -> Result<(), Error> {
         let store = &self.repairer.store;
-        let (now, mut oldest) = (store.database_clock().await?, 0);
+        let now = store.database_clock().await?;
+        let mut oldest = 0;
         for shard in self.repairer.leases.shards() {
             for (_, scrubbed_at) in store.spaces_to_scrub(shard, 1).await? {
                 oldest = oldest.max(now.saturating_sub(scrubbed_at));
@@ -272,7 +275,8 @@ impl Scrubber {
         else {
             return Ok(Next::Done);
         };
-        let (times, schedule) = (self.times().await?, &row.schedule);
+        let times = self.times().await?;
+        let schedule = &row.schedule;
         let cursor = schedule.cursor.as_deref().map(serde_json::from_str);
         let mut cursor: ScrubCursor = cursor.and_then(Result::ok).unwrap_or_default();
         match schedule.started_at {

@@ -55,7 +55,8 @@ impl CpuPool {
         };
         metrics.cpu_threads.set(gauge_value(threads.max(1)));
         for number in 0..threads.max(1) {
-            let (queue, busy) = (Arc::clone(&pool.queue), metrics.cpu_busy.clone());
+            let queue = Arc::clone(&pool.queue);
+            let busy = metrics.cpu_busy.clone();
             let thread = std::thread::Builder::new().name(format!("cpu-{number}"));
             thread.spawn(move || {
                 while let Some(task) = queue.pop() {

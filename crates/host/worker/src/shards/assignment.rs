@@ -67,7 +67,8 @@ mod tests {
             for cluster in 0..CLUSTERS {
                 let id = |index: u128| Holder((cluster * 100 + index).to_be_bytes());
                 let workers: Vec<Holder> = (0..size).map(id).collect();
-                let (with, without) = (assign(64, &workers), assign(64, &workers[1..]));
+                let with = assign(64, &workers);
+                let without = assign(64, &workers[1..]);
                 moved += with.iter().zip(&without).filter(|(a, b)| a != b).count() as u128;
             }
             assert!(

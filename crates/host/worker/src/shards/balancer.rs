@@ -143,7 +143,8 @@ impl Balancer {
 
     /// Returns `None` after a failure, which the store middleware logs.
     async fn timed_round(&mut self) -> Option<Round> {
-        let (monitor, limit) = (Arc::clone(&self.monitor), self.table.ttl() / 3);
+        let monitor = Arc::clone(&self.monitor);
+        let limit = self.table.ttl() / 3;
         let round = monitor.with_timeout(OperationKind::Lease, limit, self.round());
         round.await.ok()
     }
@@ -194,7 +195,8 @@ impl Balancer {
             store.hand_over_leases(&plan.release).await?;
         }
         if !plan.acquire.is_empty() {
-            let (sent, ttl) = (Instant::now(), self.table.ttl());
+            let sent = Instant::now();
+            let ttl = self.table.ttl();
             for lease in store.acquire_leases(self.id, &plan.acquire, ttl).await? {
                 self.table.insert(lease, sent);
             }
@@ -230,7 +232,8 @@ impl Balancer {
     /// After a database outage every registration has expired. The first worker to reconnect keeps
     /// the others as members for a grace period instead of taking their shards.
     fn update_members(&mut self, snapshot: &ClusterSnapshot) {
-        let (keeps_expired, previous) = (self.heartbeat.suspects_outage(), self.members.clone());
+        let keeps_expired = self.heartbeat.suspects_outage();
+        let previous = self.members.clone();
         self.members
             .retain(|id| keeps_expired && snapshot.worker(*id).is_none());
         // The expired workers may have a better rank than the best of the others.
@@ -291,7 +294,8 @@ impl Balancer {
     }
 
     fn begin_handover(&mut self, lease: Lease) {
-        let (table, started_at) = (Arc::clone(&self.table), Instant::now());
+        let table = Arc::clone(&self.table);
+        let started_at = Instant::now();
         let seconds = self.handover_duration.clone();
         let drained = table.drain(lease.shard, DRAIN_TIMEOUT);
         self.handovers.push(Box::pin(async move {

@@ -76,7 +76,9 @@ impl Heartbeat {
 
     /// Sends one heartbeat and applies the reply.
     pub(super) async fn send(&self) -> Result<(), StoreError> {
-        let (sent, ttl, leases) = (Instant::now(), self.table.ttl(), self.table.all());
+        let sent = Instant::now();
+        let ttl = self.table.ttl();
+        let leases = self.table.all();
         let heartbeat = self
             .store
             .heartbeat(&self.worker, (self.load)(), &leases, ttl);

@@ -230,7 +230,9 @@ mod tests {
     /// The state just after SIGCONT: time has passed, but the heartbeat has not run yet.
     #[tokio::test(start_paused = true)]
     async fn expiry_by_the_clock_alone_stops_admissions_reads_and_jobs() {
-        let (shard, holder, ttl) = (Shard(0), Holder([1; 16]), Duration::from_secs(15));
+        let shard = Shard(0);
+        let holder = Holder([1; 16]);
+        let ttl = Duration::from_secs(15);
         let lease = Lease {
             shard,
             holder,

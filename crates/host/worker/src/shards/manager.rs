@@ -51,7 +51,8 @@ impl<S: ShutdownSteps> LeaseManager<S> {
         load: impl Fn() -> WorkerLoad + Send + Sync + 'static,
         metrics: &WorkerMetrics,
     ) -> Result<LeaseManager<S>, StoreError> {
-        let (id, table) = (worker.id, Arc::new(table));
+        let id = worker.id;
+        let table = Arc::new(table);
         let heartbeat = Heartbeat::new(store.clone(), monitor.clone(), table.clone(), worker, load);
         let heartbeat = Arc::new(heartbeat);
         let mut balancer = Balancer::new(

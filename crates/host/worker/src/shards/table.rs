@@ -113,7 +113,8 @@ impl LeaseTable {
 
     /// Pauses the leases that expire within `margin`, and closes the spaces of long-paused ones.
     pub(super) fn pause_expiring(&self, margin: Duration) {
-        let (now, mut paused) = (Instant::now(), 0);
+        let now = Instant::now();
+        let mut paused = 0;
         let max_pause = self.ttl * MAX_PAUSE_LEASES;
         self.update(|entries| {
             for entry in entries.values_mut() {
@@ -196,7 +197,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn acquiring_and_resuming_a_lease_are_reported_but_a_timely_renewal_is_not() {
-        let (ttl, reported) = (Duration::from_secs(15), Arc::new(Mutex::new(Vec::new())));
+        let ttl = Duration::from_secs(15);
+        let reported = Arc::new(Mutex::new(Vec::new()));
         let log = Arc::clone(&reported);
         let on_valid = move |shard| log.lock().push(shard);
         let table = LeaseTable::new(ttl, on_valid, &WorkerMetrics::for_test());

@@ -180,7 +180,9 @@ impl Executor {
         meter: Option<Arc<PeerMeter>>,
         now: Millis,
     ) -> Option<Action> {
-        let (space, lease, storage) = (self.space, self.lease, Arc::clone(&self.storage));
+        let space = self.space;
+        let lease = self.lease;
+        let storage = Arc::clone(&self.storage);
         let cost = self.cost;
         let send = |message| Some(Action::Send(message));
         match effect {
@@ -200,7 +202,8 @@ impl Executor {
                     principal,
                     peer,
                 };
-                let (verifier, account) = (Arc::clone(&self.versions), Arc::clone(&self.account));
+                let verifier = Arc::clone(&self.versions);
+                let account = Arc::clone(&self.account);
                 let with_files = !self.file_checkers.contains(&peer);
                 let span = self.trace.verify(job, versions.len());
                 self.start(async move {

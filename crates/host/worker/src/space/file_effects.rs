@@ -55,7 +55,8 @@ impl FileEffects {
         effect: FileEffect,
         meter: Option<Arc<PeerMeter>>,
     ) -> Option<BoxFuture<'static, FileEvent>> {
-        let (account, storage) = (Arc::clone(&self.account), Arc::clone(&self.storage));
+        let account = Arc::clone(&self.account);
+        let storage = Arc::clone(&self.storage);
         let space = account.space();
         Some(match effect {
             FileEffect::ListPending { job, after, max } => Box::pin(async move {
@@ -97,7 +98,8 @@ impl FileEffects {
                 Box::pin(list.map(move |list| FileEvent::ChunkListRead { job, list }))
             }
             FileEffect::ReserveBudget { job, bytes } => {
-                let (budget, first_part) = (Arc::clone(&self.budget), account.first_part());
+                let budget = Arc::clone(&self.budget);
+                let first_part = account.first_part();
                 let reservations = Arc::clone(&self.reservations);
                 let released = CancellationToken::new();
                 self.waits.insert(job, released.clone().drop_guard());

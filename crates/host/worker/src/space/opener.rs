@@ -104,7 +104,8 @@ impl SpaceOpener {
                 waiters.reject(Rejection::NotOwner, &to_front).await;
                 continue;
             };
-            let (started, span) = (Instant::now(), span!(None, "open_space"));
+            let started = Instant::now();
+            let span = span!(None, "open_space");
             let open = self.open(space, guard, &mut waiters, inputs, &to_front);
             match open.instrument(span.clone()).await {
                 Ok(task) => {
@@ -131,7 +132,9 @@ impl SpaceOpener {
         inputs: &mut mpsc::Receiver<Input>,
         to_front: &LinkSender<ToFront>,
     ) -> Result<Box<SpaceTask>, NotOpened> {
-        let (config, lease, storage) = (&self.config, guard.lease(), &self.services.storage);
+        let config = &self.config;
+        let lease = guard.lease();
+        let storage = &self.services.storage;
         let load = async {
             let measured = storage.measure(space, lease).await?;
             let bytes = memory_to_open(&measured.size);
@@ -159,8 +162,9 @@ impl SpaceOpener {
             loaded = load => loaded?,
             () = guard.closing() => return Err(Rejection::NotOwner.into()),
         };
-        let (policy, read_key, needs_restore) =
-            (stored.policy, stored.read_key, stored.needs_restore);
+        let policy = stored.policy;
+        let read_key = stored.read_key;
+        let needs_restore = stored.needs_restore;
         let sockets = Sockets::new(config.peers_per_space, config.replacements_per_minute);
         let state = stored
             .is_hosted
@@ -173,7 +177,8 @@ impl SpaceOpener {
             Arc::clone(&account),
         );
 
-        let (ceiling, may_be_limited) = (account.ceiling(), account.may_be_limited());
+        let ceiling = account.ceiling();
+        let may_be_limited = account.may_be_limited();
         let executor = Executor::new(&self.services, self.leases.clone(), account, lease, &stored);
         let limits = Arc::clone(&config.engine);
         let mut engine = Engine::new(self.node, stored.sums, judge, read_key, policy, limits);

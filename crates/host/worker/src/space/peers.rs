@@ -72,7 +72,8 @@ impl Peers {
             self.send(message).await;
             return false;
         };
-        let (connection, bytes) = (*connection, bytes.len() as u64);
+        let connection = *connection;
+        let bytes = bytes.len() as u64;
         let peer = to_peer_id(connection);
         let Some(meter) = self.meter(peer, engine) else {
             return false;

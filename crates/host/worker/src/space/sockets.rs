@@ -155,7 +155,8 @@ mod tests {
 
     #[test]
     fn removing_a_replaced_socket_keeps_its_replacement() {
-        let (mut sockets, now) = (Sockets::new(9, 10), Instant::now());
+        let mut sockets = Sockets::new(9, 10);
+        let now = Instant::now();
         let admit = |sockets: &mut Sockets, number| {
             sockets.admit(did(1), ConnectionId(number), Reader, now, no_members)
         };
@@ -169,7 +170,8 @@ mod tests {
 
     #[test]
     fn replacements_are_limited_to_ten_per_minute() {
-        let (mut sockets, start) = (Sockets::new(9, 10), Instant::now());
+        let mut sockets = Sockets::new(9, 10);
+        let start = Instant::now();
         for number in 0..=10 {
             let now = start + Duration::from_secs(number);
             let admission = sockets.admit(did(1), ConnectionId(number), Reader, now, no_members);
@@ -188,7 +190,8 @@ mod tests {
 
     #[test]
     fn a_full_space_evicts_the_oldest_non_member_and_never_a_member() {
-        let (mut sockets, now) = (Sockets::new(3, 10), Instant::now());
+        let mut sockets = Sockets::new(3, 10);
+        let now = Instant::now();
         let rank_of = |connection: ConnectionId| match connection.0 {
             1 | 4 | 5 => Named,
             _ => Reader,
@@ -217,7 +220,8 @@ mod tests {
             _ => others,
         };
         let admit = |number: u8| {
-            let (connection, now) = (ConnectionId(number.into()), Instant::now());
+            let connection = ConnectionId(number.into());
+            let now = Instant::now();
             let rank = rank_of(connection).min(Reader);
             sockets.admit(did(number), connection, rank, now, rank_of)
         };

@@ -148,7 +148,8 @@ impl SpaceStorage {
         measured: &MeasuredSpace,
         lease: Lease,
     ) -> Result<LoadedSpace, Rejection> {
-        let (account, size) = (&measured.account, &measured.size);
+        let account = &measured.account;
+        let size = &measured.size;
         let space = account.space();
         // In the lane of `measure`, a load would wait for as long as further spaces begin to open, and
         // after a mass reconnect none would finish.
@@ -214,7 +215,8 @@ impl SpaceStorage {
     ) -> Result<(), StoreFailure> {
         // The store may queue every pass of the space.
         let cost = if has_passes { Cost::Unbounded } else { cost };
-        let (space, bytes) = (account.space(), batch.bytes());
+        let space = account.space();
+        let bytes = batch.bytes();
         let pack = move || SpaceBatch::new(space, batch);
         let batch = if bytes <= MAX_INLINE_PACK_BYTES {
             pack()
@@ -250,7 +252,8 @@ impl SpaceStorage {
         };
         let ids: Arc<[ContentId]> = ids.into();
         let read = async |max_bytes| {
-            let (storage, ids) = (Arc::clone(&self), Arc::clone(&ids));
+            let storage = Arc::clone(&self);
+            let ids = Arc::clone(&ids);
             // Spawned, so that a busy space cannot hold the bulk read permit idle.
             let read = tokio::spawn(async move { storage.versions(from, &ids, max_bytes).await });
             read.await.unwrap_or(Err(StoreFailure::Unavailable))

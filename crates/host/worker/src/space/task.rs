@@ -205,7 +205,8 @@ impl SpaceTask {
     /// Feeds one event to the engine and dispatches its effects.
     async fn handle(&mut self, event: Event) -> Flow {
         let _span = self.executor.trace().before(&event);
-        let (clock, mut effects) = (self.activity.clock(), Vec::new());
+        let clock = self.activity.clock();
+        let mut effects = Vec::new();
         if let (Some(users), Event::Committed { outcome, .. }) = (&mut self.users, &event) {
             users.on_commit_finished(outcome.is_ok() && !self.bucket_reader.needs_restore());
         }

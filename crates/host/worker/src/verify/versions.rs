@@ -63,7 +63,8 @@ impl VersionVerifier {
         } else {
             Validator::validate
         };
-        let (count, _timer) = (versions.len(), self.duration.start_timer());
+        let count = versions.len();
+        let _timer = self.duration.start_timer();
         let Some(outcomes) = run_checks(&self.pool, check, from, versions, micros).await else {
             self.count("error", count);
             tracing::error!(count, "a verification task failed; dropping its versions");

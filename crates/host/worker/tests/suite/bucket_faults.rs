@@ -45,7 +45,8 @@ async fn a_restore_recovers_all_commits_and_no_deleted_space() {
 
 async fn run(seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
-    let (kept, deleted) = (space(&[&key(1)], &[]), space(&[&key(3)], &[]));
+    let kept = space(&[&key(1)], &[]);
+    let deleted = space(&[&key(3)], &[]);
     let folder = tempfile::tempdir().unwrap();
     let provider = FlakyBucket::new(objects(&folder).await, seed);
     provider.fail_one_in(60);

@@ -95,7 +95,8 @@ impl Fixture {
 
     /// Serves file requests until the host has all of `files`.
     async fn wait_until_stored(&mut self, files: &[FileRef]) {
-        let (store, space) = (Arc::clone(&self.host.store), self.space.id());
+        let store = Arc::clone(&self.host.store);
+        let space = self.space.id();
         let is_done = async |_: &FileSource| {
             for file in files {
                 if store.stored_file(&space, &file.id).await.unwrap().is_none() {
@@ -111,7 +112,8 @@ impl Fixture {
 
     /// The number of chunks in the file's recorded parts.
     async fn recorded_chunks(&self, file: &[u8]) -> usize {
-        let (store, space) = (&self.host.store, self.space.id());
+        let store = &self.host.store;
+        let space = self.space.id();
         let upload = store.file_upload(&space, &named_file(file)).await.unwrap();
         let parts = upload.map(|upload| upload.parts);
         let parts = parts.unwrap_or_default().into_keys();
@@ -209,7 +211,8 @@ fn crash_at_each_step(file: &[u8], at_store: bool) -> usize {
 /// Uploads a file until the crash. Returns false if the upload finished first.
 async fn run_until_crash(file: &[u8], crash: CrashPoint) -> (tempfile::TempDir, bool) {
     let mut fixture = Fixture::start(config(), &[file.to_vec()]).await;
-    let (store, provider) = (Arc::clone(&fixture.host.store), fixture.provider.clone());
+    let store = Arc::clone(&fixture.host.store);
+    let provider = fixture.provider.clone();
     if crash.at_store {
         let last = &store.middleware.last_takes_effect;
         last.store(crash.takes_effect, Ordering::SeqCst);
@@ -334,7 +337,8 @@ async fn metrics_report_the_count_and_age_of_waiting_files() {
     let files = [vec![1; 1_000], vec![2; 1_000]];
     let mut fixture = Fixture::start(config, &files).await;
     let metrics = fixture.host.metrics.clone();
-    let (count, oldest) = (&metrics.pending_files, &metrics.oldest_pending_file);
+    let count = &metrics.pending_files;
+    let oldest = &metrics.oldest_pending_file;
     let files = files.map(|file| named_file(&file));
     fixture.reference("one", &files).await;
     while count.get() != 2 || oldest.get() == 0 {
@@ -403,7 +407,8 @@ async fn an_upload_that_the_bucket_lost_is_restarted() {
     let file = file_contents(3 * PART, 4);
     let mut fixture = Fixture::start(config(), std::slice::from_ref(&file)).await;
     fixture.reference("a", &[named_file(&file)]).await;
-    let (store, space) = (Arc::clone(&fixture.host.store), fixture.space.id());
+    let store = Arc::clone(&fixture.host.store);
+    let space = fixture.space.id();
     let has_started = async |_: &FileSource| {
         let upload = store.file_upload(&space, &named_file(&file)).await.unwrap();
         upload.is_some_and(|upload| !upload.parts.is_empty())
@@ -438,13 +443,15 @@ async fn identical_files_are_not_shared_between_spaces() {
     fixture.wait_until_stored(&[named_file(&file)]).await;
 
     let other = space(&[&key(3)], &[]);
-    let (host, mut signer) = (&mut fixture.host, VersionSigner::new(key(3), &other));
+    let host = &mut fixture.host;
+    let mut signer = VersionSigner::new(key(3), &other);
     host.host_space(&other).await;
     host.front.join(3, other.id(), key(3).did()).await;
     let version = version_with_files(&mut signer, &Draft::first("a", "one"), &[named_file(&file)]);
     host.front.push(3, &version).await;
     let mut source = FileSource::new(std::slice::from_ref(&file));
-    let (store, space) = (Arc::clone(&host.store), other.id());
+    let store = Arc::clone(&host.store);
+    let space = other.id();
     let is_stored = async |_: &FileSource| {
         let stored_file = store.stored_file(&space, &named_file(&file).id).await;
         stored_file.unwrap().is_some()
@@ -474,7 +481,8 @@ async fn a_file_dropped_during_upload_completes_when_referenced_again() {
     let names = [named_file(&file)];
     let mut fixture = Fixture::start(config(), std::slice::from_ref(&file)).await;
     let first = fixture.reference("a", &names).await;
-    let (store, space) = (Arc::clone(&fixture.host.store), fixture.space.id());
+    let store = Arc::clone(&fixture.host.store);
+    let space = fixture.space.id();
     let has_started = async |_: &FileSource| {
         let upload = store.file_upload(&space, &names[0]).await.unwrap();
         upload.is_some_and(|upload| !upload.parts.is_empty())
@@ -495,7 +503,8 @@ async fn a_file_dropped_during_upload_completes_when_referenced_again() {
 #[tokio::test]
 async fn a_file_dropped_during_download_looks_like_an_unknown_file() {
     let file = file_contents(2 * PART, 9);
-    let (id, all) = (named_file(&file).id, PartSelection::Chunks(0..=39));
+    let id = named_file(&file).id;
+    let all = PartSelection::Chunks(0..=39);
     let mut fixture = Fixture::start(config(), std::slice::from_ref(&file)).await;
     let first = fixture.reference("a", &[named_file(&file)]).await;
     fixture.wait_until_stored(&[named_file(&file)]).await;

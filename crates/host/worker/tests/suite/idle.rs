@@ -68,7 +68,8 @@ impl Middleware for Recorder {
 
 #[tokio::test]
 async fn hours_of_hellos_cause_no_store_operation() {
-    let (folder, recorder) = (tempfile::tempdir().unwrap(), Arc::new(Recorder::default()));
+    let folder = tempfile::tempdir().unwrap();
+    let recorder = Arc::new(Recorder::default());
     let store = open(&folder, "db").await.with_middleware(recorder.clone());
     let config = WorkerConfig {
         verify_threads: 1,

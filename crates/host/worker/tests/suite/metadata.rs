@@ -71,7 +71,8 @@ async fn a_start_without_changes_makes_no_bucket_requests() {
 #[tokio::test]
 async fn offline_changes_reach_the_bucket_at_the_next_start() {
     let host = TestWorker::start(config()).await;
-    let (added, removed) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
+    let added = space(&[&key(1)], &[]);
+    let removed = space(&[&key(2)], &[]);
     host.host_space(&removed).await;
     let (_, store, folder) = host.stop().await;
     let lease = acquire_lease(&store.handle).await;

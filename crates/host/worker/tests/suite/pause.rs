@@ -69,7 +69,8 @@ async fn a_pause_suspends_compaction_and_deletion_until_resumed() {
     let backend = Arc::new(counted.clone());
     let mut host = TestWorker::start_with_bucket(folder, config(), "db", backend.clone()).await;
     host.control.pause().await.unwrap();
-    let (hosted, deleted) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
+    let hosted = space(&[&key(1)], &[]);
+    let deleted = space(&[&key(2)], &[]);
     write_and_edit(&mut host, &hosted).await;
     host.host_space(&deleted).await;
     host.control.flush().await.unwrap();

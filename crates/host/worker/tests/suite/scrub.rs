@@ -63,7 +63,8 @@ async fn concurrent_writes_cause_no_false_differences() {
     let mut last = founder.write(&Draft::first("changes", "text"));
     for _ in 0..5 {
         let store = Arc::clone(&host.store);
-        let (id, bucket) = (space.id(), bucket.clone());
+        let id = space.id();
+        let bucket = bucket.clone();
         let scrub = tokio::spawn(async move { scrub_space(&store.handle, &bucket, &id).await });
         // Drop bodies and write segments during the scrub.
         while !scrub.is_finished() {
@@ -114,7 +115,8 @@ async fn a_write_after_a_clean_restart_adds_no_marker_and_no_compaction() {
         .await;
     host.front.next_stored(1).await;
     host.control.flush().await.unwrap();
-    let (store, id) = (&host.store.handle, space.id());
+    let store = &host.store.handle;
+    let id = space.id();
     let due = store
         .spaces_to_compact(store.shard_of(&id), Duration::ZERO, 9)
         .await;

@@ -66,7 +66,8 @@ struct Cluster {
 
 impl Cluster {
     async fn new(lease: Duration) -> Cluster {
-        let (server, folder) = (Server::start(), tempfile::tempdir().unwrap());
+        let server = Server::start();
+        let folder = tempfile::tempdir().unwrap();
         migrate(&options(&server.url()), Some(SHARDS))
             .await
             .unwrap();
@@ -90,7 +91,8 @@ impl Cluster {
         url: &str,
         objects: Arc<dyn ObjectBackend>,
     ) -> TestWorker {
-        let (folder, store) = (tempfile::tempdir().unwrap(), open(url).await);
+        let folder = tempfile::tempdir().unwrap();
+        let store = open(url).await;
         TestWorker::start_in(folder, config(self.lease), store, id(number), objects).await
     }
 
@@ -226,7 +228,8 @@ async fn shards_and_leadership_follow_joins_drains_and_stops() {
     cluster.store.release_leases(&command).await.unwrap();
     eventually_eq!(counts([&first]), [8]);
 
-    let (second, third) = (cluster.start(2).await, cluster.start(1).await);
+    let second = cluster.start(2).await;
+    let third = cluster.start(1).await;
     eventually_eq!(counts([&first, &second, &third]), [2, 3, 3]);
     assert_eq!(
         [&first, &second, &third].map(is_leader),
@@ -360,7 +363,8 @@ async fn an_expired_owner_serves_nothing_leaves_the_bucket_intact_and_rejoins() 
     let (mut first, faults) = cluster.start_faulty(1).await;
     faults.break_puts("host/carried", PutFault::Hang);
     let mut device = Device::join(&mut first, STAYING).await;
-    let (space, stale) = (device.space.id(), device.connection);
+    let space = device.space.id();
+    let stale = device.connection;
     eventually!(faults.broken_puts() > 0);
     let revision = cluster
         .store
@@ -468,7 +472,8 @@ async fn a_socket_is_replaced_across_front_ends() {
     let stores = Arc::clone(&store.handle).into();
     let bucket = HostBucket::new(objects(&folder).await, "").unwrap();
     let metrics = WorkerMetrics::register(&instrumentation::Registry::new()).unwrap();
-    let ((multiplexer, end), node) = (link::Multiplexer::new(), key(900).did());
+    let (multiplexer, end) = link::Multiplexer::new();
+    let node = key(900).did();
     let worker = Worker::start(config(HOUR), node, id(1), stores, bucket, end, metrics);
     let _worker = worker.await.unwrap();
 

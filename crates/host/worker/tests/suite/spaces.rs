@@ -177,7 +177,8 @@ async fn a_full_space_evicts_a_stranger_instead_of_a_members_device() {
     host.front.join(1, space.id(), key(20).did()).await;
     let note = note_of(&key(1), &key(20).did(), "/record");
     let who = write_who(&key(20).did(), Some(&note));
-    let (connection, bytes) = (ConnectionId(1), Bytes::from(who));
+    let connection = ConnectionId(1);
+    let bytes = Bytes::from(who);
     host.front
         .send(ToWorker::Message { connection, bytes })
         .await;

@@ -24,7 +24,9 @@ struct Scenario {
 
 impl Scenario {
     fn new() -> Scenario {
-        let (one, other, guest) = (key(1), key(3), key(2));
+        let one = key(1);
+        let other = key(3);
+        let guest = key(2);
         let space = space(&[&one, &other], &[&guest]);
         let file = file_contents(300_000, 1);
         let mut signer = VersionSigner::new(guest.clone(), &space);
@@ -52,7 +54,8 @@ impl Scenario {
             host.front.push(1, version).await;
             assert_eq!(host.front.next_stored(1).await, [version_id(version)]);
         }
-        let (store, id) = (Arc::clone(&host.store), self.space.id());
+        let store = Arc::clone(&host.store);
+        let id = self.space.id();
         let pending = store.files_to_fetch(&id, None, 1).await.unwrap();
         assert!(pending.files.is_empty(), "the version is withdrawn");
         let faults = &store.middleware;
@@ -83,7 +86,8 @@ impl Scenario {
     }
 
     async fn wait_until_stored(&self, host: &mut TestWorker) {
-        let (store, space) = (Arc::clone(&host.store), self.space.id());
+        let store = Arc::clone(&host.store);
+        let space = self.space.id();
         let mut source = FileSource::new(std::slice::from_ref(&self.file));
         let is_stored = async |_: &FileSource| {
             let stored_file = store.stored_file(&space, &named_file(&self.file).id).await;

@@ -132,7 +132,8 @@ fn heavy_policies(builder: &Builder, size: usize) -> Builder {
         .map(|pol| ("/role/unassign", &**pol))
         .collect();
     let mut seen = vec![built.add(0, &[], role("careful", &grants, &[]))];
-    let (actor, target) = (ADMINS + 1, ADMINS + 2);
+    let actor = ADMINS + 1;
+    let target = ADMINS + 2;
     let kind = built.assign(actor, "careful", true);
     seen = vec![built.add(0, &seen, kind)];
     for number in 0..size / 4 {

@@ -90,7 +90,8 @@ impl ShortLink {
             None => (text, None),
         };
         let bytes: [u8; 32] = base64url::decode_exact(code).map_err(|_| ParseShortLinkError)?;
-        let (secret, pin) = (&bytes[..16], &bytes[16..]);
+        let secret = &bytes[..16];
+        let pin = &bytes[16..];
         let places = places.into_iter().flat_map(|places| places.split(','));
         Ok(ShortLink {
             secret: std::array::from_fn(|index| secret[index]),

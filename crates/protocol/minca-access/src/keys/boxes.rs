@@ -103,7 +103,8 @@ pub fn seal_box(
     member_key: &AgreementPublicKey,
     ephemeral: &AgreementKey,
 ) -> Result<Object, SealError> {
-    let (key_id, to) = (key.key_id(), to.to_string());
+    let key_id = key.key_id();
+    let to = to.to_string();
     let plaintext = Object::from([("key", base64url::encode(key.bytes()))]).canonical();
     let bound = bound(space, &key_id, &to);
     let sealed = hpke::seal(member_key, SPACE_KEY_BOX, &bound, &plaintext, ephemeral)?;

@@ -101,7 +101,8 @@ fn sealing_a_box_matches_the_vectors() {
 
 #[test]
 fn key_with_a_different_read_key_is_rejected() {
-    let (space, to) = (test_space(), account(1));
+    let space = test_space();
+    let to = account(1);
     let key = SpaceKey::new([7; 32]);
     let body = seal_box(space, &key, &to, &member(1).public(), &member(9)).unwrap();
     let body = Value::from(body);
@@ -214,7 +215,8 @@ fn version(root: Did, owner: Did, seq: u32, body: Option<Value>) -> VerifiedVers
 
 #[test]
 fn newest_valid_version_is_the_member_key() {
-    let (owner, other) = (account(1), account(2));
+    let owner = account(1);
+    let other = account(2);
     let key = |number: u8| Some(Value::from(member_key_body(&member(number).public())));
     let owner_key = |versions: &[VerifiedVersion]| current_member_key(&owner, versions);
     assert_eq!(owner_key(&[]), None);
@@ -263,7 +265,8 @@ proptest! {
         change in 0usize..4,
         byte in any::<prop::sample::Index>(),
     ) {
-        let (space, to) = (test_space(), account(1));
+        let space = test_space();
+        let to = account(1);
         let key = SpaceKey::new(key);
         let body = seal_box(space, &key, &to, &member(1).public(), &member(ephemeral)).unwrap();
         let body = Value::from(body);
@@ -273,7 +276,8 @@ proptest! {
         let position = byte.index(bytes.len());
         bytes[position] ^= 1;
         let flipped = base64url::encode(&bytes);
-        let (other, other_id) = (account(2), "k".repeat(22));
+        let other = account(2);
+        let other_id = "k".repeat(22);
         let to_other = other.to_string();
         let opened = match change {
             0 => sealed.open(&to, &member(2), |_, _| true),

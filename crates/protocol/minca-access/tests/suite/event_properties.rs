@@ -163,7 +163,8 @@ fn changing_a_member_changes_or_invalidates_the_event() {
     let valid = valid_versions();
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let strategy = values();
-    let (mut changed, mut rejected) = (0, 0);
+    let mut changed = 0;
+    let mut rejected = 0;
     for (index, (verified, space)) in valid.iter().enumerate() {
         let before = parse_event(verified, *space).unwrap();
         let collection = verified.version.collection();

@@ -29,7 +29,8 @@ fn parsed_events_match_the_vectors() {
         .map(|(kind, cases)| (&**kind, cases.as_array().unwrap().len()))
         .collect();
     assert_eq!(counts, KINDS);
-    let (mut valid, mut invalid) = (0, 0);
+    let mut valid = 0;
+    let mut invalid = 0;
     for (kind, cases) in events {
         for case in cases.as_array().unwrap() {
             let space = space(&vectors, case["space"].as_str().unwrap());

@@ -28,7 +28,8 @@ fn opening_earlier_keys_matches_the_vectors() {
             earlier: case["earlier"].as_str().unwrap(),
         };
         let opened = change.open(&SpaceKey::new(bytes), first_key_id, |key| {
-            let (id, read_key) = (key.key_id(), key.read_key().did().to_string());
+            let id = key.key_id();
+            let read_key = key.read_key().did().to_string();
             space_keys
                 .values()
                 .any(|key| key["keyId"] == *id && key["readKey"] == *read_key)
@@ -51,7 +52,8 @@ fn opening_earlier_keys_matches_the_vectors() {
 
 /// Opens an `earlier` list that has the first key at `index`, after filler entries.
 fn open_with_first_key_at(index: usize) -> Result<Vec<SpaceKey>, EarlierKeysError> {
-    let (new, first) = (SpaceKey::new([1; 32]), SpaceKey::new([2; 32]));
+    let new = SpaceKey::new([1; 32]);
+    let first = SpaceKey::new([2; 32]);
     let space = test_space();
     let mut list = vec![Value::Null; index];
     list.push(base64url::encode(first.bytes()).into());
@@ -116,7 +118,8 @@ fn changing_the_key_requires_the_first_key() {
 
 #[test]
 fn earlier_keys_open_only_with_the_new_key() {
-    let (first, new) = (SpaceKey::new([1; 32]), SpaceKey::new([2; 32]));
+    let first = SpaceKey::new([1; 32]);
+    let new = SpaceKey::new([2; 32]);
     // More keys than a reader accepts, with the first key last.
     let mut known_keys: Vec<SpaceKey> = (0..MAX_EARLIER_KEYS)
         .map(|n| {

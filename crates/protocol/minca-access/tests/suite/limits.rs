@@ -47,7 +47,9 @@ fn cutoff_covers_only_its_line_up_to_its_position() {
     let position =
         |position: Value| Value::from(Object::from([(DID, Object::from([("c", position)]))]));
     let cutoff = parse_cutoff(position(3u32.into())).unwrap();
-    let (k, c, other) = (Text::from(DID), Text::from("c"), Text::from("d"));
+    let k = Text::from(DID);
+    let c = Text::from("c");
+    let other = Text::from("d");
     assert!(cutoff.covers(&k, &c, 0) && cutoff.covers(&k, &c, 3));
     assert!(!cutoff.covers(&k, &c, 4));
     assert!(!cutoff.covers(&k, &other, 0) && !cutoff.covers(&c, &c, 0));

@@ -155,7 +155,8 @@ fn section_6_4_owners_revoke_overrides_the_cutoff_of_a_thiefs_revoke() {
 #[test]
 fn events_in_a_seen_cycle_wait() {
     let mut scenario = Scenario::new(&[ALICE]);
-    let (first, second) = (scenario.next_id(), scenario.id_after(1));
+    let first = scenario.next_id();
+    let second = scenario.id_after(1);
     scenario.add(ALICE, &[second], assign(BOB, "member"));
     scenario.add(ALICE, &[first], assign(CAROL, "member"));
     let third = scenario.add(ALICE, &[second], assign(DAN, "member"));

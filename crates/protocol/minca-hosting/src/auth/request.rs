@@ -69,7 +69,8 @@ impl Request<'_> {
     /// The text to sign, for the timestamp `at` in Unix seconds.
     pub fn signed_text(&self, at: u64) -> String {
         let body = base64url::encode(&sha256(self.body));
-        let (method, target) = (self.method, self.target);
+        let method = self.method;
+        let target = self.target;
         format!("{REQUEST_LABEL}\n{method}\n{target}\n{at}\n{body}")
     }
 

@@ -261,7 +261,8 @@ impl Balance {
             return self.phase;
         }
         let now = now.max(self.changed_at);
-        let (depleted_at, lapsed_at) = (self.depleted_at(), self.lapses_at());
+        let depleted_at = self.depleted_at();
+        let lapsed_at = self.lapses_at();
         if now >= lapsed_at {
             Phase::Lapsed {
                 depleted_at,

@@ -213,7 +213,8 @@ impl LedgerState {
         if self.charges_the_same(terms) || self.balance.state(now) == State::Lapsed {
             return None;
         }
-        let (old, new) = (self.terms.monthly_rate, terms.monthly_rate);
+        let old = self.terms.monthly_rate;
+        let new = terms.monthly_rate;
         let threshold = old.micros().unsigned_abs() / SIGNIFICANT_CHANGE_DIVISOR;
         let is_significant = old.micros().abs_diff(new.micros()) >= threshold
             || terms.grace_seconds != self.terms.grace_seconds

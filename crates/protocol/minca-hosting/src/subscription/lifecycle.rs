@@ -161,7 +161,8 @@ impl Lifecycle {
                 .collection
                 .is_none_or(|period| period.until <= started_at)
         {
-            let (from, until) = (started_at, now);
+            let from = started_at;
+            let until = now;
             self.collection = Some(Collection {
                 from,
                 until,
@@ -258,7 +259,8 @@ impl Subscription {
     /// Stops the service if it is unpaid or not allowed, resumes it if it is allowed again, and
     /// records the periods whose time offline is not charged.
     pub fn update_service(&mut self, policy: &Policy, clocks: Clocks) {
-        let (is_allowed, at) = (self.is_allowed(policy), clocks.latest);
+        let is_allowed = self.is_allowed(policy);
+        let at = clocks.latest;
         let is_lapsed = |at| self.state(policy, at) == State::Lapsed;
         let cause = if is_lapsed(clocks.now) && is_lapsed(clocks.passed()) {
             Some(Cause::Lapsed)
@@ -283,7 +285,8 @@ impl Subscription {
         match (lifecycle.collection.as_mut()).filter(|period| period.until == u64::MAX) {
             Some(period) if !is_collecting => period.until = at,
             None if is_collecting => {
-                let (from, until) = (clocks.passed(), u64::MAX);
+                let from = clocks.passed();
+                let until = u64::MAX;
                 lifecycle.collection = Some(Collection {
                     from,
                     until,

@@ -92,7 +92,8 @@ fn storing_more_than_was_paid_for_raises_no_allowance() {
 proptest! {
     #[test]
     fn paying_deleting_or_ending_a_plan_lowers_no_limit(dollars in 5..1_000_i64, bytes in 0..100 * GB) {
-        let (free, paid) = (of(&account(0), 0), of(&account(dollars), bytes));
+        let free = of(&account(0), 0);
+        let paid = of(&account(dollars), bytes);
         let usage = RecentUsage { paid_basis: paid.paid_basis, ..RecentUsage::default() };
         let is_no_worse = |before: Vec<u64>, after: Vec<u64>| before.iter().zip(&after).all(|(a, b)| a <= b);
         prop_assert!(is_no_worse(limits(&free, &RecentUsage::default()), limits(&paid, &usage)));
@@ -104,7 +105,9 @@ proptest! {
 
 #[test]
 fn each_kind_of_limit_is_mailed_once_a_month() {
-    let (subscription, mut progress, mut mails) = (account(0), Progress::default(), Vec::new());
+    let subscription = account(0);
+    let mut progress = Progress::default();
+    let mut mails = Vec::new();
     for day in 0..45 {
         let now = NOW + day * DAY;
         let hits = LimitHits {

@@ -58,7 +58,8 @@ fn checks_run_in_protocol_order() {
     };
     let mut lapsed = paid();
     lapsed.paid_until = NOW - 31 * DAY;
-    let (good, bad) = (carry_invite(), "short.link".to_owned());
+    let good = carry_invite();
+    let bad = "short.link".to_owned();
     let paid = paid();
     let cases = [
         // Each of these also fails all later checks.
@@ -154,8 +155,10 @@ fn only_a_different_carry_space_counts_as_a_replacement() {
 
 #[test]
 fn invite_must_be_from_the_account_for_its_own_private_space() {
-    let (account, other) = (key("account"), key("other"));
-    let (carry, carry_key) = (space("carry"), space_key("carry", "key"));
+    let account = key("account");
+    let other = key("other");
+    let carry = space("carry");
+    let carry_key = space_key("carry", "key");
     let carry_key = Some(&carry_key);
     let some_key = SpaceKey::new([5; 32]);
     let founded_by = |founders: &[_]| private_space(founders, &some_key);

@@ -79,7 +79,8 @@ fn an_outage_before_the_first_start_uses_no_grace() {
 
 #[test]
 fn a_lapsed_fund_keeps_its_debt_and_gets_no_new_grace() {
-    let (mut used_up, mut expired) = (in_grace(), in_grace());
+    let mut used_up = in_grace();
+    let mut expired = in_grace();
     used_up["ran"]["spent"] = json!(SETTLED_AT - DAY);
     expired["ran"]["at"] = json!(SETTLED_AT - 31 * DAY);
     let never_paid = json!({ "balance": -2 * DOLLAR, "at": SETTLED_AT });

@@ -87,7 +87,8 @@ billing_time: NOW,
         if let Ok(attached) = attach(&bytes, context) {
             prop_assert!(attached.subscription.carry.is_some());
         }
-        let (host, id) = (did("host"), SubscriptionId::Account(did("subscription")));
+        let host = did("host");
+        let id = SubscriptionId::Account(did("subscription"));
         let _ = SignedStatus::parse(&bytes);
         let payload = String::from_utf8(bytes.clone()).unwrap();
         let signed = format!("{STATUS_LABEL}\n{payload}");

@@ -189,13 +189,16 @@ proptest! {
     ) {
         let passed = (0..4).map(|n| requested(n, 0, Hosted)).collect();
         let mut usage = Usage { passed, ..Usage::default() };
-        let (mut now, mut clears_at, mut over_until) = (DAY, 0, 0);
+        let mut now = DAY;
+        let mut clears_at = 0;
+        let mut over_until = 0;
         for (index, bytes, is_paid, days, hours) in steps {
             usage.passed[index].bytes = bytes;
             let tier = FreeTier { grace_days: days, ..TIER };
             let total: u64 = usage.passed.iter().map(|space| space.bytes).sum();
             let is_over = !is_paid && total > 100;
-            let (end, mut due) = (now + hours * 3_600, Some(now));
+            let end = now + hours * 3_600;
+            let mut due = Some(now);
             while now < end {
                 let time = Clocks { now, trusted: now - lag, latest: now };
                 if due.is_some_and(|due| due <= now) {

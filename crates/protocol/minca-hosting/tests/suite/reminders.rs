@@ -79,7 +79,8 @@ fn each_stage_of_a_balance_is_mailed_once() {
 
 /// The mails of hourly reviews about a lapse whose time `end` predicts, as days and urgencies.
 fn mails_about_a_lapse(end: impl Fn(u64) -> Option<u64>) -> Vec<(u64, Urgency, bool)> {
-    let (mut inbox, mut subscription) = (Inbox::new(Policy::free(None)), paid_until(0));
+    let mut inbox = Inbox::new(Policy::free(None));
+    let mut subscription = paid_until(0);
     let mut mails = Vec::new();
     for now in (0..70 * DAY).step_by(3_600) {
         let endings = end(now).map(|at| Ending {
@@ -139,7 +140,8 @@ fn a_balance_on_the_free_tier_ends_in_the_free_plan() {
         }),
         ..Policy::paid()
     };
-    let (mut inbox, mut subscription) = (Inbox::new(policy.clone()), paid_until(0));
+    let mut inbox = Inbox::new(policy.clone());
+    let mut subscription = paid_until(0);
     assert_eq!(inbox.over(&subscription, 900..970), []);
     let payment = Posting {
         key: "card:1".into(),
@@ -191,10 +193,12 @@ proptest! {
     #[test]
     fn a_drifting_date_repeats_no_warning(percents in prop::collection::vec(75..125_u64, 60)) {
         let mut inbox = Inbox::new(Policy::paid());
-        let (mut subscription, mut count) = (paid_until(0), 0);
+        let mut subscription = paid_until(0);
+        let mut count = 0;
         for (percent, half_days) in percents.iter().zip((1..=60).rev()) {
             let remaining = half_days * DAY / 2;
-            let (now, estimate) = (END - remaining, remaining * percent / 100);
+            let now = END - remaining;
+            let estimate = remaining * percent / 100;
             subscription.paid_until = now + estimate;
             count += inbox.at(Some(&subscription), now).len();
         }

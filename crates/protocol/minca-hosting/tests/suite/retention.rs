@@ -84,7 +84,8 @@ proptest! {
             1..30,
         ),
     ) {
-        let (mut retention, mut stated) = (Retention::default(), 0);
+        let mut retention = Retention::default();
+        let mut stated = 0;
         for (endings, days, now, action) in steps {
             let endings = endings.into_iter().map(|(cause, at)| Ending { cause: CAUSES[cause], at });
             retention.update(endings.collect(), days, now);

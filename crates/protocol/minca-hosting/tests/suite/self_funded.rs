@@ -100,9 +100,11 @@ fn valid_vector_passes_are_accepted() {
 #[test]
 fn checks_run_in_protocol_order() {
     let club = space("public");
-    let (id, good) = (club.id(), pass_for(&club, None));
+    let id = club.id();
+    let good = pass_for(&club, None);
     let other = pass_for(&space("private"), Some(&space_key("private", "key")));
-    let (charging, free) = (Policy::paid(), Policy::free(None));
+    let charging = Policy::paid();
+    let free = Policy::free(None);
     let restricted = Policy::free(Some([did("account")].into()));
     let lapsed = paid(id, NOW - 31 * DAY);
     let in_grace = paid(id, NOW - 30 * DAY);

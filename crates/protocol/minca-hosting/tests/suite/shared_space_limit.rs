@@ -35,7 +35,9 @@ fn activity(writers: u64, bytes: u64, is_served: bool) -> Activity {
 /// Evaluates once a day for each `(days, writers, is_funded)`. Returns the day, stage and deadline
 /// of each change.
 fn timeline(periods: &[(u64, u64, bool)]) -> Vec<(u64, Option<(Stage, u64)>)> {
-    let (mut limit, mut day, mut changes) = (None::<SharedSpaceLimit>, 0, Vec::new());
+    let mut limit = None::<SharedSpaceLimit>;
+    let mut day = 0;
+    let mut changes = Vec::new();
     let summary =
         |limit: Option<SharedSpaceLimit>| limit.map(|limit| (limit.stage, limit.until / DAY));
     for &(days, writers, is_funded) in periods {
@@ -116,9 +118,11 @@ proptest! {
             1..150,
         ),
     ) {
-        let (mut limit, mut now) = (None::<SharedSpaceLimit>, 1_000 * DAY);
+        let mut limit = None::<SharedSpaceLimit>;
+        let mut now = 1_000 * DAY;
         // When the space was first seen under the limit, and unserved, in the current streaks.
-        let (mut under_since, mut unserved_since) = (None, None);
+        let mut under_since = None;
+        let mut unserved_since = None;
         for (hours, lag, writers, bytes, is_funded) in steps {
             now += hours * 3_600;
             let trusted = now - lag * 3_600;
@@ -154,7 +158,8 @@ proptest! {
 
 /// Signs and parses a status with these extra members, and returns it serialized again.
 fn reparse(over: &Value, usage: &Value) -> Value {
-    let (host, id) = (key(1), SubscriptionId::Space(ContentId::of(b"space")));
+    let host = key(1);
+    let id = SubscriptionId::Space(ContentId::of(b"space"));
     let payload = json!({
         "subscription": id.to_string(), "host": host.did().to_string(), "state": "none",
         "paidUntil": 0, "renews": false, "carrying": false, "spaces": 0, "at": 1,

@@ -56,7 +56,8 @@ fn only_accounts_get_a_grace_period_when_the_free_tier_ends() {
         free_tier_ended_at: NOW,
         ..Policy::paid()
     };
-    let (account, end) = (subscription(0), NOW + 30 * DAY);
+    let account = subscription(0);
+    let end = NOW + 30 * DAY;
     assert_eq!(account.state(&policy, end), State::Grace);
     assert_eq!(account.lapses_at(&policy), end);
     assert_eq!(account.state(&policy, end + 1), State::Lapsed);
@@ -121,7 +122,8 @@ fn service_stops_for_a_lapse_or_the_allowlist_and_resumes_when_the_cause_is_gone
         attached.lifecycle.ending().map(|ending| ending.cause)
     };
     let allowing = |account: &str| Policy::free(Some(BTreeSet::from([did(account)])));
-    let (in_grace, lapsed) = (Clocks::at(NOW + 30 * DAY), Clocks::at(NOW + 30 * DAY + 1));
+    let in_grace = Clocks::at(NOW + 30 * DAY);
+    let lapsed = Clocks::at(NOW + 30 * DAY + 1);
     assert_eq!(cause(Policy::paid(), in_grace), None);
     assert_eq!(
         cause(
@@ -181,7 +183,8 @@ fn detach_preserves_the_paid_period() {
 
 #[test]
 fn self_funded_space_is_hosted_while_paid() {
-    let (private, later) = (space("private"), space_key("private", "later_key"));
+    let private = space("private");
+    let later = space_key("private", "later_key");
     let id = SubscriptionId::Space(private.id());
     let pass = Value::from(pass_body(&private, Some(&later)));
     let mut subscription = Subscription {
@@ -273,7 +276,8 @@ proptest! {
             ..QuotaReport::default()
         };
         let policy = if is_free { Policy::free(None) } else { Policy::paid() };
-        let (id, host) = (subscription.id, did("host"));
+        let id = subscription.id;
+        let host = did("host");
         let status = Status::new(id, Some(&subscription), Some(&usage), &policy, host, NOW);
         let payload: serde_json::Value = serde_json::from_str(&status.payload()).unwrap();
         for (name, value) in payload.as_object().unwrap() {

@@ -153,7 +153,8 @@ fn request(case: &Value) -> Request<'_> {
 fn signed_requests(cases: &Value, _: &Value) {
     let subscription = key("subscription");
     for case in list(cases) {
-        let (request, at) = (request(case), number(&case["at"]));
+        let request = request(case);
+        let at = number(&case["at"]);
         let hash = base64url::encode(&sha256(request.body));
         assert_eq!(hash, text(&case["body_sha256"]));
         assert_eq!(request.signed_text(at), text(&case["signed_text"]));
@@ -216,7 +217,8 @@ fn host_secret(vectors: &Value) -> BucketSecret {
 fn subscription_documents(documents: &Value, vectors: &Value) {
     let secret = host_secret(vectors);
     for (name, case) in documents.as_object().unwrap() {
-        let (bytes, key) = (text(&case["bytes"]), text(&case["bucket_key"]));
+        let bytes = text(&case["bytes"]);
+        let key = text(&case["bucket_key"]);
         let document: Value = serde_json::from_str(bytes).unwrap();
         assert_eq!(document, case["document"], "{name}");
         let subscription = document::decode(key, bytes.as_bytes(), &secret).unwrap();
@@ -232,7 +234,8 @@ fn subscription_documents(documents: &Value, vectors: &Value) {
 
 fn sealed_subscription_document(case: &Value, vectors: &Value) {
     let secret = host_secret(vectors);
-    let (bytes, key) = (text(&case["bytes"]), text(&case["bucket_key"]));
+    let bytes = text(&case["bytes"]);
+    let key = text(&case["bucket_key"]);
     let subscription = document::decode(key, bytes.as_bytes(), &secret).unwrap();
     let cleartext = &vectors["subscription_documents"]["paid and carrying"]["bytes"];
     let mut cleartext = document::decode(key, text(cleartext).as_bytes(), &secret).unwrap();
@@ -296,7 +299,8 @@ fn passes(cases: &Value, _: &Value) {
 fn sealed_pass(case: &Value, _: &Value) {
     let carry = space("carry");
     assert_eq!(carry.id().to_string(), text(&case["space"]));
-    let (collection, record_key) = (text(&case["collection"]), text(&case["key"]));
+    let collection = text(&case["collection"]);
+    let record_key = text(&case["key"]);
     let body = sealed_text(
         &space_key("carry", "key"),
         carry.id(),

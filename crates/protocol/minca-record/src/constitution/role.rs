@@ -83,7 +83,8 @@ impl Grant {
     /// Parses the members `cmd` and `pol`, ignoring any others. Returns `None` if either is missing
     /// or malformed.
     pub fn from_json(object: &Object) -> Option<Grant> {
-        let (cmd, pol) = (object.get("cmd")?, object.get("pol")?);
+        let cmd = object.get("cmd")?;
+        let pol = object.get("pol")?;
         Some(Grant {
             cmd: cmd.as_text().filter(|cmd| is_command(cmd))?.clone(),
             pol: Policy::from_json(pol).ok()?,

@@ -148,7 +148,8 @@ mod tests {
 
         #[test]
         fn ids_sort_like_their_strings(a in digests(), b in digests()) {
-            let (a, b) = (ContentId::from_digest(a), ContentId::from_digest(b));
+            let a = ContentId::from_digest(a);
+            let b = ContentId::from_digest(b);
             prop_assert_eq!(a.cmp(&b), a.to_string().cmp(&b.to_string()));
         }
 

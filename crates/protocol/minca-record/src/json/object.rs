@@ -96,7 +96,8 @@ impl Object {
     /// Sets the member called `name` and returns its previous value. An existing member keeps its
     /// position.
     pub fn insert(&mut self, name: impl Into<Text>, value: impl Into<Value>) -> Option<Value> {
-        let (name, value) = (name.into(), value.into());
+        let name = name.into();
+        let value = value.into();
         match self.search(name.as_wtf8()) {
             Ok(index) => Some(std::mem::replace(&mut self.members[index].value, value)),
             Err(index) => {

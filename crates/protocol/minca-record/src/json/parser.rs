@@ -96,7 +96,8 @@ pub fn from_slice(text: &[u8], max_depth: usize) -> Result<Value, JsonError> {
 /// An upper bound on the number of values and member names that [`from_slice`] builds from `text`,
 /// which need not be valid. Does not allocate.
 pub fn count_values(text: &[u8]) -> usize {
-    let (mut count, mut pos) = (1, 0);
+    let mut count = 1;
+    let mut pos = 0;
     while let Some(byte) = text.get(pos) {
         pos += 1;
         match byte {

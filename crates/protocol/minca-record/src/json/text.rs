@@ -137,7 +137,8 @@ pub(super) fn cmp_utf16(a: &[u8], b: &[u8]) -> Ordering {
     let Some(index) = a.iter().zip(b).position(|(x, y)| x != y) else {
         return a.len().cmp(&b.len());
     };
-    let (x, y) = (a[index], b[index]);
+    let x = a[index];
+    let y = b[index];
     // Continuation bytes are below 0xED, so if this holds, both bytes start a character.
     let needs_utf16_order = (x >= 0xF0) != (y >= 0xF0) && x.min(y) >= 0xED;
     if !needs_utf16_order {
@@ -310,7 +311,8 @@ mod tests {
 
         #[test]
         fn strings_with_a_common_prefix_sort_by_code_unit(prefix in units(), a in units(), b in units()) {
-            let (a, b) = ([prefix.clone(), a].concat(), [prefix, b].concat());
+            let a = [prefix.clone(), a].concat();
+            let b = [prefix, b].concat();
             prop_assert_eq!(Text::from_utf16(&a).cmp(&Text::from_utf16(&b)), a.cmp(&b));
             prop_assert_eq!(Text::from_utf16(&a) == Text::from_utf16(&b), a == b);
         }

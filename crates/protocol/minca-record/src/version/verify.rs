@@ -256,7 +256,8 @@ pub fn check_owner(version: &Version, root: &Did) -> Result<(), VersionError> {
     if version.seq() > 0 {
         return Ok(());
     }
-    let (owner, is_shared) = (owner_part(version.key()), is_shared_key(version.key()));
+    let owner = owner_part(version.key());
+    let is_shared = is_shared_key(version.key());
     let is_allowed = if version.collection().starts_with("sys.") {
         !is_shared && owner.is_none()
     } else {

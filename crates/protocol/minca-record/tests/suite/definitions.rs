@@ -49,7 +49,8 @@ fn one_per_keys_match_the_vectors() {
             None => OnePerKey::for_public_space(id(case, "space")),
             Some(first) => OnePerKey::from_first_space_key(&parse_space_key(first)),
         };
-        let (body, links) = (to_value(&case["body"]), to_value(&case["links"]));
+        let body = to_value(&case["body"]);
+        let links = to_value(&case["links"]);
         let links = parse_links(&links);
         let derived = derived_key(
             &key,
@@ -66,7 +67,8 @@ fn one_per_keys_match_the_vectors() {
 #[test]
 fn tags_match_the_vectors() {
     let topics = section("records.json", "topics");
-    let (public, private) = (&topics["public"], &topics["private"]);
+    let public = &topics["public"];
+    let private = &topics["private"];
     let public_key = TagKey::for_public_space(id(public, "space"));
     assert_eq!(hex::encode(public_key.as_bytes()), string(public, "tagKey"));
     let private_key = TagKey::from_space_key(&parse_space_key(string(private, "spaceKey")));
@@ -82,7 +84,8 @@ fn tags_match_the_vectors() {
             .iter()
             .map(|topic| Topic::parse(topic.as_str().unwrap()).expect("a topic"))
             .collect();
-        let (body, links) = (to_value(&case["body"]), to_value(&case["links"]));
+        let body = to_value(&case["body"]);
+        let links = to_value(&case["links"]);
         let links = parse_links(&links);
         for (key, expected) in [(&public_key, "publicTags"), (&private_key, "privateTags")] {
             let collection = string(case, "collection");

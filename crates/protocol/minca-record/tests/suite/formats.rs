@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 #[test]
 fn record_keys_and_owner_parts_match_the_vectors() {
     let cases = section("records.json", "recordKeys");
-    let (valid, invalid) = (list(&cases, "valid"), list(&cases, "invalid"));
+    let valid = list(&cases, "valid");
+    let invalid = list(&cases, "invalid");
     let owner = list(&cases, "owner");
     assert_eq!((valid.len(), invalid.len(), owner.len()), (12, 8, 16));
     for key in valid {
@@ -48,7 +49,8 @@ fn file_names_are_percent_encoded_in_upper_case() {
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 6);
     for case in cases {
-        let (key, name) = (string(case, "key"), string(case, "name"));
+        let key = string(case, "key");
+        let name = string(case, "name");
         assert_eq!(encode_file_name(key), name);
         assert_eq!(decode_file_name(name).as_deref(), Some(key));
     }

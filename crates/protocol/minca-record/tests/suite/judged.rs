@@ -88,7 +88,8 @@ impl Host {
         };
         let version = &verified.version;
         let stored = |id: Option<ContentId>| Some(ChainEntry::from(self.get(id?)?));
-        let (prev, genesis) = (stored(version.prev()), stored(version.genesis()));
+        let prev = stored(version.prev());
+        let genesis = stored(version.genesis());
         match check_chain_links(version, prev.as_ref(), genesis.as_ref()) {
             Ok(ChainStatus::Complete) => {}
             Ok(status) => return later(status.reason().unwrap()),
@@ -179,7 +180,8 @@ fn space(case: &Value) -> Constitution {
 #[test]
 fn verdicts_match_the_vectors() {
     let spaces = section("records.json", "spaces");
-    let (public, private) = (space(&spaces[0]), space(&spaces[1]));
+    let public = space(&spaces[0]);
+    let private = space(&spaces[1]);
     let mut named = section("records.json", "versions");
     let named = named.as_array_mut().unwrap();
     let definitions = section("records.json", "definitionVersions");

@@ -344,7 +344,8 @@ proptest! {
 
     #[test]
     fn dids_sort_like_their_strings(a in any::<[u8; 32]>(), b in any::<[u8; 32]>()) {
-        let (a, b) = (signing_key(a).did(), signing_key(b).did());
+        let a = signing_key(a).did();
+        let b = signing_key(b).did();
         prop_assert_eq!(a.cmp(&b), a.to_string().cmp(&b.to_string()));
         prop_assert_eq!(Did::parse(&a.to_string()), Ok(a));
     }

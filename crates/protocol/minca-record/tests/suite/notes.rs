@@ -45,7 +45,8 @@ fn valid_notes_match_the_vectors() {
     let cases = section("identity.json", "notes");
     let cases = list(&cases, "valid");
     assert_eq!(cases.len(), 21);
-    let (mut grants, mut times) = (0, 0);
+    let mut grants = 0;
+    let mut times = 0;
     for case in cases {
         let note = Note::check(&to_value(&case["note"]), &did(case, "author")).unwrap();
         assert_eq!(note.root(), did(case, "root"), "{}", string(case, "name"));
@@ -219,7 +220,8 @@ fn version_requirements_match_the_vectors() {
     assert_eq!(cases.len(), 20);
     for case in cases {
         let version = &case["version"];
-        let (root, space) = (did(case, "root"), string(version, "space"));
+        let root = did(case, "root");
+        let space = string(version, "space");
         let mut required = required_for_version(&version_with(version), &root, space).unwrap();
         if case["accountsOwnSpace"] == true {
             required.push(required_for_account());

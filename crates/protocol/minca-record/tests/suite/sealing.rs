@@ -85,7 +85,8 @@ fn invite_signature_matches_the_vector() {
 #[test]
 fn short_link_derivation_matches_the_vector() {
     let case = section("identity.json", "inviteLink");
-    let (link, pin): ([u8; 16], [u8; 16]) = (bytes(&case, "S"), bytes(&case, "pin"));
+    let link: [u8; 16] = bytes(&case, "S");
+    let pin: [u8; 16] = bytes(&case, "pin");
     assert_eq!(
         base64url::encode(&[link, pin].concat()),
         string(&case, "code")
@@ -111,11 +112,9 @@ fn envelopes_match_the_vectors() {
     assert_eq!(cases.len(), 21);
     let mut opened = 0;
     for case in cases {
-        let (key, label, bound) = (
-            bytes(case, "key"),
-            string(case, "label"),
-            to_object(&case["bound"]),
-        );
+        let key = bytes(case, "key");
+        let label = string(case, "label");
+        let bound = to_object(&case["bound"]);
         assert_eq!(
             hex::encode(&additional_data(label, &bound)),
             string(case, "aad")
@@ -172,7 +171,8 @@ fn key_agreement_matches_the_vectors() {
     );
 
     let boxed = &case["box"];
-    let (label, bound) = (string(boxed, "label"), to_object(&boxed["bound"]));
+    let label = string(boxed, "label");
+    let bound = to_object(&boxed["bound"]);
     assert_eq!(
         hex::encode(&envelope::context(label, &bound)),
         string(boxed, "info")
@@ -258,7 +258,8 @@ proptest! {
         recipient in any::<[u8; 16]>(), ephemeral in any::<[u8; 16]>(), bound in bounds(), plaintext in any::<Vec<u8>>(),
         index in any::<prop::sample::Index>(), bits in 1u8..,
     ) {
-        let (recipient, ephemeral) = (contact_key(&recipient), contact_key(&ephemeral));
+        let recipient = contact_key(&recipient);
+        let ephemeral = contact_key(&ephemeral);
         let mut sealed = hpke::seal(&recipient.public(), "label", &bound, &plaintext, &ephemeral).unwrap();
         prop_assert_eq!(hpke::open(&recipient, "label", &bound, &sealed), Ok(plaintext));
         let index = index.index(sealed.len());

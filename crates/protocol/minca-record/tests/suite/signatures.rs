@@ -85,7 +85,8 @@ fn fork_proofs_match_the_vectors() {
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 16);
     for case in cases {
-        let (a, b) = (to_value(&case["a"]), to_value(&case["b"]));
+        let a = to_value(&case["a"]);
+        let b = to_value(&case["b"]);
         match judge_pair(&a, &b, id(case, "space")) {
             Ok(proof) => {
                 let kind = match proof.kind {

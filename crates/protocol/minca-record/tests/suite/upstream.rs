@@ -113,7 +113,8 @@ fn one_per_key(case: &Case, links: &[Link<'_>]) -> String {
         .unwrap()
         .one_per
         .unwrap();
-    let (collection, root) = (string(case, "collection"), string(case, "root"));
+    let collection = string(case, "collection");
+    let root = string(case, "root");
     derived_key(
         &key,
         collection,

@@ -241,7 +241,8 @@ fn chain_is_complete_incomplete_or_invalid() {
     let first = chained_version("k", "app.a", 0, None);
     let second = chained_version("k", "app.a", 1, Some((first.id(), first.id())));
     let third = chained_version("k", "app.a", 2, Some((second.id(), first.id())));
-    let (first_entry, second_entry) = (ChainEntry::from(&first), ChainEntry::from(&second));
+    let first_entry = ChainEntry::from(&first);
+    let second_entry = ChainEntry::from(&second);
     let judge = |version: &Version, prev: Option<&ChainEntry>, genesis: Option<&ChainEntry>| {
         check_chain_links(version, prev, genesis)
     };

@@ -120,7 +120,8 @@ impl PartSelection {
         let [from, to] = chunks.as_array()? else {
             return None;
         };
-        let (from, to) = (parse_chunk_index(from)?, parse_chunk_index(to)?);
+        let from = parse_chunk_index(from)?;
+        let to = parse_chunk_index(to)?;
         (from <= to && to - from < MAX_CHUNKS_PER_REQUEST).then_some(Self::Chunks(from..=to))
     }
 }

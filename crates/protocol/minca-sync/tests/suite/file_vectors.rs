@@ -179,7 +179,8 @@ proptest! {
         from in 0u32..8192,
         more in 0u32..64,
     ) {
-        let (id, file) = (id.into(), FileId::from_bytes(digest));
+        let id = id.into();
+        let file = FileId::from_bytes(digest);
         let read = |write: &dyn Fn(&mut Vec<u8>)| {
             let mut out = Vec::new();
             write(&mut out);
@@ -221,7 +222,8 @@ proptest! {
         let mut completed = None;
         for length in lengths.into_iter().chain([24_000; 11]) {
             let bytes = &stored[offset..(offset + length).min(stored.len())];
-            let (start, part) = (offset as u64, Part::Chunk(0));
+            let start = offset as u64;
+            let part = Part::Chunk(0);
             offset += bytes.len();
             let bytes = bytes.to_vec();
             let message = FileBytes { id: 1.into(), file: list.id(), part, offset: start, bytes };

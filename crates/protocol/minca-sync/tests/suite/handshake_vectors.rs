@@ -52,13 +52,15 @@ fn read_keys(network: &Value, hello: &str) -> Vec<SigningKey> {
 fn handshakes_match_vectors_byte_for_byte() {
     let network = load_vectors("network.json");
     for case in cases(&network, "handshakes", 3) {
-        let (node, client) = (did(&case["node"]), did(&case["client"]));
+        let node = did(&case["node"]);
+        let client = did(&case["client"]);
         let space = text(&case["space"]);
         let target = Target::Peer {
             space: space.to_owned(),
         };
         assert_eq!(Target::parse(text(&case["request"])), target);
-        let (node_nonce, client_nonce) = (nonce(&case["nodeNonce"]), nonce(&case["clientNonce"]));
+        let node_nonce = nonce(&case["nodeNonce"]);
+        let client_nonce = nonce(&case["clientNonce"]);
         let h = hello_label(space, &client, &node, &node_nonce);
         assert_eq!(h, text(&case["H"]).as_bytes());
         assert_eq!(hex::encode(&sha256(&h)), case["Hsha256"]);
@@ -139,7 +141,8 @@ fn host_admission_matches_vectors() {
                 }
             }
         };
-        let (node, nonce) = (did(&host["node"]), nonce(&host["nonce"]));
+        let node = did(&host["node"]);
+        let nonce = nonce(&host["nonce"]);
         let view = HostView {
             node: &node,
             nonce: &nonce,
@@ -166,7 +169,8 @@ fn host_admission_matches_vectors() {
 fn client_checks_match_vectors() {
     for case in cases(&load_vectors("network.json"), "clientCases", 22) {
         let client = &case["client"];
-        let (own, nonce) = (did(&client["did"]), nonce(&client["nonce"]));
+        let own = did(&client["did"]);
+        let nonce = nonce(&client["nonce"]);
         let pin = client["pin"].as_str().map(|pin| Did::parse(pin).unwrap());
         let space = text(&client["space"]);
         let view = ClientView {
@@ -208,7 +212,8 @@ fn rejection_costs_the_same_for_hosted_and_unhosted_spaces() {
             continue;
         };
         let host = &case["host"];
-        let (node, nonce) = (did(&host["node"]), nonce(&host["nonce"]));
+        let node = did(&host["node"]);
+        let nonce = nonce(&host["nonce"]);
         let evaluate = |access| {
             let view = HostView {
                 node: &node,

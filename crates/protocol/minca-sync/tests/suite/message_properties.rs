@@ -213,7 +213,8 @@ fn hello_is_limited_to_1000_collections() {
 #[test]
 fn hello_omits_long_names_that_would_exceed_the_message_limit() {
     // Each NUL takes six bytes in JSON.
-    let (fits, omitted) = ("a".repeat(9 << 20), "\0".repeat(2 << 20));
+    let fits = "a".repeat(9 << 20);
+    let omitted = "\0".repeat(2 << 20);
     let sums = [fits.as_str(), &omitted, "sys.role"].map(|name| (name, [0; 16]));
     let Message::Hello(hello) = round_trip(|out| write_hello(out, &Holds::All, sums, false)) else {
         panic!("expected a hello");

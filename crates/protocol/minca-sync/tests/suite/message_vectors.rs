@@ -159,7 +159,8 @@ impl Receiver {
 
 /// Compares two objects, treating numbers as equal if their values are.
 fn json_eq(response: &Value, expected: &Value) -> bool {
-    let (response, expected) = (response.as_object().unwrap(), expected.as_object().unwrap());
+    let response = response.as_object().unwrap();
+    let expected = expected.as_object().unwrap();
     response.len() == expected.len()
         && response.iter().all(|(name, value)| match value.as_f64() {
             Some(number) => expected[name].as_f64() == Some(number),

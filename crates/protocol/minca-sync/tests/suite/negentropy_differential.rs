@@ -166,7 +166,8 @@ fn assert_same_session(
     load_a: &dyn Fn(NotLoaded),
     load_b: &dyn Fn(NotLoaded),
 ) {
-    let (storage_a, storage_b) = (storage(a), storage(b));
+    let storage_a = storage(a);
+    let storage_b = storage(b);
     let mut crate_a = Negentropy::borrowed(&storage_a, limits.0).unwrap();
     let mut crate_b = Negentropy::borrowed(&storage_b, limits.1).unwrap();
     let mut theirs = (Vec::new(), Vec::new());

@@ -95,8 +95,10 @@ proptest! {
         let keys: Vec<SigningKey> = keys.into_iter().map(key).collect();
         let [node, session, read_keys @ ..] = keys.as_slice() else { unreachable!() };
         let read_keys: Vec<&SigningKey> = read_keys.iter().collect();
-        let (node_did, client) = (node.did(), session.did());
-        let (node_nonce, client_nonce) = (Nonce(node_nonce), Nonce(client_nonce));
+        let node_did = node.did();
+        let client = session.did();
+        let node_nonce = Nonce(node_nonce);
+        let client_nonce = Nonce(client_nonce);
         let view = ClientView { did: &client, space: "bspace", nonce: &client_nonce, pin: Some(&node_did) };
         // The host lags by `key_lag` key changes.
         let current = read_keys.get(key_lag).map_or(key(250).did(), |key| key.did());
@@ -271,8 +273,11 @@ fn who_without_a_note_is_anonymous() {
 
 #[test]
 fn only_an_unrestricted_note_from_the_pinned_account_satisfies_an_account_pin() {
-    let (account, node, client) = (key(1), key(2), key(3).did());
-    let (pin, nonce) = (account.did(), Nonce([1; 16]));
+    let account = key(1);
+    let node = key(2);
+    let client = key(3).did();
+    let pin = account.did();
+    let nonce = Nonce([1; 16]);
     let view = ClientView {
         did: &client,
         space: "bspace",

@@ -20,7 +20,8 @@ fn topics_match_the_published_examples() {
         let mut cases = vectors["cases"].as_array().unwrap().iter();
         cases.find(|case| case["kind"] == kind).unwrap()
     };
-    let (room, inbox) = (case("roomTopic"), case("inboxTopic"));
+    let room = case("roomTopic");
+    let inbox = case("inboxTopic");
     assert_eq!(room_topic(text(&room["room"])), room["expect"]);
     assert_eq!(inbox_topic(text(&inbox["sign"])), inbox["expect"]);
 }
@@ -30,7 +31,8 @@ fn a_drop_is_stored_published_refused_or_ignored() {
     let drop = |blob: Value, ttl: Value| {
         parse(json!({"type": "drop", "topic": TOPIC, "blob": blob, "ttl": ttl})).unwrap()
     };
-    let (topic, blob) = (TOPIC.to_owned(), "a-_0".to_owned());
+    let topic = TOPIC.to_owned();
+    let blob = "a-_0".to_owned();
     for (sent, ttl) in [
         (json!(60), 60),
         (json!(0.5), 1),
@@ -39,7 +41,8 @@ fn a_drop_is_stored_published_refused_or_ignored() {
         (json!("0"), MAX_TTL),
         (json!(null), MAX_TTL),
     ] {
-        let (topic, blob) = (topic.clone(), blob.clone());
+        let topic = topic.clone();
+        let blob = blob.clone();
         assert_eq!(drop(json!(blob), sent), Request::Drop { topic, blob, ttl });
     }
     for blob in [json!(""), json!("a="), json!(1), json!("a".repeat(12_001))] {
@@ -91,7 +94,8 @@ fn a_purge_signs_its_topic_nonce_and_sorted_ids() {
         purge.map(|purge| purge.verify(topic, "nonce"))
     };
     let [low, high] = [[0; 32], [4; 32]].map(|hash| base64url::encode(&hash));
-    let (signed, ids) = (format!("nonce|{low},{high}"), json!([high, low]));
+    let signed = format!("nonce|{low},{high}");
+    let ids = json!([high, low]);
     assert_eq!(
         verify(&topic, &signed, ids),
         Some(Ok(Some(vec![[4; 32], [0; 32]])))

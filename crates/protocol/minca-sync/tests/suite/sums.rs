@@ -89,7 +89,8 @@ proptest! {
         let ordered: Vec<Item> = model.into_iter().collect();
         prop_assert_eq!(sorted.as_slice(), &ordered);
         prop_assert_eq!(sorted.total(), ordered.iter().map(|item| &item.id).collect());
-        let (from, to) = (edges.0.index(ordered.len() + 1), edges.1.index(ordered.len() + 1));
+        let from = edges.0.index(ordered.len() + 1);
+        let to = edges.1.index(ordered.len() + 1);
         let range = from.min(to)..from.max(to);
         let sum: Sum = ordered[range.clone()].iter().map(|item| &item.id).collect();
         prop_assert_eq!(sorted.sum(range).unwrap(), sum);
@@ -126,7 +127,8 @@ proptest! {
             .map(|i| Item { timestamp: i / 3, id: sha256(&i.to_be_bytes()) })
             .collect();
         let sorted: SortedItems = items.into_iter().collect();
-        let (from, to) = (edges.0.index(length + 1), edges.1.index(length + 1));
+        let from = edges.0.index(length + 1);
+        let to = edges.1.index(length + 1);
         let range = from.min(to)..from.max(to);
         let sum: Sum = sorted.as_slice()[range.clone()].iter().map(|item| &item.id).collect();
         prop_assert_eq!(sorted.sum(range).unwrap(), sum);

@@ -30,7 +30,8 @@ impl Fixture {
             metrics,
             starts: Arc::default(),
         };
-        let (start, starts) = (Instant::now(), Arc::clone(&fixture.starts));
+        let start = Instant::now();
+        let starts = Arc::clone(&fixture.starts);
         fixture
             .runner
             .spawn(job, &fixture.queue, starts, move |starts, key| {
@@ -137,7 +138,8 @@ async fn a_scan_reaches_past_pages_of_poisoned_keys() {
         let is_done = key >= 200 && rows.lock().remove(&key);
         async move { is_done.then_some(Next::Done).ok_or("poisoned".into()) }
     });
-    let (scans, context) = (Queue::default(), (job.queue.clone(), Arc::clone(&table)));
+    let scans = Queue::default();
+    let context = (job.queue.clone(), Arc::clone(&table));
     job.runner.spawn(
         Job::new("scan"),
         &scans,

@@ -149,8 +149,8 @@ async fn relay(
     server: impl AsyncRead + AsyncWrite,
     mut state: watch::Receiver<State>,
 ) -> io::Result<()> {
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
-        (split(client), split(server));
+    let (mut from_client, mut to_client) = split(client);
+    let (mut from_server, mut to_server) = split(server);
     let filter = state.clone();
     let requests = async {
         let mut buffer = vec![0; 16 << 10];

@@ -101,7 +101,8 @@ impl Patroni {
             self.address()
         );
         for (index, member) in self.members.iter().enumerate() {
-            let (postgres, api) = (address(&member.postgres), address(&member.api).port());
+            let postgres = address(&member.postgres);
+            let api = address(&member.api).port();
             config += &format!(" server member-{index} {postgres} check port {api}\n");
         }
         config
@@ -109,7 +110,8 @@ impl Patroni {
 
     fn member_config(&self, index: usize, etcd: SocketAddr) -> Value {
         let member = &self.members[index];
-        let (postgres, api) = (address(&member.postgres), address(&member.api));
+        let postgres = address(&member.postgres);
+        let api = address(&member.api);
         json!({
             "scope": "test",
             "name": format!("member-{index}"),
@@ -152,7 +154,8 @@ impl Patroni {
             .create(true)
             .append(true)
             .open(self.path(&format!("{name}.log")));
-        let (log, mut command) = (log.unwrap(), Command::new("setpriv"));
+        let log = log.unwrap();
+        let mut command = Command::new("setpriv");
         if is_root() {
             command.args(["--reuid", OS_USER, "--regid", OS_USER, "--clear-groups"]);
         }
@@ -261,7 +264,8 @@ impl Patroni {
         let sql = "SELECT count(*), count(*) FILTER (WHERE sync_state = 'sync')
             FROM pg_stat_replication WHERE state = 'streaming' AND application_name LIKE 'member-%'";
         self.until("a healthy cluster", async || {
-            let (primary, mut has_successor) = (self.primary().await?, false);
+            let primary = self.primary().await?;
+            let mut has_successor = false;
             for index in 0..MEMBERS {
                 has_successor |= self.request(index, "GET /sync", "").await;
             }

@@ -90,8 +90,10 @@ mod tests {
     fn hello_is_admitted_only_with_valid_proofs() {
         let node = key(1).did();
         let session = key(2);
-        let (old, current) = (key(3), key(4));
-        let (client_nonce, node_nonce) = (Nonce([5; 16]), Nonce([6; 16]));
+        let old = key(3);
+        let current = key(4);
+        let client_nonce = Nonce([5; 16]);
+        let node_nonce = Nonce([6; 16]);
         let space = "blm7z6wkumdjs43sxki3lv27z5x6qtwa345vmlzjco2mxxau3jmhq";
         let admits = |hello: &RawHello| {
             let text = hello.to_json();

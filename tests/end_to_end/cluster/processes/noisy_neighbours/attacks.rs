@@ -38,7 +38,9 @@ pub(super) type Bait = (Constitution, ContentId);
 
 pub(super) async fn abuse_account(mut tenant: Tenant) {
     use Upload::*;
-    let (origin, account, spaces) = (tenant.origin, tenant.key.clone(), tenant.spaces.clone());
+    let origin = tenant.origin;
+    let account = tenant.key.clone();
+    let spaces = tenant.spaces.clone();
     let kinds = [
         Records,
         WaitingVersions,
@@ -50,7 +52,8 @@ pub(super) async fn abuse_account(mut tenant: Tenant) {
         .into_iter()
         .zip(&spaces[1..])
         .map(async |(kind, space)| {
-            let (mut signer, mut number) = (VersionSigner::new(account.clone(), space), 0);
+            let mut signer = VersionSigner::new(account.clone(), space);
+            let mut number = 0;
             loop {
                 if let Ok(mut peer) = origin.dial(space, &account, None).await {
                     while upload(kind, &mut peer, &mut signer, number).await.is_ok() {
@@ -75,7 +78,8 @@ pub(super) async fn abuse_account(mut tenant: Tenant) {
 }
 
 async fn upload(kind: Upload, peer: &mut Peer, signer: &mut VersionSigner, number: u64) -> Outcome {
-    let (name, text) = (format!("r{number}"), || "x".repeat(300_000));
+    let name = format!("r{number}");
+    let text = || "x".repeat(300_000);
     let content = (number as u32).to_be_bytes();
     let list = ChunkList::from_file(&content).unwrap();
     let version = match kind {

@@ -65,7 +65,8 @@ async fn run_honest_tenants(first: Origin, duration: Duration) -> Outcome<Durati
         ))
     });
     let outcomes = join_all(tenants).await.into_iter().map(Result::unwrap);
-    let (mut latencies, mut failures) = (Vec::new(), BTreeMap::<_, usize>::new());
+    let mut latencies = Vec::new();
+    let mut failures = BTreeMap::<_, usize>::new();
     for outcome in outcomes {
         match outcome {
             Ok(served) => latencies.extend(served),
@@ -113,7 +114,9 @@ async fn honest_tenants_are_served_during_every_attack_at_once_as_root() {
     };
     let quiet = run_honest_tenants(origin(100), Duration::from_secs(seconds / 6)).await;
 
-    let (mut abusers, mut baits, mut attacks) = (Vec::new(), Vec::new(), JoinSet::new());
+    let mut abusers = Vec::new();
+    let mut baits = Vec::new();
+    let mut attacks = JoinSet::new();
     for number in 1..=ABUSERS {
         let tenant = Tenant::sign_up(origin(number), attacks::SPACES)
             .await
@@ -175,7 +178,8 @@ async fn honest_tenants_are_served_during_every_attack_at_once_as_root() {
             .filter(is_relevant)
             .for_each(|line| eprintln!("{line}"));
     }
-    let (quiet, noisy) = (quiet.unwrap(), noisy.unwrap());
+    let quiet = quiet.unwrap();
+    let noisy = noisy.unwrap();
 
     let mut database = PgConnection::connect(&cluster.postgres().url())
         .await

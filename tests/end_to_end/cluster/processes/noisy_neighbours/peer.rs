@@ -161,10 +161,8 @@ pub(super) struct Tenant {
 impl Tenant {
     /// Subscribes, and has the host store `spaces` spaces.
     pub(super) async fn sign_up(origin: Origin, spaces: u64) -> Outcome<Tenant> {
-        let (account, space_key) = (
-            key(origin.number),
-            SpaceKey::new(*ContentId::of(&origin.number.to_be_bytes()).digest()),
-        );
+        let account = key(origin.number);
+        let space_key = SpaceKey::new(*ContentId::of(&origin.number.to_be_bytes()).digest());
         let carry = accounts::private_space(&[account.did()], &space_key);
         let invite = accounts::invite(&carry, Some(&space_key), None, &account, None);
         let body = Object::from([("account", account.did().to_string()), ("invite", invite)]);

@@ -149,7 +149,8 @@ pub fn parse_lifetime(text: &str) -> Result<Duration> {
 
 /// Formats a link's lifetime in whole seconds, as in `1 day 12 hours`.
 pub fn format_lifetime(lifetime: Duration) -> String {
-    let (mut rest, mut parts) = (lifetime.as_secs(), Vec::new());
+    let mut rest = lifetime.as_secs();
+    let mut parts = Vec::new();
     for (unit, seconds) in [
         ("day", 86_400),
         ("hour", 3_600),

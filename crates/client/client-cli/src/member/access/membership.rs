@@ -76,7 +76,8 @@ pub(crate) fn remove(folder: &MemberFolder, args: &RemoveArgs, out: Output<'_>) 
 
 pub(crate) async fn leave(mut member: Member, args: &LeaveArgs, out: Output<'_>) -> Result<()> {
     let entry = args.common.selector.find(member.folder())?;
-    let (space, account) = (entry.space.id(), member.folder().account().did());
+    let space = entry.space.id();
+    let account = member.folder().account().did();
     let state = member.replica(space)?.gatekeeper().history().current();
     let left = Box::pin(member.leave(space, args.force)).await;
     print_notices(&mut member, args.common.json, out)?;

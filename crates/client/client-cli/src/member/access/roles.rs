@@ -116,7 +116,8 @@ fn define(folder: &MemberFolder, args: &DefineArgs, out: Output<'_>) -> Result<(
     };
     let state = editor.state();
     editor.warn(warnings::for_role_definition(&state, &grants, &nests));
-    let (space, issuer) = (editor.entry.space.id(), folder.account().did());
+    let space = editor.entry.space.id();
+    let issuer = folder.account().did();
     let write = access::define_role(space, &issuer, &role, &mut SystemRandomness)?;
     let action = Action::new("Defined", "defining", format!("the role {}", args.name));
     editor.apply(&action, write, out)

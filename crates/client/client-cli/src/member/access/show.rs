@@ -121,7 +121,8 @@ fn names(replica: &Replica) -> BTreeMap<Text, String> {
 }
 
 fn print_members(state: &State, replica: &Replica, out: Output<'_>) -> Result<()> {
-    let (names, own_account) = (names(replica), replica.device().account().did());
+    let names = names(replica);
+    let own_account = replica.device().account().did();
     let members = member_roles(state);
     print_heading(out, "Members", members.is_empty())?;
     for (account, roles) in members {

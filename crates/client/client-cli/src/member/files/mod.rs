@@ -106,7 +106,8 @@ async fn put(member: &Member, args: &PutArgs, out: Output<'_>) -> Result<()> {
         writeln!(out, "  file     {}", file.reference.id)?;
     }
     let timeout = Duration::from_secs(args.timeout);
-    let (mut stored_on, mut failed) = (Vec::new(), Vec::new());
+    let mut stored_on = Vec::new();
+    let mut failed = Vec::new();
     for node in &nodes {
         let mut progress = FileProgress::new(file.reference.size, args.common.json, &mut *out);
         let target = TransferTarget {
@@ -168,7 +169,8 @@ async fn get(member: &Member, args: &GetArgs, out: Output<'_>) -> Result<()> {
         let mut progress =
             FileProgress::new(size.min(file.reference.size), args.common.json, &mut *out);
         let timeout = Duration::from_secs(args.timeout);
-        let (mut is_complete, mut failed) = (false, Vec::new());
+        let mut is_complete = false;
+        let mut failed = Vec::new();
         for node in &host_urls(&entry, &replica)? {
             let transfer = Transfer::Download(chunks.clone());
             let target = TransferTarget {

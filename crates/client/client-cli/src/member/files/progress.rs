@@ -72,7 +72,8 @@ impl<'a> FileProgress<'a> {
         let lines = position * PROGRESS_LINES / self.size.max(1);
         if self.lines_printed.is_some_and(|printed| printed < lines) {
             self.lines_printed = Some(lines);
-            let (position, size) = (HumanBytes(position), HumanBytes(self.size));
+            let position = HumanBytes(position);
+            let size = HumanBytes(self.size);
             // Ignore write errors for progress lines. Printing the final result reports them.
             let _ = writeln!(self.out, "  {position} of {size}");
         }

@@ -91,7 +91,8 @@ impl Transfer {
         timeout: Duration,
         progress: &mut FileProgress<'_>,
     ) -> Result<(), FetchError> {
-        let (node, reference) = (connection.node(), file.reference);
+        let node = connection.node();
+        let reference = file.reference;
         match self {
             Transfer::Upload => {
                 let on_progress = |replica: &Replica| {

@@ -215,7 +215,9 @@ fn format_limits(report: &LimitsReport) -> Vec<String> {
         format!("         storage ceiling: {used} of {limit}, and {retained} of deleted data")
     }));
     for allowance in &report.traffic {
-        let (name, used, limit) = (allowance.name(), allowance.used, allowance.limit);
+        let name = allowance.name();
+        let used = allowance.used;
+        let limit = allowance.limit;
         lines.push(match allowance.kind {
             Traffic::Egress => format!(
                 "         {name}: {} of {}",

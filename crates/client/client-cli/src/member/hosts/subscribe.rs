@@ -55,7 +55,8 @@ fn print_description(info: &HostInfo, out: Output<'_>) -> Result<()> {
             .limits
             .map(|limits| DecimalBytes(limits.account_bytes));
         let free = free.map(|bytes| format!(", after {bytes} for free"));
-        let (per_gb, free) = (fund.pricing.per_gb, free.unwrap_or_default());
+        let per_gb = fund.pricing.per_gb;
+        let free = free.unwrap_or_default();
         writeln!(out, "  rate     ${per_gb} per GB a month{free}")?;
     }
     if let Some(terms) = &description.terms {
@@ -70,7 +71,8 @@ pub(super) async fn keep_space(
     out: Output<'_>,
 ) -> Result<()> {
     let entry = args.selector.find(member.folder())?;
-    let (id, info) = (entry.space.id(), HostInfo::fetch(&args.url).await?);
+    let id = entry.space.id();
+    let info = HostInfo::fetch(&args.url).await?;
     let status = member.subscribe_space(id, &info).await;
     let status = status.map_err(|error| match error {
         MemberError::Call {

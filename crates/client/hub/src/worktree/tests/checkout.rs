@@ -33,7 +33,8 @@ fn force_discards_edits_but_no_new_or_ignored_file() {
         version: tree.version("a=1 b=2 c=3 d=4 a.swp=theirs"),
         pinned: true,
     };
-    let (index, projection) = (tree.index(), tree.projection(&target.version));
+    let index = tree.index();
+    let projection = tree.projection(&target.version);
     tree.worktree
         .checkout(
             &index,
@@ -88,7 +89,8 @@ fn a_kept_directory_is_recorded_again_only_with_new_contents() {
 #[test]
 fn hostile_names_are_unmaterialized_and_never_recorded_as_deleted() {
     let mut tree = Fixture::new("");
-    let (long, deep) = ("n".repeat(256), "d/".repeat(257));
+    let long = "n".repeat(256);
+    let deep = "d/".repeat(257);
     let wide = format!("{}/", "w".repeat(254)).repeat(16);
     tree.switch(&format!(
         ".hub/index=1 .Git/hooks=8 x/.HuB=2 .h\u{200c}ub=3 a\0b=4 {long}=5 {deep} {wide}f=6 ok=7"
@@ -223,7 +225,8 @@ fn files_are_copied_if_staged_on_another_file_system() {
 fn an_interrupted_forced_checkout_resumes_without_force_and_only_to_its_target() {
     for point in 1.. {
         let mut tree = Fixture::new("a=1 b=2 d/x=3");
-        let (version, other) = (tree.index().base().clone(), tree.version("c=4"));
+        let version = tree.index().base().clone();
+        let other = tree.version("c=4");
         for path in ["a", "b", "d"] {
             tree.remove(path);
         }

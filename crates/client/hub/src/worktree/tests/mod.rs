@@ -103,7 +103,8 @@ impl Fixture {
 
     /// The regular files and directories on disk.
     fn disk(&self) -> Files {
-        let (mut files, mut pending) = (Files::new(), vec![String::new()]);
+        let mut files = Files::new();
+        let mut pending = vec![String::new()];
         while let Some(directory) = pending.pop() {
             for child in fs::read_dir(self.path(&directory))
                 .unwrap()
@@ -192,7 +193,8 @@ impl Fixture {
         &mut self,
         mut after_read: impl FnMut(&str),
     ) -> Result<(Vec<Op>, Vec<Skipped>), Error> {
-        let (worktree, index) = (self.worktree.clone(), self.index());
+        let worktree = self.worktree.clone();
+        let index = self.index();
         let (ops, recorded) = self.author(index.base(), |draft, blobs| {
             worktree.scan(&index)?.record(draft, |file, _| {
                 let mut content = String::new();
@@ -245,7 +247,8 @@ impl Fixture {
             version: version.clone(),
             pinned: false,
         };
-        let (index, projection) = (self.index(), self.projection(version));
+        let index = self.index();
+        let projection = self.projection(version);
         let wanted =
             plan::wanted_index(self.worktree.root(), &target, &projection, self.folds_case);
         (self.worktree).update(

@@ -28,7 +28,8 @@ fn any_files() -> impl Strategy<Value = Files> {
 /// Applies an edit. Impossible ones fail and change nothing.
 fn edit(tree: &Fixture, (kind, choice, name, content): (u8, Choice, String, String)) {
     let paths: Vec<_> = tree.disk().into_keys().chain(["a".to_owned()]).collect();
-    let (existing, path) = (tree.path(choice.get::<String>(&paths)), tree.path(&name));
+    let existing = tree.path(choice.get::<String>(&paths));
+    let path = tree.path(&name);
     let result = match kind {
         0 => fs::write(path, content),
         1 => fs::write(existing, content),
@@ -75,10 +76,12 @@ proptest! {
             let entries = tree.index().entries.into_iter();
             HashMap::<_, _>::from_iter(entries.map(|it| (it.node, (tree.path(&it.path).metadata().unwrap().ino(), it.blob))))
         };
-        let (first, first_files) = (tree.index().base().clone(), tree.disk());
+        let first = tree.index().base().clone();
+        let first_files = tree.disk();
         edits.into_iter().for_each(|change| edit(&tree, change));
         tree.record();
-        let (second, second_files) = (tree.index().base().clone(), tree.disk());
+        let second = tree.index().base().clone();
+        let second_files = tree.disk();
         for (version, files) in [(first, first_files), (second, second_files)] {
             let before = inodes(&tree);
             if tree.interrupt(&version, LocalChanges::Keep, point) {
@@ -97,7 +100,8 @@ proptest! {
     ) {
         let mut tree = Fixture::new("");
         for (files, point, edits) in rounds {
-            let (version, force) = (tree.version_of(&files), !edits.is_empty());
+            let version = tree.version_of(&files);
+            let force = !edits.is_empty();
             edits.into_iter().for_each(|change| edit(&tree, change));
             // A forced checkout keeps new paths.
             let listing = crate::worktree::walk::walk(tree.worktree.root(), &tree.index()).unwrap();

@@ -194,7 +194,9 @@ fn a_collision_suffix_is_no_rename_until_the_user_changes_it() {
 fn a_file_that_changes_while_being_read_waits_for_the_next_record() {
     let mut tree = Fixture::new("a=1 same=2");
     tree.write("a=22 b=33 c=44 empty=");
-    let (a, b, mut stored) = (tree.path("a"), tree.path("b"), Vec::new());
+    let a = tree.path("a");
+    let b = tree.path("b");
+    let mut stored = Vec::new();
     let (_, skipped) = tree
         .record_with(|content| {
             stored.push(content.to_owned());
@@ -222,7 +224,8 @@ fn a_stat_is_trusted_only_after_the_clock_has_ticked() {
     let mut tree = Fixture::new("a=1");
     let file = File::open(tree.path("a")).unwrap();
     let metadata = file.metadata().unwrap();
-    let (stat, written) = (Stat::of(&metadata), metadata.modified().unwrap());
+    let stat = Stat::of(&metadata);
+    let written = metadata.modified().unwrap();
     assert_ne!(stat.cached_at(written), stat);
     assert_eq!(stat.cached_at(written + Duration::from_secs(3)), stat);
 
@@ -326,7 +329,8 @@ fn a_damaged_index_is_rebuilt_without_overwriting_or_deleting() {
 #[test]
 fn a_prepared_index_is_promoted_only_if_its_ops_were_committed() {
     let tree = Fixture::new("a=1");
-    let (current, next) = (tree.index(), Index::default());
+    let current = tree.index();
+    let next = Index::default();
     for (committed, expected) in [(false, &current), (true, &next)] {
         tree.worktree.prepare_index(&next).unwrap();
         tree.worktree.recover_index(|_| committed).unwrap();
@@ -346,7 +350,8 @@ fn a_deletion_or_rename_is_recorded_only_if_a_second_scan_confirms_it() {
     ] {
         let mut tree = Fixture::new("x=1 d/y=2");
         tree.rename(from, to);
-        let (worktree, index) = (tree.worktree.clone(), tree.index());
+        let worktree = tree.worktree.clone();
+        let index = tree.index();
         let scan = worktree.scan(&index).unwrap();
         finish(&tree);
         let (ops, recorded) = tree.author(index.base(), |draft, _| {

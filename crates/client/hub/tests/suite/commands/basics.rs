@@ -236,7 +236,8 @@ fn a_slow_reader_blocks_no_command_and_a_closed_pipe_is_no_error() {
         let mut command = directory.program(HUB);
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut cat = command.args(["cat", "large"]).spawn().unwrap();
-        let (mut pipe, mut start) = (cat.stdout.take().unwrap(), [0; 2]);
+        let mut pipe = cat.stdout.take().unwrap();
+        let mut start = [0; 2];
         pipe.read_exact(&mut start).unwrap();
         assert_eq!(&start, b"xx");
         directory.run(&["rm", "large"]);

@@ -59,7 +59,8 @@ fn concurrent_edits_of_a_file_with_a_hostile_name() {
             "for f in ./*; do printf 1 > \"$f\"; done",
             "for f in ./*; do printf 2 > \"$f\"; done",
         ];
-        let (kept, taken) = (format!("{name}=2"), format!("{name}=1"));
+        let kept = format!("{name}=2");
+        let taken = format!("{name}=1");
         assert_eq!(
             check("content", &[name], lines, &[&[&kept], &[&taken]]),
             ["2", "1"]

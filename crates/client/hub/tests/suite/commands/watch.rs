@@ -54,7 +54,8 @@ impl Drop for Watcher<'_> {
 async fn edits_and_commands_reach_the_other_watcher() {
     let (first, second) = Directory::pair(&[]);
     first.write("earlier", "1");
-    let (one, other) = (Watcher::start(&first).await, Watcher::start(&second).await);
+    let one = Watcher::start(&first).await;
+    let other = Watcher::start(&second).await;
     assert_contains(&first.error(&["watch"]), "already running");
     eventually_eq!(second.read("earlier").as_deref(), Some("1"));
     second.write("new/nested/file", "2");

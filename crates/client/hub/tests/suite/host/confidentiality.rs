@@ -44,7 +44,8 @@ fn contains(folder: &Path, secret: &[u8]) -> bool {
 
 #[test]
 fn the_search_finds_every_encoding() {
-    let (folder, secret) = (tempfile::tempdir().unwrap(), noise("secret", 24));
+    let folder = tempfile::tempdir().unwrap();
+    let secret = noise("secret", 24);
     for padding in 0..3 {
         let raw = [&b"abc"[..padding], &secret, b"end"].concat();
         let once = base64url::encode(&raw);
@@ -72,7 +73,8 @@ fn planted_names_and_contents_never_reach_the_host() {
     .map(|kind| format!("planted-{kind}-Zq7xK9"));
     let [root, directory, file, moved, line, message, reference] = &names;
     // Compression would disguise text even without encryption, but it leaves noise as it is.
-    let (inline, packed) = (noise("inline", 1_200), noise("packed", 300_000));
+    let inline = noise("inline", 1_200);
+    let packed = noise("packed", 300_000);
 
     let mut alice = Device::new(host.path("alice"));
     alice.root = alice.home.join(root);

@@ -89,10 +89,8 @@ fn a_file_that_does_not_fit_on_the_disk_holds_back_nothing_else_as_root() {
     let host = Host::start(&[]);
     let disk = SmallDisk::mount(host.path("disk"), 16);
     let alice = host.init("alice");
-    let (inside, bob) = (
-        Device::new(disk.folder().to_owned()),
-        Device::new(disk.outside_path()),
-    );
+    let inside = Device::new(disk.folder().to_owned());
+    let bob = Device::new(disk.outside_path());
     let command = |arguments: &[&str]| disk.in_namespace(&inside.command(arguments));
     output(&mut command(&["clone", &alice.invite()]));
     for (device, name) in [(&alice, "alice"), (&bob, "bob")] {

@@ -22,7 +22,8 @@ fn kill_repeatedly(kills: usize, mut round: impl FnMut(usize, Option<&str>) -> T
     let mut points = round(1, None).kill_points();
     // The number of opens varies too much between runs, and a write follows each new file anyway.
     points.retain(|point| !point.starts_with("openat"));
-    let (mut attempts, mut killed) = (0, 0);
+    let mut attempts = 0;
+    let mut killed = 0;
     while killed < kills {
         let position = attempts * points.len().max(kills) / kills + attempts / kills;
         let point = &points[position % points.len()];

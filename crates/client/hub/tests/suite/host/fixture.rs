@@ -194,7 +194,8 @@ impl Device {
     /// Runs a shell script that must succeed in the working directory, and returns its output.
     #[track_caller]
     pub fn shell(&self, script: &str) -> String {
-        let (mut command, binary) = (self.isolate(Command::new("bash")), hub_binary());
+        let mut command = self.isolate(Command::new("bash"));
+        let binary = hub_binary();
         command.env(
             "PATH",
             format!("{}:/usr/bin:/bin", binary.parent().unwrap().display()),
@@ -360,7 +361,8 @@ pub struct Tree(pub BTreeMap<String, Option<[u8; 32]>>);
 
 impl Tree {
     pub fn read(root: &Path) -> Tree {
-        let (mut tree, mut pending) = (Tree::default(), vec![root.to_owned()]);
+        let mut tree = Tree::default();
+        let mut pending = vec![root.to_owned()];
         while let Some(directory) = pending.pop() {
             for entry in fs::read_dir(directory).unwrap() {
                 let path = entry.unwrap().path();

@@ -11,7 +11,8 @@ fn record_sync_and_checkout_fail_on_a_full_disk_and_succeed_afterwards_as_root()
     let disk = SmallDisk::mount(host.path("disk"), 16);
     let alice = host.init("alice");
     alice.write("film", noise("first", 200_000));
-    let (first, first_tree) = (alice.sync(), alice.tree());
+    let first = alice.sync();
+    let first_tree = alice.tree();
     // Commands run inside the mount namespace, and the test reaches the same files from outside.
     let inside = Device::new(disk.folder().to_owned());
     let bob = Device::new(disk.outside_path());

@@ -16,7 +16,8 @@ fn forge_batch(device: &Device, paths: &[&[&str]]) {
     let mut store = Store::open(device.home.join("snapshot"), &replica, &[]).unwrap();
     let mut batch = store.begin(&mut replica, &Frontier::default()).unwrap();
     let blob = store.add_blob(&mut replica, &mut batch, &mut &b"hostile"[..], 7);
-    let (blob, author) = (blob.unwrap(), batch.provisional_id());
+    let blob = blob.unwrap();
+    let author = batch.provisional_id();
 
     let mut ops: Vec<Op> = Vec::new();
     let mut push = |payload| {

@@ -112,8 +112,8 @@ fn a_removed_member_cannot_decrypt_the_next_change_of_sync_or_watch() {
     watcher.wait_for("synced");
     alice.sync();
 
-    let ((_folder, replica), (_other_folder, keys)) =
-        (alice.open_replica(), removed.open_replica());
+    let (_folder, replica) = alice.open_replica();
+    let (_other_folder, keys) = removed.open_replica();
     let is_readable = [&alice, &syncing, &watching].map(|author| {
         let account = author.account();
         let mut batches = replica.store().versions_in("hub.batch");

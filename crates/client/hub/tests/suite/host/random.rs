@@ -63,7 +63,8 @@ impl Session {
     }
 
     fn note_unsynced(&mut self, user: usize, kind: usize, path: &Path) {
-        let (lines, unsynced) = (lines_below(path), &mut self.unsynced[user]);
+        let lines = lines_below(path);
+        let unsynced = &mut self.unsynced[user];
         if lines.iter().any(|line| unsynced[1 - kind].contains(line)) {
             self.ambiguous.extend(lines.clone());
         }
@@ -91,7 +92,8 @@ impl Session {
             let paths = tree.iter().filter(|(_, hash)| hash.is_some() == is_file);
             Vec::from_iter(paths.map(|(path, _)| device.root.join(path)))
         };
-        let (files, directories) = (paths(true), paths(false));
+        let files = paths(true);
+        let directories = paths(false);
         let all = [&files[..], &directories[..]].concat();
         let parent = [&directories[..], std::slice::from_ref(&device.root)].concat();
         let free = parent
@@ -99,10 +101,8 @@ impl Session {
             .unwrap()
             .join(NAMES.choose(&mut self.random).unwrap());
         let [first, second] = [(); 2].map(|()| all.choose(&mut self.random).cloned());
-        let (file, kind) = (
-            files.choose(&mut self.random),
-            self.random.random_range(0..16),
-        );
+        let file = files.choose(&mut self.random);
+        let kind = self.random.random_range(0..16);
         let step = match (kind, file, first, second) {
             (0..=2, ..) if !free.exists() => {
                 fs::write(&free, [(); 4].map(|()| self.new_line() + "\n").concat()).unwrap();
@@ -116,7 +116,8 @@ impl Session {
             }
             (6..=10, Some(file), ..) => {
                 let mut lines = lines_below(file);
-                let (at, new) = (self.random.random_range(0..lines.len()), self.new_line());
+                let at = self.random.random_range(0..lines.len());
+                let new = self.new_line();
                 if self.random.random() {
                     self.wanted.remove(&lines.remove(at));
                 }
@@ -245,7 +246,8 @@ fn run(host: &Host, seed: u64, is_live: bool) {
     let watchers = Vec::from_iter(devices.iter().filter(|_| is_live).map(Device::watch));
     for _ in 0..STEPS {
         let user = session.random.random_range(0..3);
-        let (device, is_pause) = (&devices[user], session.random.random_ratio(1, 3));
+        let device = &devices[user];
+        let is_pause = session.random.random_ratio(1, 3);
         match watchers.get(user) {
             #[expect(clippy::disallowed_methods, reason = "the users are synchronous")]
             Some(_) if is_pause => {

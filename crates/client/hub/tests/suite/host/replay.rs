@@ -121,7 +121,8 @@ fn resolve_conflict(device: &Device, sides: [&str; 2]) {
 /// Lets the devices take turns, so that each is two commits behind when its turn begins. Returns
 /// some of the versions, with their files.
 fn replay(source: &mut Source, devices: [&Device; 3]) -> Vec<(String, Tree)> {
-    let (steps, shared) = (source.steps, note("shared"));
+    let steps = source.steps;
+    let shared = note("shared");
     let mut samples = Vec::new();
     for turn in 0..steps {
         let device = devices[turn % 3];
@@ -163,7 +164,8 @@ fn converge(devices: &[&Device]) -> Tree {
     for device in devices {
         device.sync();
     }
-    let (version, tree) = (devices[0].sync(), devices[0].tree());
+    let version = devices[0].sync();
+    let tree = devices[0].tree();
     for device in devices {
         assert_eq!(device.sync(), version);
         device.assert_tree(&tree);
@@ -182,7 +184,8 @@ fn write_on_a_copied_device(device: &Device, observer: &Device) {
         fs::rename(&parked, &other).unwrap();
     };
     copy_directory(&device.home, &other);
-    let (names, mut rescued) = (["original", "copy"], 0);
+    let names = ["original", "copy"];
+    let mut rescued = 0;
     let mut sync = || rescued += device.run(&["sync"])["rescued"].as_u64().unwrap();
     for name in names {
         device.write(&note(name), noise(name, 100_000));

@@ -6,7 +6,8 @@ use super::fixture::{Device, Host, failure, noise, packs};
 #[ignore = "slow"]
 fn clone_adopts_equal_files_adds_new_ones_and_keeps_both_of_different_ones() {
     let host = Host::start(&[]);
-    let (alice, bob) = (host.init("alice"), Device::new(host.path("bob")));
+    let alice = host.init("alice");
+    let bob = Device::new(host.path("bob"));
     for (device, name) in [(&alice, "alice"), (&bob, "bob")] {
         device.write("d/equal", noise("equal", 2_000_000));
         device.write("d/different.txt", name);
@@ -55,7 +56,8 @@ fn a_new_device_recovers_with_the_saved_code_and_clones_by_name() {
 #[ignore = "slow"]
 fn a_guest_is_told_what_needs_a_subscription_and_is_removed_without_naming_the_space() {
     let host = Host::start(&[]);
-    let (alice, bob) = (host.init("alice"), Device::new(host.path("bob")));
+    let alice = host.init("alice");
+    let bob = Device::new(host.path("bob"));
     let cloned = bob.shell(&format!("hub clone '{}' 2>&1", alice.invite()));
     assert!(
         cloned.contains("its recovery code cannot") && !cloned.contains("restoring"),

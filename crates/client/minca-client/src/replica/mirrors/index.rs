@@ -106,7 +106,8 @@ fn decode(mut bytes: &[u8]) -> Option<(Segments, Files)> {
             Stamp::from_le_bytes(stamp.try_into().ok()?),
         ))
     });
-    let (files, mut segments) = (files.collect::<Option<_>>()?, Segments::new());
+    let files = files.collect::<Option<_>>()?;
+    let mut segments = Segments::new();
     let text = |field: &[u8]| String::from_utf8(field.to_vec()).ok();
     while let Some(writer) = take() {
         let key = (text(writer)?, text(take()?)?);

@@ -146,7 +146,8 @@ impl Mirrors {
     }
 
     fn pull(&mut self, replica: &mut Replica) -> Result<Vec<ContentId>, StorageError> {
-        let (space, registry) = (replica.space().id(), &self.config.registry);
+        let space = replica.space().id();
+        let registry = &self.config.registry;
         if !registry.contains(self.config.listed_by, space)? {
             return Err(StorageError::SpaceRemoved(space));
         }
@@ -162,7 +163,8 @@ impl Mirrors {
             }
             replica.learn_keys();
         }
-        let (mut pulled, mut any_changed) = (Vec::new(), false);
+        let mut pulled = Vec::new();
+        let mut any_changed = false;
         for mirror in &mut self.all {
             match mirror.pull(replica, &mut pulled) {
                 Ok(has_changed) => any_changed |= has_changed,
@@ -183,7 +185,8 @@ impl Mirrors {
 
     /// Pushes to the mirrors, unless nothing has changed. Returns the data folder's error.
     fn push(&mut self, replica: &mut Replica) -> Result<(), StorageError> {
-        let (writer, revision) = (self.config.writer.ensure_id()?, replica.store.revision());
+        let writer = self.config.writer.ensure_id()?;
+        let revision = replica.store.revision();
         let mut result = Ok(());
         for position in 0..self.all.len() {
             let (before, rest) = self.all.split_at_mut(position);

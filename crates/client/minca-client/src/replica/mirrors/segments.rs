@@ -89,7 +89,8 @@ impl SegmentMirror {
     ) -> Result<bool, StorageError> {
         let mut has_changed = false;
         for _ in 0..MAX_PULL_PASSES {
-            let (listed, known_count) = (self.list()?, self.segments.len());
+            let listed = self.list()?;
+            let known_count = self.segments.len();
             self.segments
                 .retain(|key, segment| listed.get(key) == Some(&segment.stamp));
             has_changed |= self.segments.len() < known_count;
@@ -166,7 +167,8 @@ impl SegmentMirror {
         let copies: Vec<Version> = copies.collect();
         let new = copies.iter().filter(|copy| replica.store.lacks(copy));
         let new: Vec<Value> = new.map(|copy| copy.object().clone().into()).collect();
-        let (mut refused, history_len) = (HashSet::new(), replica.gatekeeper().history().len());
+        let mut refused = HashSet::new();
+        let history_len = replica.gatekeeper().history().len();
         if !new.is_empty() {
             let effects = replica.sync.ingest_mirrored(new, &mut replica.store)?;
             replica.after_ingest(&effects);
@@ -233,7 +235,8 @@ impl SegmentMirror {
         let mut counter = counters.max().unwrap_or(0);
         let mut remaining = versions.into_iter().peekable();
         while remaining.peek().is_some() {
-            let (mut content, mut versions) = (SegmentWriter::new(), Vec::new());
+            let mut content = SegmentWriter::new();
+            let mut versions = Vec::new();
             while let Some(version) = remaining.next_if(|_| content.len() < TARGET_SEGMENT_BYTES) {
                 content.push(&version.encode());
                 versions.push((version.id(), version.is_stub()));

@@ -61,7 +61,9 @@ impl FileMirror {
         list: &ChunkList,
         mut source: impl FnMut(u32) -> Option<Vec<u8>>,
     ) -> Result<Option<Stamp>, StorageError> {
-        let (own, id, mut is_source_intact) = (self.writers.join(writer), list.id(), true);
+        let own = self.writers.join(writer);
+        let id = list.id();
+        let mut is_source_intact = true;
         let written = own.write_with(&id.to_string(), |out| {
             indexes(list).try_for_each(|index| {
                 let chunk = source(index).filter(|chunk| list.matches_chunk(index.into(), chunk));

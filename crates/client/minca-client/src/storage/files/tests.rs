@@ -204,7 +204,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
     #[test]
     fn any_range_round_trips(length in 1..600_000u64, from in 0..600_000u64, to in 0..600_000u64) {
-        let (from, to) = (from.min(to).min(length), from.max(to).min(length));
+        let low = from.min(to);
+        let to = from.max(to).min(length);
+        let from = low.min(length);
         let content = bytes(length as usize);
         let mut files = MemoryFileStore::default();
         let file = seal(&mut files, &content);

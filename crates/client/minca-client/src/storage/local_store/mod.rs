@@ -364,7 +364,8 @@ impl LocalStore {
 
     /// Applies a version to the in-memory state. Returns `false` if nothing changed.
     fn apply(&mut self, version: Version) -> bool {
-        let (id, placement) = (version.id(), self.placement(&version));
+        let id = version.id();
+        let placement = self.placement(&version);
         let Some(form) = placement.store_as else {
             return false;
         };

@@ -100,7 +100,8 @@ impl Downloads {
 
     /// Handles a message with file data.
     pub(in crate::sync) fn on_file(&mut self, message: FileBytes, cx: &mut Context) {
-        let (file, length) = (message.file, message.bytes.len());
+        let file = message.file;
+        let length = message.bytes.len();
         let Some((download, request)) = self.find_request(message.id, &file) else {
             return;
         };

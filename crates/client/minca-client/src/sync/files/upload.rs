@@ -67,7 +67,8 @@ impl Uploads {
         }
         let response = self.responses.front_mut()?;
         let mut payload = Vec::new();
-        let (id, file) = (response.want.id, response.want.file);
+        let id = response.want.id;
+        let file = response.want.file;
         let Some((part, bytes, sent)) = response.next_part(cx.files, mode) else {
             write_file_done(&mut payload, id, &file, &response.missing);
             self.responses.pop_front();

@@ -32,7 +32,9 @@ pub(super) fn split_newest_first(
         records[index].push(version);
     }
     let mut messages: Vec<(Vec<ContentId>, Batch)> = Vec::new();
-    let (mut ids, mut batch, mut bytes) = (Vec::new(), Batch::new(), 0);
+    let mut ids = Vec::new();
+    let mut batch = Batch::new();
+    let mut bytes = 0;
     for record in records {
         let encodings: Vec<Vec<u8>> = record.iter().map(|version| version.encode()).collect();
         let size: usize = encodings.iter().map(Vec::len).sum();
@@ -61,7 +63,8 @@ pub(super) fn want_response(
     requested: impl IntoIterator<Item = Arc<Version>>,
     max_bytes: usize,
 ) -> Batch {
-    let (mut batch, mut bytes) = (Batch::new(), 0);
+    let mut batch = Batch::new();
+    let mut bytes = 0;
     for version in requested {
         let encoded = version.encode();
         bytes += encoded.len();

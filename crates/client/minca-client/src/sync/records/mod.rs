@@ -226,7 +226,8 @@ impl RecordSync {
             let is_busy = self.sessions.is_running(name) || self.wants.has_collection(name);
             if !is_busy {
                 self.differing.remove(name);
-                let (peer, collection) = (cx.peer, name.clone());
+                let peer = cx.peer;
+                let collection = name.clone();
                 cx.outbox.emit(Event::Level { peer, collection });
             }
             is_busy

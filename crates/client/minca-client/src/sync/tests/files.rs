@@ -151,7 +151,8 @@ proptest! {
             prop_assert_eq!(fetch(&mut pair, &mut link, file.reference), Ok(()));
             let record = pair[1].records(None).remove(0);
             prop_assert_eq!(pair[1].attached_files(&record.id), vec![file]);
-            let (mut read, all) = (Vec::new(), 0..content_length(file.reference.size));
+            let mut read = Vec::new();
+            let all = 0..content_length(file.reference.size);
             pair[1].read_file(&file, &all, &mut read).unwrap();
             prop_assert!(read == content(length));
         }
@@ -267,7 +268,8 @@ fn absent_or_unreferenced_file_is_reported_missing() {
     // The file is stored but unreferenced.
     let (mut pair, mut link, _) = pair_with_file(1000);
     let unreferenced = pair[0].add_file(&mut &content(10)[..]).unwrap();
-    let (from, reference) = (pair[0].device().did(), unreferenced.reference);
+    let from = pair[0].device().did();
+    let reference = unreferenced.reference;
     // The replica would not send this request.
     link.apply_effects(1, pair[1].sync_mut().fetch_file(from, reference, None));
     link.run(&mut pair);

@@ -450,13 +450,15 @@ fn device_restored_from_a_backup_must_rotate_its_key() {
     link.run(&mut pair);
 
     // Restore the device with the same key and its earlier, empty store.
-    let (space, device) = (pair[0].space().clone(), pair[0].device().clone());
+    let space = pair[0].space().clone();
+    let device = pair[0].device().clone();
     let randomness = Box::new(SeededRandomness::new(90));
     pair[0] = Replica::new(space, device, LocalStore::in_memory(), randomness);
     TestLink::connect(&mut pair).run(&mut pair);
     assert!(pair[0].needs_key_rotation());
     // The condition is still detected after a restart.
-    let (space, device) = (pair[0].space().clone(), pair[0].device().clone());
+    let space = pair[0].space().clone();
+    let device = pair[0].device().clone();
     let mut store = LocalStore::in_memory();
     for version in pair[0].store().current_versions() {
         store.stage((**version).clone());
@@ -514,7 +516,8 @@ fn failed_disk_write_stops_writing_ingesting_and_serving() {
     let device = account()
         .new_device(&mut SeededRandomness::new(77))
         .unwrap();
-    let (space, peer) = (full.space().clone(), full.device().did());
+    let space = full.space().clone();
+    let peer = full.device().did();
     let randomness = Box::new(SeededRandomness::new(78));
     let mut broken = Replica::new(space, device, store, randomness);
     broken.on_connected(peer);

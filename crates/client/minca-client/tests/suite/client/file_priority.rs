@@ -66,7 +66,8 @@ async fn slow_host(
 #[tokio::test]
 async fn write_is_not_queued_behind_file_data() {
     let account = Account::from_seed([5; 16]);
-    let (founder, now) = (account.did().to_string(), UnixTime::now());
+    let founder = account.did().to_string();
+    let now = UnixTime::now();
     let mut randomness = SeededRandomness::new(1);
     let space = Space::found("Films", Visibility::Public, &founder, now, &mut randomness).unwrap();
     let device = account.new_device(&mut randomness).unwrap();

@@ -45,7 +45,8 @@ async fn roles_can_be_defined_assigned_and_unassigned() {
     let host = group.add_member("host").await;
     let other = group.add_member("editor").await;
     group.sync(&[host]).await;
-    let (host_account, other_account) = (group.account(host), group.account(other));
+    let host_account = group.account(host);
+    let other_account = group.account(other);
     let access = group.access(host).await;
     assert_eq!(account_roles(&access, &host_account), ["host"]);
     assert_eq!(account_roles(&access, &other_account), ["editor"]);
@@ -551,7 +552,8 @@ async fn list_reports_a_write_as_confirmed_once_enough_keepers_have_it() {
     assert!(!confirmed().await);
     group.sync(&[0]).await;
     assert!(confirmed().await);
-    let (host, offline) = (group.host.node.to_string(), group.account(0));
+    let host = group.host.node.to_string();
+    let offline = group.account(0);
     group.run(0, &["keepers", &host, &offline]).await;
     group.sync(&[0]).await;
     assert!(!confirmed().await);

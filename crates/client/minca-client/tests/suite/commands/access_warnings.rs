@@ -87,7 +87,8 @@ async fn key_of_another_account_cannot_be_revoked() {
     let editor = group.add_member("editor").await;
     group.write_note(editor, "signed").await;
     group.sync(&[editor, 0]).await;
-    let (account, device) = (group.account(editor), group.device(editor));
+    let account = group.account(editor);
+    let device = group.device(editor);
     for other in [&account, &device] {
         let output = group.run_err(0, &["key", "revoke", other]).await;
         assert!(output.contains("only this account's keys"), "{output}");

@@ -8,10 +8,8 @@ use crate::support::fake_host::{Behavior, FakeHost};
 #[tokio::test]
 async fn space_syncs_between_two_folders_through_a_host() {
     let temp_dir = tempfile::tempdir().unwrap();
-    let (first, second) = (
-        temp_dir.path().join("first"),
-        temp_dir.path().join("second"),
-    );
+    let first = temp_dir.path().join("first");
+    let second = temp_dir.path().join("second");
     run_ok(&first, &["init"]).await;
     run_ok(&first, &["found", "Our notes"]).await;
     let mut keys = Vec::new();

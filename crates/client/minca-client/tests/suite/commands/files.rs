@@ -22,7 +22,9 @@ impl Devices {
     async fn with_host(behavior: Behavior) -> (Devices, FakeHost) {
         let temp_dir = tempfile::tempdir().unwrap();
         let path = |name: &str| temp_dir.path().join(name);
-        let (first, second, file) = (path("first"), path("second"), path("film.mp4"));
+        let first = path("first");
+        let second = path("second");
+        let file = path("film.mp4");
         let content: Vec<u8> = (0..1_000_000)
             .map(|index| (index / 251 + index) as u8)
             .collect();
@@ -145,7 +147,8 @@ async fn upload_times_out_with_a_hint_if_the_host_fetches_nothing() {
 #[tokio::test]
 async fn put_and_get_errors_explain_the_cause() {
     let (devices, _host) = Devices::with_host(Behavior::Normal).await;
-    let (first, out) = (&devices.first, devices.temp_dir.path().join("out"));
+    let first = &devices.first;
+    let out = devices.temp_dir.path().join("out");
     let out = out.to_str().unwrap();
     assert!(
         run_err(first, &["file", "put", "/no/such/file"])

@@ -219,7 +219,8 @@ async fn leave_resumes_after_a_crash_at_any_write() {
     let (registry, carry) = account_space_ids(&folder);
     // The carry space gets two pass deletions and the close marker. The registry gets the carrier
     // and host updates.
-    let (carry_writes, registry_writes) = (3, 2);
+    let carry_writes = 3;
+    let registry_writes = 2;
     for written in 0..=carry_writes + registry_writes {
         let snapshot = temp_dir.path().join(format!("cut-{written}"));
         copy_folder(&folder, &snapshot);

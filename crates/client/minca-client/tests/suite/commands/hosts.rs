@@ -19,7 +19,8 @@ use crate::support::subscription_host::{Fault, SubscriptionHost};
 
 /// Creates a second device of the same account, with the same space.
 pub(super) async fn second_device(temp_dir: &TempDir, first: &Path) -> PathBuf {
-    let (card, second) = (temp_dir.path().join("card"), temp_dir.path().join("second"));
+    let card = temp_dir.path().join("card");
+    let second = temp_dir.path().join("second");
     let card = card.to_str().unwrap();
     run_ok(first, &["card", card, "--with-account"]).await;
     run_ok(&second, &["join", card]).await;

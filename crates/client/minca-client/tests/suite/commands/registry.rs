@@ -181,10 +181,8 @@ async fn leaving_a_space_that_this_device_never_synced_removes_the_account() {
     let fixture = Fixture::start().await;
     let third = fixture.temp_dir.path().join("third");
     let card = fixture.temp_dir.path().join("third.card");
-    let (notes, card) = (
-        space_id(&fixture.devices[0], "Notes").to_string(),
-        card.to_str().unwrap(),
-    );
+    let notes = space_id(&fixture.devices[0], "Notes").to_string();
+    let card = card.to_str().unwrap();
     run_ok(
         &fixture.devices[0],
         &["card", card, "--with-account", "--space", &notes],

@@ -125,7 +125,8 @@ async fn account_is_selected_by_id_name_or_did() {
             .await
             .contains("already has")
     );
-    let (rewritten, row) = (read_list(), &list["accounts"][0]);
+    let rewritten = read_list();
+    let row = &list["accounts"][0];
     assert_eq!(
         (&rewritten["future"], &rewritten["accounts"][0]),
         (&json!(1), row)
@@ -152,7 +153,8 @@ async fn account_is_selected_by_id_name_or_did() {
     );
 
     // A card of a third account is added only on request.
-    let (other, card) = (temp_dir.path().join("other"), temp_dir.path().join("card"));
+    let other = temp_dir.path().join("other");
+    let card = temp_dir.path().join("card");
     let card = card.to_str().unwrap();
     run_ok(&other, &["init"]).await;
     run_ok(&other, &["found", "Third"]).await;
@@ -204,7 +206,8 @@ async fn remedy_for_each_damaged_file_works() {
 #[test]
 fn state_directory_is_private_locked_and_outside_the_folder() {
     let shared = SharedFolder::new();
-    let (folder, state) = (shared.path("folder"), shared.path("creator"));
+    let folder = shared.path("folder");
+    let state = shared.path("creator");
     let opened = MemberFolder::open(&folder, &state, None).unwrap();
     let mode = fs::metadata(opened.state_path())
         .unwrap()

@@ -121,7 +121,8 @@ impl ForeignFolder {
     }
 
     fn put(&self, prefix: &str, entry: &SpaceEntry, value: &[u8]) {
-        let ((key, data), mut sealed) = (ForeignFolder::cipher(prefix, entry), value.to_vec());
+        let (key, data) = ForeignFolder::cipher(prefix, entry);
+        let mut sealed = value.to_vec();
         let nonce = Nonce::assume_unique_for_key([5; 12]);
         key.seal_in_place_append_tag(nonce, data, &mut sealed)
             .unwrap();
@@ -149,7 +150,8 @@ impl ForeignFolder {
 #[test]
 fn handmade_folder_opens_with_the_example_passphrase() {
     let foreign = ForeignFolder::new();
-    let (entry, id) = (&foreign.entry, foreign.entry.space.id());
+    let entry = &foreign.entry;
+    let id = foreign.entry.space.id();
     foreign.put("spaceinvite", entry, base64url::encode(&[9; 32]).as_bytes());
     foreign.put("spacenodes", entry, br#"["wss://host.example/peer"]"#);
     let mut source = Replica::in_memory(&entry.space, &foreign.account).unwrap();
@@ -168,7 +170,8 @@ fn handmade_folder_opens_with_the_example_passphrase() {
         &[edit.canonical(), b"7".to_vec(), attachment.canonical()],
     );
     plant_segment(&writer, 3, &[first.canonical()]);
-    let (files, file_id) = (source.sync_mut().files_mut(), file.reference.id);
+    let files = source.sync_mut().files_mut();
+    let file_id = file.reference.id;
     let chunks = [0, 1].map(|index| files.chunk(&file_id, index).unwrap().unwrap());
     let path = spaces.join(format!("files/{id}/{WRITER}/{file_id}"));
     plant(&path, chunks.concat());
@@ -329,7 +332,8 @@ fn new_folder_has_only_the_standard_layout() {
         .unwrap();
     assert!(hex::is_hex(writer, 32));
     let hash = minca_record::hash::sha256(&fs::read(&segment).unwrap());
-    let (hash, file) = (hex::encode(&hash[..8]), file.reference.id);
+    let hash = hex::encode(&hash[..8]);
+    let file = file.reference.id;
     let mut expected = vec![
         shared.path("folder/accounts.json"),
         shared.path(&format!("folder/accounts/{}/account.json", account.id())),

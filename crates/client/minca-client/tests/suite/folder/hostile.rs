@@ -97,8 +97,8 @@ fn file_chunks_are_verified_and_taken_from_any_copy() {
     let shared = SharedFolder::new();
     let (_, file) = write_film(&mut shared.replica("a"));
     let mut stored = snapshot(&shared.stored("spaces/files"));
-    let ((path, bytes), (list_path, list)) =
-        (stored.pop_first().unwrap(), stored.pop_first().unwrap());
+    let (path, bytes) = stored.pop_first().unwrap();
+    let (list_path, list) = stored.pop_first().unwrap();
     let damaged = |offset: usize| {
         let mut bytes = bytes.clone();
         bytes[offset] ^= 1;
@@ -122,8 +122,10 @@ fn file_chunks_are_verified_and_taken_from_any_copy() {
 
 #[test]
 fn damaged_space_is_reported_and_does_not_block_the_others() {
-    let (shared, other_account) = (SharedFolder::new(), SharedFolder::new());
-    let (folder, healthy) = (shared.open("a"), new_space(&shared.account));
+    let shared = SharedFolder::new();
+    let other_account = SharedFolder::new();
+    let folder = shared.open("a");
+    let healthy = new_space(&shared.account);
     folder.add_space(&healthy).unwrap();
     other_account.open("a").add_space(&shared.entry).unwrap();
     let id = shared.entry.space.id();
@@ -184,10 +186,8 @@ fn account_rows_with_unsafe_paths_are_skipped() {
 async fn writes_and_removals_do_not_follow_links() {
     let (temp_dir, folder) = device_with_notes().await;
     let id = open_folder(&folder).spaces().unwrap()[0].space.id();
-    let (space, outside) = (
-        stores_dir(&folder).join(format!("spaces/{id}")),
-        temp_dir.path().join("outside"),
-    );
+    let space = stores_dir(&folder).join(format!("spaces/{id}"));
+    let outside = temp_dir.path().join("outside");
     fs::rename(&space, &outside).unwrap();
     symlink(&outside, &space).unwrap();
     let before = snapshot(&outside);

@@ -110,10 +110,8 @@ fn downloaded_file_is_pushed_without_a_new_version() {
     source.sync_mirrors().unwrap();
     fs::remove_dir_all(shared.stored("spaces/files")).unwrap();
     let mut replica = shared.replica("b");
-    let (from, to) = (
-        source.sync_mut().files_mut(),
-        replica.sync_mut().files_mut(),
-    );
+    let from = source.sync_mut().files_mut();
+    let to = replica.sync_mut().files_mut();
     to.begin(&from.chunk_list(&id).unwrap().unwrap()).unwrap();
     for index in 0..2 {
         let chunk = from.chunk(&id, index).unwrap().unwrap();
@@ -142,7 +140,8 @@ fn known_segments_and_files_are_not_read_again() {
 
 #[test]
 fn new_mirror_bypasses_the_cache_and_a_failing_file_does_not_block_others() {
-    let (shared, mut ids) = (SharedFolder::new(), Vec::new());
+    let shared = SharedFolder::new();
+    let mut ids = Vec::new();
     let drive = shared.path("drive");
     shared.open("b").add_mirror(&drive).unwrap();
     write_note(&mut shared.replica("b"), "reveals the store writer id");
@@ -166,7 +165,8 @@ fn new_mirror_bypasses_the_cache_and_a_failing_file_does_not_block_others() {
 #[test]
 fn unplugged_mirror_warns_and_catches_up() {
     let shared = SharedFolder::new();
-    let (drive, unplugged) = (shared.path("drive"), shared.path("unplugged"));
+    let drive = shared.path("drive");
+    let unplugged = shared.path("unplugged");
     shared.open("a").add_mirror(&drive).unwrap();
     let mut replica = shared.replica("a");
     fs::rename(&drive, &unplugged).unwrap();

@@ -104,8 +104,10 @@ fn lost_journal_retires_the_device_key() {
 #[test]
 fn pending_version_by_the_device_key_retires_it() {
     let shared = SharedFolder::new();
-    let (space, device) = (shared.entry.space.clone(), shared.open("a").device());
-    let (store, randomness) = (LocalStore::in_memory(), Box::new(SystemRandomness));
+    let space = shared.entry.space.clone();
+    let device = shared.open("a").device();
+    let store = LocalStore::in_memory();
+    let randomness = Box::new(SystemRandomness);
     let mut clone = Replica::new(space, device, store, randomness);
     let first = write_note(&mut clone, "late");
     let edit = clone.edit(first.key(), "pending".into(), UnixTime::now());
@@ -128,10 +130,8 @@ fn journal_that_is_older_than_the_index_gets_its_versions_back() {
 #[test]
 fn lost_space_keys_are_written_back() {
     let shared = SharedFolder::new();
-    let (id, ring) = (
-        shared.entry.space.id(),
-        shared.stored("registry/kv/spacekey%3A{id}"),
-    );
+    let id = shared.entry.space.id();
+    let ring = shared.stored("registry/kv/spacekey%3A{id}");
     write_note(&mut shared.replica("a"), "kept");
     fs::write(&ring, "damaged").unwrap();
     let error = shared.open("a").space(id).unwrap_err().to_string();
@@ -141,7 +141,8 @@ fn lost_space_keys_are_written_back() {
     assert_eq!(notes(&shared.replica("new")), ["kept"]);
 
     // A rollback also loses a key that is in no key box.
-    let (old_ring, mut entry) = (fs::read(&ring).unwrap(), shared.entry.clone());
+    let old_ring = fs::read(&ring).unwrap();
+    let mut entry = shared.entry.clone();
     entry.space.add_key(SpaceKey::new([1; 32]));
     shared.open("a").save_space(&entry).unwrap();
     fs::write(&ring, old_ring).unwrap();
@@ -153,7 +154,8 @@ fn lost_space_keys_are_written_back() {
 #[test]
 fn copy_of_a_folder_needs_its_own_state_but_a_moved_folder_does_not() {
     let shared = SharedFolder::new();
-    let (folder, state) = (shared.path("folder"), shared.path("creator"));
+    let folder = shared.path("folder");
+    let state = shared.path("creator");
     copy(&folder, &shared.path("copy"));
     let error = MemberFolder::open(&shared.path("copy"), &state, None).unwrap_err();
     assert!(error.to_string().contains("another state directory"));
@@ -212,7 +214,8 @@ fn late_listing_or_replayed_removal_deletes_nothing() {
 
 #[test]
 fn second_directory_of_an_account_is_reported_and_can_be_selected() {
-    let (shared, other) = (SharedFolder::new(), SharedFolder::new());
+    let shared = SharedFolder::new();
+    let other = SharedFolder::new();
     let data = other.data("b");
     data.create("Ada", shared.account.clone(), None).unwrap();
     let did = shared.account.did().to_string();
@@ -233,7 +236,8 @@ fn second_directory_of_an_account_is_reported_and_can_be_selected() {
 #[test]
 fn lost_account_list_is_rebuilt_with_every_account() {
     let shared = SharedFolder::new();
-    let (data, work) = (shared.data("a"), Account::from_seed([1; 16]));
+    let data = shared.data("a");
+    let work = Account::from_seed([1; 16]);
     data.create("Work", work.clone(), None).unwrap();
     let list = shared.path("folder/accounts.json");
     fs::remove_file(&list).unwrap();

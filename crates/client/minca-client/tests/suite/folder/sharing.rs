@@ -16,7 +16,8 @@ use crate::support::folders::{
 
 #[test]
 fn concurrent_clients_converge_without_a_host() {
-    let (shared, start) = (SharedFolder::new(), Barrier::new(2));
+    let shared = SharedFolder::new();
+    let start = Barrier::new(2);
     let work = |client: &str| {
         start.wait();
         let (_, file) = write_film(&mut shared.replica(client));
@@ -58,7 +59,8 @@ fn concurrent_clients_converge_without_a_host() {
 #[test]
 fn open_replica_follows_a_key_change() {
     let shared = SharedFolder::new();
-    let (mut a, mut b) = (shared.replica("a"), shared.replica("b"));
+    let mut a = shared.replica("a");
+    let mut b = shared.replica("b");
     let old_keys = fs::read(shared.stored("registry/kv/spacekey%3A{id}")).unwrap();
     a.change_key(UnixTime::now()).unwrap();
     let note = write_note(&mut a, "under the new key");
@@ -97,7 +99,9 @@ fn saving_a_stale_entry_keeps_another_clients_key() {
 #[test]
 fn update_keeps_another_clients_settings() {
     let shared = SharedFolder::new();
-    let (a, b, id) = (shared.open("a"), shared.open("b"), shared.entry.space.id());
+    let a = shared.open("a");
+    let b = shared.open("b");
+    let id = shared.entry.space.id();
     a.update_space(id, |entry| entry.invite_secret = Some([7; 32]))
         .unwrap();
     b.update_space(id, |entry| entry.nodes.push("wss://b.example".into()))
@@ -109,7 +113,9 @@ fn update_keeps_another_clients_settings() {
 #[test]
 fn added_and_removed_spaces_are_followed() {
     let shared = SharedFolder::new();
-    let (a, b, id) = (shared.open("a"), shared.open("b"), shared.entry.space.id());
+    let a = shared.open("a");
+    let b = shared.open("b");
+    let id = shared.entry.space.id();
     let mut replica = b.replica(&shared.entry).unwrap();
     write_film(&mut replica);
     replica.sync_mirrors().unwrap();

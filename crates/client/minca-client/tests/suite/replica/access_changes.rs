@@ -21,7 +21,8 @@ use crate::support::replicas::{
 #[test]
 fn writing_requires_a_role() {
     let space = found_space(Visibility::Public);
-    let (mut founder, mut other) = (device(&space, 1, 11), device(&space, 2, 12));
+    let mut founder = device(&space, 1, 11);
+    let mut other = device(&space, 2, 12);
     let error = other.create(NOTES, "x".into(), at(1)).unwrap_err();
     assert!(matches!(error, WriteError::NotMember));
     assert!(other.store().is_empty());
@@ -178,7 +179,8 @@ fn cutoff_lists_the_unbroken_line_of_each_key_and_collection() {
 #[test]
 fn open_invite_grants_a_role_and_closed_invite_does_not() {
     let space = found_space(Visibility::Public);
-    let (mut founder, mut joiner) = (device(&space, 1, 11), device(&space, 2, 12));
+    let mut founder = device(&space, 1, 11);
+    let mut joiner = device(&space, 2, 12);
     let secret = [7; 32];
     let key = minca_record::derive::invite_key(&secret).did().to_string();
     let join = access::join(space.id(), &account_did(&joiner), "editor", &secret);
@@ -530,7 +532,8 @@ fn successor_needs_both_the_declaration_and_its_constitution() {
 #[test]
 fn unauthorized_changes_are_refused_before_writing() {
     let [founder, mut editor] = founder_and_editor(Visibility::Public);
-    let (founder, own_account) = (account_id(&founder), account_id(&editor));
+    let founder = account_id(&founder);
+    let own_account = account_id(&editor);
     let other = account(9).did().to_string();
     let refusal_for = |editor: &mut Replica, write| match expect_refused(editor, write) {
         WriteError::ChangeRefused(refusal) => refusal,

@@ -20,7 +20,8 @@ fn record_is_pending_until_its_seen_change_arrives() {
     let [mut founder, mut editor] = founder_and_editor(Visibility::Public);
     let mut late = device(founder.space(), 3, 13);
     let written = write_note(&mut editor, "early");
-    let (from, to) = (editor.device().did(), late.device().did());
+    let from = editor.device().did();
+    let to = late.device().did();
     late.on_connected(from);
     editor.on_connected(to);
     let mut payload = Vec::new();

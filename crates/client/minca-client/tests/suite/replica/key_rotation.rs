@@ -81,13 +81,15 @@ fn restart(replica: &Replica, lost: &[Version], seed: u64) -> Replica {
             store.stage_own((**version).clone());
         }
     }
-    let (space, device) = (found_space(Visibility::Private), replica.device().clone());
+    let space = found_space(Visibility::Private);
+    let device = replica.device().clone();
     Replica::new(space, device, store, Box::new(SeededRandomness::new(seed)))
 }
 
 /// Revokes a device's key without a cutoff, from another device of its account.
 fn write_revoke(replica: &mut Replica, stolen: &Replica) {
-    let (key, account) = (stolen.device().did(), account_did(stolen));
+    let key = stolen.device().did();
+    let account = account_did(stolen);
     apply_change(replica, access::revoke(&key, &account, Object::new()));
 }
 
@@ -134,7 +136,8 @@ fn maintenance_completes_a_removal_that_crashed_at_any_write() {
         maintain(&mut founder);
         assert_eq!(key_changes(&founder), 1);
         assert!(founder.readers_without_box().is_empty());
-        let (mut admin, mut removed) = (restart(&admin, &[], 51), restart(&removed, &[], 52));
+        let mut admin = restart(&admin, &[], 51);
+        let mut removed = restart(&removed, &[], 52);
         assert_locked_out(&mut founder, &mut [&mut admin], &mut removed);
     }
 }
@@ -254,7 +257,8 @@ fn excess_heads_do_not_prevent_a_key_change() {
 #[test]
 fn malformed_key_change_is_replaced_once() {
     let [mut founder, mut admin, ..] = team();
-    let (space, key) = (founder.space().id(), SpaceKey::new([9; 32]));
+    let space = founder.space().id();
+    let key = SpaceKey::new([9; 32]);
     let randomness = &mut SeededRandomness::new(60);
     let mut change = access::change_key(admin.space(), &key, randomness).unwrap();
     let body = change.body.as_mut().and_then(Value::as_object_mut).unwrap();
@@ -323,7 +327,8 @@ fn key_that_was_never_shared_can_be_replaced() {
     let [mut founder, mut admin, mut editor, _] = team();
     let mut withhold_key = |founder: &mut Replica, byte| {
         sync_pair(founder, &mut admin);
-        let (key, randomness) = (SpaceKey::new([byte; 32]), &mut SeededRandomness::new(60));
+        let key = SpaceKey::new([byte; 32]);
+        let randomness = &mut SeededRandomness::new(60);
         let change = access::change_key(admin.space(), &key, randomness);
         apply_change(&mut admin, change.unwrap());
         sync_pair(founder, &mut admin);
@@ -380,10 +385,8 @@ fn former_member_and_narrow_app_cannot_force_key_changes() {
     sync_pair(&mut founder, &mut app);
     let records_only = [("cmd", Value::from("/record"))];
     let note = account(1).note(app.device().did(), [1; 12], at(25), records_only);
-    let (to, key_id) = (
-        account_did(&leaver),
-        app.space().current_key().unwrap().key_id(),
-    );
+    let to = account_did(&leaver);
+    let key_id = app.space().current_key().unwrap().key_id();
     let junk = [("keyId", &*key_id), ("to", &to.to_string()), ("sealed", "")];
     let junk = access::key_box(&to, &key_id, &account(1).did(), Object::from(junk));
     let junk = forge(&mut app, junk, |draft| draft.set("proof", note));

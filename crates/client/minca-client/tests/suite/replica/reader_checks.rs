@@ -77,7 +77,8 @@ fn untagged(draft: Draft) -> Draft {
 /// Returns a function that makes a draft the successor of `previous`.
 fn after(previous: &Version) -> impl FnOnce(Draft) -> Draft {
     let genesis = previous.genesis().unwrap_or(previous.id());
-    let (seq, prev) = (previous.seq() + 1, previous.id());
+    let seq = previous.seq() + 1;
+    let prev = previous.id();
     move |draft| {
         let draft = draft.set("seq", seq).set("prev", prev.to_string());
         draft.set("genesis", genesis.to_string())
@@ -298,7 +299,8 @@ fn versions_stored_before_their_key_arrived_are_judged_again() {
 #[test]
 fn stub_does_not_count_if_its_grant_depends_on_the_body() {
     let space = found_space(Visibility::Private);
-    let (mut founder, mut writer) = (device(&space, 1, 11), device(&space, 2, 12));
+    let mut founder = device(&space, 1, 11);
+    let mut writer = device(&space, 2, 12);
     let role = RoleDraft {
         name: "polite",
         title: None,
@@ -338,7 +340,8 @@ fn only_the_account_itself_writes_in_its_own_spaces() {
     ];
     for (space, is_own) in spaces {
         let mut reader = device(&space, 1, 11);
-        let (mut app, mut guest) = (device(&space, 1, 12), device(&space, 2, 13));
+        let mut app = device(&space, 1, 12);
+        let mut guest = device(&space, 2, 13);
         let role = RoleDraft {
             name: "guest",
             title: None,

@@ -109,7 +109,8 @@ impl FakeHost {
         let shared = Arc::clone(&hosted);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (shared, key) = (Arc::clone(&shared), key.clone());
+                let shared = Arc::clone(&shared);
+                let key = key.clone();
                 tokio::spawn(async move {
                     let socket = tokio_tungstenite::accept_async(stream).await.ok()?;
                     serve(socket, shared, key, behavior).await

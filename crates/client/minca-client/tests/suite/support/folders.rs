@@ -87,7 +87,8 @@ impl SharedFolder {
 }
 
 pub(crate) fn new_space(account: &Account) -> SpaceEntry {
-    let (founder, now) = (account.did().to_string(), UnixTime::now());
+    let founder = account.did().to_string();
+    let now = UnixTime::now();
     let space = Space::found(
         "Notes",
         Visibility::Private,
@@ -127,7 +128,8 @@ pub(crate) fn write_film(replica: &mut Replica) -> (Version, SealedFile) {
 }
 
 pub(crate) fn read_file(replica: &mut Replica, file: &SealedFile) -> Result<Vec<u8>, OpenError> {
-    let (range, mut bytes) = (0..content_length(file.reference.size), Vec::new());
+    let range = 0..content_length(file.reference.size);
+    let mut bytes = Vec::new();
     replica.read_file(file, &range, &mut bytes).map(|()| bytes)
 }
 
@@ -136,7 +138,8 @@ pub(crate) fn snapshot(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
     for entry in fs::read_dir(directory).into_iter().flatten() {
         let entry = entry.unwrap();
-        let (path, kind) = (entry.path(), entry.file_type().unwrap());
+        let path = entry.path();
+        let kind = entry.file_type().unwrap();
         if kind.is_dir() {
             files.extend(snapshot(&path));
         } else if kind.is_file() {

@@ -106,7 +106,8 @@ pub(crate) fn sync_pair(one: &mut Replica, other: &mut Replica) -> Vec<Event> {
 
 /// Like [`sync_pair`], but leaves the replicas connected.
 pub(crate) fn connect_and_sync(one: &mut Replica, other: &mut Replica) -> Vec<Event> {
-    let (one_did, other_did) = (one.device().did(), other.device().did());
+    let one_did = one.device().did();
+    let other_did = other.device().did();
     let effects = [one.on_connected(other_did), other.on_connected(one_did)];
     deliver(one, other, effects)
 }

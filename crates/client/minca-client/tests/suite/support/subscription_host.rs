@@ -150,7 +150,8 @@ impl SubscriptionHost {
         let (head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         let mut state = self.state();
-        let (method, path) = (head.method.as_str(), head.uri.path());
+        let method = head.method.as_str();
+        let path = head.uri.path();
         let authorization = head.headers.get(header::AUTHORIZATION);
         let call = Call::parse(method, path).ok().map(|(_, call)| call);
         let index = state
@@ -264,7 +265,8 @@ impl State {
             _ => {}
         }
         let stored = self.subscriptions.get(&subscription);
-        let (id, host_did) = (SubscriptionId::Account(subscription), self.key.did());
+        let id = SubscriptionId::Account(subscription);
+        let host_did = self.key.did();
         let mut status = Status::new(id, stored, None, &self.policy, host_did, now);
         let carry = stored.and_then(|stored| stored.carry.as_ref());
         let carry = carry.map(|carry| carry.space.to_string());

@@ -102,13 +102,17 @@ impl Host {
     }
 
     async fn flush(&self, bucket: &HostBucket) {
-        let (store, lease, space) = (&self.store, &self.lease, &self.space);
+        let store = &self.store;
+        let lease = &self.lease;
+        let space = &self.space;
         let flush = || flush_space(store, bucket, lease, space, WRITER, 1, SEGMENT_BYTES);
         while flush().await.unwrap().has_more {}
     }
 
     async fn compact(&self, bucket: &HostBucket) {
-        let (store, lease, space) = (&self.store, &self.lease, &self.space);
+        let store = &self.store;
+        let lease = &self.lease;
+        let space = &self.space;
         let plan = Compaction::plan(store, bucket, lease, space, 1, SEGMENT_BYTES);
         let mut compaction = plan.await.unwrap();
         while compaction
@@ -149,7 +153,8 @@ fn version(record: u64, seq: u64) -> VersionRow {
 pub(crate) async fn active_day_requests() -> RequestCounts {
     let host = Host::new().await;
     let (metered, bucket) = host.metered_folder().await;
-    let (policy, start) = (FlushPolicy::default(), Instant::now());
+    let policy = FlushPolicy::default();
+    let start = Instant::now();
     let interval = 8 * HOUR / WRITES as u32;
     let mut backlog = FlushBacklog::default();
     for number in 0..WRITES {
@@ -172,7 +177,9 @@ pub(crate) async fn active_day_requests() -> RequestCounts {
 pub(crate) async fn space_deletion_requests() -> u64 {
     let server = S3Server::start().await;
     let host = Host::new().await;
-    let (store, lease, space) = (&host.store, &host.lease, &host.space);
+    let store = &host.store;
+    let lease = &host.lease;
+    let space = &host.space;
     let bucket = HostBucket::new(server_backend(&server), "").unwrap();
     host.write(1, 0).await;
     host.flush(&bucket).await;
@@ -233,7 +240,8 @@ pub(crate) async fn space_amplification() -> (f64, f64) {
     let stored = stored.unwrap();
     assert_eq!(stored.len(), all.len());
     let stored = stored.iter().map(|version| {
-        let (proof, body) = (version.proof.as_deref(), version.body.as_deref());
+        let proof = version.proof.as_deref();
+        let body = version.body.as_deref();
         join(&version.envelope, proof, body).len() as u64
     });
     let stored: u64 = stored.sum();

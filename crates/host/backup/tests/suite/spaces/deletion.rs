@@ -25,7 +25,9 @@ async fn host_with_pending_deletion(backend: Backend) -> (Host, Option<(TestFile
     }
     let document = SpaceMetadata::from(&host.store.hosted_spaces(None, 1).await.unwrap()[0]);
     host.bucket.put_metadata(&document).await.unwrap();
-    let (store, lease, space) = (&host.store, &host.lease, &host.space);
+    let store = &host.store;
+    let lease = &host.lease;
+    let space = &host.space;
     assert!(
         !store.begin_deleting(lease, space).await.unwrap(),
         "the space is still hosted"
@@ -48,7 +50,8 @@ async fn assert_deleted(host: &Host, pending_upload: Option<&(TestFile, String)>
         1,
         "only the other client's object may remain: {keys:?}, {context}"
     );
-    let (store, shard) = (&host.store, host.lease.shard);
+    let store = &host.store;
+    let shard = host.lease.shard;
     assert_eq!(
         store.spaces_to_delete(shard, 9).await.unwrap(),
         [],
@@ -131,7 +134,8 @@ async fn a_damaged_deletion_mark_deletes_nothing(backend: Backend) {
     let host = Host::new(backend).await;
     host.commit(0..10).await;
     host.flush_all().await.unwrap();
-    let (store, before) = (&host.store, host.all_keys().await);
+    let store = &host.store;
+    let before = host.all_keys().await;
     assert!(store.unhost_space(&host.lease, &host.space).await.unwrap());
     host.execute("UPDATE spaces SET deleting_since = 0").await;
     assert!(!host.delete().await.unwrap());

@@ -96,9 +96,11 @@ impl ObjectStore for FaultyBackend {
         &self,
         all: BoxStream<'static, object_store::Result<Path>>,
     ) -> BoxStream<'static, object_store::Result<Path>> {
-        let (objects, faults) = (Arc::clone(&self.objects), Arc::clone(&self.faults));
+        let objects = Arc::clone(&self.objects);
+        let faults = Arc::clone(&self.faults);
         all.then(move |path| {
-            let (objects, fault) = (Arc::clone(&objects), faults.step());
+            let objects = Arc::clone(&objects);
+            let fault = faults.step();
             async move {
                 let path = path?;
                 // Deleting a missing object fails on some providers, but still counts as a step.

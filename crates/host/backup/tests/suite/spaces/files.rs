@@ -65,7 +65,8 @@ impl TestFile {
 
     async fn put_and_record(&self, host: &Host) {
         self.put(host).await;
-        let (lease, space) = (&host.lease, &host.space);
+        let lease = &host.lease;
+        let space = &host.space;
         let stored = host
             .store
             .finish_file_upload(lease, space, &self.file_ref, WRITER);
@@ -74,7 +75,8 @@ impl TestFile {
 
     /// Starts a multipart upload and returns its id.
     async fn begin_upload(&self, host: &Host) -> String {
-        let (lease, space) = (&host.lease, &host.space);
+        let lease = &host.lease;
+        let space = &host.space;
         let upload = host.bucket.begin_upload(&self.location).await.unwrap();
         let begun =
             host.store
@@ -150,7 +152,8 @@ async fn interrupted_file_gc_resumes(backend: Backend) {
             let upload = begun.begin_upload(&host).await;
             host.drop_bodies([500, 501]).await;
 
-            let (lease, space) = (host.lease, host.space);
+            let lease = host.lease;
+            let space = host.space;
             let delete = async || {
                 let deleted =
                     delete_dropped_files(&host.store, &host.bucket, &lease, &space, u64::MAX);
@@ -213,7 +216,8 @@ async fn file_faults_are_detected_and_repaired(backend: Backend) {
         .put_file(&corrupt.location, vec![flipped.into()]);
     put.await.unwrap();
 
-    let (lease, space) = (&host.lease, &host.space);
+    let lease = &host.lease;
+    let space = &host.space;
     let scrub = async || {
         let report = scrub_space(&host.store, &host.bucket, space).await;
         let mut report = report.unwrap().unwrap();
@@ -308,7 +312,8 @@ async fn files_in_the_bucket_are_adopted(backend: Backend) {
         .put_chunk_list(&wrong_list.location, &present.list);
     put.await.unwrap();
 
-    let (lease, space) = (&host.lease, &host.space);
+    let lease = &host.lease;
+    let space = &host.space;
     let adopted = adopt_files(&host.store, &host.bucket, lease, space).await;
     assert_eq!(adopted.unwrap(), 1);
     let stored = host.store.stored_files(space, None, 9).await.unwrap();

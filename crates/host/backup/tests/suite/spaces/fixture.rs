@@ -196,7 +196,8 @@ impl Host {
         lease: &Lease,
     ) -> Result<(Compaction, CompactionStats), BackupError> {
         let new_writer_id = [0x10 + self.terms; 16];
-        let (store, bucket) = (&*self.store, &self.bucket);
+        let store = &*self.store;
+        let bucket = &self.bucket;
         let mut compaction =
             Compaction::plan(store, bucket, lease, &self.space, NOW, SEGMENT_BYTES).await?;
         let mut total = CompactionStats::default();
@@ -386,7 +387,8 @@ impl Host {
             bytes: bytes.len() as u64,
             versions: Vec::new(),
         };
-        let (store, lease) = (&*self.store, &self.lease);
+        let store = &*self.store;
+        let lease = &self.lease;
         store
             .record_segment(lease, &self.space, &row)
             .await

@@ -204,7 +204,8 @@ async fn fail_at_each_step(
 
         let all: BTreeSet<_> = (0..expected).map(version_id).collect();
         assert_eq!(host.check_bucket().await, all, "{context}");
-        let (in_bucket, recorded) = (host.bucket_segments().await, host.recorded_segments().await);
+        let in_bucket = host.bucket_segments().await;
+        let recorded = host.recorded_segments().await;
         assert!(recorded.is_subset(&in_bucket), "{context}");
         if before_retry == BeforeRetry::Nothing {
             // The same versions in the same term produce the same segment names.

@@ -134,7 +134,8 @@ async fn run(backend: Backend, seed: u64) -> Vec<&'static str> {
     host.space = active;
     let mut is_deleted = false;
 
-    let (mut count, mut dropped) = (0, BTreeSet::new());
+    let mut count = 0;
+    let mut dropped = BTreeSet::new();
     for _ in 0..STEPS {
         match rng.random_range(0..12) {
             0..4 => {

@@ -87,7 +87,8 @@ impl FolderStore {
         if !is_valid {
             return Err(OpenFolderError::WriterName);
         }
-        let (path, writer) = (path.into(), writer.to_owned());
+        let path = path.into();
+        let writer = writer.to_owned();
         let opened = tokio::task::spawn_blocking(move || Folder::open(&path, &writer)).await;
         let folder = opened.map_err(io::Error::other)??;
         Ok(Self {

@@ -70,7 +70,8 @@ fn stream_range(
 ) -> impl futures::Stream<Item = Result<Bytes>> {
     let file = Arc::new(file);
     stream::try_unfold(range, move |remaining| {
-        let (file, key) = (Arc::clone(&file), key.clone());
+        let file = Arc::clone(&file);
+        let key = key.clone();
         async move {
             if remaining.is_empty() {
                 return Ok(None);

@@ -56,7 +56,8 @@ impl MultipartStore for FolderStore {
         index: usize,
         bytes: PutPayload,
     ) -> Result<PartId> {
-        let (folder, id) = (Arc::clone(&self.folder), id.clone());
+        let folder = Arc::clone(&self.folder);
+        let id = id.clone();
         blocking(key, move || {
             let length = bytes.content_length() as u64;
             if length > PART_BYTES {
@@ -97,7 +98,8 @@ impl MultipartStore for FolderStore {
         parts: Vec<PartId>,
     ) -> Result<PutResult> {
         let location = self.locate(key)?;
-        let (folder, id) = (Arc::clone(&self.folder), id.clone());
+        let folder = Arc::clone(&self.folder);
+        let id = id.clone();
         blocking(key, move || {
             let name = upload_file_name(&id)?;
             let uploads = open_uploads_dir(&folder.root)?;
@@ -121,7 +123,8 @@ impl MultipartStore for FolderStore {
     }
 
     async fn abort_multipart(&self, key: &Path, id: &MultipartId) -> Result<()> {
-        let (folder, id) = (Arc::clone(&self.folder), id.clone());
+        let folder = Arc::clone(&self.folder);
+        let id = id.clone();
         blocking(key, move || {
             open_uploads_dir(&folder.root)?.remove_file(&upload_file_name(&id)?)
         })

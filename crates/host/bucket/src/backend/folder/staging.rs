@@ -93,7 +93,8 @@ impl StagedFile {
     /// Syncs the file, moves it into place and syncs the destination directory.
     pub(super) fn publish(&self, location: &Location, publish: PublishMode) -> io::Result<()> {
         self.file.sync_all()?;
-        let (from, to) = (self.name.as_bytes(), location.file_name());
+        let from = self.name.as_bytes();
+        let to = location.file_name();
         let staging = &self.folder.staging;
         move_into_place(&self.folder.root, location, |directory| {
             match publish {

@@ -63,10 +63,8 @@ impl RemoteBucket {
         };
         let s3 = self.open_s3(region.as_deref(), *addressing, key.as_ref())?;
         let mut request = HttpRequest::new(HttpRequestBody::empty());
-        let (root, query) = (
-            Path::default(),
-            SignedUrlOptions::new().with_query([(name, "")]),
-        );
+        let root = Path::default();
+        let query = SignedUrlOptions::new().with_query([(name, "")]);
         let url = s3.signed_url_opts(
             request.method().clone(),
             &root,

@@ -78,10 +78,12 @@ pub(super) struct TotalsCache {
 impl TotalsCache {
     /// The latest totals and their time; `None` until the first count has finished.
     async fn get(&self, admin: &Arc<Admin>) -> Option<(Totals, u64)> {
-        let (now, cached) = ((admin.clock)(), *self.latest.lock());
+        let now = (admin.clock)();
+        let cached = *self.latest.lock();
         let is_stale = cached.is_none_or(|(_, at)| now.abs_diff(at) >= TOTALS_TTL_SECONDS);
         if is_stale && let Ok(guard) = Arc::clone(&self.refresh_lock).try_lock_owned() {
-            let (admin, latest) = (Arc::clone(admin), Arc::clone(&self.latest));
+            let admin = Arc::clone(admin);
+            let latest = Arc::clone(&self.latest);
             let refresh = tokio::spawn(async move {
                 let service = admin.service.as_ref();
                 let policy =

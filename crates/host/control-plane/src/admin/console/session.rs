@@ -91,7 +91,8 @@ pub(super) async fn log_in(
     let cookie = new_secret(&operator.name)?;
     let SessionId(id) = SessionId::new(&cookie, &operator);
     let admin = authenticator.admin(operator);
-    let (store, now) = (Arc::clone(&admin.store), (admin.clock)());
+    let store = Arc::clone(&admin.store);
+    let now = (admin.clock)();
     let start = async move { Ok(store.start_session(&id, now, now + SESSION_SECONDS).await?) };
     admin.audited(AuditEvent::new("login"), start).await?;
     let is_local = query.next.starts_with("/console/")
@@ -209,7 +210,8 @@ impl Authenticator {
         let Some(operator) = self.operator(name).await? else {
             return Ok(None);
         };
-        let (SessionId(id), context) = (SessionId::new(cookie, &operator), &self.context);
+        let SessionId(id) = SessionId::new(cookie, &operator);
+        let context = &self.context;
         let is_current = context.store.has_session(&id, (context.clock)()).await?;
         Ok(is_current.then(|| (operator, cookie.to_owned())))
     }

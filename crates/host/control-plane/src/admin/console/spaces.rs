@@ -79,7 +79,8 @@ pub(super) async fn show(
     Path(id): Path<String>,
 ) -> Result<Response, AdminError> {
     let id = parse_space(&id)?;
-    let (space, mut explanation) = (admin.space(id).await?, None);
+    let space = admin.space(id).await?;
+    let mut explanation = None;
     if space.is_hosted {
         let text = admin.explain(id, MAX_EXPLAINED_BYTES).await;
         explanation = Some(text.unwrap_or_else(|error| error.message));

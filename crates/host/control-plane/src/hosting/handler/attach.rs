@@ -39,10 +39,8 @@ impl Handler {
         let Some(request) = self.check_replay(Call::Attach, signed).await? else {
             return Ok(());
         };
-        let (id, subscriber) = (
-            SubscriptionId::Account(signed.subscription),
-            signed.subscription,
-        );
+        let id = SubscriptionId::Account(signed.subscription);
+        let subscriber = signed.subscription;
         let admitted = self.check_admission(body, client).await?;
         let now = self.service.subscription_time().await?;
         for attempt in 0..MAX_ATTEMPTS {
@@ -56,7 +54,8 @@ impl Handler {
                 None => self.with_remaining_balance(id, now).await?,
                 current => current,
             };
-            let (body, before) = (body.clone(), current.clone());
+            let body = body.clone();
+            let before = current.clone();
             let attached = self.run_blocking(move |handler| {
                 let mut policy = handler.service.configured_policy.clone();
                 if let Some(allowlist) = &mut policy.allowlist {
@@ -203,7 +202,9 @@ impl Handler {
         body: &Bytes,
         client: AddressKey,
     ) -> Result<Option<Did>, ApiError> {
-        let (service, store, body) = (&self.service, &self.service.store, body.clone());
+        let service = &self.service;
+        let store = &self.service.store;
+        let body = body.clone();
         if service.configured_policy.allowlist.is_none() {
             return Ok(None);
         }
@@ -270,7 +271,8 @@ impl Handler {
             return Ok(());
         };
         let id = SubscriptionId::Account(signed.subscription);
-        let (store, policy) = (&self.service.store, &self.service.policy());
+        let store = &self.service.store;
+        let policy = &self.service.policy();
         let now = self.service.subscription_time().await?;
         for attempt in 0..MAX_ATTEMPTS {
             let current = store.subscription(&id).await?;

@@ -198,7 +198,8 @@ impl RateLimits {
         limit: RateLimit,
         name: &str,
     ) -> Result<Option<Duration>, ApiError> {
-        let (store, key) = (&self.service.store, self.service.secret.keyed_hash(name));
+        let store = &self.service.store;
+        let key = self.service.secret.keyed_hash(name);
         let now = store.database_clock().await?;
         Ok(store.charge_rate_limit(&key, limit, now).await?)
     }
@@ -267,7 +268,8 @@ mod tests {
 
     #[test]
     fn keys_beyond_the_table_size_are_limited_and_retries_add_no_delay() {
-        let (now, minute) = (Instant::now(), Duration::from_secs(60));
+        let now = Instant::now();
+        let minute = Duration::from_secs(60);
         let mut limit = LocalRateLimit::new(1, minute, now);
         for key in 0..=MAX_KEYS {
             assert_eq!(limit.try_acquire(key, now), Ok(()));

@@ -41,7 +41,8 @@ impl Handler {
         request: PayRequest,
         client: AddressKey,
     ) -> Result<String, ApiError> {
-        let (store, settings) = (&self.service.store, &self.settings);
+        let store = &self.service.store;
+        let settings = &self.settings;
         let provider = self.service.provider().ok_or(PayError::NotOffered)?;
         let current = store.subscription(&id).await?;
         let carry = current.as_ref().and_then(|current| current.carry.as_ref());
@@ -183,7 +184,8 @@ impl Handler {
 
     /// Commits and backs up a transfer. Returns whether any of it was new.
     async fn apply_transfer(&self, transfer: &Transfer) -> Result<bool, ApiError> {
-        let (service, id) = (&self.service, &transfer.subscription);
+        let service = &self.service;
+        let id = &transfer.subscription;
         let record = async {
             let mut is_new = transfer.postings.is_empty();
             if !is_new {

@@ -67,7 +67,8 @@ impl Handler {
         for _ in 0..MAX_ATTEMPTS {
             let current = store.subscription(&id).await?;
             let expected_revision = current.as_ref().map(|current| current.revision);
-            let (body, before) = (body.clone(), current.clone());
+            let body = body.clone();
+            let before = current.clone();
             let validated = self.run_blocking(move |handler| {
                 let context = SubmitPassContext {
                     space,

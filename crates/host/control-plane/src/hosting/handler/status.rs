@@ -15,7 +15,8 @@ impl Handler {
     /// The subscription's signed status, as JSON.
     pub(super) async fn status(self: &Arc<Self>, id: SubscriptionId) -> Result<String, ApiError> {
         let service = &*self.service;
-        let (store, policy) = (&service.store, &service.policy());
+        let store = &service.store;
+        let policy = &service.policy();
         let now = service.subscription_time().await?;
         let found = store.subscription(&id).await?;
         let (usage, report) = match found.as_ref().and_then(|found| found.referrer_id()) {
@@ -23,7 +24,8 @@ impl Handler {
             None => None,
         }
         .unzip();
-        let (host, bytes) = (self.key.did(), report.as_ref().map_or(0, |it| it.bytes));
+        let host = self.key.did();
+        let bytes = report.as_ref().map_or(0, |it| it.bytes);
         let mut status = Status::new(id, found.as_ref(), report.as_ref(), policy, host, now);
         if matches!(status.state, State::None | State::Lapsed) {
             self.ensure_verified()?;
@@ -122,7 +124,8 @@ impl Handler {
         subscription: Option<&Subscription>,
         now: u64,
     ) -> Result<(), StoreError> {
-        let (service, id) = (&*self.service, status.subscription);
+        let service = &*self.service;
+        let id = status.subscription;
         let is_account = matches!(id, SubscriptionId::Account(_));
         if let Some(subscription) = subscription {
             status.quote = service.quote(subscription, None, now).await?;

@@ -21,7 +21,8 @@ pub(super) fn spawn(
     service: Arc<SubscriptionService>,
     lease: LeaderLease,
 ) -> Queue {
-    let (backups, scans) = (Queue::default(), Queue::default());
+    let backups = Queue::default();
+    let scans = Queue::default();
     let context = Context {
         service,
         lease,
@@ -38,7 +39,8 @@ pub(super) fn spawn(
 }
 
 async fn scan(context: Context, (): ()) -> Result<Next, Error> {
-    let (store, control) = (&context.service.store, &context.service.control);
+    let store = &context.service.store;
+    let control = &context.service.control;
     let find = |limit| async move {
         let mut pending = store.pending_backups(None, limit, true).await?;
         // Deletions stay pending while the bucket is paused.

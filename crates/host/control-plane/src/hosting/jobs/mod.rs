@@ -68,7 +68,8 @@ impl LeaderJobs {
         metrics: JobMetrics,
         is_hosting: bool,
     ) -> LeaderJobs {
-        let (cancel, task) = (CancellationToken::new(), TaskTracker::new());
+        let cancel = CancellationToken::new();
+        let task = TaskTracker::new();
         let stop = cancel.clone();
         task.spawn(async move {
             let mut is_running = true;

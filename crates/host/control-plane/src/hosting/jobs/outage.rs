@@ -41,7 +41,8 @@ impl SubscriptionService {
             self.record_outage(previous.min(now), now).await?;
             self.store.record_outage(previous.min(now), now).await?;
         }
-        let (now, mut nonce) = (self.system_time().await?, [0; 12]);
+        let now = self.system_time().await?;
+        let mut nonce = [0; 12];
         getrandom::fill(&mut nonce)?;
         self.bucket.put_heartbeat(now, &self.secret, nonce).await?;
         Ok(self.store.set_milestone(Milestone::Heartbeat, now).await?)

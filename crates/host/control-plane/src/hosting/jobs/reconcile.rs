@@ -65,7 +65,8 @@ impl SubscriptionService {
             .payments
             .as_ref()
             .ok_or("this host takes no payments")?;
-        let (store, now) = (&self.store, self.system_time().await?);
+        let store = &self.store;
+        let now = self.system_time().await?;
         let previous = store.milestone(Milestone::Reconciliation).await?;
         let previous = previous.filter(|_| period == Period::Recent).unwrap_or(0);
         // Read first, so that a monthly payment that starts during the listing is not cleared.
@@ -88,7 +89,8 @@ impl SubscriptionService {
             ..ReconcileReport::default()
         };
         for transfer in &records.transfers {
-            let (id, postings) = (&transfer.subscription, &transfer.postings);
+            let id = &transfer.subscription;
+            let postings = &transfer.postings;
             if !store.has_postings(id, postings).await? {
                 let entries = self.post(id, postings, transfer.purpose).await?;
                 let added = entries

@@ -96,7 +96,8 @@ impl SubscriptionService {
     /// round. The reviews stay queued, so this may overlap with one.
     pub(super) async fn prepare_sweep(&self) -> Result<(), StoreError> {
         self.apply_settings().await?;
-        let (now, mut deferred) = (self.billing_time().await?, DeferredError::default());
+        let now = self.billing_time().await?;
+        let mut deferred = DeferredError::default();
         for due in self.store.due_reviews(now, BATCH_SIZE).await? {
             // The round reports a subscription whose review fails.
             deferred.defer(self.review_now(&due.id).await)?;

@@ -74,7 +74,8 @@ impl SubscriptionService {
         };
         let results =
             |pass: &RecordPass| (pass.total(|it| it.repaired), pass.total(|it| it.damaged));
-        let (policy, before) = (self.policy(), results(&state.pass));
+        let policy = self.policy();
+        let before = results(&state.pass);
         let records = self.records(&policy).await?;
         let has_more = Box::pin(state.pass.next_page(&records, RecordMode::Repair)).await?;
         if let Some(error) = state.pass.take_failure()

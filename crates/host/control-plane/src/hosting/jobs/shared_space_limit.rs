@@ -13,21 +13,25 @@ impl SubscriptionService {
     /// # Errors
     /// If a database operation fails. The next run repeats the unfinished work.
     pub async fn review_shared_spaces(&self) -> Result<(), StoreError> {
-        let (store, tier) = (&self.store, self.policy().free_tier);
+        let store = &self.store;
+        let tier = self.policy().free_tier;
         let clock = self.retention.read().await?;
-        let (now, trusted) = (clock.latest(), clock.trusted());
+        let now = clock.latest();
+        let trusted = clock.trusted();
         // A later day was recorded by a wrong clock.
         let last_day = day_of(now) + 1;
         let first_day = tier.map_or(last_day + 1, |tier| first_day(&tier, now));
         while store.expire_users(first_day..=last_day, PAGE_SIZE).await? > 0 {}
 
-        let (mut after, mut deferred) = (None, DeferredError::default());
+        let mut after = None;
+        let mut deferred = DeferredError::default();
         loop {
             let page = store
                 .shared_space_candidates(after.as_ref(), PAGE_SIZE)
                 .await?;
             for status in store.shared_space_statuses(&page, first_day).await? {
-                let (limit, activity) = (status.limit, &status.activity);
+                let limit = status.limit;
+                let activity = &status.activity;
                 let next = tier.and_then(|tier| evaluate(limit, activity, &tier, now, trusted));
                 if next != limit {
                     deferred.defer(

@@ -56,7 +56,8 @@ impl SubscriptionService {
     /// If the database or the payment provider fails. Completed deletions are not rolled back.
     pub async fn sweep(&self) -> Result<SweepReport, Error> {
         Box::pin(self.prepare_sweep()).await?;
-        let (store, clocks) = (&self.store, self.read_clocks().await?);
+        let store = &self.store;
+        let clocks = self.read_clocks().await?;
         let skew = (self.clock)().abs_diff(store.database_clock().await?);
         let mut report = SweepReport {
             ran: are_references_known(store, clocks.trusted).await?
@@ -214,7 +215,8 @@ impl SubscriptionService {
         let Some(mut reviewed) = self.review(id, clocks).await? else {
             return Ok(());
         };
-        let (before, usage) = (reviewed.subscription.clone(), &reviewed.usage);
+        let before = reviewed.subscription.clone();
+        let usage = &reviewed.usage;
         let attempt = |notice: &Notice| {
             let retained = usage
                 .retained()

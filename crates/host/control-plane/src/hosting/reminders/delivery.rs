@@ -88,12 +88,12 @@ impl SubscriptionService {
     /// # Errors
     /// If the database fails.
     pub async fn recipients_to_remind(&self) -> Result<Vec<ContentId>, StoreError> {
-        let (now, mut last) = (self.billing_time().await?, None);
-        let (mut pending, limited) = (
-            Vec::new(),
-            self.limited_payers(now.saturating_sub(LIMIT_HIT_SECONDS))
-                .await?,
-        );
+        let now = self.billing_time().await?;
+        let mut last = None;
+        let mut pending = Vec::new();
+        let limited = self
+            .limited_payers(now.saturating_sub(LIMIT_HIT_SECONDS))
+            .await?;
         loop {
             let page = self.store.recipients(last.as_ref(), PAGE_SIZE).await?;
             for ListedRecipient { row, subscription } in &page {
@@ -120,7 +120,8 @@ impl SubscriptionService {
         &self,
         since: u64,
     ) -> Result<HashMap<SubscriptionId, LimitHits>, StoreError> {
-        let (mut payers, mut last) = (HashMap::new(), None);
+        let mut payers = HashMap::new();
+        let mut last = None;
         loop {
             let page = self.store.limited_payers(since, last, PAGE_SIZE).await?;
             last = page.get(PAGE_SIZE - 1).map(|(id, _)| *id);
@@ -142,7 +143,8 @@ impl SubscriptionService {
         let Some(referrer) = subscription.referrer_id().filter(|_| is_limited) else {
             return Ok(Vec::new());
         };
-        let (store, policy) = (&self.store, &self.policy());
+        let store = &self.store;
+        let policy = &self.policy();
         let bytes = quota_usage(store, policy, &referrer, now).await?.1.bytes;
         let report = limits_report(store, policy, subscription, bytes, now).await?;
         let mut limits = report.map(|report| report.warnings()).unwrap_or_default();
@@ -219,7 +221,8 @@ impl SubscriptionService {
         now: u64,
     ) -> Result<Content<'_>, Error> {
         let lifecycle = &subscription.lifecycle;
-        let (notices, policy) = (self.notices(subscription).await?, self.policy());
+        let notices = self.notices(subscription).await?;
+        let policy = self.policy();
         let with_cause = |cause| notices.iter().filter(move |it| it.notice.cause == cause);
         let quote = self.quote(subscription, None, now).await?;
         let amount_due = quote.amount_due.filter(|_| !notices.is_empty());
@@ -295,7 +298,8 @@ async fn deliver(
         sealed,
         bounced,
     } = delivery;
-    let (store, start) = (&service.store, Instant::now());
+    let store = &service.store;
+    let start = Instant::now();
     if !store
         .claim_recipient(&id, revision, CLAIM_DURATION.as_secs())
         .await?

@@ -77,7 +77,9 @@ pub(in crate::hosting) async fn request(
     })?;
     let address = EmailAddress::try_from(body.email)
         .map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error))?;
-    let (client, mailbox, secret) = (client.site().address(), address.mailbox(), &*service.secret);
+    let client = client.site().address();
+    let mailbox = address.mailbox();
+    let secret = &*service.secret;
     if let Some(wait) = charge(service, &format!("remind from {client}"), MAILS_PER_CLIENT).await? {
         return Err(ApiError::too_many_requests(wait));
     }
@@ -150,7 +152,8 @@ async fn charge(
     name: &str,
     per_day: u32,
 ) -> Result<Option<Duration>, StoreError> {
-    let (store, key) = (&service.store, service.secret.keyed_hash(name));
+    let store = &service.store;
+    let key = service.secret.keyed_hash(name);
     let now = store.database_clock().await?;
     store
         .charge_rate_limit(&key, RateLimit::per_day(per_day), now)

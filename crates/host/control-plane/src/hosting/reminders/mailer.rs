@@ -144,7 +144,8 @@ impl Mailer {
         content: &Content<'_>,
         secret: &BucketSecret,
     ) -> askama::Result<Email> {
-        let (common, host) = (self.common(recipient, secret), &self.host_name);
+        let common = self.common(recipient, secret);
+        let host = &self.host_name;
         let reminder = &content.reminder;
         let is_urgent = matches!(reminder.notice, Some((_, Urgency::Ended | Urgency::Final)));
         let outcome = reminder.outcome.filter(|_| !is_urgent);
@@ -154,7 +155,8 @@ impl Mailer {
                 format!("{host} has deleted data that it kept for you")
             }
             (Some((notice, urgency)), _) => {
-                let (end, deletion) = (notice.ends_at.long_date(), notice.delete_at.long_date());
+                let end = notice.ends_at.long_date();
+                let deletion = notice.delete_at.long_date();
                 let service = if notice.cause.affects_all_spaces() {
                     "Your hosting"
                 } else {
@@ -231,7 +233,8 @@ impl Content<'_> {
             list => format!(" This concerns spaces whose IDs start with {list}."),
         };
         let has_ended = notice.ends_at <= self.now;
-        let (end, deletion) = (notice.ends_at.long_date(), notice.delete_at.long_date());
+        let end = notice.ends_at.long_date();
+        let deletion = notice.delete_at.long_date();
         let amount = match notice.cause {
             Cause::SharedSpaceLimit => (stated
                 .spaces

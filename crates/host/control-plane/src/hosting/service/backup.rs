@@ -36,7 +36,8 @@ impl SubscriptionService {
     }
 
     async fn back_up_pending(&self) -> Result<(), Error> {
-        let (mut last, mut outcome) = (None, Ok(()));
+        let mut last = None;
+        let mut outcome = Ok(());
         loop {
             // Deletions are left to the leader, which respects a pause of the bucket.
             let batch = self

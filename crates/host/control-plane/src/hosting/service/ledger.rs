@@ -75,7 +75,8 @@ impl SubscriptionService {
         subscription: &Subscription,
         now: u64,
     ) -> Result<Measurement, StoreError> {
-        let (mut usage, mut attached) = (Usage::default(), Vec::new());
+        let mut usage = Usage::default();
+        let mut attached = Vec::new();
         if let Some(referrer) = subscription.referrer_id() {
             attached = self.store.subscriptions_for(&referrer).await?;
             usage = self.store.usage(&referrer).await?;
@@ -91,7 +92,8 @@ impl SubscriptionService {
         subscription: &mut Subscription,
         measured: &Measurement,
     ) -> Result<Option<u64>, StoreError> {
-        let (id, now) = (subscription.id, measured.limits.now);
+        let id = subscription.id;
+        let now = measured.limits.now;
         if subscription.ledger.balance().state(now) == State::Lapsed {
             return Ok(None);
         }

@@ -51,7 +51,8 @@ impl SubscriptionService {
         &self,
         subscription: &Subscription,
     ) -> Result<(), Error> {
-        let (id, revision) = (&subscription.id, subscription.revision);
+        let id = &subscription.id;
+        let revision = subscription.revision;
         if subscription.lifecycle.retention.delete_at().is_none()
             || self.store.is_subscription_backed_up(id, revision).await?
         {

@@ -85,7 +85,8 @@ impl SubscriptionService {
         if spaces.is_empty() {
             return Ok(Settlement::Settled);
         }
-        let (measured, policy) = (self.measure(subscription, now).await?, self.policy());
+        let measured = self.measure(subscription, now).await?;
+        let policy = self.policy();
         let tariff = OfflineTariff::new(subscription, &policy, &measured.usage, &measured.limits);
         let (optional, required): (Vec<_>, Vec<_>) =
             spaces.iter().partition(|it| tariff.is_optional(it));
@@ -163,7 +164,8 @@ impl SubscriptionService {
         Measurement { usage, limits }: &Measurement,
         spaces: &[OfflineSpace],
     ) -> Result<Settlement, StoreError> {
-        let (id, policy) = (&subscription.id, self.policy());
+        let id = &subscription.id;
+        let policy = self.policy();
         let tariff = OfflineTariff::new(subscription, &policy, usage, limits);
         let postings = tariff.postings(spaces);
         // After a rollback, the restored ledger may have the charge already.
@@ -224,11 +226,13 @@ impl SubscriptionService {
         attaching: Option<&ContentId>,
         now: u64,
     ) -> Result<Quote, StoreError> {
-        let (policy, mut measured) = (self.policy(), Measurement::default());
+        let policy = self.policy();
+        let mut measured = Measurement::default();
         let mut spaces = self.offline_spaces_of(Some(subscription), now).await?;
         if !spaces.is_empty() || attaching.is_some() {
             measured = self.measure(subscription, now).await?;
-            let (usage, limits) = (&measured.usage, &measured.limits);
+            let usage = &measured.usage;
+            let limits = &measured.limits;
             let excluded = usage
                 .passed
                 .iter()

@@ -34,7 +34,8 @@ impl SubscriptionService {
         &self,
         subscription: &Subscription,
     ) -> Result<(), Error> {
-        let (id, lifecycle) = (&subscription.id, &subscription.lifecycle);
+        let id = &subscription.id;
+        let lifecycle = &subscription.lifecycle;
         let Some(provider) = self.provider() else {
             return Ok(());
         };

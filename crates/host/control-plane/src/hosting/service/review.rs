@@ -90,7 +90,9 @@ impl SubscriptionService {
         mut subscription: Subscription,
         clocks: Clocks,
     ) -> Result<Option<Reviewed>, StoreError> {
-        let (store, policy, id) = (&self.store, &self.policy(), subscription.id);
+        let store = &self.store;
+        let policy = &self.policy();
+        let id = subscription.id;
         // The end of the restore requests another review.
         let is_restoring = store.is_restoring().await?;
         let before = subscription.lifecycle.clone();
@@ -170,7 +172,8 @@ impl SubscriptionService {
         clocks: Clocks,
         is_restoring: bool,
     ) -> Result<Option<u64>, StoreError> {
-        let (store, tier) = (&self.store, self.policy().free_tier);
+        let store = &self.store;
+        let tier = self.policy().free_tier;
         let Some(referrer) = subscription.referrer_id() else {
             return Ok(None);
         };

@@ -188,7 +188,8 @@ pub(super) fn renewal(
     let Some(subscription) = payee(&object["metadata"], host)? else {
         return Ok(None);
     };
-    let (id, status) = (valid_id(object["id"].as_str())?, object["status"].as_str());
+    let id = valid_id(object["id"].as_str())?;
+    let status = object["status"].as_str();
     let is_failing = matches!(status, Some("past_due" | "unpaid"));
     let is_cancelled = object["cancel_at_period_end"] == true || !object["cancel_at"].is_null();
     if is_cancelled || !(is_failing || matches!(status, Some("active" | "trialing"))) {

@@ -189,7 +189,8 @@ impl PaymentProvider for Stripe {
     }
 
     async fn create_checkout(&self, checkout: &Checkout) -> Result<String, ProviderError> {
-        let (id, host) = (checkout.subscription.to_string(), checkout.host.to_string());
+        let id = checkout.subscription.to_string();
+        let host = checkout.host.to_string();
         let cents = checkout.request.amount.cents().to_string();
         // Invoices inherit the metadata of Stripe's subscription, not that of the session.
         let (mode, metadata) = if checkout.request.is_monthly {
@@ -242,7 +243,8 @@ impl PaymentProvider for Stripe {
             );
             return Ok(None);
         }
-        let (object, host) = (&event["data"]["object"], webhook.host);
+        let object = &event["data"]["object"];
+        let host = webhook.host;
         let renewal = match Change::of(&event) {
             None => None,
             Some(Change::Reversal(reversal)) => {

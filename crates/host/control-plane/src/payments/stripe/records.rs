@@ -112,7 +112,9 @@ impl Stripe {
         status: Option<&str>,
         read: impl Fn(Value) -> Option<T>,
     ) -> Result<Vec<T>, ProviderError> {
-        let (since, mut after, mut results) = (since.to_string(), None::<String>, Vec::new());
+        let since = since.to_string();
+        let mut after = None::<String>;
+        let mut results = Vec::new();
         loop {
             let mut query = vec![("limit", PAGE_SIZE), ("created[gte]", &since)];
             query.extend(status.map(|status| ("status", status)));

@@ -59,7 +59,8 @@ async fn a_lapse_has_one_date_in_the_status_the_console_and_every_mail() {
     );
     world.run_until(92).await;
     assert_eq!(world.deleted_on(user.space), Some(92));
-    let (mails, date) = (user.mails(&world), Some(91));
+    let mails = user.mails(&world);
+    let date = Some(91);
     let expected = [
         (16, None),
         (27, None),

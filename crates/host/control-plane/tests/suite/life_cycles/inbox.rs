@@ -113,7 +113,8 @@ impl Drop for Inbox {
 async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let (reader, mut writer) = stream.split();
-    let (mut lines, mut address) = (BufReader::new(reader).lines(), String::new());
+    let mut lines = BufReader::new(reader).lines();
+    let mut address = String::new();
     writer.write_all(b"220 ready\r\n").await?;
     while let Some(line) = lines.next_line().await? {
         if let Some(rest) = line.strip_prefix("RCPT TO:<") {

@@ -207,7 +207,8 @@ impl Simulation {
 
     /// Leaves or deletes a pass, and returns before the data is deleted.
     async fn save_money(&mut self, life: &mut Life) -> Option<&'static str> {
-        let (world, user) = (&mut self.world, &life.user);
+        let world = &mut self.world;
+        let user = &life.user;
         let is_online = world.is_hosted(user.space).await;
         if is_online && self.rng.random_bool(0.5) {
             user.leave(world).await;
@@ -280,7 +281,8 @@ impl Simulation {
         if let Some((checkout, _)) = life.renewal.take_if(|(_, at)| *at <= now())
             && self.world.stripe.is_renewing(&checkout)
         {
-            let (stripe, mut next_at) = (&self.world.stripe, now() + MONTH);
+            let stripe = &self.world.stripe;
+            let mut next_at = now() + MONTH;
             match self.rng.random_range(0..4) {
                 _ if stripe.is_paused(&checkout) => {}
                 0 => {
@@ -309,7 +311,8 @@ impl Simulation {
 
     /// Performs one random action of the subscriber, another member or the operator.
     async fn act(&mut self, life: &mut Life) -> Option<&'static str> {
-        let (world, user) = (&mut self.world, life.user.clone());
+        let world = &mut self.world;
+        let user = life.user.clone();
         let space = *life.spaces.choose(&mut self.rng).unwrap();
         let is_hosted = world.is_hosted(space).await;
         Some(match self.rng.random_range(0..20) {
@@ -515,7 +518,8 @@ impl Simulation {
 
     /// Causes at most one fault or change of settings.
     async fn disturb(&mut self) -> Option<&'static str> {
-        let (world, rng) = (&mut self.world, &mut self.rng);
+        let world = &mut self.world;
+        let rng = &mut self.rng;
         Some(match rng.random_range(0..70) {
             0 => {
                 let per_gb = Money::from_cents(rng.random_range(200_000..1_500_000));

@@ -48,7 +48,8 @@ async fn nothing_is_deleted_while_stripe_cannot_be_asked() {
 #[tokio::test]
 async fn reconciliation_pages_through_all_records_and_counts_only_settled_money() {
     let world = World::start(priced()).await;
-    let (user, stripe) = (User::new(1), &world.stripe);
+    let user = User::new(1);
+    let stripe = &world.stripe;
     let id = user.id().to_string();
     let session = || stripe.create_session(500, false, ("minca_fund", &id));
     let payments: Vec<_> = (0..105).map(|_| stripe.complete(&session())).collect();

@@ -168,7 +168,8 @@ async fn an_erasure_deletes_only_what_its_preview_named() {
     let mut world = World::start(free_tier()).await;
     let user = User::sign_up(&mut world, 1, 0, MB / 10).await;
     let friend = User::sign_up(&mut world, 2, 0, MB / 10).await;
-    let (id, [later, evidence]) = (user.id().to_string(), [3, 4].map(|it| User::new(it).space));
+    let id = user.id().to_string();
+    let [later, evidence] = [3, 4].map(|it| User::new(it).space);
     for space in [friend.space, evidence] {
         world.set_pass(user.carry_space, space, true).await;
     }

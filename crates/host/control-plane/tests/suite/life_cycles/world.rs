@@ -169,7 +169,8 @@ impl World {
     pub(super) async fn start(policy: Policy) -> World {
         TIME.set(START);
         CLOCK_ERROR.set(0);
-        let (stripe, inbox) = (StripeServer::start().await, Inbox::start().await);
+        let stripe = StripeServer::start().await;
+        let inbox = Inbox::start().await;
         stripe.set_clock(now);
         let objects = FlakyBucket::without_faults(Arc::new(InMemory::new()));
         let bucket = HostBucket::new(Arc::new(objects.clone()), "").unwrap();
@@ -211,7 +212,8 @@ impl World {
             requests_per_minute: u32::MAX,
             ..settings()
         };
-        let (store, bucket) = (Arc::clone(&self.database.store), self.bucket.clone());
+        let store = Arc::clone(&self.database.store);
+        let bucket = self.bucket.clone();
         let policy = self.policy.clone();
         let service =
             SubscriptionService::new(Arc::clone(&store), bucket, secret(), policy, host_time)
@@ -470,7 +472,8 @@ impl World {
             .schedule_restores(lease, &spaces, false)
             .await
             .unwrap();
-        let (secret, policy) = (secret(), &self.policy);
+        let secret = secret();
+        let policy = &self.policy;
         let restored = restore_records(store, &self.bucket, &secret, policy, host_time()).await;
         assert_eq!(restored.unwrap().unreadable, 0);
         // The leader is running before the spaces are complete.

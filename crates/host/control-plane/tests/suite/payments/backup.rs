@@ -75,7 +75,8 @@ async fn an_entry_written_without_the_host_key_is_reported_and_not_credited() {
     let other_secret = BucketSecret::from_host_seed(&[9; 32]);
     for mut entry in entries {
         entry.key.push('x');
-        let (id, bucket) = (space(1), &host.bucket);
+        let id = space(1);
+        let bucket = &host.bucket;
         let put = bucket.put_ledger_entry(&id, &entry, &other_secret);
         put.await.unwrap();
     }
@@ -144,7 +145,8 @@ async fn a_gap_of_over_an_hour_between_heartbeats_is_not_charged() {
 
     // The time until a lost database is restored is an outage too. Recording it is repeated if the
     // leader stops before its next heartbeat.
-    let (last_heartbeat, before) = (now(), host.status(space(1)).await);
+    let last_heartbeat = now();
+    let before = host.status(space(1)).await;
     advance(2 * DAY);
     host.recover(new_folder()).await;
     let lease = acquire_leadership(&host.store).await;
@@ -213,7 +215,8 @@ async fn an_outage_is_excluded_even_if_the_rate_has_since_fallen_to_zero() {
 #[tokio::test]
 async fn a_lower_rate_is_recorded_only_after_the_restore() {
     let (host, _) = funded_host().await;
-    let (id, store) = (space(1), &host.store);
+    let id = space(1);
+    let store = &host.store;
     let terms = async || -> Terms { store.ledger_state(&id).await.unwrap().terms() };
     let large = host.policy.terms(&id, 50_000_000_000);
     store

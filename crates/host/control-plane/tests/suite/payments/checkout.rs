@@ -110,7 +110,8 @@ async fn an_invalid_request_creates_nothing() {
 #[tokio::test]
 async fn suspensions_the_allowlist_and_a_missing_provider_prevent_payments() {
     let mut host = Host::start().await;
-    let (owner, space_id) = (key("account").did(), ContentId::of(b"suspended"));
+    let owner = key("account").did();
+    let space_id = ContentId::of(b"suspended");
     let carry_space = NewSpace {
         space: ContentId::of(b"carry"),
         constitution: b"{}".to_vec(),

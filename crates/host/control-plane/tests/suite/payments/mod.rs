@@ -144,7 +144,9 @@ async fn open_store(folder: &Path, fault: &Arc<StoreFault>) -> Arc<Store> {
 impl Host {
     async fn start() -> Host {
         CLOCK.set(START);
-        let (stripe, folder, fault) = (StripeServer::start().await, new_folder(), Arc::default());
+        let stripe = StripeServer::start().await;
+        let folder = new_folder();
+        let fault = Arc::default();
         let objects = FlakyBucket::without_faults(Arc::new(InMemory::new()));
         let mut host = Host {
             settings: Settings {
@@ -167,7 +169,8 @@ impl Host {
     }
 
     fn service(&self) -> SubscriptionService {
-        let (store, bucket) = (Arc::clone(&self.store), self.bucket.clone());
+        let store = Arc::clone(&self.store);
+        let bucket = self.bucket.clone();
         let policy = self.policy.clone();
         let provider = (self.takes_payments).then(|| Arc::new(provider(self.stripe.url())) as _);
         SubscriptionService::new(store, bucket, secret(), policy, now)
@@ -315,7 +318,8 @@ impl Host {
 
     /// The value of the counter `minca_host_<name>_total` for an outcome.
     fn count(&self, name: &str, outcome: &str) -> u64 {
-        let (families, name) = (self.registry.gather(), format!("minca_host_{name}_total"));
+        let families = self.registry.gather();
+        let name = format!("minca_host_{name}_total");
         let family = families.iter().find(|family| family.name() == name);
         let mut counters = family.unwrap().get_metric().iter();
         let counter = counters.find(|counter| counter.get_label()[0].value() == outcome);

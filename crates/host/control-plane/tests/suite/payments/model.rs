@@ -26,7 +26,8 @@ struct Model {
 
 /// The balance at `now`, given all changes in order, each with its time.
 pub(super) fn balance(history: &[(u64, Change)], now: u64) -> i64 {
-    let (mut model, mut previous) = (Model::default(), 0);
+    let mut model = Model::default();
+    let mut previous = 0;
     for (at, change) in history {
         model.charge((at - previous) as i64);
         previous = *at;

@@ -111,7 +111,8 @@ impl Schedule {
     }
 
     fn pay(&mut self, host: &Host) {
-        let (cents, is_monthly) = (self.rng.random_range(500..2_000), self.rng.random());
+        let cents = self.rng.random_range(500..2_000);
+        let is_monthly = self.rng.random();
         let payment = host.charge(self.id, cents, is_monthly);
         self.emit(payment.events[0].clone(), vec![credit(&payment)]);
         // The completion of a monthly session must not be credited besides its invoice.
@@ -265,7 +266,8 @@ async fn settle(host: &mut Host, schedules: &mut [Schedule]) {
     for schedule in schedules {
         let entries = host.store.ledger_entries(&schedule.id).await.unwrap();
         let amounts = entries.iter().map(|entry| entry.event.amount().cents());
-        let (total, seed) = (amounts.sum::<i64>(), schedule.seed);
+        let total = amounts.sum::<i64>();
+        let seed = schedule.seed;
         assert_eq!(total, schedule.net_cents, "seed {seed}");
     }
 }
@@ -278,7 +280,8 @@ async fn run_batch(batch: u64) {
     // Every batch has a rollback to an earlier round, and a loss of the database.
     let mut rounds = Vec::from_iter(0..ROUNDS);
     rounds.shuffle(&mut rng);
-    let (copied, rolled_back) = (rounds[0].min(rounds[1]), rounds[0].max(rounds[1]));
+    let copied = rounds[0].min(rounds[1]);
+    let rolled_back = rounds[0].max(rounds[1]);
     let lost = rng.random_range(0..ROUNDS);
     let lost = if lost < copied {
         lost
@@ -322,7 +325,8 @@ async fn random_schedules_credit_each_payment_once_and_match_the_model() {
 #[ignore = "slow"]
 async fn a_crash_at_any_step_of_a_webhook_loses_and_repeats_nothing() {
     for is_database_lost in [false, true] {
-        let (mut host, mut schedules) = (start_host().await, Vec::new());
+        let mut host = start_host().await;
+        let mut schedules = Vec::new();
         for (is_in_bucket, takes_effect) in
             [(false, false), (false, true), (true, false), (true, true)]
         {

@@ -16,7 +16,8 @@ async fn the_sdk_sends_the_same_requests_and_accepts_the_responses_and_webhooks(
     let stripe = &host.stripe;
     let once = stripe.complete_delayed(&host.checkout(account(), false).await);
     let monthly = stripe.complete(&host.checkout(account(), true).await);
-    let (refund, dispute) = (stripe.refund(&once, 300), stripe.dispute(&monthly));
+    let refund = stripe.refund(&once, 300);
+    let dispute = stripe.dispute(&monthly);
     let mut events = vec![refund, dispute];
     host.deliver_all(&events).await;
     let host_requests = stripe.take_requests();

@@ -35,7 +35,8 @@ async fn upstreams_webhook_examples_pass() {
 #[tokio::test]
 async fn concurrent_deliveries_over_the_public_port_are_credited_once() {
     let payer = Host::start().await;
-    let (store, folder) = (Arc::clone(&payer.store), Arc::new(new_folder()));
+    let store = Arc::clone(&payer.store);
+    let folder = Arc::new(new_folder());
     let billing = (policy(), Some(Arc::new(provider(payer.stripe.url())) as _));
     let host =
         crate::Host::start_with_provider(store, folder, &payer.settings, billing, || START).await;
@@ -191,7 +192,8 @@ async fn forgeries_are_rejected_and_do_not_lock_out_the_provider() {
     host.restart();
     let body = host.charge(space(1), 1_000, false).events[0].to_string();
     let signed_at = |at| signature(&body, WEBHOOK_SECRET, at);
-    let (valid, wrong) = (signed_at(START), signature(&body, "whsec_other", START));
+    let valid = signed_at(START);
+    let wrong = signature(&body, "whsec_other", START);
     for forged in [
         String::new(),
         wrong.clone(),

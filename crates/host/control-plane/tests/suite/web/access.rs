@@ -43,7 +43,8 @@ async fn every_route_of_the_api_needs_its_role() {
     let port = AdminPort::start(priced(), || NOW).await;
     let document = port.api("openapi.json").await.json();
     for (rank, role) in ROLES.into_iter().enumerate() {
-        let (token, mut count) = (port.add_operator(role, role).await, 0);
+        let token = port.add_operator(role, role).await;
+        let mut count = 0;
         for (path, operations) in document["paths"].as_object().unwrap() {
             for (method, operation) in operations.as_object().unwrap() {
                 let id = operation["operationId"].as_str().unwrap();
@@ -125,10 +126,8 @@ async fn a_token_and_its_sessions_end_when_it_expires_or_is_revoked() {
     static CLOCK: AtomicU64 = AtomicU64::new(NOW);
     let port = AdminPort::start(priced(), || CLOCK.load(Ordering::Relaxed)).await;
     let status = async |token: &str| port.status_for(Method::GET, "/admin/cluster", token).await;
-    let (ann, bob) = (
-        port.add_operator("ann", "support").await,
-        port.add_operator("bob", "admin").await,
-    );
+    let ann = port.add_operator("ann", "support").await;
+    let bob = port.add_operator("bob", "admin").await;
     let stored = format!("{:?}", port.host.store.operators().await.unwrap());
     assert!(
         !stored.contains(&ann["ann.".len()..]) && !port.api("operators").await.text.contains(&ann)

@@ -34,7 +34,8 @@ async fn record(
     bytes: u64,
     postings: &[Posting],
 ) {
-    let (store, at) = (&port.host.store, NOW - days_ago * DAY);
+    let store = &port.host.store;
+    let at = NOW - days_ago * DAY;
     let terms = with_free_tier().terms(id, bytes);
     store
         .append_to_ledger(id, terms, postings, at)
@@ -45,7 +46,8 @@ async fn record(
 
 /// Adds spaces of the given sizes to subscription number 1.
 async fn add_spaces(port: &AdminPort, sizes: &[i64]) {
-    let (store, carry_space) = (&port.host.store, new_space("carry space 1").space);
+    let store = &port.host.store;
+    let carry_space = new_space("carry space 1").space;
     let shards = [store.shard_of(&carry_space)];
     let leases = store
         .acquire_leases(Holder([7; 16]), &shards, HOUR)

@@ -134,7 +134,8 @@ async fn a_session_works_on_any_process_until_it_expires_but_never_in_the_api() 
 async fn a_form_needs_its_sessions_token_and_the_same_origin() {
     let port = AdminPort::start(priced(), || NOW).await;
     let path = format!("/console/subscriptions/{}", port.subscribe(1, NOW).await);
-    let (session, other) = (port.log_in().await, port.log_in().await);
+    let session = port.log_in().await;
+    let other = port.log_in().await;
     let suspend = |csrf: &str, (name, value): (&str, &str)| {
         Reply::to(
             session

@@ -292,7 +292,8 @@ impl Client {
 
     /// Sends one message's worth from the front of `ids`.
     fn send_versions(&mut self, request: Option<RequestId>, ids: &mut VecDeque<ContentId>) {
-        let (mut versions, mut bytes) = (Vec::new(), 0);
+        let mut versions = Vec::new();
+        let mut bytes = 0;
         while versions.len() < MAX_IDS
             && bytes < self.message_bytes
             && let Some(id) = ids.pop_front()

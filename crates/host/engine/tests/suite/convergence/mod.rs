@@ -24,8 +24,10 @@ const QUIET: u64 = 20_000;
 
 /// Connects a client until the link is quiet. Returns the bytes moved, stopping above `budget`.
 fn sync(host: &mut Host, client: &mut Client, budget: usize) -> usize {
-    let (mut traffic, mut last_traffic) = (0, host.now);
-    let (mut up_credit, mut down_credit) = (0, 0);
+    let mut traffic = 0;
+    let mut last_traffic = host.now;
+    let mut up_credit = 0;
+    let mut down_credit = 0;
     let peer = PeerId(1);
     host.join(1, client.did);
     client.connect();
@@ -118,10 +120,8 @@ fn check_with(shape: Shape, config: &EngineConfig, seed: Option<u64>) {
             let mut client = Client::new(did_after(host.node, host_initiates), host.node, initial);
             let start = host.now;
             let traffic = sync(&mut host, &mut client, 3 * bytes);
-            let (ratio, millis) = (
-                traffic as f64 / bytes as f64,
-                (host.now - start).saturating_sub(QUIET),
-            );
+            let ratio = traffic as f64 / bytes as f64;
+            let millis = (host.now - start).saturating_sub(QUIET);
             let case = format!(
                 "{direction}, host initiates: {host_initiates}, {ratio:.2}x, {millis} ms, {shape:?}"
             );

@@ -34,7 +34,8 @@ impl Fixture {
         video: &[u8],
         withholds: impl Fn(u32) -> bool,
     ) -> (usize, Vec<WantFile>) {
-        let (mut received, mut unanswered) = (0, Vec::new());
+        let mut received = 0;
+        let mut unanswered = Vec::new();
         loop {
             self.host.run_except(is_part_upload);
             let wants = self.take_requests(peer);

@@ -11,7 +11,8 @@ use testkit::signer::{Draft, key};
 
 #[test]
 fn a_space_over_its_file_quota_stores_versions_but_fetches_no_files() {
-    let (small, large) = (file_content(300_000, 12), file_content(800_000, 13));
+    let small = file_content(300_000, 12);
+    let large = file_content(800_000, 13);
     let config = EngineConfig {
         file_quota: Some(900_000),
         ..EngineConfig::default()
@@ -35,7 +36,8 @@ fn a_space_over_its_file_quota_stores_versions_but_fetches_no_files() {
 
 #[test]
 fn a_file_larger_than_the_remaining_quota_is_not_started() {
-    let (small, large) = (file_content(1_000, 1), file_content(5_000, 2));
+    let small = file_content(1_000, 1);
+    let large = file_content(5_000, 2);
     let mut fixture = Fixture::new(EngineConfig::default());
     fixture.host.files.remaining_quota = Some(5_000 + 31);
     fixture.push("a", &[named_file(&small), named_file(&large)]);
@@ -51,7 +53,8 @@ fn a_file_larger_than_the_remaining_quota_is_not_started() {
 
 #[test]
 fn a_full_space_finishes_started_files_and_starts_no_new_ones() {
-    let (video, picture) = (file_content(11 << 20, 1), file_content(1_000, 2));
+    let video = file_content(11 << 20, 1);
+    let picture = file_content(1_000, 2);
     let mut fixture = Fixture::new(EngineConfig::default());
     fixture.push("a", &[named_file(&video)]);
     let mut wants = fixture.take_requests(7);
@@ -65,7 +68,8 @@ fn a_full_space_finishes_started_files_and_starts_no_new_ones() {
         wants.extend(fixture.take_requests(7));
     }
     let policy = IngestPolicy::default();
-    let (node, config) = (key(901).did(), EngineConfig::default());
+    let node = key(901).did();
+    let config = EngineConfig::default();
     fixture.host.restart_with_policy(policy, node, config);
     fixture.host.files.remaining_quota = Some(0);
     fixture.host.engine.fetch_pending_files();
@@ -77,7 +81,8 @@ fn a_full_space_finishes_started_files_and_starts_no_new_ones() {
 
 #[test]
 fn unavailable_files_use_no_quota() {
-    let (real, other) = (file_content(2 << 20, 16), file_content(3 << 20, 17));
+    let real = file_content(2 << 20, 16);
+    let other = file_content(3 << 20, 17);
     let config = EngineConfig {
         file_quota: Some(4 << 20),
         ..EngineConfig::default()
@@ -115,7 +120,8 @@ fn concurrent_fetches_must_fit_the_quota_together() {
 
 #[test]
 fn a_partly_stored_file_reserves_quota_for_its_full_size() {
-    let (started, other) = (file_content(6 << 20, 14), file_content(2 << 20, 15));
+    let started = file_content(6 << 20, 14);
+    let other = file_content(2 << 20, 15);
     let config = EngineConfig {
         file_quota: Some(7 << 20),
         ..EngineConfig::default()

@@ -24,14 +24,18 @@ struct Scenario {
 
 impl Scenario {
     fn new(files: &[FileRef]) -> Scenario {
-        let (one, founder, guest, other) = (key(1), key(3), key(2), key(4));
+        let one = key(1);
+        let founder = key(3);
+        let guest = key(2);
+        let other = key(4);
         let space = space(&[&one, &founder], &[&guest, &other]);
         let mut host = Host::new(key(901).did(), &space);
         host.join(7, guest.did());
         let mut signer = VersionSigner::new(guest.clone(), &space);
         let written = write_with_files(&mut signer, &Draft::first("a", "one"), files);
         let mut one = VersionSigner::new(one, &space);
-        let (removal, stepdown) = (one.remove(&guest.did(), &[]), one.step_down(&[]));
+        let removal = one.remove(&guest.did(), &[]);
+        let stepdown = one.step_down(&[]);
         Scenario {
             fixture: Fixture { host, signer },
             written,
@@ -61,11 +65,9 @@ fn withheld_files_are_fetched_once_their_version_stands() {
     let file = file_content(300_000, 11);
     for restarts in [false, true] {
         let mut scenario = Scenario::new(&[named_file(&file)]);
-        let (written, removal, stepdown) = (
-            scenario.written.clone(),
-            scenario.removal.clone(),
-            scenario.stepdown.clone(),
-        );
+        let written = scenario.written.clone();
+        let removal = scenario.removal.clone();
+        let stepdown = scenario.stepdown.clone();
         scenario.receive(&[&removal, &written]);
         assert_eq!(scenario.fixture.host.rows.versions.len(), 2, "withdrawn");
         assert_eq!(scenario.fixture.serve(7, &[&file], intact), 0);
@@ -93,11 +95,9 @@ fn withheld_files_are_fetched_once_their_version_stands() {
 fn files_of_a_version_superseded_while_withheld_are_never_fetched() {
     let file = file_content(300_000, 11);
     let mut scenario = Scenario::new(&[named_file(&file)]);
-    let (written, removal, stepdown) = (
-        scenario.written.clone(),
-        scenario.removal.clone(),
-        scenario.stepdown.clone(),
-    );
+    let written = scenario.written.clone();
+    let removal = scenario.removal.clone();
+    let stepdown = scenario.stepdown.clone();
     let edit = scenario
         .fixture
         .signer
@@ -113,11 +113,9 @@ fn files_of_a_version_superseded_while_withheld_are_never_fetched() {
 fn withheld_files_are_fetched_after_a_failed_release_commit() {
     let file = file_content(300_000, 11);
     let mut scenario = Scenario::new(&[named_file(&file)]);
-    let (written, removal, stepdown) = (
-        scenario.written.clone(),
-        scenario.removal.clone(),
-        scenario.stepdown.clone(),
-    );
+    let written = scenario.written.clone();
+    let removal = scenario.removal.clone();
+    let stepdown = scenario.stepdown.clone();
     scenario.receive(&[&removal, &written]);
     scenario.fixture.host.receive_versions(7, &[stepdown]);
     scenario.fixture.run();
@@ -137,11 +135,9 @@ fn the_withheld_scan_completes_despite_repeated_access_changes() {
         named_file(&file_content(300_000, 12)),
     ];
     let mut scenario = Scenario::new(&files[..1]);
-    let (written, removal, stepdown) = (
-        scenario.written.clone(),
-        scenario.removal.clone(),
-        scenario.stepdown.clone(),
-    );
+    let written = scenario.written.clone();
+    let removal = scenario.removal.clone();
+    let stepdown = scenario.stepdown.clone();
     let unassign = scenario
         .founder
         .assign(&scenario.other.did, "guest", false, &[]);
@@ -180,7 +176,8 @@ fn the_withheld_scan_completes_despite_repeated_access_changes() {
 fn files_stay_stored_when_their_version_is_withdrawn_later() {
     let file = file_content(300_000, 11);
     let mut scenario = Scenario::new(&[named_file(&file)]);
-    let (written, removal) = (scenario.written.clone(), scenario.removal.clone());
+    let written = scenario.written.clone();
+    let removal = scenario.removal.clone();
     scenario.receive(&[&written]);
     scenario.fixture.serve(7, &[&file], intact);
     scenario.receive(&[&removal]);

@@ -62,7 +62,8 @@ impl Inflater {
         let flags = TINFL_FLAG_HAS_MORE_INPUT
             | TINFL_FLAG_STOP_ON_BLOCK_BOUNDARY
             | TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF;
-        let (input, start) = (&self.input[self.consumed..], output.len());
+        let input = &self.input[self.consumed..];
+        let start = output.len();
         output.resize(start + room, 0);
         let (status, read, written) = decompress(&mut self.state, input, output, start, flags);
         output.truncate(start + written);

@@ -229,7 +229,8 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
             runner.list("limited", after, usize::MAX).await
         }
         AdminCommand::PaidUntil { id, paid_until, .. } => {
-            let (path, paid_until) = (subscription(id) + "/paid-until", *paid_until);
+            let path = subscription(id) + "/paid-until";
+            let paid_until = *paid_until;
             runner
                 .put::<SubscriptionView>(&path, PaidUntilRequest { paid_until })
                 .await
@@ -343,7 +344,8 @@ impl CommandRunner {
 
     /// Sets a property.
     async fn put<T: Render>(&self, path: &str, request: impl Serialize) -> Result<()> {
-        let (path, body) = (format!("/admin/{path}"), serde_json::to_vec(&request)?);
+        let path = format!("/admin/{path}");
+        let body = serde_json::to_vec(&request)?;
         self.print::<T>(&self.client.call(Method::PUT, &path, body).await?)
     }
 

@@ -24,13 +24,15 @@ pub(super) trait Render: Serialize + DeserializeOwned {
 
 impl Render for SubscriptionView {
     fn render(&self) -> String {
-        let (paid, quota) = (format_paid_until(self), format_quota(self.quota));
+        let paid = format_paid_until(self);
+        let quota = format_quota(self.quota);
         let mut out = format!("{}  {}, {paid}", self.id, self.state);
         if let Some(plan) = &self.plan {
             let _ = write!(out, "  {plan} plan");
         }
         if let (Some(balance), Some(rate)) = (self.balance, self.daily_rate) {
-            let (balance, rate) = (format_dollars(balance), format_dollars(rate));
+            let balance = format_dollars(balance);
+            let rate = format_dollars(rate);
             let _ = write!(out, "  balance {balance}, {rate} a day");
         }
         if self.renews {
@@ -116,7 +118,8 @@ fn is_space_subscription(id: &str) -> bool {
 }
 
 fn usage_lines(usage: &UsageView, is_for_space: bool) -> String {
-    let (bytes, quota) = (DecimalBytes(usage.bytes), format_quota(usage.quota));
+    let bytes = DecimalBytes(usage.bytes);
+    let quota = format_quota(usage.quota);
     let mut out = format!("\nUsage:        {bytes}, {quota}");
     if !is_for_space {
         let _ = write!(
@@ -140,7 +143,8 @@ fn usage_lines(usage: &UsageView, is_for_space: bool) -> String {
         out += "\nThe subscription is full: new spaces are not accepted.";
     }
     if let Some(notice) = usage.notice {
-        let (since, until) = (format_time(notice.since), format_time(notice.until));
+        let since = format_time(notice.since);
+        let until = format_time(notice.until);
         let _ = write!(
             out,
             "\nQuota notice: since {since}; spaces beyond the free quota are withheld from {until}."
@@ -161,7 +165,8 @@ fn space_line(space: &SpaceUsageView) -> String {
     let kept = space
         .keep_until
         .map(|at| format!(", kept until {}", format_time(at)));
-    let (bytes, kept) = (DecimalBytes(space.bytes), kept.unwrap_or_default());
+    let bytes = DecimalBytes(space.bytes);
+    let kept = kept.unwrap_or_default();
     format!("{}  {bytes}  {state}{kept}", space.space)
 }
 
@@ -213,15 +218,17 @@ impl Render for SpaceView {
             );
         }
         if let Some(limit) = &self.shared_space_limit {
-            let (writers, readers, size) =
-                (limit.writers, limit.readers, DecimalBytes(limit.bytes));
+            let writers = limit.writers;
+            let readers = limit.readers;
+            let size = DecimalBytes(limit.bytes);
             let _ = write!(
                 out,
                 "\n  Writers: {writers}. Readers: {readers}. Size: {size}."
             );
             if let Some(until) = limit.until {
                 let verb = if limit.is_stopped { "stopped" } else { "stops" };
-                let (reasons, until) = (limit.reasons.join(", "), format_time(until));
+                let reasons = limit.reasons.join(", ");
+                let until = format_time(until);
                 let _ = write!(
                     out,
                     "\n  Over the shared-space limit ({reasons}): hosting for accounts {verb} at {until}."
@@ -258,7 +265,8 @@ fn suspension_details(view: &SuspendedView) -> String {
 
 impl Render for ReconcileReport {
     fn render(&self) -> String {
-        let (compared, added) = (self.compared, self.added_entries);
+        let compared = self.compared;
+        let added = self.added_entries;
         let mut out =
             format!("Stripe records compared: {compared}. Ledger entries added: {added}.");
         if let invalid @ 1.. = self.invalid {

@@ -309,7 +309,8 @@ async fn list_accounts(runner: &CommandRunner) -> Result<()> {
 
 impl CommandRunner {
     async fn post<T: Render>(&self, path: &str, request: impl Serialize) -> Result<()> {
-        let (path, body) = (format!("/admin/{path}"), serde_json::to_vec(&request)?);
+        let path = format!("/admin/{path}");
+        let body = serde_json::to_vec(&request)?;
         self.print::<T>(&self.client.call(Method::POST, &path, body).await?)
     }
 
@@ -340,10 +341,8 @@ impl Render for SearchView {
 
 impl Render for StalledView {
     fn render(&self) -> String {
-        let (versions, since) = (
-            plural(self.waiting_versions, "version"),
-            format_time(self.since),
-        );
+        let versions = plural(self.waiting_versions, "version");
+        let since = format_time(self.since);
         format!(
             "{}  {versions} waiting since {since} for a {} version",
             self.space, self.dependency
@@ -361,7 +360,8 @@ impl Render for ErasureView {
 
 impl Render for AccountView {
     fn render(&self) -> String {
-        let (account, at) = (&self.account, format_time(self.at));
+        let account = &self.account;
+        let at = format_time(self.at);
         match &self.admitted_by {
             Some(operator) => format!("{account}  admitted by {operator} at {at}"),
             None => format!("{account}  pending since {at}, code {}", self.code()),

@@ -97,7 +97,8 @@ pub fn run<'a>(args: &'a ExplainArgs, config: &'a Config) -> BoxFuture<'a, Resul
             };
             return Ok(ExplainOutput { text, warning });
         };
-        let (mut copies, mut predecessors) = (Vec::new(), Vec::new());
+        let mut copies = Vec::new();
+        let mut predecessors = Vec::new();
         if !explainer.has_access_version(&id) {
             copies = source.versions(&[id]).await?;
             let mut predecessor_ids: Vec<ContentId> =

@@ -153,7 +153,8 @@ impl Verifier<'_> {
             return self.report_migration().await;
         }
         if self.should_repair {
-            let (config, database) = (self.config, self.database);
+            let config = self.config;
+            let database = self.database;
             let repair = repair::through_database(
                 config,
                 database,
@@ -233,7 +234,8 @@ impl Verifier<'_> {
 
     /// Takes one pass over a space. False if the host does not keep it.
     async fn verify(&mut self, space: &ContentId) -> Result<bool> {
-        let (mut next, mut findings) = (Some(ScrubPosition::default()), Findings::default());
+        let mut next = Some(ScrubPosition::default());
+        let mut findings = Findings::default();
         let mut is_pending = self.is_document_pending(space).await?;
         while let Some(position) = next {
             let scrubber = Scrubber::new(

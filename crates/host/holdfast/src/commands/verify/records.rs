@@ -62,7 +62,8 @@ pub(super) async fn verify(
     database: &Database,
     bucket: &HostBucket,
 ) -> Result<RecordReport> {
-    let (store, mut report) = (&**database.store(), RecordReport::default());
+    let store = &**database.store();
+    let mut report = RecordReport::default();
     let mut has_records = bucket.has_records().await?;
     for kind in RecordKind::ALL {
         has_records |= !store.record_ids(kind, None, 1).await?.is_empty();

@@ -73,8 +73,11 @@ pub(super) async fn through_database(
     spaces: &[ContentId],
     out: &mut dyn Write,
 ) -> Result<Report> {
-    let (store, control) = (database.store(), Control::new(Arc::clone(database.store())));
-    let (mut own, mut requested_at, mut recovered) = (None::<RepairWorker>, None, false);
+    let store = database.store();
+    let control = Control::new(Arc::clone(database.store()));
+    let mut own = None::<RepairWorker>;
+    let mut requested_at = None;
+    let mut recovered = false;
     let status = async || {
         let mut others = Vec::new();
         if database.is_shared() {
@@ -117,8 +120,10 @@ async fn wait(
     mut status: impl AsyncFnMut() -> Result<Progress>,
     out: &mut dyn Write,
 ) -> Result<ScrubStatus> {
-    let (mut last, mut delay) = (status().await?.status, Duration::from_millis(50));
-    let (mut changed_at, mut printed_at) = (Instant::now(), Instant::now());
+    let mut last = status().await?.status;
+    let mut delay = Duration::from_millis(50);
+    let mut changed_at = Instant::now();
+    let mut printed_at = Instant::now();
     while !last.is_finished() {
         sleep(delay).await;
         delay = delay.mul_f32(1.1).min(MAX_POLL_INTERVAL);
@@ -146,10 +151,8 @@ async fn wait(
         }
         if printed_at.elapsed() >= PROGRESS_INTERVAL {
             printed_at = Instant::now();
-            let (done, total) = (
-                last.spaces - last.pending_spaces,
-                plural(last.spaces, "space"),
-            );
+            let done = last.spaces - last.pending_spaces;
+            let total = plural(last.spaces, "space");
             // The pipe may be closed.
             let _ = writeln!(out, "Checked and repaired {done} of {total}");
             for failure in &current.failures {

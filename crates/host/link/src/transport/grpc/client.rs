@@ -107,7 +107,8 @@ pub(super) async fn dial(
     address: &str,
     credentials: &Credentials,
 ) -> Result<LinkClient<Channel>, ConnectError> {
-    let (address, credentials) = (address.to_owned(), credentials.clone());
+    let address = address.to_owned();
+    let credentials = credentials.clone();
     let connector = tower::service_fn(move |_| {
         credentials
             .clone()

@@ -47,7 +47,8 @@ impl Credentials {
     /// Only if the cryptography library fails.
     pub fn derive(secret: &[u8]) -> Result<Self, CredentialsError> {
         let build = || {
-            let (ca_key, key) = (derive_key(secret, "ca")?, derive_key(secret, "node")?);
+            let ca_key = derive_key(secret, "ca")?;
+            let key = derive_key(secret, "node")?;
             let mut ca = parameters(CA_NAME, &[])?;
             ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
             let root = ca.self_signed(&ca_key)?;

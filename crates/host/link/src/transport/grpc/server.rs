@@ -45,7 +45,8 @@ pub fn serve(
     let worker_id = worker_id.to_vec();
     let credentials = credentials.clone();
     Box::pin(async move {
-        let (mut handshakes, mut sessions) = (JoinSet::new(), JoinSet::new());
+        let mut handshakes = JoinSet::new();
+        let mut sessions = JoinSet::new();
         let mut pending = VecDeque::<AbortHandle>::new();
         loop {
             tokio::select! {

@@ -128,13 +128,15 @@ async fn supplied_certificates_replace_the_derived_ones_and_must_name_the_link()
     let mut ca = CertificateParams::default();
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let issuer = CertifiedIssuer::self_signed(ca, KeyPair::generate().unwrap()).unwrap();
-    let (ca, key) = (issuer.pem(), KeyPair::generate().unwrap());
+    let ca = issuer.pem();
+    let key = KeyPair::generate().unwrap();
     let issue = |name: &str| {
         let parameters = CertificateParams::new([name.to_owned()]).unwrap();
         parameters.signed_by(&key, &issuer).unwrap()
     };
     let load = |ca: &str, name| {
-        let (cert, key) = (issue(name).pem(), key.serialize_pem());
+        let cert = issue(name).pem();
+        let key = key.serialize_pem();
         Credentials::from_pem(ca.as_bytes(), cert.as_bytes(), key.as_bytes())
     };
     assert!(load(&ca, "other.internal").is_err());

@@ -215,10 +215,8 @@ impl Config {
     pub fn hosting(&self) -> Result<Option<Policy>, HostingConfigError> {
         let hosting = &self.hosting;
         let retention_days = hosting.retention_days.into();
-        let (pricing, free_tier) = (
-            self.billing.pricing(),
-            self.free_tier.limits(retention_days),
-        );
+        let pricing = self.billing.pricing();
+        let free_tier = self.free_tier.limits(retention_days);
         match (pricing, free_tier) {
             (None, Some(_)) => return Err(HostingConfigError::FreeTierWithoutPrice),
             (Some(_), _) if !hosting.enabled => {

@@ -56,7 +56,8 @@ impl Config {
     /// The settings are incomplete or malformed, or a file cannot be read.
     pub fn smtp(&self) -> Result<Option<SmtpClient>, MailConfigError> {
         use MailConfigError::{Both, File, Invalid, Missing};
-        let (mail, hosting) = (&self.mail, &self.hosting);
+        let mail = &self.mail;
+        let hosting = &self.hosting;
         let read =
             |key, file: &Path| std::fs::read_to_string(file).map_err(|error| File(key, error));
         let (url_key, url) = match (&mail.url, &mail.url_file) {

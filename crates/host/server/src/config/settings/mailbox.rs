@@ -64,7 +64,8 @@ impl Config {
         if !self.role.has_front() || !mailbox.enabled {
             return Ok(None);
         }
-        let (value, file) = (&mailbox.turn_secret, &mailbox.turn_secret_file);
+        let value = &mailbox.turn_secret;
+        let file = &mailbox.turn_secret_file;
         let secret = read_secret("mailbox.turn-secret", value, file)?;
         match (secret, mailbox.turn_urls.is_empty()) {
             (None, true) => Ok(None),

@@ -238,7 +238,9 @@ impl Config {
     /// The files with secrets that a host reads only when it starts. It reads those of Postgres, the
     /// bucket and the public port again by itself.
     pub(crate) fn start_up_secrets(&self) -> impl Iterator<Item = &Path> {
-        let (mail, stripe, link) = (&self.mail, &self.stripe, &self.link);
+        let mail = &self.mail;
+        let stripe = &self.stripe;
+        let link = &self.link;
         let files = [
             &self.admin_token_file,
             &self.mailbox.turn_secret_file,

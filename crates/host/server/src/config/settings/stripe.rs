@@ -69,7 +69,9 @@ impl Config {
     /// A secret is unreadable, or a setting that payments depend on is missing or unsuitable.
     pub fn payments(&self) -> Result<Option<Arc<dyn PaymentProvider>>, StripeConfigError> {
         use StripeConfigError::{Client, MinPayment, Missing};
-        let (stripe, key, webhook) = (&self.stripe, "stripe.secret-key", "stripe.webhook-secret");
+        let stripe = &self.stripe;
+        let key = "stripe.secret-key";
+        let webhook = "stripe.webhook-secret";
         let secret_key = read_secret(key, &stripe.secret_key, &stripe.secret_key_file)?;
         let webhook_secret =
             read_secret(webhook, &stripe.webhook_secret, &stripe.webhook_secret_file)?;

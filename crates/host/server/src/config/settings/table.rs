@@ -44,7 +44,8 @@ macro_rules! name {
 }
 
 pub(super) const fn kebab<const LENGTH: usize>(name: &str, separator: u8) -> [u8; LENGTH] {
-    let (mut bytes, mut index) = ([0; LENGTH], 0);
+    let mut bytes = [0; LENGTH];
+    let mut index = 0;
     while index < LENGTH {
         bytes[index] = match name.as_bytes()[index] {
             b'_' => b'-',

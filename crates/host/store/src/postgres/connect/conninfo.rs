@@ -180,7 +180,8 @@ fn url_pairs(url: &str) -> Option<BTreeMap<String, String>> {
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (servers, dbname) = rest.split_once('/').unwrap_or((rest, ""));
-    let (mut hosts, mut ports) = (Vec::new(), Vec::new());
+    let mut hosts = Vec::new();
+    let mut ports = Vec::new();
     for server in servers.split(',') {
         let (host, port) = match server.strip_prefix('[') {
             Some(ipv6) => match ipv6.split_once(']')? {

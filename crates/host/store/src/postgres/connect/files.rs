@@ -55,7 +55,8 @@ pub(super) fn find_password(file: &str, wanted: [&str; 4]) -> Option<String> {
 
 /// Unescapes the first field. Also returns the text after its colon, if it has one.
 fn next_field(line: &str) -> (String, Option<&str>) {
-    let (mut field, mut chars) = (String::new(), line.chars());
+    let mut field = String::new();
+    let mut chars = line.chars();
     while let Some(c) = chars.next() {
         match c {
             ':' => return (field, Some(chars.as_str())),

@@ -223,7 +223,8 @@ impl Plan {
         index: usize,
         failures: &mut Vec<(String, OpenError)>,
     ) -> Result<Option<C>, OpenError> {
-        let (endpoint, label) = (&self.endpoints[index], format!("host {}", index + 1));
+        let endpoint = &self.endpoints[index];
+        let label = format!("host {}", index + 1);
         let Ok(Ok(addresses)) = timeout(self.timeout, endpoint.resolve()).await else {
             failures.push((label, unresolved()));
             return Ok(None);

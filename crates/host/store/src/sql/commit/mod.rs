@@ -135,7 +135,9 @@ pub(super) async fn write_batch(
 /// batches are independent.
 fn waves(batches: &[SpaceBatch]) -> Vec<Range<usize>> {
     let mut waves = Vec::new();
-    let (mut start, mut bytes, mut spaces) = (0, 0, HashSet::new());
+    let mut start = 0;
+    let mut bytes = 0;
+    let mut spaces = HashSet::new();
     for (index, SpaceBatch { space, batch, .. }) in batches.iter().enumerate() {
         let batch_bytes = batch.bytes();
         if !spaces.is_empty() && (spaces.contains(space) || bytes + batch_bytes > STATEMENT_BYTES) {

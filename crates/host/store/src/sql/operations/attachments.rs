@@ -105,7 +105,9 @@ pub(super) async fn attach(
         }
         (None, Some(space)) => {
             // The synthetic carry space has no account, so no account's suspension affects it.
-            let (account, read_key, constitution) = ("", None::<Did>, Vec::<u8>::new());
+            let account = "";
+            let read_key = None::<Did>;
+            let constitution = Vec::<u8>::new();
             tx.execute(
                 INSERT_CARRY_SPACE,
                 &[&referrer, &account, &read_key, &constitution],
@@ -193,7 +195,8 @@ impl PauseChange {
         let Some(row) = tx.fetch_optional::<Row>(PAUSE_INPUTS, params).await? else {
             return Ok(None);
         };
-        let (was_paused, is_restoring): (bool, bool) = (row.get(0)?, row.get(3)?);
+        let was_paused: bool = row.get(0)?;
+        let is_restoring: bool = row.get(3)?;
         let is_in_service =
             row.get(1)? || written.is_some_and(|written| written.lifecycle.is_in_service());
         let is_paused = !is_in_service || row.get(2)?;

@@ -107,7 +107,8 @@ impl Store {
     pub fn restore_audit_entry<'a>(&'a self, entry: &'a AuditEntry) -> StoreFuture<'a, ()> {
         let op = Operation::new("restore_audit_entry", "audit");
         self.run(op, async move {
-            let (call, outcome) = (&entry.call, entry.outcome.as_ref());
+            let call = &entry.call;
+            let outcome = entry.outcome.as_ref();
             let params: Params = &[
                 &entry.number,
                 &call.at,
@@ -163,7 +164,8 @@ fn key(number: u64) -> RecordKey {
 
 impl FromRow for AuditEntry {
     fn from_row(row: Row) -> StoreResult<AuditEntry> {
-        let (ended_at, error): (Option<u64>, _) = (row.get(5)?, row.get(6)?);
+        let ended_at: Option<u64> = row.get(5)?;
+        let error = row.get(6)?;
         Ok(AuditEntry {
             number: row.get(0)?,
             call: AuditedCall {

@@ -121,8 +121,8 @@ impl Store {
             let now = self.now().await?;
             // What was paid for adds to the limit, and only the query knows it.
             let limit = paid_plan_ended_at.map_or(request.limit, |_| u64::MAX);
-            let (referrer, wanted_after) =
-                (payer.referrer_id(), now.saturating_sub(PENDING_SECONDS));
+            let referrer = payer.referrer_id();
+            let wanted_after = now.saturating_sub(PENDING_SECONDS);
             let params: Params = &[
                 &payer.id,
                 &referrer,
@@ -138,7 +138,8 @@ impl Store {
             let mut tx = self.begin(TransactionKind::Plain).await?;
             let overdrawn: u64 = tx.fetch_one(LOCK, &[&payer.id]).await?;
             let kept: Kept = tx.fetch_one(KEPT, params).await?;
-            let (mut room, mut new_overdrawn) = (kept.room(&request), 0);
+            let mut room = kept.room(&request);
+            let mut new_overdrawn = 0;
             if bytes > room.bytes && request.may_overdraw {
                 room.bytes = (kept.total.max(request.limit) / 32).saturating_sub(overdrawn);
                 room.at_full_speed = room.bytes;

@@ -271,7 +271,8 @@ fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
         let Ok(remaining @ 1..) = u64::try_from(row.get::<i64>(1)?) else {
             continue;
         };
-        let (holder, expires_in) = (row.get(0)?, Duration::from_millis(remaining));
+        let holder = row.get(0)?;
+        let expires_in = Duration::from_millis(remaining);
         if let Some(shard) = row.get(2)? {
             let term = row.get(3)?;
             let lease = Lease {

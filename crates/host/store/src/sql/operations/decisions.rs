@@ -219,7 +219,8 @@ impl Store {
     /// its backup is older or newer than a decision's.
     pub fn apply_decisions<'a>(&'a self, subscription: &'a Subscription) -> StoreFuture<'a, ()> {
         self.run(operation("apply_decisions"), async move {
-            let (id, (account, space)) = (&subscription.id, subscriber(subscription));
+            let id = &subscription.id;
+            let (account, space) = subscriber(subscription);
             let flags: Flags = self.read_one(FLAGS, &[&account, &space, id]).await?;
             if flags == Flags::of(subscription) {
                 return Ok(());
@@ -273,7 +274,8 @@ async fn put_in_force(
     decision: &Decision,
     delete_at: u64,
 ) -> StoreResult<()> {
-    let (content, key) = (&decision.content, decision.content.key());
+    let content = &decision.content;
+    let key = decision.content.key();
     let document = serde_json::to_vec(decision)
         .map_err(|_| corrupt("a decision cannot be serialized as JSON"))?;
     let params: Params = &[
@@ -340,13 +342,15 @@ async fn update_subscribers(
     mut subscribers: Vec<Subscription>,
     space: Option<ContentId>,
 ) -> StoreResult<()> {
-    let (mut affected, mut pauses) = (Vec::from_iter(space), Vec::new());
+    let mut affected = Vec::from_iter(space);
+    let mut pauses = Vec::new();
     for subscription in &mut subscribers {
         let (account, space) = subscriber(subscription);
         let params: Params = &[&account, &space, &subscription.id];
         let flags: Flags = tx.fetch_one(FLAGS, params).await?;
         if flags != Flags::of(subscription) {
-            let (replaces, lifecycle) = (Some(subscription.revision), &mut subscription.lifecycle);
+            let replaces = Some(subscription.revision);
+            let lifecycle = &mut subscription.lifecycle;
             lifecycle.is_suspended = flags.is_suspended;
             lifecycle.has_own_suspension = flags.has_own_suspension;
             lifecycle.is_admitted = flags.is_admitted;
@@ -416,7 +420,8 @@ impl FromRow for Decision {
     fn from_row(row: Row) -> StoreResult<Decision> {
         let damaged = || corrupt("an operator's decision is damaged");
         let decision: Decision = serde_json::from_slice(row.get(0)?).map_err(|_| damaged())?;
-        let (content, key) = (&decision.content, decision.content.key());
+        let content = &decision.content;
+        let key = decision.content.key();
         let expected = (decision.revision, key.id(), content.suspended_space());
         let is_consistent = key == DecisionKey::new(row.get(2)?, row.get::<&str>(3)?)
             && expected == (row.get(1)?, row.get(4)?, row.get(5)?);

@@ -160,8 +160,10 @@ impl Store {
 
 async fn plan(tx: &mut Transaction<'_>, ids: &[SubscriptionId]) -> StoreResult<ErasurePlan> {
     let ids = BTreeSet::from_iter(ids);
-    let (mut found, mut addresses) = (Vec::new(), Vec::new());
-    let (mut held, mut detached) = (BTreeSet::<ContentId>::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut addresses = Vec::new();
+    let mut held = BTreeSet::<ContentId>::new();
+    let mut detached = Vec::new();
     for &id in &ids {
         let subscription: Option<Subscription> =
             tx.fetch_optional(subscriptions::BY_ID, &[id]).await?;
@@ -211,10 +213,8 @@ pub(super) async fn apply(
 ) -> StoreResult<()> {
     let mut spaces = Vec::new();
     for erased in &erasure.spaces {
-        let (start, end) = (
-            &erased.prefix[..],
-            [&erased.prefix[..], &[0xff; 28]].concat(),
-        );
+        let start = &erased.prefix[..];
+        let end = [&erased.prefix[..], &[0xff; 28]].concat();
         let rows: Vec<(ContentId, u64)> = tx.fetch_all(SPACES_IN_RANGE, &[&start, &end]).await?;
         let is_erased = |(space, revision): &(ContentId, u64)| {
             tombstones::digest(space) == erased.digest && *revision < erased.revision
@@ -223,7 +223,8 @@ pub(super) async fn apply(
         tombstones::raise(tx, &erased.digest, erased.revision).await?;
     }
     // All spaces are locked in one call, in the order that commits use.
-    let (mut affected, mut rows) = (spaces.clone(), Vec::new());
+    let mut affected = spaces.clone();
+    let mut rows = Vec::new();
     for erased in &erasure.subscriptions {
         let sql = "SELECT revision, carry_space FROM subscriptions WHERE id = $1";
         let row: Option<(u64, Option<ContentId>)> = tx.fetch_optional(sql, &[&erased.id]).await?;
@@ -259,7 +260,8 @@ async fn erase_subscription(
     revision: Option<u64>,
     delete_at: u64,
 ) -> StoreResult<()> {
-    let (id, key) = (&erased.id, RecordKey::subscription(&erased.id));
+    let id = &erased.id;
+    let key = RecordKey::subscription(&erased.id);
     if let Some(revision) = revision {
         for sql in ERASE_USAGE {
             tx.execute(sql, &[id]).await?;

@@ -507,7 +507,8 @@ impl Store {
                 .read_optional(NEXT_KEPT_FILE, &[space, &first, &excluded])
                 .await?;
             let decode = |row: Row| {
-                let (is_lost, file) = (row.get(3)?, StoredFile::from_row(row)?);
+                let is_lost = row.get(3)?;
+                let file = StoredFile::from_row(row)?;
                 Ok(KeptFile { file, is_lost })
             };
             row.map(decode).transpose()

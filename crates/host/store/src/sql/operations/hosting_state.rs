@@ -256,7 +256,8 @@ pub(super) async fn recompute_locked(
     tx: &mut Transaction<'_>,
     spaces: &[ContentId],
 ) -> StoreResult<()> {
-    let (mut changed, mut to_notify) = (Vec::new(), Vec::new());
+    let mut changed = Vec::new();
+    let mut to_notify = Vec::new();
     let now = tx.now().await?;
     for references in tx.fetch_all::<References>(REFERENCES, &[&spaces]).await? {
         let state = references.derive(now);

@@ -81,7 +81,8 @@ impl Store {
         let op = Operation::new("store_mail", "mailbox");
         self.run(op, async move {
             let NewMail { post, source, ttl } = mail;
-            let (id, size) = (sha256(post.blob.as_bytes()), mail.size());
+            let id = sha256(post.blob.as_bytes());
+            let size = mail.size();
             self.ensure_room(size as u64).await?;
             let (mut tx, total_bytes) = self.lock_mailbox().await?;
             let blobs: Vec<(bool, bool)> = tx
@@ -252,7 +253,8 @@ async fn insert(
 }
 
 fn delivery(row: &Row) -> StoreResult<(u64, Delivery)> {
-    let (seq, is_stored): (u64, bool) = (row.get(0)?, row.get(1)?);
+    let seq: u64 = row.get(0)?;
+    let is_stored: bool = row.get(1)?;
     let delivery = Delivery {
         sender: row.get(2)?,
         topic: row.get(3)?,

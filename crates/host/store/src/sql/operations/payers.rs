@@ -124,10 +124,8 @@ impl Store {
     pub fn recent_usage<'a>(&'a self, payer: &'a SubscriptionId) -> StoreFuture<'a, RecentUsage> {
         let op = Operation::new("recent_usage", "subscriptions").with_kind(Read);
         self.run(op, async move {
-            let (now, row) = (
-                self.now().await?,
-                self.read_optional(READ_USAGE, &[payer]).await?,
-            );
+            let now = self.now().await?;
+            let row = self.read_optional(READ_USAGE, &[payer]).await?;
             row.map_or(Ok(RecentUsage::default()), |row| decode_usage(&row, now))
         })
     }
@@ -157,7 +155,8 @@ impl Store {
     ) -> StoreFuture<'a, Vec<RecentUsage>> {
         let op = Operation::new("add_usage", "subscriptions");
         self.run(op, async move {
-            let (now, mut totals) = (self.now().await?, Vec::new());
+            let now = self.now().await?;
+            let mut totals = Vec::new();
             let mut tx = self.begin(TransactionKind::Plain).await?;
             for (payer, added) in added {
                 let mut total = decode_usage(&tx.fetch_one(LOCK_USAGE, &[payer]).await?, now)?;

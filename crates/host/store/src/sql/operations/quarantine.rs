@@ -222,7 +222,8 @@ impl Store {
             if cursor.pending.is_empty() && !self.compare_page(space, cursor).await? {
                 return Ok(None);
             }
-            let (mut numbers, mut bytes) = (Vec::new(), 0);
+            let mut numbers = Vec::new();
+            let mut bytes = 0;
             while numbers.len() < BATCH_VERSIONS
                 && bytes < BATCH_BYTES
                 && let Some((number, size)) = cursor.pending.pop_front()

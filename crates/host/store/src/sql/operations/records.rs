@@ -76,7 +76,8 @@ impl Store {
         is_deletion: bool,
     ) -> StoreFuture<'a, ()> {
         self.run(operation("mark_backed_up"), async move {
-            let (mut tx, key) = (self.begin_hosting().await?, key.to_string());
+            let mut tx = self.begin_hosting().await?;
+            let key = key.to_string();
             if tx.execute(FINISH, &[&key, &revision, &is_deletion]).await? == 0 && !is_deletion {
                 tx.execute(ADVANCE, &[&key, &revision]).await?;
             }

@@ -125,7 +125,8 @@ impl Store {
             let kind = TransactionKind::ChangeReferences;
             let mut tx = self.begin_fenced(kind, lease, &ids).await?;
             let existing = tx.fenced_spaces(&ids).await?;
-            let (mut updated, mut deleting) = (Vec::new(), Vec::new());
+            let mut updated = Vec::new();
+            let mut deleting = Vec::new();
             for backup in spaces {
                 let id = backup.space.space;
                 if !existing.contains_key(&id) {

@@ -224,7 +224,8 @@ impl Store {
 }
 
 fn decode_references(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<SpaceReferences>> {
-    let (mut references, mut has_row) = (SpaceReferences::default(), false);
+    let mut references = SpaceReferences::default();
+    let mut has_row = false;
     for row in rows {
         let Some(id) = row.get(0)? else {
             has_row = row.get(3)?;

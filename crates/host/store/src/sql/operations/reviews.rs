@@ -295,7 +295,8 @@ impl Store {
         let op = Operation::new("due_reviews", "maintenance");
         self.run(op, async move {
             let params: Params = &[&now, &limit, &self.backend.shards(), &shards];
-            let (mut lengths, mut due) = (BTreeMap::<u32, usize>::new(), BTreeMap::new());
+            let mut lengths = BTreeMap::<u32, usize>::new();
+            let mut due = BTreeMap::new();
             for row in self.read_all::<Row>(DUE, params).await? {
                 let queue = row.get(3)?;
                 let turn = *lengths
@@ -352,7 +353,8 @@ impl Store {
                 let sql = "DELETE FROM usage_history WHERE id = $1";
                 return tx.execute_and_commit(sql, &[id]).await.map(drop);
             };
-            let (old_bytes, old_idle_at): (u64, Option<u64>) = (row.get(0)?, row.get(1)?);
+            let old_bytes: u64 = row.get(0)?;
+            let old_idle_at: Option<u64> = row.get(1)?;
             let idle_at = old_idle_at.or(idle_at);
             if (bytes, idle_at, sweep_at) != (old_bytes, old_idle_at, row.get(2)?) {
                 let sql =

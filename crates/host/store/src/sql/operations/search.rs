@@ -69,7 +69,8 @@ impl Store {
             }
             let prefix = id_prefix(search.text);
             let after = search.after.map(|id| id.to_string()).unwrap_or_default();
-            let (start, end) = (after.as_str().max(&prefix), format!("{prefix}~"));
+            let start = after.as_str().max(&prefix);
+            let end = format!("{prefix}~");
             let flag = match search.state {
                 None | Some(State::Grace) => true,
                 Some(_) => policy.is_free,
@@ -92,7 +93,8 @@ impl Store {
                 Err(_) if is_unpaid => self.read_all(UNPAID, params).await?,
                 Err(_) => return self.read_intact(ALL_OR_ACTIVE, params).await,
             };
-            let (mut ids, mut found) = (ids.iter(), Vec::new());
+            let mut ids = ids.iter();
+            let mut found = Vec::new();
             while found.len() < limit
                 && let Some(id) = ids.next()
             {

@@ -91,7 +91,8 @@ impl Store {
             let mut tx = self.begin(TransactionKind::Plain).await?;
             let day = day_of(now);
             for event in events {
-                let (space, hash) = (&event.space, &event.hash);
+                let space = &event.space;
+                let hash = &event.hash;
                 if event.action == UserAction::Remove {
                     tx.execute(REMOVE_WRITER, &[space, hash]).await?;
                     continue;

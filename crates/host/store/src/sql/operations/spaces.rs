@@ -350,7 +350,8 @@ pub(super) async fn add_operator_reference(
     tx: &mut Transaction<'_>,
     space: &NewSpace,
 ) -> StoreResult<HostedSpace> {
-    let (id, shard) = (space.space, tx.shard_of(&space.space));
+    let id = space.space;
+    let shard = tx.shard_of(&space.space);
     tx.execute(UPSERT, &[&id, &shard, &space.read_key, &space.constitution])
         .await?;
     let sql = "SELECT deleting_since IS NOT NULL FROM spaces WHERE id = $1";

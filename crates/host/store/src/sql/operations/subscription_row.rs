@@ -86,7 +86,8 @@ pub(super) async fn write_backed_up(
 
 fn encode_details(subscription: &Subscription) -> StoreResult<Vec<u8>> {
     let text = |json: &JsonText| json.as_str().to_owned();
-    let (carry, invoice) = (subscription.carry.as_ref(), subscription.invoice.as_ref());
+    let carry = subscription.carry.as_ref();
+    let invoice = subscription.invoice.as_ref();
     let unknown = subscription.unknown.iter();
     let unknown =
         unknown.map(|(name, member)| (name.clone(), text(&member.json), member.is_sealed));

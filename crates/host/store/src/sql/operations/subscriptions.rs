@@ -238,7 +238,8 @@ impl Store {
         let op = Operation::new("restore_subscriptions", "subscriptions");
         self.run(op, async move {
             let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
-            let (mut restored, mut to_attach) = (0, Vec::new());
+            let mut restored = 0;
+            let mut to_attach = Vec::new();
             for (subscription, space) in backups {
                 let key = RecordKey::subscription(&subscription.id);
                 if records::deleted_revision(&mut tx, &key).await? < Some(subscription.revision)
@@ -473,7 +474,8 @@ pub(super) async fn create_or_revise(
 ) -> StoreResult<()> {
     let revise =
         "UPDATE subscriptions SET revision = revision + 1 WHERE id = $1 RETURNING revision";
-    let (key, new) = (RecordKey::subscription(id), Subscription::new(*id, now));
+    let key = RecordKey::subscription(id);
+    let new = Subscription::new(*id, now);
     // Repeats only if another transaction inserts the row between the two statements.
     loop {
         if let Some(revision) = tx.fetch_optional::<u64>(revise, &[id]).await? {

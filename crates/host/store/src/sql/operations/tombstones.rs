@@ -102,7 +102,8 @@ impl Store {
         let op = Operation::new("insert_deleted_space", "maintenance").with_kind(Space);
         self.run(op, async move {
             self.check_shard(lease, space)?;
-            let (kind, now) = (TransactionKind::ChangeReferences, self.now().await?);
+            let kind = TransactionKind::ChangeReferences;
+            let now = self.now().await?;
             let tx = self.begin_fenced(kind, lease, &[*space]).await?;
             Ok(tx
                 .execute_and_commit(INSERT_DELETED, &[space, &lease.shard, &now])

@@ -259,7 +259,8 @@ impl Store {
                 return Ok(None);
             };
             let extent = |first: usize| -> StoreResult<Extent> {
-                let (count, bytes) = (row.get(first)?, row.get(first + 1)?);
+                let count = row.get(first)?;
+                let bytes = row.get(first + 1)?;
                 Ok(Extent { count, bytes })
             };
             Ok(Some(LoadSize {
@@ -493,8 +494,12 @@ impl Store {
 }
 
 fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<OpenedSpace>> {
-    let (mut sums, mut access, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut space_row, mut has_pending_files, mut outsider_bytes) = (None, false, 0);
+    let mut sums = Vec::new();
+    let mut access = Vec::new();
+    let mut waiting = Vec::new();
+    let mut space_row = None;
+    let mut has_pending_files = false;
+    let mut outsider_bytes = 0;
     let mut dids = DidCache::default();
     for row in rows {
         match row.get(0)? {

@@ -229,7 +229,8 @@ pub(crate) async fn conflicting_batches_are_rejected_and_the_rest_are_committed(
         ..version(3)
     };
     let batch = insert_batch(vec![version(1), stub(2), delete]);
-    let (mut model, mut other_model) = (Model::default(), Model::default());
+    let mut model = Model::default();
+    let mut other_model = Model::default();
     model.apply(&batch);
     commit(store, &lease, space_id, batch).await;
 

@@ -35,7 +35,8 @@ pub(crate) async fn heartbeat(store: &Store, number: u8, leases: &[Lease]) -> Ve
 
 /// Makes the worker's heartbeat and `leases` expire.
 pub(crate) async fn expire(store: &Store, number: u8, leases: &[Lease]) {
-    let (worker, load) = (worker(number), WorkerLoad::default());
+    let worker = worker(number);
+    let load = WorkerLoad::default();
     let renewed = store.heartbeat(&worker, load, leases, Duration::ZERO).await;
     assert_eq!(renewed.unwrap(), leases);
 }

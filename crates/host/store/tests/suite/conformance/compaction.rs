@@ -38,7 +38,8 @@ pub(crate) async fn a_dropped_body_queues_the_space_until_it_is_compacted(store:
     let rows = vec![version(1), version(2), version(3)];
     let ids: Vec<_> = rows.iter().map(|row| row.id).collect();
     commit(store, &lease, space_id, insert_batch(rows)).await;
-    let (one, two) = (segment(5, 1, &ids[..2]), segment(5, 2, &ids[2..]));
+    let one = segment(5, 1, &ids[..2]);
+    let two = segment(5, 2, &ids[2..]);
     store.record_segment(&lease, &space_id, &one).await.unwrap();
     store.record_segment(&lease, &space_id, &two).await.unwrap();
     assert_eq!(spaces_to_compact(store).await, []);

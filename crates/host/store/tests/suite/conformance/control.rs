@@ -21,7 +21,8 @@ pub(crate) async fn expect_changes(store: &Store, expected: &[u32]) {
 
 pub(crate) async fn changes_stay_in_their_scope_until_completed(store: &Store) {
     let is_pending = async |scope| store.has_pending(scope).await.unwrap();
-    let (account, subscription) = (account_of(&space(1)), Scope::Subscription(id(1)));
+    let account = account_of(&space(1));
+    let subscription = Scope::Subscription(id(1));
     let lease = attach_and_lease(store, 1, 1).await;
     assert!(is_pending(subscription).await);
     for number in [6, 7, 8] {

@@ -96,7 +96,9 @@ impl<'store> ModeledSpace<'store> {
     }
 
     async fn record_part(&mut self, file: FileRef, upload: &str, index: u32, tag: &str) -> bool {
-        let (store, lease, space) = (self.store, &self.lease, &self.space);
+        let store = self.store;
+        let lease = &self.lease;
+        let space = &self.space;
         let result = store.record_file_part(lease, space, &file, upload, index, tag);
         let expected = self.model.files.record_part(file, upload, index, tag);
         assert_eq!(result.await.unwrap(), expected);
@@ -104,7 +106,9 @@ impl<'store> ModeledSpace<'store> {
     }
 
     async fn finish_upload(&mut self, file: FileRef, writer: [u8; 16]) -> bool {
-        let (store, lease, space) = (self.store, &self.lease, &self.space);
+        let store = self.store;
+        let lease = &self.lease;
+        let space = &self.space;
         let result = store
             .finish_file_upload(lease, space, &file, writer)
             .await
@@ -122,7 +126,9 @@ impl<'store> ModeledSpace<'store> {
     }
 
     async fn begin_deleting(&mut self, limit: usize) -> Vec<DroppedFile> {
-        let (store, lease, space) = (self.store, &self.lease, &self.space);
+        let store = self.store;
+        let lease = &self.lease;
+        let space = &self.space;
         let started = store
             .begin_deleting_files(lease, space, u64::MAX, limit)
             .await;
@@ -136,7 +142,9 @@ impl<'store> ModeledSpace<'store> {
     }
 
     async fn finish_deleting(&mut self, files: &[FileRef]) {
-        let (store, lease, space) = (self.store, &self.lease, &self.space);
+        let store = self.store;
+        let lease = &self.lease;
+        let space = &self.space;
         let finished = store.finish_deleting_files(lease, space, files).await;
         finished.unwrap();
         self.model.files.finish_deleting(files);
@@ -271,7 +279,8 @@ pub(crate) async fn a_multipart_upload_is_resumable(store: &Store) {
 
 pub(crate) async fn only_one_size_of_a_file_id_is_stored(store: &Store) {
     let mut subject = ModeledSpace::host(store, 1).await;
-    let (one, wrong) = (file(1), with_wrong_size(file(1)));
+    let one = file(1);
+    let wrong = with_wrong_size(file(1));
     subject.commit(batch_with_files(1, &[wrong])).await;
     subject.commit(batch_with_files(2, &[one])).await;
     subject.check().await;
@@ -386,7 +395,8 @@ pub(crate) async fn files_are_deleted_with_their_space(store: &Store) {
             subject.check().await;
         }
     }
-    let (lease, space_id) = (subject.lease, subject.space);
+    let lease = subject.lease;
+    let space_id = subject.space;
     assert!(store.unhost_space(&lease, &space_id).await.unwrap());
     let dropped = store
         .spaces_with_dropped_files(lease.shard, u64::MAX, 9)

@@ -100,7 +100,8 @@ impl FilesModel {
 
     /// Applies a valid batch.
     pub(crate) fn apply(&mut self, batch: &Batch) {
-        let (before, stored) = (self.referenced(), self.stored());
+        let before = self.referenced();
+        let stored = self.stored();
         let is_new = |file: &FileRef| !before.contains(file) && !self.uploads.contains_key(file);
         let withheld = &mut self.withheld;
         let released = batch.released.iter();

@@ -75,7 +75,8 @@ pub(crate) async fn an_expired_lease_can_be_renewed_until_it_is_taken_over(store
 
 /// Asserts that every method that writes under a lease rejects `stale`.
 async fn assert_writes_are_fenced(store: &Store, stale: &Lease) {
-    let (space_id, writer) = (space(1), [7; 16]);
+    let space_id = space(1);
+    let writer = [7; 16];
     let mut changed = new_space(1);
     changed.read_key = Some(super::model::did(0));
     let segment = SegmentRow {

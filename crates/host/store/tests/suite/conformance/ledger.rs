@@ -60,7 +60,8 @@ pub(crate) async fn a_posting_is_appended_once_and_creates_its_subscription(stor
     };
     assert_eq!(append(&[], NOW).await, ["usage"]);
     assert_eq!(store.subscription(&id(1)).await.unwrap(), None);
-    let (first, second) = (payment("a", 100), payment("b", 20));
+    let first = payment("a", 100);
+    let second = payment("b", 20);
     let repeated = [first.clone(), first.clone()];
     assert_eq!(append(&repeated, NOW).await, ["payment"]);
     let created = revision(store, 1).await;
@@ -103,7 +104,8 @@ pub(crate) async fn a_payment_survives_a_concurrent_sweep(store: &Store) {
 
 pub(crate) async fn a_debt_and_its_payments_outlive_the_subscription(store: &Store) {
     pay(store, 1, "a", 20, NOW).await.unwrap();
-    let (later, revision) = (NOW + 100 * DAY, revision(store, 1).await);
+    let later = NOW + 100 * DAY;
+    let revision = revision(store, 1).await;
     let deleted = store.delete_subscription(&id(1), revision, 0).await;
     assert!(deleted.unwrap());
     assert_eq!(pay(store, 1, "a", 20, later).await.unwrap(), []);

@@ -198,7 +198,8 @@ pub(crate) async fn readers_never_see_a_partial_commit(store: &Store) {
 pub(crate) async fn a_cancelled_commit_is_atomic(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let mut model = Model::default();
-    let (mut committed, mut aborted) = (0, 0);
+    let mut committed = 0;
+    let mut aborted = 0;
     for round in 0..80 {
         let batch = insert_batch((0..50).map(|index| version(round * 100 + index)).collect());
         let batches = [SpaceBatch::new(space_id, batch)];

@@ -58,7 +58,8 @@ pub(crate) async fn concurrent_recipients_respect_the_limits(store: &Store) {
 
 pub(crate) async fn a_recipient_is_claimed_updated_restored_and_removed(store: &Store) {
     let row = recipient(1);
-    let (id, key) = (&row.id, &RecordKey::recipient(&row.id));
+    let id = &row.id;
+    let key = &RecordKey::recipient(&row.id);
     let pending = async || store.pending_backup(key).await.unwrap();
     let read = async || {
         let row = store.recipient(id).await.unwrap()?;

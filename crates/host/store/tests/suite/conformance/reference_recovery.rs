@@ -106,7 +106,8 @@ pub(crate) async fn nothing_is_orphaned_while_a_suspended_account_may_reference_
 }
 
 pub(crate) async fn a_carry_space_known_only_from_a_subscription_backup_is_restored(store: &Store) {
-    let (existing, mut deleted_backup) = (subscription_backup(2, 2), subscription_backup(3, 3));
+    let existing = subscription_backup(2, 2);
+    let mut deleted_backup = subscription_backup(3, 3);
     let lease = attach_and_lease(store, 2, 2).await;
     let created = store.subscription(&id(2)).await.unwrap().unwrap();
     attach_and_lease(store, 3, 3).await;

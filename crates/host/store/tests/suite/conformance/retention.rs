@@ -109,7 +109,8 @@ pub(crate) async fn a_deleted_pass_retains_its_space_unless_another_hosts_it(sto
         (hosted_numbers(store).await, delete_at(store, 7).await),
         (vec![1, 2], None)
     );
-    let (carry_space, passed) = (space(2), space(7));
+    let carry_space = space(2);
+    let passed = space(7);
     let change = async |change| {
         store
             .change_passes(&carry_space, &[(passed, change)], 9)
@@ -152,7 +153,8 @@ pub(crate) async fn removed_accounts_are_reported_and_forgotten_once_the_space_i
     store: &Store,
 ) {
     let lease = attach_and_lease(store, 1, 1).await;
-    let (carry_space, passed) = (space(1), space(7));
+    let carry_space = space(1);
+    let passed = space(7);
     let removed = BTreeSet::from([(account_of(&carry_space), true)]);
     let is_removed = async || store.usage(&carry_space).await.unwrap().passed[0].is_removed;
     add_pass(store, &lease, 1, &pass_target(7)).await;

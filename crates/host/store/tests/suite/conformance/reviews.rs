@@ -35,7 +35,8 @@ fn free_tier() -> Policy {
 
 /// Finishes the reviews that are due at `now`, and asserts that they are those of `expected`.
 async fn expect_due(store: &Store, now: u64, expected: &[SubscriptionId]) {
-    let (mut found, mut expected) = (Vec::new(), expected.to_vec());
+    let mut found = Vec::new();
+    let mut expected = expected.to_vec();
     for review in store.due_reviews(now, 99).await.unwrap() {
         store.finish_review(&review, None).await.unwrap();
         found.push(review.id);
@@ -214,7 +215,8 @@ pub(crate) async fn a_notice_keeps_its_dates_until_it_clears(store: &Store) {
 
 pub(crate) async fn a_withheld_space_keeps_its_size_after_its_deletion(store: &Store) {
     let lease = attach_and_lease(store, 1, 1).await;
-    let (carry_space, passed) = (space(1), space(7));
+    let carry_space = space(1);
+    let passed = space(7);
     add_pass(store, &lease, 1, &pass_target(7)).await;
     let change = async |change| {
         store

@@ -163,7 +163,8 @@ pub(crate) async fn a_quarantined_copy_is_deleted_after_a_clean_scrub(store: &St
     commit(store, &lease, space_id, insert_batch(vec![version(1)])).await;
     store.mark_restored(&lease, &space_id, &[]).await.unwrap();
     let only_in_copy = async || {
-        let (mut cursor, mut ids) = (QuarantineCursor::default(), Vec::new());
+        let mut cursor = QuarantineCursor::default();
+        let mut ids = Vec::new();
         while let Some(batch) = store
             .next_quarantined(&space_id, &mut cursor)
             .await

@@ -117,7 +117,8 @@ pub(crate) async fn a_search_matches_id_prefixes_accounts_and_spaces(store: &Sto
         let found = search(store, criteria, &Policy::paid(), NOW).await;
         assert_eq!(found, expected, "{text}");
     };
-    let (account_id, space_id) = (id(0).to_string(), id(2).to_string());
+    let account_id = id(0).to_string();
+    let space_id = id(2).to_string();
     for state in [None, Some(State::Lapsed)] {
         assert_finds("", state, &[0, 1, 2, 3]).await;
         assert_finds("space:", state, &[1, 2, 3]).await;

@@ -427,7 +427,8 @@ pub(crate) async fn a_failed_change_does_not_affect_the_rest_of_its_backup_batch
     }
     let lease = lease.unwrap();
     let term = lease.term + 1;
-    let (wrong, row) = (store::Lease { term, ..lease }, segment(1, &[version(1).id]));
+    let wrong = store::Lease { term, ..lease };
+    let row = segment(1, &[version(1).id]);
     let spaces = [1, 2, 3, 4].map(space);
     // One task polls all four, so they are queued before the backup batch starts.
     let results = tokio::join!(

@@ -195,7 +195,8 @@ pub(crate) async fn only_one_of_two_concurrent_writes_succeeds(store: &Store) {
         let accepted = [request(2 * round, NOW), request(2 * round + round % 2, NOW)];
         let change = |accepted| write(store, &subscription, Some(round), Some(accepted));
         let (one, other) = tokio::join!(change(&accepted[0]), change(&accepted[1]));
-        let (one, other) = (one.unwrap(), other.unwrap());
+        let one = one.unwrap();
+        let other = other.unwrap();
         let loser = match round % 2 {
             0 => WriteOutcome::Replayed,
             _ => WriteOutcome::Conflict,
@@ -213,7 +214,8 @@ pub(crate) async fn subscriptions_are_paginated_by_id(store: &Store) {
         write(store, subscription, None, None).await.unwrap();
     }
     all.sort_by_key(|subscription| subscription.id.to_string());
-    let (mut found, mut after) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut after = None;
     loop {
         let page = store.subscriptions(after.as_ref(), 3).await.unwrap();
         assert!(page.len() <= 3);
@@ -357,7 +359,8 @@ impl Model {
             });
             assert_eq!([totals.active, totals.grace, totals.lapsed], expected);
         }
-        let (mut found, mut after) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut after = None;
         loop {
             let page = store.pending_backups(after.as_ref(), 3, false).await;
             let page = page.unwrap();

@@ -116,7 +116,8 @@ async fn new_connections_use_rotated_secrets() {
 #[tokio::test]
 #[ignore = "needs Postgres"]
 async fn connections_to_a_demoted_primary_are_replaced_after_one_failure() {
-    let (old, new) = (Server::start(), Server::start());
+    let old = Server::start();
+    let new = Server::start();
     for (server, name) in [(&old, "old"), (&new, "new")] {
         migrate_and_open(server, 1)
             .await

@@ -161,7 +161,8 @@ struct CommitFixture {
 
 /// Stores `existing` versions in advance, besides those that lose or gain a body.
 async fn prepare_commit(store: &Store, existing: u64) -> CommitFixture {
-    let (mut models, mut lease) = ([Model::default(), Model::default()], None);
+    let mut models = [Model::default(), Model::default()];
+    let mut lease = None;
     for (number, model) in (0..).zip(&mut models) {
         let (space, acquired) = host_space(store, number).await;
         let existing = (100..100 + existing).map(version);

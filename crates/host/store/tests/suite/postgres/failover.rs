@@ -49,7 +49,8 @@ async fn commit_until_waiting(
 ) -> (JoinHandle<Result<(), StoreError>>, u64) {
     // The server applies the setting asynchronously.
     for number in 0.. {
-        let (store, batch): (_, Batch) = (Arc::clone(store), insert_batch(vec![version(number)]));
+        let store = Arc::clone(store);
+        let batch: Batch = insert_batch(vec![version(number)]);
         let task = tokio::spawn(async move {
             store
                 .commit(&[lease], &batch_for(space(1), batch))
@@ -176,7 +177,8 @@ async fn a_trigger_that_warns_fails_no_write() {
 
 /// Two servers with a property that names each.
 async fn old_and_new() -> (Server, Server) {
-    let (old, new) = (Server::start(), Server::start());
+    let old = Server::start();
+    let new = Server::start();
     for (server, name) in [(&old, "old"), (&new, "new")] {
         let store = migrate_and_open(server, 1).await;
         store.init_host_property("server", name).await.unwrap();

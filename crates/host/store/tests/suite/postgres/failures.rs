@@ -110,7 +110,8 @@ async fn acknowledged_commits_survive_a_server_crash() {
         // Crash during commits.
         let last = insert_batch(vec![version(round * 1_000 + 999)]);
         let committing = tokio::spawn({
-            let (store, last) = (Arc::clone(&store), last.clone());
+            let store = Arc::clone(&store);
+            let last = last.clone();
             async move {
                 for number in 100..140 {
                     let batch = insert_batch(vec![version(round * 1_000 + number)]);
@@ -268,7 +269,8 @@ async fn a_value_that_only_postgres_rejects_fails_only_its_batch() {
     let results = store.commit(&[lease], &batches).await.unwrap();
     assert!(results[0].is_ok() && results[2].is_ok() && results[3].is_ok());
     assert!(matches!(results[1], Err(BatchError::Conflict(_))));
-    let (mut model, mut other_model) = (Model::default(), Model::default());
+    let mut model = Model::default();
+    let mut other_model = Model::default();
     model.apply(&good[0]);
     model.apply(&good[2]);
     other_model.apply(&good[1]);

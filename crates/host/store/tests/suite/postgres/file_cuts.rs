@@ -64,7 +64,8 @@ async fn upload_progress_writes_are_atomic_when_cut() {
         .assert_atomic(
             with_partial_upload,
             async |store, (lease, _)| {
-                let (space_id, one) = (space(1), file(1));
+                let space_id = space(1);
+                let one = file(1);
                 let started = store.begin_file_upload(lease, &space_id, &one, [6; 16], None);
                 started.await.map(drop)
             },
@@ -84,7 +85,8 @@ async fn upload_progress_writes_are_atomic_when_cut() {
         .assert_atomic(
             with_partial_upload,
             async |store, (lease, _)| {
-                let (space_id, one) = (space(1), file(1));
+                let space_id = space(1);
+                let one = file(1);
                 let recorded = store.record_file_part(lease, &space_id, &one, UPLOAD, 1, "tag");
                 recorded.await.map(drop)
             },

@@ -191,7 +191,8 @@ fn batch_with_files(versions: Range<u64>) -> Batch {
 
 /// Runs every statement on files, using `count` versions starting at number `from`.
 async fn exercise_files(store: &Store, space_id: ContentId, lease: &Lease, from: u64, count: u64) {
-    let (writer, upload) = ([7; 16], "upload");
+    let writer = [7; 16];
+    let upload = "upload";
     store.files_to_fetch(&space_id, None, 10).await.unwrap();
     commit(store, lease, space_id, batch_with_files(from..from + count)).await;
     for number in from..from + count {
@@ -386,14 +387,16 @@ async fn exercise_audit_log(store: &Store, count: u64) {
 
 /// Runs every statement on reviews, using subscription and carry space number `from`.
 async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
-    let (id, carry_space) = (id(from), space(from));
+    let id = id(from);
+    let carry_space = space(from);
     let withhold = withhold(1);
     let changes = [withhold, PassChange::Release, PassChange::Resume].map(|each| (passed, each));
     store
         .change_passes(&carry_space, &changes, 0)
         .await
         .unwrap();
-    let (account, notice) = (account_of(&carry_space), QuotaNotice { since: 1, until: 2 });
+    let account = account_of(&carry_space);
+    let notice = QuotaNotice { since: 1, until: 2 };
     store.renew_quota_notice(&account, notice, 3).await.unwrap();
     store.request_reviews_for_space(&passed).await.unwrap();
     store.request_reviews_for_resized(0).await.unwrap();
@@ -576,7 +579,8 @@ async fn exercise_payers(store: &Store, lease: &Lease, from: u32, passed: Conten
 
 /// Adds and removes a pass for a carry space, and then prunes its non-system collections.
 async fn exercise_pruning(store: &Store, lease: &Lease, from: u32, count: u32) {
-    let (space_id, other) = (space(from), from + count + 2);
+    let space_id = space(from);
+    let other = from + count + 2;
     attach_and_lease(store, other, other).await;
     add_pass(store, lease, other, &pass_target(from)).await;
     let number = u64::from(from) * 1_000;

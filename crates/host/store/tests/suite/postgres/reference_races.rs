@@ -29,10 +29,8 @@ const SUBSCRIPTIONS: u32 = 4;
 /// Runs one random operation, which must be valid in any state.
 async fn random_operation(store: &Store, lease: &Lease, seed: u64) -> Result<(), StoreError> {
     let rng = &mut StdRng::seed_from_u64(seed);
-    let (number, carry_space) = (
-        rng.random_range(0..SPACES),
-        rng.random_range(0..CARRY_SPACES),
-    );
+    let number = rng.random_range(0..SPACES);
+    let carry_space = rng.random_range(0..CARRY_SPACES);
     let subscription = id(rng.random_range(0..SUBSCRIPTIONS));
     let flag = rng.random_bool(0.5);
     match rng.random_range(0..15) {

@@ -78,7 +78,8 @@ async fn a_commit_across_shards_needs_every_lease_and_is_counted_in_every_shard(
     let mut session = SqlSession::connect(&server).await;
     let batch = insert_batch(vec![version(1)]);
     // Enough rows for COPY, and several spaces per shard.
-    let (mut leases, mut batches) = (BTreeMap::new(), Vec::new());
+    let mut leases = BTreeMap::new();
+    let mut batches = Vec::new();
     for number in 0..150 {
         let (space_id, lease) = host_space(&store, number).await;
         leases.insert(lease.shard, lease);
@@ -117,7 +118,8 @@ async fn a_commit_across_shards_blocks_the_takeover_of_each() {
     let server = Server::start();
     let store = migrate_and_open(&server, SHARDS).await;
     let mut session = SqlSession::connect(&server).await;
-    let (mut leases, mut batches) = (Vec::new(), Vec::new());
+    let mut leases = Vec::new();
+    let mut batches = Vec::new();
     for number in 0..3 {
         let (space_id, lease) = host_space(&store, number).await;
         leases.push(lease);

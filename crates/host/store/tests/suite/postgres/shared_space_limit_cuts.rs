@@ -20,7 +20,8 @@ async fn limit_writes_are_atomic_when_cut() {
         )
         .await;
 
-    let (stopped, forgotten) = (limit(Stage::Stopped), limit(Stage::Forgotten));
+    let stopped = limit(Stage::Stopped);
+    let forgotten = limit(Stage::Forgotten);
     harness
         .assert_atomic(
             async |store| {

@@ -221,10 +221,8 @@ async fn a_database_that_is_not_in_utf8_is_refused_by_name() {
 #[tokio::test]
 #[ignore = "needs Postgres"]
 async fn logical_replication_through_the_partition_roots_applies_updates() {
-    let (primary, replica) = (
-        Server::with_settings(&["wal_level=logical"]),
-        Server::start(),
-    );
+    let primary = Server::with_settings(&["wal_level=logical"]);
+    let replica = Server::start();
     for server in [&primary, &replica] {
         migrate(&options(server), Some(1)).await.unwrap();
     }

@@ -169,7 +169,8 @@ impl SpaceAccount {
         }
         let wait = async {
             let urgency = Urgency::of_size(bytes);
-            let (cause, weight) = (Cause::Storage(is_from_member), bytes * RECORD_BYTE_WEIGHT);
+            let cause = Cause::Storage(is_from_member);
+            let weight = bytes * RECORD_BYTE_WEIGHT;
             self.wait_for_rate(cause, urgency, weight).await;
             self.wait_to_write(self.segments_for(bytes), is_from_member, urgency)
                 .await;
@@ -201,7 +202,8 @@ impl SpaceAccount {
 
     /// Reserves storage for a part of a file. `None` if it does not fit, or the database fails.
     pub(crate) async fn reserve_part(self: &Arc<Self>, bytes: u64) -> Option<Uploading> {
-        let (mut storage, wanted) = (self.storage.lock().await, Wanted::part(bytes));
+        let mut storage = self.storage.lock().await;
+        let wanted = Wanted::part(bytes);
         self.forget_committed(&mut storage, 0);
         if !self.reserve(&mut storage, wanted).await.ok()? {
             self.record_refusal(wanted, None);
@@ -265,7 +267,9 @@ impl SpaceAccount {
 
         self.current_payers(FRESH_PAYERS).await?;
         let mut demands = demands(versions, &files);
-        let (mut records, mut bytes, mut new_files) = (BTreeSet::new(), 0, BTreeSet::new());
+        let mut records = BTreeSet::new();
+        let mut bytes = 0;
+        let mut new_files = BTreeSet::new();
         // Records without files come first, because they may use room that files may not.
         for purpose in [Purpose::Records, Purpose::Files] {
             let is_candidate =
@@ -275,7 +279,8 @@ impl SpaceAccount {
             }
             let room = self.room(purpose, is_from_member).await?;
             let room = room.saturating_sub(self.unstored(storage));
-            let (mut fitting, mut size) = (Vec::new(), 0_u64);
+            let mut fitting = Vec::new();
+            let mut size = 0_u64;
             for (key, demand) in demands.iter().filter(|(_, demand)| is_candidate(demand)) {
                 let needed =
                     size_of_files(demand.files.difference(&new_files)).saturating_add(demand.bytes);
@@ -371,7 +376,8 @@ impl SpaceAccount {
 
     /// The bytes that fit, or `u64::MAX`. Files must also fit a fixed quota (08 §17.1).
     async fn room(&self, purpose: Purpose, is_from_member: bool) -> Result<u64, StoreError> {
-        let (store, mut best) = (&self.accounts.store, StorageRoom::default());
+        let store = &self.accounts.store;
+        let mut best = StorageRoom::default();
         for payer in &*self.current_payers(PAYERS_TTL).await? {
             let Some(request) = self.request(payer, purpose, 0) else {
                 best = StorageRoom {
@@ -426,7 +432,8 @@ impl SpaceAccount {
         {
             return Ok(false);
         }
-        let (store, payers) = (&self.accounts.store, self.current_payers(PAYERS_TTL).await?);
+        let store = &self.accounts.store;
+        let payers = self.current_payers(PAYERS_TTL).await?;
         if let Some(payer) = payers.iter().find(|it| it.ceiling().is_none()) {
             let id = Some(payer.usage.payer());
             if payers.len() > 1 && storage.taken_over_by != id {
@@ -546,7 +553,8 @@ fn demands<'a>(
     let mut by_key = BTreeMap::<_, Demand>::new();
     for version in versions {
         let demand = by_key.entry(version.checked.version.key()).or_default();
-        let (bytes, mut files) = (version.bytes() as u64, files_of(version));
+        let bytes = version.bytes() as u64;
+        let mut files = files_of(version);
         files.retain(|file| new_files.contains(file));
         demand.bytes += bytes;
         demand.change_bytes += if version.is_small_change() { bytes } else { 0 };

@@ -54,7 +54,8 @@ impl SpaceAccount {
     /// Counts the bucket writes for `objects` objects that cannot wait. Beyond the allowance, they
     /// delay the payer's next writes.
     pub(crate) fn charge_objects(&self, objects: u64) {
-        let (traffic, writes) = (Traffic::BucketWrites, objects * WRITES_PER_OBJECT);
+        let traffic = Traffic::BucketWrites;
+        let writes = objects * WRITES_PER_OBJECT;
         if let Some((payer, _)) = self.slowing_payer(Cause::Allowance(traffic, true)) {
             payer.charge_rate(writes * BYTES_PER_WRITE);
         }
@@ -64,7 +65,8 @@ impl SpaceAccount {
     /// Counts the bucket writes for `objects` objects. Beyond the allowance, first waits for the
     /// minimum rate, even if there are no objects.
     pub(super) async fn wait_to_write(&self, objects: u64, is_member: bool, urgency: Urgency) {
-        let (traffic, writes) = (Traffic::BucketWrites, objects * WRITES_PER_OBJECT);
+        let traffic = Traffic::BucketWrites;
+        let writes = objects * WRITES_PER_OBJECT;
         if !self.try_charge(&mut self.state.lock(), traffic, writes, is_member) {
             let cause = Cause::Allowance(traffic, is_member);
             self.wait_for_rate(cause, urgency, writes * BYTES_PER_WRITE)
@@ -84,7 +86,8 @@ impl SpaceAccount {
 
     /// Records that the segments for `bytes` of versions were charged.
     pub(super) fn add_unflushed(&self, bytes: u64) {
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         if state.flush_at.is_none_or(|at| at <= now) {
             (state.flush_at, state.unflushed) = (Some(now + self.accounts.flush_after), 0);
         }
@@ -95,7 +98,8 @@ impl SpaceAccount {
     /// many turns, so that it delays nothing else for long.
     pub(super) async fn wait_for_rate(&self, cause: Cause, urgency: Urgency, mut bytes: u64) {
         while let Some((payer, scope)) = self.slowing_payer(cause) {
-            let (rate, priority) = (payer.usage.rate(), Priority::new(scope, urgency));
+            let rate = payer.usage.rate();
+            let priority = Priority::new(scope, urgency);
             let _first_in_line = rate.queue(priority).await;
             loop {
                 let delay = rate.delay(priority);

@@ -47,7 +47,8 @@ fn parent_of(node: &Node) -> Option<Node> {
 
 /// The nodes from a submitter's lane down to its peer.
 fn path(from: &Submitter) -> [Node; 4] {
-    let (space, principal) = (Some(from.space), Some(from.principal));
+    let space = Some(from.space);
+    let principal = Some(from.principal);
     [
         (from.lane, None, None, None),
         (from.lane, space, None, None),
@@ -226,7 +227,8 @@ proptest! {
             let (peer, cost) = queue.pop().unwrap();
             left[peer as usize] -= 1;
             service[peer as usize] += cost;
-            let (min, max) = (service.iter().min().unwrap(), service.iter().max().unwrap());
+            let min = service.iter().min().unwrap();
+            let max = service.iter().max().unwrap();
             prop_assert!(max - min < 50, "{service:?}");
         }
     }

@@ -214,7 +214,8 @@ impl<'a> Segments<'a> {
         let pending = std::mem::take(&mut self.pending).into_iter();
         let mut incomplete: Vec<(ListedSegment, usize)> =
             pending.map(|segment| (segment, 0)).collect();
-        let (mut faults, mut unstored) = (Faults::default(), 0);
+        let mut faults = Faults::default();
+        let mut unstored = 0;
         loop {
             let mut made_progress = false;
             let fetches = futures::stream::iter(std::mem::take(&mut incomplete));
@@ -277,7 +278,8 @@ impl<'a> Segments<'a> {
         missing: &mut usize,
     ) -> Result<bool, RestoreError> {
         let Feed { source, space, .. } = self.feed;
-        let (mut cursor, mut has_stored) = (QuarantineCursor::default(), false);
+        let mut cursor = QuarantineCursor::default();
+        let mut has_stored = false;
         *missing = 0;
         while let Some(mut batch) = source.store.next_quarantined(space, &mut cursor).await? {
             batch.retain(|it| !self.removed.contains(&it.id));

@@ -37,7 +37,8 @@ fn writer_folder(root: &Path, writer: u8) -> PathBuf {
 
 /// Stores `content` and `list` as another writer's copy of `file`.
 fn put_copy(root: &Path, writer: u8, file: &[u8], content: &[u8], list: &[u8]) {
-    let (folder, id) = (writer_folder(root, writer), named_file(file).id);
+    let folder = writer_folder(root, writer);
+    let id = named_file(file).id;
     std::fs::create_dir_all(&folder).unwrap();
     for (name, bytes) in [(format!("{id}.list"), list), (id.to_string(), content)] {
         std::fs::write(root.join("staged"), bytes).unwrap();
@@ -60,7 +61,8 @@ fn corrupt(bytes: &[u8], offset: usize) -> Vec<u8> {
 }
 
 async fn is_stored(host: &TestWorker, file: &[u8]) -> bool {
-    let (space, id) = (space(&[&key(1)], &[]).id(), named_file(file).id);
+    let space = space(&[&key(1)], &[]).id();
+    let id = named_file(file).id;
     host.store.stored_file(&space, &id).await.unwrap().is_some()
 }
 
@@ -84,7 +86,8 @@ async fn a_late_file_is_assembled_from_damaged_copies_without_a_peer() {
     let file = file_contents(PART + 10, 1);
     let mut fixture = Fixture::start(config(), &[]).await;
     fixture.reference_and_leave(&[&file]).await;
-    let (root, list) = (fixture.host.folder.path().to_owned(), chunk_list(&file));
+    let root = fixture.host.folder.path().to_owned();
+    let list = chunk_list(&file);
     put_copy(&root, 1, &file, &file[..PART], &list);
     put_copy(&root, 2, &file, &corrupt(&file, PART), &list);
     eventually!(fixture.recorded_chunks(&file).await == PART / CHUNK_SIZE as usize);
@@ -105,7 +108,8 @@ async fn a_late_file_is_assembled_from_damaged_copies_without_a_peer() {
 
 #[tokio::test]
 async fn a_peer_supplies_a_file_whose_only_copy_is_corrupt() {
-    let (damaged, intact) = (file_contents(300_000, 2), file_contents(10, 3));
+    let damaged = file_contents(300_000, 2);
+    let intact = file_contents(10, 3);
     let mut fixture = Fixture::start(config(), std::slice::from_ref(&damaged)).await;
     let root = fixture.host.folder.path().to_owned();
     put_copy(
@@ -136,7 +140,8 @@ async fn copies_stay_within_the_file_quota() {
         ..EngineConfig::default()
     });
     let mut fixture = Fixture::start(WorkerConfig { engine, ..config() }, &[]).await;
-    let (root, last) = (fixture.host.folder.path().to_owned(), file_contents(10, 7));
+    let root = fixture.host.folder.path().to_owned();
+    let last = file_contents(10, 7);
     for file in &files {
         put_intact(&root, 1, file);
     }
@@ -156,10 +161,12 @@ async fn copies_stay_within_the_file_quota() {
 
 #[tokio::test]
 async fn nothing_is_copied_while_the_subscriber_is_over_quota() {
-    let (file, folder) = (file_contents(10, 11), tempfile::tempdir().unwrap());
+    let file = file_contents(10, 11);
+    let folder = tempfile::tempdir().unwrap();
     let metered = Arc::new(MeteredBucket::new(objects(&folder).await));
     let start = hosting::Fixture::start_with_bucket(folder, config(), true, metered.clone());
-    let (mut fixture, mut account) = (start.await, hosting::Account::new(1));
+    let mut fixture = start.await;
+    let mut account = hosting::Account::new(1);
     let space = space(&[&key(1)], &[]);
     fixture.host_space(&mut account, &space).await;
     let mut signer = VersionSigner::new(key(1), &space);
@@ -186,7 +193,8 @@ async fn nothing_is_copied_while_the_subscriber_is_over_quota() {
 
 #[tokio::test]
 async fn peers_cause_no_listings() {
-    let (file, folder) = (file_contents(10, 8), tempfile::tempdir().unwrap());
+    let file = file_contents(10, 8);
+    let folder = tempfile::tempdir().unwrap();
     let metered = Arc::new(MeteredBucket::new(objects(&folder).await));
     let provider = FlakyBucket::without_faults(metered.clone() as Arc<dyn bucket::ObjectBackend>);
     let config = WorkerConfig {
@@ -194,7 +202,8 @@ async fn peers_cause_no_listings() {
         ..config()
     };
     let mut fixture = Fixture::start_with_bucket(folder, config, provider, &[]).await;
-    let (named, id) = (named_file(&file), RequestId::from(7));
+    let named = named_file(&file);
+    let id = RequestId::from(7);
     for number in 0..30 {
         fixture.reference(&format!("r{number}"), &[named]).await;
         fixture.host.front.next_stored(1).await;
@@ -247,7 +256,8 @@ async fn a_new_lease_copies_files_even_if_the_bucket_is_not_polled() {
 
 #[tokio::test]
 async fn listings_back_off_while_no_file_is_found() {
-    let (file, folder) = (file_contents(10, 13), tempfile::tempdir().unwrap());
+    let file = file_contents(10, 13);
+    let folder = tempfile::tempdir().unwrap();
     let metered = Arc::new(MeteredBucket::new(objects(&folder).await));
     let provider = FlakyBucket::without_faults(metered.clone() as Arc<dyn bucket::ObjectBackend>);
     let mut fixture = Fixture::start_with_bucket(folder, config(), provider, &[]).await;

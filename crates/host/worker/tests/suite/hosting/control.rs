@@ -37,7 +37,8 @@ struct Cluster {
 
 impl Cluster {
     async fn new() -> Cluster {
-        let (server, folder) = (Server::start(), tempfile::tempdir().unwrap());
+        let server = Server::start();
+        let folder = tempfile::tempdir().unwrap();
         let options = PostgresOptions::new(&server.url(), 8, HOUR).unwrap();
         migrate(&options, Some(SHARDS)).await.unwrap();
         let store = Arc::new(Store::open_postgres(&options).await.unwrap());
@@ -65,7 +66,8 @@ impl Cluster {
             verify_threads: 1,
             ..WorkerConfig::default()
         };
-        let (folder, bucket) = (tempfile::tempdir().unwrap(), Arc::new(self.bucket.clone()));
+        let folder = tempfile::tempdir().unwrap();
+        let bucket = Arc::new(self.bucket.clone());
         TestWorker::start_with(folder, config, stores, Holder([id; 16]), bucket).await
     }
 
@@ -97,7 +99,8 @@ impl Cluster {
 #[ignore = "needs Postgres"]
 async fn passes_suspension_and_detach_reach_another_workers_peers() {
     let cluster = Cluster::new().await;
-    let (store, control) = (&cluster.store, &cluster.control);
+    let store = &cluster.store;
+    let control = &cluster.control;
     let mut workers = cluster.two_workers().await;
     let mut account = Account::new(1);
     let carry = NewSpace::from(&account.carry);
@@ -150,7 +153,8 @@ async fn passes_suspension_and_detach_reach_another_workers_peers() {
 #[ignore = "needs Postgres"]
 async fn a_dead_owner_delays_only_its_own_shard_and_its_successor_finishes_the_work() {
     let cluster = Cluster::new().await;
-    let (store, control) = (&cluster.store, &cluster.control);
+    let store = &cluster.store;
+    let control = &cluster.control;
     let dead = store
         .acquire_leases(Holder([9; 16]), &[Shard(0)], HOUR)
         .await
@@ -184,7 +188,8 @@ async fn a_dead_owner_delays_only_its_own_shard_and_its_successor_finishes_the_w
 #[ignore = "needs Postgres"]
 async fn flush_and_pause_cover_all_workers_and_a_hung_flush_delays_no_other_change() {
     let cluster = Cluster::new().await;
-    let (store, control) = (&cluster.store, &cluster.control);
+    let store = &cluster.store;
+    let control = &cluster.control;
     let mut workers = cluster.two_workers().await;
     for host in &mut workers {
         let [(space, mut signer)] = cluster.spaces(|shard| host.worker.owns_shard(shard));
@@ -206,7 +211,8 @@ async fn flush_and_pause_cover_all_workers_and_a_hung_flush_delays_no_other_chan
         .bucket
         .break_puts(&hung.id().to_string(), PutFault::Hang);
     control.host_space(&NewSpace::from(&hung)).await.unwrap();
-    let (flusher, pauser) = (control.clone(), control.clone());
+    let flusher = control.clone();
+    let pauser = control.clone();
     let flush = tokio::spawn(async move { flusher.flush().await });
     eventually!(cluster.bucket.broken_puts() > 0);
 

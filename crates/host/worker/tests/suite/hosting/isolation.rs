@@ -65,7 +65,8 @@ impl Club {
     /// A new record of 200 kB.
     fn record(&mut self, seen: &[ContentId]) -> Object {
         self.written += 1;
-        let (name, text) = (format!("r{}", self.written), "x".repeat(200_000));
+        let name = format!("r{}", self.written);
+        let text = "x".repeat(200_000);
         self.signer
             .write_with_seen(&Draft::first(&name, &text), seen)
     }
@@ -103,7 +104,8 @@ impl Club {
 
 #[tokio::test]
 async fn records_stop_at_the_ceiling_and_resume_after_a_delete() {
-    let (mut fixture, mut account) = (start(config()).await, Account::new(1));
+    let mut fixture = start(config()).await;
+    let mut account = Account::new(1);
     let mut club = Club::host(&mut fixture, &mut account, 2).await;
     let (stored, discarded) = club.fill(&mut fixture).await;
     let bytes = fixture.store.bytes_used(&club.space.id()).await.unwrap();
@@ -118,7 +120,8 @@ async fn records_stop_at_the_ceiling_and_resume_after_a_delete() {
 
 #[tokio::test]
 async fn concurrent_uploads_to_many_spaces_share_one_ceiling() {
-    let (mut fixture, mut account) = (start(config()).await, Account::new(1));
+    let mut fixture = start(config()).await;
+    let mut account = Account::new(1);
     let mut clubs = Vec::new();
     for number in 2..8 {
         clubs.push(Club::host(&mut fixture, &mut account, number).await);
@@ -146,7 +149,8 @@ async fn concurrent_uploads_to_many_spaces_share_one_ceiling() {
 
 #[tokio::test]
 async fn waiting_versions_count_toward_the_ceiling_and_expire_after_the_retention() {
-    let (mut fixture, mut account) = (start(config()).await, Account::new(1));
+    let mut fixture = start(config()).await;
+    let mut account = Account::new(1);
     let mut club = Club::host(&mut fixture, &mut account, 2).await;
     for _ in 0..30 {
         let record = club.record(&[ContentId::of(b"missing")]);
@@ -181,7 +185,8 @@ async fn waiting_versions_count_toward_the_ceiling_and_expire_after_the_retentio
 
 #[tokio::test]
 async fn a_full_carry_space_takes_only_deletes_until_there_is_room() {
-    let (mut fixture, mut account) = (Fixture::start().await, Account::new(1));
+    let mut fixture = Fixture::start().await;
+    let mut account = Account::new(1);
     let first = Club::host(&mut fixture, &mut account, 2).await;
     let grow = async |fixture: &Fixture, bytes: i64| {
         let sql = format!("UPDATE spaces SET bytes = bytes + {bytes} WHERE is_carry_space");
@@ -200,11 +205,13 @@ async fn a_full_carry_space_takes_only_deletes_until_there_is_room() {
 
 #[tokio::test]
 async fn a_version_with_a_file_over_a_fixed_quota_is_stored_once_the_quota_is_raised() {
-    let (mut fixture, mut account) = (Fixture::start().await, Account::new(1));
+    let mut fixture = Fixture::start().await;
+    let mut account = Account::new(1);
     let mut club = Club::host(&mut fixture, &mut account, 2).await;
     fixture.set_quota(&account, Some(1)).await;
     let contents = [file_contents(10, 1)];
-    let (draft, file) = (Draft::first("a", "file"), named_file(&contents[0]));
+    let draft = Draft::first("a", "file");
+    let file = named_file(&contents[0]);
     let version = version_with_files(&mut club.signer, &draft, &[file]);
     fixture = Fixture::start_with(fixture.stop().await, config(), true).await;
     fixture
@@ -226,9 +233,12 @@ async fn a_quadratic_replay_runs_in_many_steps_and_is_charged_at_each_opening() 
         ..EngineConfig::default()
     });
     let config = WorkerConfig { engine, ..config() };
-    let (mut fixture, mut account) = (start(config.clone()).await, Account::new(1));
+    let mut fixture = start(config.clone()).await;
+    let mut account = Account::new(1);
     let mut club = Club::host(&mut fixture, &mut account, 2).await;
-    let (space, actor, target) = (club.space.id(), key(7), key(8).did());
+    let space = club.space.id();
+    let actor = key(7);
+    let target = key(8).did();
     let conditions: Vec<_> = (0..40).map(|n| format!(r#"["!=",".","x{n}"]"#)).collect();
     let grant = |nonce| {
         format!(
@@ -238,7 +248,8 @@ async fn a_quadratic_replay_runs_in_many_steps_and_is_charged_at_each_opening() 
             conditions.join(",")
         )
     };
-    let (mut history, mut seen) = (Vec::new(), Vec::new());
+    let mut history = Vec::new();
+    let mut seen = Vec::new();
     for number in 0..=100 {
         let name = format!("r{number}");
         let grants: Vec<_> = (0..64).filter(|_| number == 0).map(grant).collect();
@@ -263,7 +274,8 @@ async fn a_quadratic_replay_runs_in_many_steps_and_is_charged_at_each_opening() 
         assert!(club.offer(&mut fixture, version).await);
     }
 
-    let (store, steps) = (&fixture.store, std::sync::atomic::AtomicU64::new(0));
+    let store = &fixture.store;
+    let steps = std::sync::atomic::AtomicU64::new(0);
     let run = |step: backup::Step| {
         steps.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         std::future::ready(Some(step()))
@@ -305,7 +317,8 @@ async fn a_new_free_account_cannot_take_over_a_space_above_its_ceiling() {
         let folder = tempfile::tempdir().unwrap();
         let objects = crate::support::objects(&folder).await;
         let mut fixture = Fixture::launch(folder, config(), Some(policy.clone()), objects).await;
-        let (mut first, mut next) = (Account::new(1), Account::new(2));
+        let mut first = Account::new(1);
+        let mut next = Account::new(2);
         let club = Club::host(&mut fixture, &mut first, 2).await;
         fixture
             .change_schema(format!(
@@ -323,7 +336,8 @@ async fn a_new_free_account_cannot_take_over_a_space_above_its_ceiling() {
 
 #[tokio::test]
 async fn an_account_far_over_its_ceiling_can_delete_but_not_add_even_after_a_restore() {
-    let (folder, mut account) = (tempfile::tempdir().unwrap(), Account::new(1));
+    let folder = tempfile::tempdir().unwrap();
+    let mut account = Account::new(1);
     let mut fixture = Fixture::start_with_quota(folder, config(), 2 * QUOTA).await;
     let mut club = Club::host(&mut fixture, &mut account, 2).await;
     let mut other = Club::host(&mut fixture, &mut account, 3).await;
@@ -350,8 +364,9 @@ async fn an_account_far_over_its_ceiling_can_delete_but_not_add_even_after_a_res
 
 #[tokio::test]
 async fn a_guest_lends_at_most_half_its_ceiling_and_gains_only_its_minimum_rate_by_leaving() {
-    let (mut fixture, mut founder, mut guest) =
-        (start(config()).await, Account::new(1), Account::new(2));
+    let mut fixture = start(config()).await;
+    let mut founder = Account::new(1);
+    let mut guest = Account::new(2);
     let mut shared = Club::host(&mut fixture, &mut founder, 2).await;
     let mut second = Club::host(&mut fixture, &mut founder, 3).await;
     let pass = fixture.host_space(&mut guest, &shared.space).await;
@@ -384,8 +399,9 @@ async fn a_guest_lends_at_most_half_its_ceiling_and_gains_only_its_minimum_rate_
 
 #[tokio::test]
 async fn a_shared_space_is_usable_while_one_payer_has_room() {
-    let (mut fixture, mut full, mut other) =
-        (start(config()).await, Account::new(1), Account::new(2));
+    let mut fixture = start(config()).await;
+    let mut full = Account::new(1);
+    let mut other = Account::new(2);
     let mut shared = Club::host(&mut fixture, &mut full, 2).await;
     let mut own = Club::host(&mut fixture, &mut full, 3).await;
     own.fill(&mut fixture).await;
@@ -402,8 +418,9 @@ async fn the_payer_that_fills_the_memory_gives_way_and_is_reported() {
         space_memory: 2 << 20,
         ..config()
     };
-    let (mut fixture, mut heavy, mut light) =
-        (start(config).await, Account::new(1), Account::new(2));
+    let mut fixture = start(config).await;
+    let mut heavy = Account::new(1);
+    let mut light = Account::new(2);
     let mut club = Club::host(&mut fixture, &mut heavy, 2).await;
     for number in 0..10 {
         let body = Object::from([("padding", "x".repeat(200_000))]);
@@ -445,7 +462,8 @@ async fn a_long_history_is_loaded_in_pages_and_charged_or_else_refused() {
         flush_after: Duration::from_secs(300),
         ..config()
     };
-    let (folder, mut account) = (tempfile::tempdir().unwrap(), Account::new(1));
+    let folder = tempfile::tempdir().unwrap();
+    let mut account = Account::new(1);
     let mut fixture = Fixture::start_with_quota(folder, large.clone(), 1 << 30).await;
     let mut club = Club::host(&mut fixture, &mut account, 2).await;
     for number in 0..26 {
@@ -497,7 +515,8 @@ async fn an_access_change_rewrites_no_unchanged_pass() {
         compact_after: Duration::from_secs(300),
         ..config()
     };
-    let (mut fixture, mut account) = (start(config).await, Account::new(1));
+    let mut fixture = start(config).await;
+    let mut account = Account::new(1);
     fixture.attach(&account).await;
     for number in 0..40 {
         let pass = account.pass(&space(&[&key(100 + number)], &[]), None);
@@ -517,13 +536,15 @@ async fn an_access_change_rewrites_no_unchanged_pass() {
 
 #[tokio::test]
 async fn attaching_a_shared_space_neither_restricts_its_apps_nor_lets_them_write_passes() {
-    let (mut fixture, mut owner, mut viewer) =
-        (Fixture::start().await, Account::new(1), Account::new(2));
+    let mut fixture = Fixture::start().await;
+    let mut owner = Account::new(1);
+    let mut viewer = Account::new(2);
     // The owner's pass hosts a private space, which someone has also attached as a carry space.
     fixture.attach(&viewer).await;
     let shared = viewer.carry.clone();
     fixture.host_space(&mut owner, &shared).await;
-    let (app, club) = (key(9), space(&[&key(8)], &[]));
+    let app = key(9);
+    let club = space(&[&key(8)], &[]);
     let note = signer::note(&viewer.key, &app.did(), "/record");
     viewer.signer = VersionSigner::new(app, &shared);
     let draft = Draft {

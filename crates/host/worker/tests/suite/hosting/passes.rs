@@ -73,7 +73,8 @@ async fn a_pending_pass_is_applied_after_a_restart() {
 #[tokio::test]
 async fn a_forged_pass_disconnects_no_peer() {
     let mut fixture = Fixture::start().await;
-    let (mut member, mut stranger) = (Account::new(1), Account::new(2));
+    let mut member = Account::new(1);
+    let mut stranger = Account::new(2);
     let club_key = SpaceKey::new([7; 32]);
     let club = accounts::private_space(&[member.did(), key(3).did()], &club_key);
     for account in [&member, &stranger] {
@@ -139,7 +140,8 @@ async fn a_space_is_served_as_soon_as_its_pass_is_acknowledged() {
     let mut fixture = Fixture::start().await;
     for n in 1..=100 {
         let mut account = Account::new(n);
-        let (club, n) = (space(&[&account.key], &[]), u64::from(n));
+        let club = space(&[&account.key], &[]);
+        let n = u64::from(n);
         fixture.attach(&account).await;
         let pass = account.pass(&club, None);
         fixture.write(n, &account, &pass).await;
@@ -161,12 +163,14 @@ async fn a_carry_space_does_not_open_until_its_pending_passes_are_applied() {
     fixture.fail_at("INSERT ON passes").await;
 
     let mut fixture = Fixture::start_in(fixture.stop().await, true).await;
-    let (carry, read_key) = (account.carry.id(), *account.carry.read_key().unwrap());
+    let carry = account.carry.id();
+    let read_key = *account.carry.read_key().unwrap();
     let front = &mut fixture.host.front;
     front
         .admit_with_key(2, carry, account.did(), read_key)
         .await;
-    let (connection, code) = (ConnectionId(2), Close::CouldNotOpen.code());
+    let connection = ConnectionId(2);
+    let code = Close::CouldNotOpen.code();
     assert_eq!(front.next(2).await, ToFront::Refused { connection, code });
     let opens = &fixture.host.metrics.space_opens;
     assert!(opens.with_label_values(&["error"]).get() > 0);
@@ -179,10 +183,12 @@ async fn a_carry_space_does_not_open_until_its_pending_passes_are_applied() {
 async fn an_unreadable_pass_keeps_its_space_hosted_and_adds_none() {
     let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);
-    let (club, choir) = (space(&[&key(1)], &[]), space(&[&key(2)], &[]));
+    let club = space(&[&key(1)], &[]);
+    let choir = space(&[&key(2)], &[]);
     let mut pass = fixture.host_space(&mut account, &club).await;
     let record_key = pass_key(&club.id());
-    let (known, unknown) = (account.space_key.clone(), SpaceKey::new([9; 32]));
+    let known = account.space_key.clone();
+    let unknown = SpaceKey::new([9; 32]);
     let future = |space| {
         let mut body = pass_body(space, None);
         body.insert("v", 3u32);
@@ -244,7 +250,8 @@ async fn closing_a_carry_space_detaches_it_and_its_spaces() {
 async fn a_revoked_device_has_its_passes_withdrawn() {
     let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);
-    let (club, choir) = (space(&[&key(1)], &[]), space(&[&key(1), &key(2)], &[]));
+    let club = space(&[&key(1)], &[]);
+    let choir = space(&[&key(1), &key(2)], &[]);
     fixture.attach(&account).await;
     let own = account.pass(&choir, None);
     fixture.write(1, &account, &own).await;

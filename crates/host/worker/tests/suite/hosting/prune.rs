@@ -41,7 +41,8 @@ async fn listed_segments(bucket: &HostBucket, space: &ContentId) -> Option<Strin
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unreferenced_collections_are_pruned_from_the_database_and_the_bucket() {
     let mut fixture = Fixture::start().await;
-    let (mut owner, mut other) = (Account::new(1), Account::new(2));
+    let mut owner = Account::new(1);
+    let mut other = Account::new(2);
     let hosted = owner.carry.id();
     fixture.attach(&owner).await;
     fixture.attach(&other).await;
@@ -73,7 +74,8 @@ async fn unreferenced_collections_are_pruned_from_the_database_and_the_bucket() 
     );
 
     // The sweep does this once the notice has come due.
-    let (referrer, release) = (other.carry.id(), [(hosted, PassChange::Release)]);
+    let referrer = other.carry.id();
+    let release = [(hosted, PassChange::Release)];
     store.change_passes(&referrer, &release, 1).await.unwrap();
     wait_until(async || !segments(&bucket, &hosted).await.contains("app.notes")).await;
     wait_until(async || store.removed_versions(&hosted).await.unwrap().is_empty()).await;

@@ -149,7 +149,8 @@ async fn a_hung_bucket_does_not_delay_disconnects() {
     let objects = Arc::new(provider.clone());
     let mut fixture = Fixture::start_with_bucket(folder, config(), true, objects).await;
     let mut account = Account::new(1);
-    let (club, choir) = (space(&[&key(1)], &[]), space(&[&key(1), &key(2)], &[]));
+    let club = space(&[&key(1)], &[]);
+    let choir = space(&[&key(1), &key(2)], &[]);
     let pass = fixture.host_space(&mut account, &club).await;
     fixture.host.front.join(2, club.id(), key(1).did()).await;
     provider.hang_after(0, false);

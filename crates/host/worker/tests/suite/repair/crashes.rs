@@ -14,7 +14,8 @@ use crate::support::file_source::file_contents;
 
 /// Returns whether the repair got as far as the crash.
 fn crash_and_recover(steps: usize, takes_effect: bool) -> bool {
-    let (file, runtime) = (file_contents(1_000, 1), Runtime::new().unwrap());
+    let file = file_contents(1_000, 1);
+    let runtime = Runtime::new().unwrap();
     let (folder, ids, is_killed) = runtime.block_on(async {
         let mut world = World::start(0).await;
         let ids = BTreeSet::from([

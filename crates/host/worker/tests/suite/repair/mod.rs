@@ -22,7 +22,8 @@ use world::{World, copy_back, flip_bit, kinds, run_sql, segments, snapshot};
 const LARGE: usize = (1 << 20) + 100_000;
 
 async fn is_stored(world: &World, file: &[u8]) -> bool {
-    let (space, id) = (world.space.id(), named_file(file).id);
+    let space = world.space.id();
+    let id = named_file(file).id;
     world
         .host
         .store
@@ -104,7 +105,8 @@ async fn an_earlier_deletion_does_not_delete_a_space_whose_row_is_lost() {
         let old_document = fs::read(world.document()).unwrap();
         world.delete_space().await;
         world.host_space().await;
-        let (id, document) = (world.write_record(&[]).await, world.document());
+        let id = world.write_record(&[]).await;
+        let document = world.document();
         let world = world
             .restart(async |root| {
                 run_sql(root, "DELETE FROM spaces").await;

@@ -161,7 +161,8 @@ impl Model {
     }
 
     async fn damage_object(&self, world: &World, rng: &mut StdRng) -> &'static str {
-        let (rows, mut objects) = (intact_rows(world).await, segments(world.root()));
+        let rows = intact_rows(world).await;
+        let mut objects = segments(world.root());
         objects.retain(|path| {
             segment_ids(path)
                 .iter()
@@ -330,7 +331,8 @@ impl Drop for Run {
 }
 
 async fn run(seed: u64) {
-    let (mut rng, mut world) = (StdRng::seed_from_u64(seed), World::start(seed).await);
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut world = World::start(seed).await;
     let Run(_, model) = &mut Run(seed, Model::default());
     for size in [0, 500] {
         let file = file_contents(size, 0);

@@ -116,9 +116,12 @@ impl World {
     /// Sends a version and its file on a new connection. False if the host closes that or falls silent.
     pub async fn try_write(&mut self, version: &Object, file: &[u8], patience: Duration) -> bool {
         self.connections += 1;
-        let (connection, space, front) = (self.connections, self.space.id(), &mut self.host.front);
+        let connection = self.connections;
+        let space = self.space.id();
+        let front = &mut self.host.front;
         let files = Vec::from_iter((!file.is_empty()).then(|| file.to_vec()));
-        let (mut source, mut is_stored) = (FileSource::new(&files), false);
+        let mut source = FileSource::new(&files);
+        let mut is_stored = false;
         front.admit(connection, space, key(connection).did()).await;
         let deadline = tokio::time::Instant::now() + patience;
         let is_written = loop {
@@ -174,12 +177,14 @@ impl World {
     /// The bytes of a file that a new device receives, up to the first missing chunk.
     pub async fn download(&mut self, file: &[u8]) -> Vec<u8> {
         self.connections += 1;
-        let (connection, front) = (self.connections, &mut self.host.front);
+        let connection = self.connections;
+        let front = &mut self.host.front;
         front
             .join(connection, self.space.id(), key(connection).did())
             .await;
         let last = u32::try_from(file.len().div_ceil(CHUNK_SIZE as usize) - 1).unwrap();
-        let (id, mut received) = (named_file(file).id, Vec::new());
+        let id = named_file(file).id;
+        let mut received = Vec::new();
         for index in 0..=last {
             let chunk = PartSelection::Chunks(index..=index);
             let want = |out: &mut Vec<u8>| write_want_file(out, RequestId::from(7), &id, &chunk);
@@ -237,7 +242,8 @@ impl World {
 
     /// The ids of the space's versions that the host can serve.
     pub async fn served(&self) -> BTreeSet<ContentId> {
-        let (store, space) = (&self.host.store, self.space.id());
+        let store = &self.host.store;
+        let space = self.space.id();
         let ids = store.version_ids(&space, None, 10_000).await.unwrap();
         let versions = store.versions(&space, &ids, usize::MAX).await.unwrap();
         let intact = versions.iter().filter(|version| !version.is_damaged());
@@ -308,7 +314,8 @@ pub fn flip_bit(path: &Path) {
 
     let opened = std::fs::File::options().read(true).write(true).open(path);
     if let Ok(file) = opened {
-        let (mut byte, offset) = ([0], file.metadata().unwrap().len() / 2);
+        let mut byte = [0];
+        let offset = file.metadata().unwrap().len() / 2;
         file.read_at(&mut byte, offset).unwrap();
         // Two flips must not cancel each other.
         file.write_at(&[byte[0].wrapping_add(1)], offset).unwrap();

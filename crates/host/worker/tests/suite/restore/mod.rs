@@ -212,7 +212,8 @@ async fn run_until_crash(steps: usize) -> (tempfile::TempDir, LostData, bool) {
     schedule_restore(&folder, &lost).await;
     let store = Arc::new(Faults::wrap(Arc::new(open(&folder, "new").await)));
     store.middleware.steps_left.store(steps, Ordering::SeqCst);
-    let (bucket, holder) = (objects(&folder).await, Holder([7; 16]));
+    let bucket = objects(&folder).await;
+    let holder = Holder([7; 16]);
     let dying = Arc::clone(&store.handle);
     let host = TestWorker::start_in(folder, config(), dying, holder, bucket).await;
     let is_killed = tokio::select! {

@@ -53,7 +53,8 @@ async fn writes_to_several_shards_share_a_transaction() {
     }
     // Four commits shared one transaction. A job's lock on a space may have caused a retry.
     let groups = &host.metrics.commit_group_size;
-    let (commits, transactions) = (groups.get_sample_sum(), groups.get_sample_count());
+    let commits = groups.get_sample_sum();
+    let transactions = groups.get_sample_count();
     assert_eq!(commits - transactions as f64, 3.0);
 }
 

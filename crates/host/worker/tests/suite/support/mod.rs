@@ -341,7 +341,8 @@ impl Front {
                 | ToFront::Close { connection, .. } => *connection,
                 ToFront::Send { connection, bytes }
                 | ToFront::SendPriority { connection, bytes } => {
-                    let (connection, bytes) = (*connection, bytes.len() as u32);
+                    let connection = *connection;
+                    let bytes = bytes.len() as u32;
                     self.send(ToWorker::Credit { connection, bytes }).await;
                     connection
                 }

@@ -85,7 +85,8 @@ impl Faults {
     /// Runs a write, or never returns if the crash point is reached.
     async fn step<T>(&self, write: impl Future<Output = StoreResult<T>>) -> StoreResult<T> {
         let decrement = |left: usize| left.checked_sub(1);
-        let (set, get) = (Ordering::SeqCst, Ordering::SeqCst);
+        let set = Ordering::SeqCst;
+        let get = Ordering::SeqCst;
         if self.steps_left.fetch_update(set, get, decrement).is_ok() {
             return write.await;
         }
@@ -176,7 +177,8 @@ impl Middleware for Faults {
             "next_kept_file" => _ = self.file_checks.fetch_add(1, Ordering::SeqCst),
             "set_damaged" => eventually!(!is_set(&self.delays_repairs)),
             "versions" => {
-                let (waiting, max) = (&self.bulk_reads_waiting, &self.max_bulk_reads_waiting);
+                let waiting = &self.bulk_reads_waiting;
+                let max = &self.max_bulk_reads_waiting;
                 consume_permit(&self.bulk_reads, waiting, max).await;
             }
             "record_segment" => {
@@ -185,7 +187,8 @@ impl Middleware for Faults {
             }
             "commit" => {
                 panics(&self.panics_at_commit);
-                let (waiting, max) = (&self.commits_waiting, &self.max_commits_waiting);
+                let waiting = &self.commits_waiting;
+                let max = &self.max_commits_waiting;
                 consume_permit(&self.commits, waiting, max).await;
             }
             _ => {}

@@ -114,7 +114,8 @@ impl NameSet {
             self.small.push(name);
             return true;
         }
-        let (word, bit) = (name.0 as usize / 64, 1 << (name.0 % 64));
+        let word = name.0 as usize / 64;
+        let bit = 1 << (name.0 % 64);
         if self.overflow.len() <= word {
             self.overflow.resize(word + 1, 0);
         }

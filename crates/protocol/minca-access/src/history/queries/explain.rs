@@ -98,7 +98,8 @@ impl History {
     pub fn explain_event(&mut self, id: &ContentId) -> Option<EventExplanation> {
         self.settle();
         let index = *self.arena.by_id.get(id)?;
-        let (arena, work) = (&self.arena, &mut self.work);
+        let arena = &self.arena;
+        let work = &mut self.work;
         let event = arena.event(index);
         let author_among_valid = self.validity.states.contains_key(&index).then(|| {
             let valid = View::before(arena, ViewMode::Valid(&self.validity), index);

@@ -51,7 +51,8 @@ impl History {
 
     /// Whether `account` is a member in the own view of `event`, with `event` applied.
     fn is_member_after(&mut self, account: Name, event: EventIndex) -> bool {
-        let (arena, work) = (&self.arena, &mut self.work);
+        let arena = &self.arena;
+        let work = &mut self.work;
         let mut after = arena.event(event).own_view.clone();
         after.apply(arena, vec![event], work);
         View::unscoped(arena, ViewMode::Own, &after).is_member(account, work)

@@ -131,7 +131,8 @@ impl History {
         let Some(account) = self.arena.names.get_did(account) else {
             return false;
         };
-        let (arena, validity) = (&self.arena, &self.validity);
+        let arena = &self.arena;
+        let validity = &self.validity;
         let is_applied = |index: &EventIndex| validity.valid.contains(*index);
         let assignments = arena.assignment_slots.get(account).into_iter().flatten();
         let mut assignments = assignments.copied();

@@ -70,7 +70,8 @@ pub fn check_definition(
     if needs_first && first.is_none() {
         return Err(DefinitionError::NeedsFirstVersion);
     }
-    let (root, first) = (checked.root.to_string(), first.unwrap_or_default());
+    let root = checked.root.to_string();
+    let first = first.unwrap_or_default();
     Ok(check_rules(
         body_access,
         Some(definition),

@@ -403,7 +403,8 @@ impl Arena {
                 assigned,
                 via_invite,
             } => {
-                let (did, role) = (self.names.intern(did), self.names.intern(role));
+                let did = self.names.intern(did);
+                let role = self.names.intern(role);
                 self.register_assignment(did, role, key, false);
                 Change::Assign {
                     did,

@@ -219,7 +219,8 @@ impl<'a> Search<'a> {
             }
             let state = top.state;
             if let Some(definitions) = role_definitions(self.arena, state, name) {
-                let (arena, invocation) = (self.arena, self.invocation);
+                let arena = self.arena;
+                let invocation = self.invocation;
                 let fits = self.matcher.fits(arena, definitions, invocation, work);
                 let nests = if fits {
                     Cow::default()
@@ -303,7 +304,8 @@ impl<'a> Search<'a> {
         let invocation = self.invocation;
         let root_frame = self.stack.first();
         let generation = root_frame.and_then(|root_frame| root_frame.mode.generation());
-        let (arena, matcher) = (self.arena, &mut self.matcher);
+        let arena = self.arena;
+        let matcher = &mut self.matcher;
         let (_, cached) = self.cached.get_or_insert_with(|| {
             let key = cache_key(arena, invocation, matcher, work);
             let cached = work.take_results(&key, generation);

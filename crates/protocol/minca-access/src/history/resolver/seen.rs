@@ -191,7 +191,8 @@ impl ViewCache {
         stale: Option<Arc<SeenView>>,
         work: &mut Work,
     ) -> SeenView {
-        let (arena, strike_index) = (history.arena, history.strike_index);
+        let arena = history.arena;
+        let strike_index = history.strike_index;
         let events = match &stale {
             Some(stale) => stale.events.clone(),
             None => closure(arena, heads),

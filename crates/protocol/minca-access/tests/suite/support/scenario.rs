@@ -339,7 +339,8 @@ impl Scenario {
 
     /// Asserts that every permutation of the events gives the same outcome.
     pub fn assert_order_independent(&self) {
-        let (events, expected) = (&self.case.events, self.case.outcome());
+        let events = &self.case.events;
+        let expected = self.case.outcome();
         for mut permutation in 0..(1..=events.len()).product() {
             let mut history = History::new(&self.case.constitution);
             let mut remaining = events.clone();

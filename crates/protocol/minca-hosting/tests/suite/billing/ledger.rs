@@ -142,7 +142,8 @@ proptest! {
     fn appending_equals_folding_and_the_statement_adds_up(
         steps in prop::collection::vec((event(), 0..90i64, 0..200 * DAY), 1..30),
     ) {
-        let (mut state, mut entries) = (LedgerState::default(), Vec::new());
+        let mut state = LedgerState::default();
+        let mut entries = Vec::new();
         for (index, (event, rate, offset)) in steps.into_iter().enumerate() {
             let posting = Posting { key: format!("card:{index}"), event };
             entries.extend(state.append(terms(rate), vec![posting], START + offset));

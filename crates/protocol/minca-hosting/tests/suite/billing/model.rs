@@ -100,7 +100,8 @@ proptest! {
         grace in prop_oneof![Just(0), 1..40u64],
         steps in schedule(0..60u64, change(1..100i64, (0..9i64).prop_map(|rate| rate * MONTH_SECONDS as i64))),
     ) {
-        let (mut balance, mut now) = (Balance::new(grace), START);
+        let mut balance = Balance::new(grace);
+        let mut now = START;
         let mut model = Model { grace, ..Model::default() };
         for (seconds, change) in steps {
             balance.apply(change, now);
@@ -108,7 +109,8 @@ proptest! {
             for _ in 0..seconds {
                 prop_assert_eq!(balance.state(now), model.state());
                 prop_assert_eq!(balance.amount(now).micros(), model.amount);
-                let (state, next) = (model.state(), balance.next_transition(now));
+                let state = model.state();
+                let next = balance.next_transition(now);
                 model.tick();
                 now += 1;
                 prop_assert_eq!(next == Some(now), model.state() != state);
@@ -120,7 +122,9 @@ proptest! {
     fn changes_and_charges_explain_the_amount_and_no_payment_shortens_service(
         steps in schedule(0..MONTH_SECONDS, change(1..20_000_000i64, 0..50_000_000i64)),
     ) {
-        let (mut balance, mut now, mut total) = (Balance::new(MONTH_SECONDS), START, Money::ZERO);
+        let mut balance = Balance::new(MONTH_SECONDS);
+        let mut now = START;
+        let mut total = Money::ZERO;
         for (seconds, change) in steps {
             now += seconds;
             let before = balance;

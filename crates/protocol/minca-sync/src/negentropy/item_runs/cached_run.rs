@@ -128,7 +128,8 @@ impl LoadedItems {
             / (interpolation_key(&next) - interpolation_key(&first));
         // The cast saturates and maps NaN to 0, so the guess is always in range.
         let guess = ((fraction * items.len() as f64) as usize).min(last);
-        let (mut low, mut high) = (0, items.len());
+        let mut low = 0;
+        let mut high = items.len();
         let mut step = 1;
         if is_before(&items[guess]) {
             low = guess + 1;

@@ -80,7 +80,8 @@ impl RunSums {
 
     /// The sum of all runs before `run`.
     pub(super) fn prefix_sum(&self, runs: &[CachedRun], run: usize) -> Sum {
-        let (group, block) = (run / FANOUT, run / FANOUT / FANOUT);
+        let group = run / FANOUT;
+        let block = run / FANOUT / FANOUT;
         let blocks = self.blocks[..block].iter();
         let groups = &self.groups[block * FANOUT..group];
         let runs = runs[group * FANOUT..run].iter().map(|earlier| &earlier.sum);

@@ -117,7 +117,8 @@ fn operation() -> impl Strategy<Value = Operation> {
 proptest! {
     #[test]
     fn matches_the_model(operations in prop::collection::vec(operation(), 0..200)) {
-        let (mut budget, mut model) = (Budget::new(LIMIT), Model::default());
+        let mut budget = Budget::new(LIMIT);
+        let mut model = Model::default();
         for operation in operations {
             match operation {
                 Operation::Request(space) => {
@@ -137,7 +138,8 @@ proptest! {
                 }
             }
             loop {
-                let (action, expected) = (budget.next(), model.next());
+                let action = budget.next();
+                let expected = model.next();
                 prop_assert_eq!(action, expected);
                 if action.is_none() {
                     break;
@@ -328,7 +330,8 @@ proptest! {
         steps in prop::collection::vec((0..20_u8, 1..4_usize, any::<bool>()), 0..200),
     ) {
         let payer = |space: u8| PayerId((space % 4).into());
-        let (mut budget, mut waiters) = (Budget::new(usize::MAX), Vec::new());
+        let mut budget = Budget::new(usize::MAX);
+        let mut waiters = Vec::new();
         for (space, size, opens_one) in steps {
             budget.release(space);
             waiters.retain(|(waiting, _)| *waiting != space);

@@ -63,7 +63,8 @@ impl Device {
 
     /// Connects, and starts a reconciliation if it has any versions.
     pub(super) async fn connect(&mut self, fixture: &mut Fixture, connection: u64) {
-        let (front, space) = (&mut fixture.host.front, self.space.id());
+        let front = &mut fixture.host.front;
+        let space = self.space.id();
         match self.space.read_key() {
             Some(key) => {
                 front
@@ -80,7 +81,8 @@ impl Device {
             ToFront::Admitted { connection }
         );
         if !self.versions.is_empty() {
-            let (items, holds) = (self.items(), Holds::Only([COLLECTION.into()].into()));
+            let items = self.items();
+            let holds = Holds::Only([COLLECTION.into()].into());
             let sums = [(COLLECTION, items.total().fingerprint())];
             front
                 .send_sync(connection.0, |out| write_hello(out, &holds, sums, false))
@@ -95,7 +97,8 @@ impl Device {
 
     /// Writes a record of about `bytes` bytes, with a file if `file_bytes` is not 0.
     pub(super) fn write_offline(&mut self, bytes: usize, file_bytes: usize) -> ContentId {
-        let (name, text) = (format!("r{}", self.versions.len()), "x".repeat(bytes));
+        let name = format!("r{}", self.versions.len());
+        let text = "x".repeat(bytes);
         let file = (file_bytes > 0).then(|| file_contents(file_bytes, self.versions.len() as u8));
         let files: Vec<_> = file.iter().map(|file| named_file(file)).collect();
         let version = version_with_files(&mut self.signer, &Draft::first(&name, &text), &files);
@@ -230,7 +233,8 @@ impl Device {
         first: u32,
     ) -> (u32, bool) {
         let last = u32::try_from((file.size - 1) / CHUNK_SIZE).unwrap();
-        let (front, chunks) = (&mut fixture.host.front, PartSelection::Chunks(first..=last));
+        let front = &mut fixture.host.front;
+        let chunks = PartSelection::Chunks(first..=last);
         let want = |out: &mut Vec<u8>| write_want_file(out, RequestId::from(3), &file.id, &chunks);
         front.send_sync(self.connection, want).await;
         let mut bytes = 0;

@@ -134,7 +134,8 @@ impl Fixture {
             .await
             .unwrap()
             .unwrap();
-        let (policy, now) = (policy(), clock::unix_seconds());
+        let policy = policy();
+        let now = clock::unix_seconds();
         let report = store::limits_report(&self.store, &policy, &subscription, 0, now);
         report
             .await

@@ -16,7 +16,9 @@ const STEPS: usize = 24;
 /// Returns the numbers of writes that were kept, and that stayed pending at some time.
 async fn run(seed: u64) -> (usize, usize) {
     let mut rng = StdRng::seed_from_u64(seed);
-    let (mut fixture, mut founder, mut guest) = (start().await, Account::new(1), Account::new(2));
+    let mut fixture = start().await;
+    let mut founder = Account::new(1);
+    let mut guest = Account::new(2);
     let shared = space(&[&founder.key], &[&guest.key]);
     fixture.attach(&founder).await;
     fixture
@@ -24,8 +26,9 @@ async fn run(seed: u64) -> (usize, usize) {
         .await;
     fixture.host_space(&mut founder, &shared).await;
     fixture.attach(&guest).await;
-    let (mut device, mut guest_pass, mut most_pending) =
-        (Device::new(&founder.key, &shared), None, 0);
+    let mut device = Device::new(&founder.key, &shared);
+    let mut guest_pass = None;
+    let mut most_pending = 0;
     device.connect(&mut fixture, 10).await;
     for connection in (11..).step_by(2).take(STEPS) {
         let payer = if rng.random_ratio(3, 4) {
@@ -104,7 +107,8 @@ async fn assert_readable(
 }
 
 async fn run_all(seeds: Range<u64>) {
-    let (mut kept, mut pending) = (0, 0);
+    let mut kept = 0;
+    let mut pending = 0;
     for seed in seeds {
         let counts = Box::pin(run(seed)).await;
         (kept, pending) = (kept + counts.0, pending + counts.1);

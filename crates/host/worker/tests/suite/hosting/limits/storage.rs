@@ -11,7 +11,8 @@ use crate::hosting::fixture::Account;
 
 #[tokio::test]
 async fn offline_writes_are_not_confirmed_when_a_ceiling_appears_in_an_idle_space() {
-    let (mut fixture, mut account) = (start().await, Account::new(1));
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
     fixture.attach(&account).await;
     fixture.pay_for(&account, 10).await;
     let (space, _) = fixture.personal_space(&mut account, 2).await;
@@ -44,7 +45,8 @@ async fn offline_writes_are_not_confirmed_when_a_ceiling_appears_in_an_idle_spac
 
 #[tokio::test]
 async fn a_version_whose_file_does_not_fit_stays_pending_and_holds_back_no_other() {
-    let (mut fixture, mut account) = (start().await, Account::new(1));
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
     let (space, _) = fixture.personal_space(&mut account, 2).await;
     let mut device = Device::new(&account.key, &space);
     // Each of the files fits, but not both. The host gets all three versions in one message.
@@ -70,7 +72,8 @@ async fn a_version_whose_file_does_not_fit_stays_pending_and_holds_back_no_other
 
 #[tokio::test]
 async fn files_that_are_still_to_be_fetched_hold_their_room_in_every_space() {
-    let (mut fixture, mut account) = (start().await, Account::new(1));
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
     let (first, _) = fixture.personal_space(&mut account, 2).await;
     let (second, _) = fixture.personal_space(&mut account, 3).await;
     let [mut silent, mut device] = [&first, &second].map(|it| Device::new(&account.key, it));
@@ -85,7 +88,8 @@ async fn files_that_are_still_to_be_fetched_hold_their_room_in_every_space() {
 
 #[tokio::test]
 async fn a_file_that_lost_its_room_is_reported_and_fetched_once_there_is_room() {
-    let (mut fixture, mut account) = (start().await, Account::new(1));
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
     fixture.attach(&account).await;
     fixture.pay_for(&account, 10).await;
     let (space, _) = fixture.personal_space(&mut account, 2).await;
@@ -109,7 +113,8 @@ async fn a_file_that_lost_its_room_is_reported_and_fetched_once_there_is_room() 
 
 #[tokio::test]
 async fn retained_data_slows_uploads_but_does_not_stop_them() {
-    let (mut fixture, mut account) = (start().await, Account::new(1));
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
     let (first, pass) = fixture.personal_space(&mut account, 2).await;
     let mut device = Device::new(&account.key, &first);
     device.connect(&mut fixture, 2).await;
@@ -149,7 +154,8 @@ async fn retained_data_slows_uploads_but_does_not_stop_them() {
 
 #[tokio::test]
 async fn after_a_paid_plan_the_ceiling_starts_from_what_was_paid_for() {
-    let (mut fixture, mut account) = (start().await, Account::new(1));
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
     fixture.attach(&account).await;
     fixture.pay_for(&account, 10).await;
     let (space, _) = fixture.personal_space(&mut account, 2).await;
@@ -165,7 +171,8 @@ async fn after_a_paid_plan_the_ceiling_starts_from_what_was_paid_for() {
 
 #[tokio::test]
 async fn a_member_who_fills_a_shared_space_leaves_room_in_the_personal_ones() {
-    let (mut fixture, mut account) = (start().await, Account::new(1));
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
     let (personal, _) = fixture.personal_space(&mut account, 3).await;
     let shared = space(&[&account.key, &key(7)], &[]);
     fixture.host_space(&mut account, &shared).await;

@@ -32,7 +32,8 @@ async fn upload(
 
 #[tokio::test]
 async fn a_slowed_download_is_answered_in_whole_chunks_and_finishes() {
-    let (mut fixture, mut account) = (start().await, Account::new(1));
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
     let (space, _) = fixture.personal_space(&mut account, 2).await;
     let mut device = Device::new(&account.key, &space);
     let file = upload(&mut fixture, &mut device, 2, 1_000_000).await;
@@ -62,7 +63,8 @@ async fn a_slowed_download_is_answered_in_whole_chunks_and_finishes() {
 
 #[tokio::test]
 async fn a_waiting_download_holds_back_neither_writes_nor_joining() {
-    let (mut fixture, mut account) = (start().await, Account::new(1));
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
     let (space, _) = fixture.personal_space(&mut account, 2).await;
     let mut device = Device::new(&account.key, &space);
     device.connect(&mut fixture, 2).await;
@@ -98,7 +100,8 @@ async fn a_waiting_download_holds_back_neither_writes_nor_joining() {
 
 #[tokio::test]
 async fn small_messages_are_bounded_too_and_arrive_in_the_end() {
-    let (mut fixture, mut account) = (start().await, Account::new(1));
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
     let (space, _) = fixture.personal_space(&mut account, 2).await;
     fixture = fixture
         .use_up(&account, Traffic::Egress, &Scope::ALL, NOTHING)
@@ -116,7 +119,8 @@ async fn small_messages_are_bounded_too_and_arrive_in_the_end() {
 
 #[tokio::test]
 async fn live_editing_beyond_the_allowance_is_confirmed_and_announced_instead_of_pushed() {
-    let (mut fixture, mut account) = (start().await, Account::new(1));
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
     let shared = space(&[&account.key, &key(7)], &[]);
     fixture.host_space(&mut account, &shared).await;
     fixture = fixture
@@ -145,7 +149,9 @@ async fn live_editing_beyond_the_allowance_is_confirmed_and_announced_instead_of
 
 #[tokio::test]
 async fn shared_joined_and_public_spaces_never_use_the_personal_allowances() {
-    let (mut fixture, mut founder, mut guest) = (start().await, Account::new(1), Account::new(2));
+    let mut fixture = start().await;
+    let mut founder = Account::new(1);
+    let mut guest = Account::new(2);
     let (personal, _) = fixture.personal_space(&mut guest, 3).await;
     let mut device = Device::new(&guest.key, &personal);
     let own_file = upload(&mut fixture, &mut device, 2, 100_000).await;
@@ -182,7 +188,8 @@ async fn shared_joined_and_public_spaces_never_use_the_personal_allowances() {
 
 #[tokio::test]
 async fn strangers_in_a_public_space_delay_neither_members_nor_invited_people() {
-    let (mut fixture, mut account) = (start().await, Account::new(1));
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
     let (private, _) = fixture.personal_space(&mut account, 2).await;
     let public = space(&[&account.key], &[]);
     fixture.host_space(&mut account, &public).await;
@@ -210,7 +217,8 @@ async fn strangers_in_a_public_space_delay_neither_members_nor_invited_people() 
     invited.connect(&mut fixture, 5).await;
     invited.download(&mut fixture, files[0]).await;
     // A device is a stranger until its `who` is checked.
-    let (session, connection) = (key(52), link::ConnectionId(6));
+    let session = key(52);
+    let connection = link::ConnectionId(6);
     let mut member = Device::new(&session, &public);
     member.connect(&mut fixture, 6).await;
     let note = testkit::signer::note(&account.key, &session.did(), "/");
@@ -225,7 +233,8 @@ async fn strangers_in_a_public_space_delay_neither_members_nor_invited_people() 
 
 #[tokio::test]
 async fn files_beyond_the_allowance_for_bucket_writes_share_the_minimum_rate() {
-    let (mut fixture, mut account) = (start().await, Account::new(1));
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
     let (space, _) = fixture.personal_space(&mut account, 2).await;
     // An object takes 28 seconds at the minimum rate.
     fixture = fixture
@@ -267,7 +276,8 @@ async fn files_beyond_the_allowance_for_bucket_writes_share_the_minimum_rate() {
 
 #[tokio::test]
 async fn a_probe_for_a_file_is_answered_while_downloads_wait() {
-    let (mut fixture, mut account) = (start().await, Account::new(1));
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
     let (space, _) = fixture.personal_space(&mut account, 2).await;
     let mut device = Device::new(&account.key, &space);
     let file = upload(&mut fixture, &mut device, 2, 100_000).await;

@@ -117,7 +117,8 @@ impl Model {
     }
 
     fn covers_record(&self, event: usize, record: &Probe) -> bool {
-        let (key, collection) = (did_text(record.author), Text::from(&*record.collection));
+        let key = did_text(record.author);
+        let collection = Text::from(&*record.collection);
         let cutoff = &self.events[event].cutoff;
         cutoff.covers(&key, &collection, record.log_position)
     }
