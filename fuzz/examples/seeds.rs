@@ -378,7 +378,7 @@ fn frames() -> Vec<Vec<u8>> {
         frame(
             0xC2,
             &miniz_oxide::deflate::compress_to_vec(
-                &Vec::from_iter((0..400_u32).map(|n| (n * n % 23) as u8)),
+                &(0..400_u32).map(|n| (n * n % 23) as u8).collect::<Vec<_>>(),
                 6,
             ),
         ),

@@ -154,7 +154,7 @@ async fn an_unreachable_host_is_not_mistaken_for_a_stopped_one() {
     ] {
         std::fs::write(folder.join(file), content).unwrap();
         for command in ["bucket pause", "bucket resume", "carry list", "try"] {
-            let output = run_holdfast(folder, &Vec::from_iter(command.split(' '))).await;
+            let output = run_holdfast(folder, &command.split(' ').collect::<Vec<_>>()).await;
             assert!(!output.status.success(), "{command}");
             assert!(
                 output_text(&output).contains(expected),

@@ -113,12 +113,12 @@ impl Fixture {
             .iter()
             .flat_map(|id| ContentId::parse(id))
             .map(|id| id.digest().to_vec());
-        let needles = Vec::from_iter(
-            digests.chain(
+        let needles: Vec<_> = digests
+            .chain(
                 ids.iter()
                     .map(|id| id.trim_start_matches("did:key:").into()),
-            ),
-        );
+            )
+            .collect();
         let matches = |bytes: &[u8]| {
             needles
                 .iter()

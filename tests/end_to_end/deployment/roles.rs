@@ -44,16 +44,18 @@ async fn concurrent_first_starts_agree_on_one_key_and_one_bucket_on_postgres() {
     let path =
         |name: &str, index: usize| format!("--{name}={}/{name}{index}", root.path().display());
     // Two processes for each combination of two keys and two buckets.
-    let configs = Vec::from_iter((0..8).map(|index| {
-        config_from_flags(&[
-            &format!("--store-url={}", server.url()),
-            &path("data", index),
-            &path("host-key", index % 2),
-            &path("bucket-folder", index / 2 % 2),
-            "--listen=127.0.0.1:0",
-            "--metrics-listen=127.0.0.1:0",
-        ])
-    }));
+    let configs: Vec<_> = (0..8)
+        .map(|index| {
+            config_from_flags(&[
+                &format!("--store-url={}", server.url()),
+                &path("data", index),
+                &path("host-key", index % 2),
+                &path("bucket-folder", index / 2 % 2),
+                "--listen=127.0.0.1:0",
+                "--metrics-listen=127.0.0.1:0",
+            ])
+        })
+        .collect();
     let starts = configs
         .iter()
         .map(|config| Host::start(config, LinkKind::Channel));
@@ -253,7 +255,7 @@ async fn a_cluster_recovers_from_a_rollback_and_mistakes_no_handover_for_one() {
     let front = nodes[0];
     let url = cluster[nodes[0]].url();
     let add = |cluster: &Cluster| Tenant::add(cluster.command(front, "carry add").into_std());
-    let mut tenants = Vec::from_iter((0..6).map(|_| add(&cluster)));
+    let mut tenants: Vec<_> = (0..6).map(|_| add(&cluster)).collect();
     cluster.postgres().base_backup();
     tenants.extend((0..6).map(|_| add(&cluster)));
 

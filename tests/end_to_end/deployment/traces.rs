@@ -117,7 +117,7 @@ async fn the_write_path_is_exported_over_tls_at_shutdown_without_tenant_data() {
         "receive/parse",
         "receive/verify",
     ];
-    assert_eq!(Vec::from_iter(collector.paths()), expected);
+    assert_eq!(collector.paths().into_iter().collect::<Vec<_>>(), expected);
     let allowed = "bytes commits method operation result versions";
     for span in collector.spans() {
         assert!(span.events.is_empty(), "{span:?}");

@@ -263,7 +263,9 @@ fn check_releases(database: &str, port: u16) {
     let files = std::fs::read_dir(FIXTURES)
         .unwrap()
         .map(|entry| entry.unwrap().path());
-    let archives = Vec::from_iter(files.filter(|path| path.to_string_lossy().ends_with(&suffix)));
+    let archives: Vec<_> = files
+        .filter(|path| path.to_string_lossy().ends_with(&suffix))
+        .collect();
     assert!(!archives.is_empty());
     for archive in archives {
         for keeps_database in [true, false] {

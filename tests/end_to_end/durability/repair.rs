@@ -222,11 +222,10 @@ async fn a_rehearsal_changes_nothing_and_reports_damage() {
     let data = fixture.kit.config().data;
     let bucket = fixture.kit.bucket();
     let contents = || {
-        Vec::from_iter(
-            files_below(&bucket)
-                .into_iter()
-                .map(|it| (std::fs::read(&it).unwrap(), it)),
-        )
+        files_below(&bucket)
+            .into_iter()
+            .map(|it| (std::fs::read(&it).unwrap(), it))
+            .collect::<Vec<_>>()
     };
     let before = contents();
     let text = expect_success(&mut holdfast(&data, "restore --dry-run"));

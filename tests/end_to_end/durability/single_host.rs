@@ -47,7 +47,7 @@ impl Deployment {
     fn start(&self) -> RunningHost {
         RunningHost::start(
             &self.data,
-            &Vec::from_iter(self.flags.iter().map(String::as_str)),
+            &self.flags.iter().map(String::as_str).collect::<Vec<_>>(),
         )
     }
 

@@ -129,7 +129,9 @@ async fn many_small_transactions_do_not_fill_a_small_disk_with_their_wal_as_root
         |arguments: &str| disk.in_namespace(&holdfast(&disk.folder().join("data"), arguments));
     let host = Process::spawn(command("serve"), folder.path(), &[]).until_serving();
     // Each space adds a few kilobytes to the database, and about 100 kB to the WAL.
-    let tenants = Vec::from_iter((0..120).map(|_| Tenant::add(command("carry add"))));
+    let tenants: Vec<_> = (0..120)
+        .map(|_| Tenant::add(command("carry add")))
+        .collect();
     tenants[0].write(&host.url, "fits").await;
     assert!(host.stop());
     let log = std::fs::read_to_string(folder.path().join(LOG)).unwrap();

@@ -23,7 +23,9 @@ async fn the_published_exchanges_get_the_published_replies() {
     let mut client = Client::connect(kit.host(), 1).await;
     let vectors: Value = serde_json::from_str(VECTORS).unwrap();
     let cases = vectors["cases"].as_array().unwrap().iter();
-    let cases = Vec::from_iter(cases.filter(|case| case["kind"] == "relayExchange"));
+    let cases: Vec<_> = cases
+        .filter(|case| case["kind"] == "relayExchange")
+        .collect();
     assert_eq!(cases.len(), 2);
     for case in cases {
         assert_eq!(client.call(case["send"].clone()).await, case["expect"]);
@@ -52,7 +54,7 @@ async fn mail_is_paged_and_survives_a_restart() {
     let topic = topic(1);
     kit.register_secret(&topic);
     let mut client = Client::connect(kit.host(), 1).await;
-    let stored = Vec::from_iter((0..6).map(|number| blob(number, 12_000)));
+    let stored: Vec<_> = (0..6).map(|number| blob(number, 12_000)).collect();
     for blob in stored.iter().chain(&stored) {
         let expected = json!({"type": "dropped", "topic": topic, "id": mail_id(blob)});
         assert_eq!(client.drop(&topic, blob).await, expected);

@@ -105,7 +105,7 @@ impl Inbox {
     /// The buffered ops that wait for the rejected op, directly or not.
     pub fn stuck(&self, warning: &Warning) -> BTreeSet<OpId> {
         let mut stuck = BTreeSet::new();
-        let mut queue = Vec::from_iter(warning.op);
+        let mut queue: Vec<_> = warning.op.into_iter().collect();
         while let Some(id) = queue.pop() {
             let dependents = self.dependents.get(&id).into_iter().flatten();
             queue.extend(dependents.filter(|&&dependent| stuck.insert(dependent)));

@@ -125,7 +125,7 @@ pub(crate) fn report_losers(
         if moves().nth(1).is_none() {
             continue;
         }
-        let heads = history.canonical(&Vec::from_iter(moves().map(|at| steps[at].op)));
+        let heads = history.canonical(&moves().map(|at| steps[at].op).collect::<Vec<_>>());
         if let Some((&winner, losers)) = heads.unwrap_or_default().split_last() {
             let conflict = |&loser| (slot.id, ConflictKind::SameNodeMove { winner, loser });
             conflicts.extend(losers.iter().map(conflict));

@@ -40,7 +40,7 @@ impl Duplicates {
         let includes = |a: usize, b: usize| includes(history, steps, &slots[a], &slots[b]);
         let mut directories = vec![vec![ROOT_SLOT]];
         while let Some(directory) = directories.pop() {
-            let mut children = Vec::from_iter(directory.iter().flat_map(children_of));
+            let mut children: Vec<_> = directory.iter().flat_map(children_of).collect();
             children.sort_by_key(|&slot| (&slots[slot].name, slot));
             for named in children.chunk_by(|&a, &b| slots[a].name == slots[b].name) {
                 let mut groups: Vec<Vec<usize>> = Vec::new();

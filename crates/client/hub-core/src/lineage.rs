@@ -30,7 +30,7 @@ pub(crate) fn content_conflicts(
     }
     let edits = lineage(history, steps, file);
     let winner = edits.len() - 1;
-    let losers = Vec::from_iter((0..winner).filter(|&at| !edits[at].is_superseded));
+    let losers: Vec<_> = (0..winner).filter(|&at| !edits[at].is_superseded).collect();
     let mut by_blob: HashMap<_, Vec<_>> = HashMap::new();
     for edit in edits.iter().rev().filter(|_| !losers.is_empty()) {
         by_blob.entry(edit.blob).or_default().push(edit);
@@ -60,7 +60,9 @@ pub(crate) fn content_conflicts(
 
 /// Returns the edits of a file in id order.
 fn lineage(history: &History, steps: &[Step], file: &Slot) -> Vec<Edit> {
-    let ops = Vec::from_iter(edit_steps(steps, file).filter_map(|at| history.get(steps[at].op)));
+    let ops: Vec<_> = edit_steps(steps, file)
+        .filter_map(|at| history.get(steps[at].op))
+        .collect();
     let mut edits: Vec<Edit> = Vec::with_capacity(ops.len());
     for op in ops.into_iter().rev() {
         let Payload::SetContent { blob, replaces, .. } = &op.payload else {
@@ -74,8 +76,11 @@ fn lineage(history: &History, steps: &[Step], file: &Slot) -> Vec<Edit> {
             })
         };
         let parents = match &replaces[..] {
-            [] => Vec::from_iter(last_seen(None)),
-            blobs => Vec::from_iter(blobs.iter().filter_map(|blob| last_seen(Some(blob)))),
+            [] => last_seen(None).into_iter().collect::<Vec<_>>(),
+            blobs => blobs
+                .iter()
+                .filter_map(|blob| last_seen(Some(blob)))
+                .collect::<Vec<_>>(),
         };
         for &parent in &parents {
             edits[parent].is_superseded = true;

@@ -177,7 +177,7 @@ impl Timeline<'_> {
             }
         }
         let mut marked = vec![false; self.slots.len()];
-        let mut queue = Vec::from_iter(roots);
+        let mut queue: Vec<_> = roots.into_iter().collect();
         while let Some(slot) = queue.pop() {
             marked[slot] = true;
             queue.append(&mut children[slot]);
@@ -227,7 +227,11 @@ pub(crate) fn report_moved(
     let relevant = timeline.descendants(deletes.keys().copied());
     for (slot, moves) in moves {
         // Each entry is `slot` or an ancestor, and the steps before which it was one.
-        let mut queue = Vec::from_iter(moves.last().map(|&last| (slot, 0..=last)));
+        let mut queue: Vec<_> = moves
+            .last()
+            .map(|&last| (slot, 0..=last))
+            .into_iter()
+            .collect();
         while let Some((ancestor, span)) = queue.pop() {
             if let Some(&deleted) = deletes.get(&ancestor).filter(|_| ancestor != slot) {
                 let first = moves.partition_point(|at| at < span.start());

@@ -55,7 +55,7 @@ impl Tree {
         let mut found = Vec::new();
         conflict::report_losers(history, steps, &slots, &mut found);
         let tops = revival::revive_edited(history, steps, &mut slots, &mut found);
-        let live = Vec::from_iter(tops.iter().map(|&top| top == ROOT_SLOT));
+        let live: Vec<_> = tops.iter().map(|&top| top == ROOT_SLOT).collect();
         revival::report_moved(history, steps, &slots, &live, &mut found);
         revival::report_unseen(history, steps, &slots, &tops, &mut found);
         let is_untracked = |&slot: &usize| {
@@ -68,7 +68,9 @@ impl Tree {
         all.sort_by_key(|&slot| (slots[slot].parent, &slots[slot].name));
         let duplicates = Duplicates::find(history, steps, &slots, &all);
         let shown = all.into_iter().filter(|&it| duplicates.shown(it) == it);
-        let mut siblings = Vec::from_iter(shown.map(|it| (duplicates.shown(slots[it].parent), it)));
+        let mut siblings: Vec<_> = shown
+            .map(|it| (duplicates.shown(slots[it].parent), it))
+            .collect();
         if !duplicates.is_empty() {
             siblings.sort_by_key(|&(parent, slot)| (parent, &slots[slot].name, slot));
         }

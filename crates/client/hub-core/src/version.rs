@@ -61,7 +61,7 @@ impl From<OpId> for Frontier {
 
 impl FromIterator<OpId> for Frontier {
     fn from_iter<I: IntoIterator<Item = OpId>>(ops: I) -> Self {
-        Vec::from_iter(ops).into()
+        ops.into_iter().collect::<Vec<_>>().into()
     }
 }
 

@@ -347,7 +347,7 @@ impl Bucket {
     pub fn list_keys(&self) -> BoxStream<'_, Result<String, BucketError>> {
         let keys = self.store.list(Some(&self.prefix)).map_ok(|object| {
             let parts = object.location.parts().skip(self.prefix.parts_count());
-            Path::from_iter(parts).to_string()
+            parts.collect::<Path>().to_string()
         });
         keys.map_err(|error| BucketError::from_request(error, &self.prefix))
             .boxed()

@@ -245,7 +245,7 @@ fn is_unknown_mailbox(code: u16, text: &str) -> bool {
         "mailbox does not exist",
     ];
     let words = text.split_whitespace().filter(|word| !word.contains('@'));
-    let prose = Vec::from_iter(words).join(" ");
+    let prose = words.collect::<Vec<_>>().join(" ");
     matches!(code, 550 | 551 | 553)
         && !prose.contains("sender")
         && match enhanced_code(text) {

@@ -51,7 +51,13 @@ impl LastConnections {
     }
 
     async fn write(self: Arc<Self>, (): ()) -> Result<Next, Error> {
-        let batch = Vec::from_iter(self.pending.lock().iter().take(BATCH_SIZE).copied());
+        let batch: Vec<_> = self
+            .pending
+            .lock()
+            .iter()
+            .take(BATCH_SIZE)
+            .copied()
+            .collect();
         self.store.record_connections(&batch).await?;
         let mut pending = self.pending.lock();
         pending.retain(|space| batch.binary_search(space).is_err());

@@ -227,7 +227,7 @@ impl<'a> OfflineTariff<'a> {
             return Money::ZERO;
         }
         let tariff = self.policy.tariff(&subscription.id);
-        let mut spaces = Vec::from_iter(spaces);
+        let mut spaces: Vec<_> = spaces.iter().collect();
         // The allowance goes to the spaces that have been offline the longest.
         spaces.sort_by_key(|space| space.since);
         let mut charge = Money::ZERO;

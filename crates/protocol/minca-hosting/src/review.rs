@@ -172,7 +172,10 @@ impl Outlook<'_> {
         let mut endings: Vec<_> = self.usage.retained().map(|(_, ending)| ending).collect();
         endings.extend(lifecycle.ending());
         let lapse = self.lapse().filter(|_| lifecycle.stopped.is_none());
-        let mut deadlines = Vec::from_iter(lapse.map(|lapse| lapse.at.saturating_add(1)));
+        let mut deadlines: Vec<_> = lapse
+            .map(|lapse| lapse.at.saturating_add(1))
+            .into_iter()
+            .collect();
         let forecasts = (lapse.into_iter().chain(self.idleness()))
             .chain(self.quota())
             .chain(self.shared_spaces());

@@ -296,7 +296,11 @@ impl Drop for StripeServer {
 pub fn signature(body: &str, secret: &str, now: u64) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     let tag = hmac::sign(&key, format!("{now}.{body}").as_bytes());
-    let hex = String::from_iter(tag.as_ref().iter().map(|byte| format!("{byte:02x}")));
+    let hex: String = tag
+        .as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
     format!("t={now},v1={hex}")
 }
 
@@ -507,7 +511,7 @@ impl Account {
             }
             _ => return None,
         };
-        let data = Vec::from_iter(found);
+        let data: Vec<_> = found.into_iter().collect();
         Some(json!({ "object": "list", "url": path, "has_more": false, "data": data }))
     }
 }

@@ -33,7 +33,7 @@ async fn traces(cluster: &Cluster, ids: &[String]) -> Vec<String> {
     let encoded = ids
         .iter()
         .flat_map(|id| [id.clone(), hex::encode(id.as_bytes())]);
-    let pattern = Vec::from_iter(encoded.chain(digests)).join("|");
+    let pattern = encoded.chain(digests).collect::<Vec<_>>().join("|");
     let mut database = PgConnection::connect(&cluster.database_url())
         .await
         .unwrap();
@@ -110,7 +110,7 @@ async fn scenario() {
     eventually!(cluster.run(front, "admin stalled").await.contains(&stalled));
 
     let spaces = open_folder(&leaver).spaces().unwrap().into_iter();
-    let ids = Vec::from_iter(spaces.map(|it| it.space.id().to_string()));
+    let ids: Vec<_> = spaces.map(|it| it.space.id().to_string()).collect();
     assert!(!traces(&cluster, &ids).await.is_empty());
     let script = concat!(
         env!("CARGO_MANIFEST_DIR"),

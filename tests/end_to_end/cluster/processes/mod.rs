@@ -76,7 +76,7 @@ async fn random_faults_break_no_invariant() {
     let mut receipts = Vec::new();
     let mut redials = 0;
     let mut loads = 0;
-    let all_rounds = Vec::from_iter(0..faults.div_ceil(FAULTS_PER_ROUND));
+    let all_rounds: Vec<_> = (0..faults.div_ceil(FAULTS_PER_ROUND)).collect();
     for batch in all_rounds.chunks(ROUNDS_PER_LOAD) {
         let mut load = Load::start(&cluster, &fronts, 180 * batch.len() as u64).await;
         for _ in batch {

@@ -187,7 +187,7 @@ impl ReferenceHost {
             Some(server) => server.bucket_folder().join(key),
             None => {
                 let names = key.split('/').map(encode_file_name);
-                self.kit.bucket().join(PathBuf::from_iter(names))
+                self.kit.bucket().join(names.collect::<PathBuf>())
             }
         }
     }

@@ -143,9 +143,12 @@ fn change(random: &mut Random, draft: &mut Draft, expected: &mut Live) {
     let directories = expected
         .iter()
         .filter(|(_, node)| node.2 == Kind::Directory);
-    let parent = random.pick(&Vec::from_iter(
-        directories.map(|(id, _)| *id).chain([ROOT]),
-    ));
+    let parent = random.pick(
+        &directories
+            .map(|(id, _)| *id)
+            .chain([ROOT])
+            .collect::<Vec<_>>(),
+    );
     // Equal names would merge nodes.
     let name = format!("n{}", random.below(1 << 30));
     if expected.is_empty() || random.below(4) == 0 {
@@ -154,7 +157,7 @@ fn change(random: &mut Random, draft: &mut Draft, expected: &mut Live) {
         expected.insert(node, (parent, name, kind, BlobId::EMPTY));
         return;
     }
-    let node = random.pick(&Vec::from_iter(expected.keys().copied()));
+    let node = random.pick(&expected.keys().copied().collect::<Vec<_>>());
     let before = expected.clone();
     let entry = expected.get_mut(&node).unwrap();
     match random.below(3) {

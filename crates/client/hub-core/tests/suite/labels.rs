@@ -126,9 +126,11 @@ fn synced(random: &mut Random) -> [Peer; 3] {
 fn receiver(random: &mut Random, source: &Peer, extra: &[RefMove]) -> Peer {
     let mut peer = Peer::new(8);
     let moves = source.labels.moves().chain(extra).map(Ok);
-    for item in random.shuffled(&Vec::from_iter(
-        moves.chain(source.history.ops().iter().map(Err)),
-    )) {
+    for item in random.shuffled(
+        &moves
+            .chain(source.history.ops().iter().map(Err))
+            .collect::<Vec<_>>(),
+    ) {
         match item {
             Ok(record) => peer.labels.receive_move(record.clone(), "sender"),
             Err(op) => _ = peer.receive(op),
@@ -163,7 +165,7 @@ properties! { 24;
     fn property_10_checkpoints_converge_to_their_union(random) {
         let mut peers = random_labels(random, |_, _| {});
         let own = publish(&mut peers[2], "last");
-        let union = BTreeSet::from_iter(peers.iter().flat_map(Peer::published));
+        let union: BTreeSet<_> = peers.iter().flat_map(Peer::published).collect();
         sync_all(&mut peers);
         assert!(peers.iter().all(|peer| peer.published() == union));
 
@@ -272,7 +274,7 @@ properties! { 24;
     fn property_20_a_backward_move_is_rejected_everywhere(random) {
         let [source, ..] = synced(random);
         let moves = source.moves();
-        let victim = random.pick(&Vec::from_iter(moves.iter().filter(|m| m.target.is_some()))).stamp;
+        let victim = random.pick(&moves.iter().filter(|m| m.target.is_some()).collect::<Vec<_>>()).stamp;
         let bad = [forged(id(900, 9), &[], &[victim]), forged(id(901, 9), &source.head(), &[id(900, 9)])];
         let peer = receiver(random, &source, &bad);
         assert_eq!(peer.rejections(), [(id(900, 9), RefRejection::NotFastForward)]);

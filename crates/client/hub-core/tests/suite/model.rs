@@ -269,7 +269,7 @@ impl Model {
                 continue;
             };
             let moves = self.moves.iter().rev().filter(|m| m.1 == *top).map(|m| m.0);
-            let deletes = Vec::from_iter(moves.take_while(|op| self.deletes.contains(op)));
+            let deletes: Vec<_> = moves.take_while(|op| self.deletes.contains(op)).collect();
             let arrival = |node: NodeId| {
                 let moves = self.moves.iter().rev().filter(|m| m.1 == node);
                 let mut moves = moves.filter(|m| !self.deletes.contains(&m.0));
@@ -318,8 +318,11 @@ impl Model {
             }
         }
         groups.sort();
-        let names = Vec::from_iter(groups.iter().map(|it| self.state[&it[0]].name.clone()));
-        let mut taken = BTreeSet::from_iter(names.clone());
+        let names: Vec<_> = groups
+            .iter()
+            .map(|it| self.state[&it[0]].name.clone())
+            .collect();
+        let mut taken: BTreeSet<_> = names.clone().into_iter().collect();
         for group in &groups {
             let node = group[0];
             let Record {
@@ -371,7 +374,9 @@ fn assert_matches_model(history: &History, tree: &Tree) {
         executable: node.executable,
     };
     assert_eq!(
-        State::from_iter(tree.nodes().map(|node| (node.id, record(node)))),
+        tree.nodes()
+            .map(|node| (node.id, record(node)))
+            .collect::<State>(),
         model.state
     );
     assert!(
@@ -379,7 +384,11 @@ fn assert_matches_model(history: &History, tree: &Tree) {
             .all(|node| node.live == is_live(&model.state, node.id))
     );
 
-    let mut found = Vec::from_iter(tree.conflicts().iter().map(|c| (c.node, c.kind.clone())));
+    let mut found: Vec<_> = tree
+        .conflicts()
+        .iter()
+        .map(|c| (c.node, c.kind.clone()))
+        .collect();
     // The scenarios cover the choice of a merge base.
     for (_, kind) in &mut found {
         if let ConflictKind::Content { patches, .. } = kind {
@@ -446,7 +455,10 @@ properties! { 24;
 fn random_histories_cover_every_kind_of_tree_conflict() {
     let conflicts = (0..150).flat_map(|seed| random_peer(&mut Random(seed)).conflicts());
     assert_eq!(
-        BTreeSet::from_iter(conflicts.map(|(_, kind)| kind.label())).len(),
+        conflicts
+            .map(|(_, kind)| kind.label())
+            .collect::<BTreeSet<_>>()
+            .len(),
         9
     );
 }

@@ -97,7 +97,7 @@ properties! { 48;
             if let (Payload::Create { kind, .. }, false) = (op.payload, invalid) {
                 expected.insert((op.id, kind));
             }
-            assert_eq!(BTreeSet::from_iter(tree.nodes().map(|node| (node.id, node.kind))), expected);
+            assert_eq!(tree.nodes().map(|node| (node.id, node.kind)).collect::<BTreeSet<_>>(), expected);
         }
     }
 

@@ -136,7 +136,9 @@ fn a_very_wide_history() {
     let width = scaled(5_000);
     let file = run(&mut ops, &[], [touch(ROOT, "f")]);
     let changes = || [mkdir(ROOT, "f"), mv(file, ROOT, "f"), edit(file, "1")];
-    let tips = Vec::from_iter((0..width).map(|_| run(&mut ops, &[file], changes())));
+    let tips: Vec<_> = (0..width)
+        .map(|_| run(&mut ops, &[file], changes()))
+        .collect();
     let (tree, projection) = load(ops.clone());
     assert_eq!(
         (tree.conflicts().len(), projection.len()),

@@ -113,7 +113,7 @@ impl Random {
     /// A canonical version of `history`.
     pub(crate) fn version(&mut self, history: &History) -> Frontier {
         let heads = (0..self.below(4)).map(|_| self.pick(history.ops()).id);
-        history.canonical(&Vec::from_iter(heads)).unwrap()
+        history.canonical(&heads.collect::<Vec<_>>()).unwrap()
     }
 
     /// A change to the nodes that `ops` create. About one in ten is invalid.
@@ -122,7 +122,7 @@ impl Random {
             let ops = ops.iter().filter(
                 move |op| matches!(op.payload, Payload::Create { kind, .. } if kind == wanted),
             );
-            Vec::from_iter(ops.map(|op| op.id))
+            ops.map(|op| op.id).collect::<Vec<_>>()
         };
         let mut directories = created(Kind::Directory);
         let mut files = created(Kind::File);
@@ -262,7 +262,7 @@ impl Peer {
 
 pub(crate) fn assert_same_tree(a: &Tree, b: &Tree) {
     assert_eq!(a.version(), b.version());
-    assert_eq!(Vec::from_iter(a.nodes()), Vec::from_iter(b.nodes()));
+    assert_eq!(a.nodes().collect::<Vec<_>>(), b.nodes().collect::<Vec<_>>());
     assert_eq!(a.conflicts(), b.conflicts());
     assert_eq!(a.projection(), b.projection());
 }

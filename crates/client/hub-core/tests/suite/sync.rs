@@ -170,9 +170,10 @@ fn a_full_buffer_drops_early_ops_but_not_ready_ones() {
                 vec![id(counter - 1, 9)]
             }
         };
-        let ops =
-            Vec::from_iter((first..first + 50).map(|n| op(id(n, 9), &deps(n), touch(ROOT, "n"))));
-        let receipts = Vec::from_iter(ops[1..].iter().map(|op| peer.receive(op)));
+        let ops: Vec<_> = (first..first + 50)
+            .map(|n| op(id(n, 9), &deps(n), touch(ROOT, "n")))
+            .collect();
+        let receipts: Vec<_> = ops[1..].iter().map(|op| peer.receive(op)).collect();
         assert_eq!(
             (&receipts[0], &receipts[48]),
             (&Receipt::Buffered, &Receipt::Dropped)

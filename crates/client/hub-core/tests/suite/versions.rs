@@ -72,17 +72,17 @@ properties! { 32;
             let version = random.version(&sets.history);
             let set = sets.closure(&version);
             assert_eq!(ids(sets.history.closure(&version).unwrap()), set);
-            assert_eq!(sets.history.canonical(&Vec::from_iter(set)).unwrap(), version);
+            assert_eq!(sets.history.canonical(&set.into_iter().collect::<Vec<_>>()).unwrap(), version);
         }
     }
 
     fn property_3_a_frontier_is_a_sorted_antichain(random) {
         let sets = Sets::new(random_graph(random));
         assert_eq!(sets.history.frontier(), sets.maximal(&ids(sets.history.ops())));
-        let ops = Vec::from_iter((0..30).map(|_| random.pick(sets.history.ops()).id));
+        let ops: Vec<_> = (0..30).map(|_| random.pick(sets.history.ops()).id).collect();
         let version = sets.history.canonical(&ops).unwrap();
         assert!(version.is_sorted_by(|a, b| a < b));
-        assert_eq!(version, sets.maximal(&BTreeSet::from_iter(ops)));
+        assert_eq!(version, sets.maximal(&ops.into_iter().collect::<BTreeSet<_>>()));
     }
 
     fn property_4_merge_and_meet_form_a_lattice(random) {
@@ -219,10 +219,12 @@ fn short_ids_resolve_and_grow_until_they_are_unique() {
         assert_eq!(index.resolve(&version.id().to_string()), Ok(&version));
     }
     let shared = format!("{:.8}", twins[0].id());
-    let sorted = BTreeSet::from_iter(twins.iter().map(Frontier::id));
+    let sorted: BTreeSet<_> = twins.iter().map(Frontier::id).collect();
     assert_eq!(
         index.resolve(&shared),
-        Err(ResolveError::Ambiguous(Vec::from_iter(sorted)))
+        Err(ResolveError::Ambiguous(
+            sorted.into_iter().collect::<Vec<_>>()
+        ))
     );
     for twin in &twins {
         let short = index.short_id(twin.id());

@@ -49,7 +49,10 @@ impl fmt::Display for Diff {
                 writeln!(
                     f,
                     "{}",
-                    Vec::from_iter(line.split('\t').map(escape_control)).join("\t")
+                    line.split('\t')
+                        .map(escape_control)
+                        .collect::<Vec<_>>()
+                        .join("\t")
                 )?;
             }
         }
@@ -70,12 +73,11 @@ pub(super) async fn diff(
     arguments: &[String],
     paths: &[PathBuf],
 ) -> Result<Diff> {
-    let versions = Vec::from_iter(
-        arguments
-            .iter()
-            .take(2)
-            .map_while(|it| repository.resolve(it).ok()),
-    );
+    let versions: Vec<_> = arguments
+        .iter()
+        .take(2)
+        .map_while(|it| repository.resolve(it).ok())
+        .collect();
     let old = files_of(
         repository,
         versions

@@ -178,13 +178,22 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
         changes: scan.changes().into_iter().map(Change::from).collect(),
         unsynced: summary.unsynced,
         waiting: summary.waiting.len(),
-        unmaterialized: Vec::from_iter(
-            unmaterialized.map(|(path, why)| PathProblem::new(path, why)),
-        ),
-        skipped: Vec::from_iter(skipped.map(|s| PathProblem::new(&s.path, s.reason))),
+        unmaterialized: unmaterialized
+            .map(|(path, why)| PathProblem::new(path, why))
+            .collect::<Vec<_>>(),
+        skipped: skipped
+            .map(|s| PathProblem::new(&s.path, s.reason))
+            .collect::<Vec<_>>(),
         hidden_by_defaults: ignored.clone().filter(|path| path.by_default).count(),
-        ignored: Vec::from_iter(ignored.filter(|_| list_ignored).map(|i| i.path.clone())),
-        tracked_but_ignored: Vec::from_iter(scan.tracked_but_ignored().into_iter().map(Into::into)),
+        ignored: ignored
+            .filter(|_| list_ignored)
+            .map(|i| i.path.clone())
+            .collect::<Vec<_>>(),
+        tracked_but_ignored: scan
+            .tracked_but_ignored()
+            .into_iter()
+            .map(Into::into)
+            .collect::<Vec<_>>(),
         conflicts: summary.conflicts().cloned().collect(),
         warnings,
         removed: summary.is_shut_out,
@@ -215,7 +224,11 @@ pub(super) fn warnings(repository: &mut Repository) -> Result<Warnings> {
     // Not part of the summary, because the next command may no longer load the same batches.
     let withdrawn = repository.store().batches().filter(|b| !b.is_in_head());
     let mut ids = withdrawn.map(|batch| short_id(&batch.frontier()));
-    let mut listed = Vec::from_iter(ids.by_ref().take(MAX_WITHDRAWN_LISTED)).join(", ");
+    let mut listed = ids
+        .by_ref()
+        .take(MAX_WITHDRAWN_LISTED)
+        .collect::<Vec<_>>()
+        .join(", ");
     if let more @ 1.. = ids.count() {
         listed = format!("{listed} and {more} more in `hub log`");
     }

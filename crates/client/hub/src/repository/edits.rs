@@ -132,7 +132,7 @@ impl Repository {
         let file = worktree.root().join(IGNORE_FILE);
         let is_line_open =
             fs::read(&file).is_ok_and(|text| text.last().is_some_and(|&it| it != b'\n'));
-        let rule = String::from_iter(path.chars().map(escape));
+        let rule: String = path.chars().map(escape).collect();
         let line = format!("{}/{rule}\n", if is_line_open { "\n" } else { "" });
         let opened = fs::File::options().append(true).create(true).open(&file);
         let written = opened.and_then(|mut file| file.write_all(line.as_bytes()));

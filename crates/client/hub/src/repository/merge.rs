@@ -65,7 +65,9 @@ impl Repository {
     /// number of merged files and the new records. Does nothing without write access.
     pub(super) fn merge(&mut self) -> Result<(usize, Vec<Version>)> {
         let tree = self.tree(&self.store.head().clone())?;
-        let open = Vec::from_iter(divergences(&tree).filter(|it| !self.unmergeable.contains(it)));
+        let open: Vec<_> = divergences(&tree)
+            .filter(|it| !self.unmergeable.contains(it))
+            .collect();
         if open.is_empty() || check_writable(&mut self.replica).is_err() {
             return Ok((0, Vec::new()));
         }
@@ -163,10 +165,13 @@ fn merge_adjacent(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
     let separate = |text| {
         let separated =
             lines(text).flat_map(|it| [it, if it.ends_with(b"\n") { SEPARATOR } else { b"" }]);
-        Vec::from_iter(separated).concat()
+        separated.collect::<Vec<_>>().concat()
     };
     let merged = diffy::merge_bytes(&separate(base), &separate(ours), &separate(theirs)).ok()?;
-    let merged = Vec::from_iter(lines(&merged).filter(|line| *line != SEPARATOR)).concat();
+    let merged = lines(&merged)
+        .filter(|line| *line != SEPARATOR)
+        .collect::<Vec<_>>()
+        .concat();
     // Separators are ambiguous, so a line that both sides have added could end up in the result twice.
     let ours = count_lines(ours);
     let theirs = count_lines(theirs);
@@ -182,7 +187,7 @@ fn union_of_lines(ours: &[u8], theirs: &[u8]) -> Vec<u8> {
     let ended = lines(ours)
         .chain(added)
         .flat_map(|it| [it, if it.ends_with(b"\n") { b"" } else { b"\n" }]);
-    Vec::from_iter(ended).concat()
+    ended.collect::<Vec<_>>().concat()
 }
 
 fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
@@ -201,7 +206,7 @@ mod tests {
 
     /// Each letter is a line. A final `!` removes the last line break.
     fn text(letters: &str) -> Vec<u8> {
-        let text = String::from_iter(letters.chars().flat_map(|it| [it, '\n']));
+        let text: String = letters.chars().flat_map(|it| [it, '\n']).collect();
         text.replace("\n!\n", "").into_bytes()
     }
 
@@ -231,7 +236,9 @@ mod tests {
 
     #[test]
     fn one_insertion_merges_at_any_size() {
-        let added = String::from_iter((0..2 * MAX_CHANGED_LINES).map(|it| format!("{it}\n")));
+        let added: String = (0..2 * MAX_CHANGED_LINES)
+            .map(|it| format!("{it}\n"))
+            .collect();
         let extend = |letters| [text(letters), added.clone().into_bytes()].concat();
         let merged = merge_contents(&text("abc"), &extend("abc"), &text("Abc"));
         assert!(merged == Some(extend("Abc")));

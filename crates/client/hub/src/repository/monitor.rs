@@ -218,7 +218,7 @@ mod tests {
 
     /// Returns the seconds at which a file is recorded that is written at each of `writes`, with a scan every second.
     fn records(size: u64, writes: impl Iterator<Item = u64>) -> Vec<u64> {
-        let writes = Vec::from_iter(writes);
+        let writes: Vec<_> = writes.into_iter().collect();
         let start = Instant::now();
         let mut patience = Patience::default();
         let mut changed_at = None;

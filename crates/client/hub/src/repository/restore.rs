@@ -79,8 +79,9 @@ impl Repository {
         let gone = index
             .unmaterialized()
             .skip(self.index.unmaterialized().len());
-        let changes =
-            Vec::from_iter(gone.map(|(path, _)| Change::new("restored", path.to_owned())));
+        let changes: Vec<_> = gone
+            .map(|(path, _)| Change::new("restored", path.to_owned()))
+            .collect();
         if !changes.is_empty() {
             worktree.save_index(&index)?;
             self.index = index;
@@ -148,7 +149,7 @@ fn restore_entries(
         .filter(|(path, _)| is_inside(path))
         .map(|(_, it)| it.node)
         .collect();
-    let entries = Vec::from_iter(source.iter().filter(|(path, _)| is_inside(path)));
+    let entries: Vec<_> = source.iter().filter(|(path, _)| is_inside(path)).collect();
     let restored: HashSet<_> = entries.iter().map(|(_, entry)| entry.node).collect();
     let mut directories = HashMap::from([("", ROOT)]);
     directories.insert(

@@ -145,7 +145,12 @@ impl Repository {
             unsent_files: unsent.all,
             refused_packs: self.refused.iter().map(|it| *it.as_bytes()).collect(),
             is_shut_out,
-            waiting: Vec::from_iter(self.store.waiting().iter().map(ToString::to_string)),
+            waiting: self
+                .store
+                .waiting()
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>(),
             warnings,
             tree_conflicts,
             ref_conflicts,

@@ -271,18 +271,21 @@ impl Watcher<'_> {
                 records.extend(self.record(&mut repository)?);
                 records.extend(self.update(&mut repository, link.is_some())?);
             }
-            self.set_problems(Task::Monitor, Vec::from_iter(self.monitor.problem()));
+            self.set_problems(
+                Task::Monitor,
+                self.monitor.problem().into_iter().collect::<Vec<_>>(),
+            );
             if !records.is_empty() {
                 records.extend(Box::pin(repository.repack(&Repair::NoHost)).await?);
                 repository.replica.sync_mirrors()?;
             }
             if is_changed || base != repository.target() {
-                let open = Vec::from_iter(repository.save_caches()?.conflicts().cloned());
-                let new = Vec::from_iter(
-                    open.iter()
-                        .filter(|it| !self.conflicts.iter().any(|old| old.is_like(it)))
-                        .cloned(),
-                );
+                let open: Vec<_> = repository.save_caches()?.conflicts().cloned().collect();
+                let new: Vec<_> = open
+                    .iter()
+                    .filter(|it| !self.conflicts.iter().any(|old| old.is_like(it)))
+                    .cloned()
+                    .collect();
                 if !new.is_empty() {
                     (self.report)(Event::Conflicts(open.len(), new));
                 }
@@ -427,7 +430,7 @@ impl Watcher<'_> {
             repository.store.head().clone()
         };
         let old = replace(&mut self.missing, repository.missing_contents(&version)?);
-        let old = HashSet::<_>::from_iter(old);
+        let old: HashSet<_> = old.into_iter().collect();
         if !self.missing.iter().all(|blob| old.contains(blob)) {
             self.download.reset();
         }
@@ -711,7 +714,10 @@ impl Watcher<'_> {
             let lines = [Task::Monitor, Task::Connect]
                 .into_iter()
                 .filter_map(|it| self.problems.get(&it));
-            let text = String::from_iter(lines.flatten().map(|it| format!("`hub watch`: {it}\n")));
+            let text: String = lines
+                .flatten()
+                .map(|it| format!("`hub watch`: {it}\n"))
+                .collect();
             // The problem is also printed, so a full disk loses nothing here.
             crate::fs::write_atomic(
                 &self.login.location.state_path(PROBLEMS_FILE),

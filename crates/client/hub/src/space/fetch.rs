@@ -166,7 +166,11 @@ impl Store {
                 done += size(&chunks);
             }
             blobs.retain(|id| index.locations(id).nth(attempt + 1).is_some());
-            blobs = Vec::from_iter(self.missing_blobs(replica, blobs)?.iter().map(|it| it.id));
+            blobs = self
+                .missing_blobs(replica, blobs)?
+                .iter()
+                .map(|it| it.id)
+                .collect::<Vec<_>>();
             if blobs.is_empty() {
                 break;
             }

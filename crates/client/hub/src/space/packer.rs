@@ -224,9 +224,12 @@ impl Packer {
         let fingerprint = first_bytes(hash.as_bytes());
         let index = reader.index;
         let known = self.known_blocks.get_or_insert_with(|| {
-            let mut blocks = Vec::from_iter(index.blocks().filter(|it| it.fingerprint != 0));
+            let mut blocks: Vec<_> = index.blocks().filter(|it| it.fingerprint != 0).collect();
             blocks.sort_unstable_by_key(|block| block.pack);
-            HashMap::from_iter(blocks.into_iter().map(|it| (it.fingerprint, *it)))
+            blocks
+                .into_iter()
+                .map(|it| (it.fingerprint, *it))
+                .collect::<HashMap<_, _>>()
         });
         // The comparison shows that this device has the block, and that its author did not lie.
         let known = known.get(&fingerprint).copied();

@@ -343,7 +343,7 @@ fn assemble(
 ) -> Result<Option<Candidate>, Defect> {
     let parts = record.parts.unwrap_or_default();
     let mut chunks = vec![record.data];
-    let mut attached = BTreeSet::from_iter(file_refs(last));
+    let mut attached: BTreeSet<_> = file_refs(last).into_iter().collect();
     for (id, distance) in parts.iter().rev().zip(1..) {
         let version = replica.store().get(&id.version());
         let Some((version, part)) = version.zip(Record::load(replica, *id)?) else {

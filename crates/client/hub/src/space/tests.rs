@@ -633,7 +633,12 @@ fn an_edit_of_a_large_content_stores_only_the_blocks_around_it() {
     other.record(&[("old", &old)]);
     let sizes = |peer: &Peer| {
         let mut locations = peer.store.state.index.locations(&BlobId::of(&old));
-        Vec::from_iter(locations.next().unwrap().iter().map(|block| block.length))
+        locations
+            .next()
+            .unwrap()
+            .iter()
+            .map(|block| block.length)
+            .collect::<Vec<_>>()
     };
     assert_ne!(
         sizes(&a),
@@ -974,10 +979,13 @@ fn the_snapshot_is_saved_when_due_and_ignored_when_unusable() {
     a.record(&[("small", b"s")]);
     b.pull(&mut a);
     assert!(!b.store.save_snapshot().unwrap());
-    let names = Vec::from_iter((0..2100).map(|number| number.to_string()));
-    a.record(&Vec::from_iter(
-        names.iter().map(|name| (&**name, name.as_bytes())),
-    ));
+    let names: Vec<_> = (0..2100).map(|number| number.to_string()).collect();
+    a.record(
+        &names
+            .iter()
+            .map(|name| (&**name, name.as_bytes()))
+            .collect::<Vec<_>>(),
+    );
     b.pull(&mut a);
     assert!(b.store.save_snapshot().unwrap() && !b.store.save_snapshot().unwrap());
     b.reopen();

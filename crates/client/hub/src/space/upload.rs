@@ -122,7 +122,9 @@ impl Store {
         let index = &self.state.index;
         let locations = index.locations(blob).map(|blocks| {
             let files = blocks.iter().filter_map(|it| Some((index.file(it)?, it)));
-            Vec::from_iter(files.filter(|(file, _)| packs.contains(&file.reference().id)))
+            files
+                .filter(|(file, _)| packs.contains(&file.reference().id))
+                .collect::<Vec<_>>()
         });
         locations.min_by_key(Vec::len).unwrap_or_default()
     }

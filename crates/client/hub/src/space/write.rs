@@ -138,7 +138,7 @@ impl Store {
         };
         let blobs = manifest.set_ops(&ops);
         // The format cannot express other ids or dependencies.
-        manifest.blobs = Vec::from_iter(blobs.iter().map(|id| (*id, Vec::new())));
+        manifest.blobs = blobs.iter().map(|id| (*id, Vec::new())).collect::<Vec<_>>();
         if manifest.decode_ops(batch.provisional_id())? != ops {
             return Err(Defect::Malformed.into());
         }
@@ -153,7 +153,7 @@ impl Store {
         mut batch: BatchWriter,
         mut manifest: Manifest,
     ) -> Result<SealedBatch, SpaceError> {
-        let blobs = Vec::from_iter(manifest.blobs.drain(..).map(|(id, _)| id));
+        let blobs: Vec<_> = manifest.blobs.drain(..).map(|(id, _)| id).collect();
         let provisional = batch.provisional_id();
         let mut reader = self.reader(replica);
         for id in &blobs {

@@ -38,7 +38,7 @@ impl Moved {
             .entries
             .retain(|entry| !projection.is_untracked(entry.node));
         Moved {
-            modes: HashMap::from_iter(index.modes.iter().copied()),
+            modes: index.modes.iter().copied().collect::<HashMap<_, _>>(),
             index,
             blocked: HashMap::new(),
             count: 0,
@@ -91,7 +91,7 @@ impl Moved {
         for target in &wanted.entries {
             mover.visit(target)?;
         }
-        let changed = Vec::from_iter(mover.changed.iter().map(String::as_str));
+        let changed: Vec<_> = mover.changed.iter().map(String::as_str).collect();
         mover.cursor.flush(&changed).map_err(Error::io("."))?;
         mover.moved.index.entries = mover.entries.into_values().collect();
         mover.moved.index.kept.sort();
@@ -189,7 +189,7 @@ impl Mover<'_> {
 
     /// Creates the missing directories down to `path`, which is a directory in the target.
     fn make_directories(&mut self, path: &str) -> Result<Result<(), Reason>, Error> {
-        for path in Vec::from_iter(ancestors(path)).into_iter().rev() {
+        for path in ancestors(path).collect::<Vec<_>>().into_iter().rev() {
             let is_tracked = self.entries.get(path).is_some_and(Entry::is_directory);
             if is_tracked && self.cursor.metadata(path).is_ok_and(|it| it.is_dir()) {
                 continue;
@@ -277,13 +277,20 @@ impl Mover<'_> {
             .entries
             .range(prefix.clone()..)
             .take_while(|(path, _)| path.starts_with(&prefix));
-        let paths = Vec::from_iter(below.map(|(path, _)| path.clone()).chain([from.to_owned()]));
+        let paths: Vec<_> = below
+            .map(|(path, _)| path.clone())
+            .chain([from.to_owned()])
+            .collect();
         let relocate = |path: &mut String| {
             if path == from || path.starts_with(&prefix) {
                 path.replace_range(..from.len(), to);
             }
         };
-        for mut entry in Vec::from_iter(paths.iter().filter_map(|path| self.entries.remove(path))) {
+        for mut entry in paths
+            .iter()
+            .filter_map(|path| self.entries.remove(path))
+            .collect::<Vec<_>>()
+        {
             relocate(&mut entry.path);
             self.paths.insert(entry.node, entry.path.clone());
             self.entries.insert(entry.path.clone(), entry);

@@ -124,9 +124,11 @@ impl Plan {
             .index
             .unmaterialized()
             .filter(|(_, reason)| *reason == Reason::Unrecorded);
-        Vec::from_iter(BTreeSet::from_iter(
-            refused.map(|(path, _)| path.to_owned()),
-        ))
+        refused
+            .map(|(path, _)| path.to_owned())
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .collect::<Vec<_>>()
     }
 }
 

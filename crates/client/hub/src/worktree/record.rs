@@ -248,7 +248,11 @@ fn write_file(
             .base()
             .node(node)
             .is_some_and(|node| node.blob != seen);
-        draft.derive_content(node, blob, Vec::from_iter(is_outdated.then_some(seen)))?;
+        draft.derive_content(
+            node,
+            blob,
+            is_outdated.then_some(seen).into_iter().collect::<Vec<_>>(),
+        )?;
     }
     if executable != old.is_some_and(|old| old.executable) {
         draft.set_executable(node, executable)?;

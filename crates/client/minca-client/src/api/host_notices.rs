@@ -142,7 +142,7 @@ impl fmt::Display for HostNotice {
             Warning::Ending(StatedNotice { notice, spaces }) => {
                 f.write_str(&describe(notice))?;
                 let spaces = spaces.iter().chain(&self.space).map(ToString::to_string);
-                match &*Vec::from_iter(spaces).join(", ") {
+                match &*spaces.collect::<Vec<_>>().join(", ") {
                     "" => Ok(()),
                     list => write!(f, " This concerns {list}."),
                 }
@@ -174,7 +174,7 @@ impl fmt::Display for HostNotice {
             Warning::Offer(amount, spaces) => write!(
                 f,
                 "These spaces went offline before this subscription hosted them: {}. A single payment of at least ${amount} brings them back, and covers their storage while they were offline.",
-                Vec::from_iter(spaces.iter().map(ToString::to_string)).join(", ")
+                spaces.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
             ),
             Warning::Deleted(at) => write!(
                 f,
@@ -256,13 +256,12 @@ impl Member {
             return false;
         };
         self.report_warnings(&host.url, &response.status);
-        let limits = Vec::from_iter(
-            response
-                .status
-                .allowances
-                .iter()
-                .flat_map(|it| it.warnings()),
-        );
+        let limits: Vec<_> = response
+            .status
+            .allowances
+            .iter()
+            .flat_map(|it| it.warnings())
+            .collect();
         let is_slowed =
             |it: &LimitWarning| matches!(it, LimitWarning::Slowed(..) | LimitWarning::Retained);
         limits.contains(&LimitWarning::FilesWaiting) && !limits.iter().any(is_slowed)

@@ -87,7 +87,7 @@ impl Member {
         self.folder.space(space)?;
         let pass_age = self.sync_account().await?;
         // The registry may have shown that the account left the space.
-        let entries = Vec::from_iter(self.entry(space)?);
+        let entries: Vec<_> = self.entry(space)?.into_iter().collect();
         self.sync_spaces(entries, new_nodes, pass_age).await
     }
 
@@ -235,7 +235,7 @@ impl Member {
         if replica.needs_key_rotation() {
             return Ok(Vec::new());
         }
-        let mut written = Vec::from_iter(self.complete_join(entry, replica)?);
+        let mut written: Vec<_> = self.complete_join(entry, replica)?.into_iter().collect();
         let maintenance = replica.maintain(UnixTime::now())?;
         written.extend(maintenance.written);
         let events = maintenance.events.into_iter();

@@ -112,8 +112,11 @@ impl Connection {
                 };
                 let result = self.drive(replica, interval, is_done).await;
                 // One file that the host refuses must not leave the others unconfirmed.
-                let stored =
-                    Vec::from_iter(window.iter().copied().filter(|it| is_stored(replica, it)));
+                let stored: Vec<_> = window
+                    .iter()
+                    .copied()
+                    .filter(|it| is_stored(replica, it))
+                    .collect();
                 replica.confirm_files(&stored, node)?;
                 match result {
                     Err(ConnectionError::TimedOut { .. }) if served(replica) > served_before => {

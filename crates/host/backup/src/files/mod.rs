@@ -59,7 +59,7 @@ impl HostBucket {
         bytes: Vec<Bytes>,
     ) -> Result<(), BucketError> {
         let path = self.objects().path(&keys::file(location));
-        let payload = PutPayload::from_iter(bytes);
+        let payload: PutPayload = bytes.into_iter().collect();
         let put = self
             .objects()
             .store()

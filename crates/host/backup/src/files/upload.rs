@@ -34,7 +34,7 @@ impl HostBucket {
     ) -> Result<String, BucketError> {
         let path = self.objects().path(&keys::file(location));
         let upload_id = upload_id.to_owned();
-        let bytes = PutPayload::from_iter(bytes);
+        let bytes: PutPayload = bytes.into_iter().collect();
         let put = self
             .objects()
             .store()

@@ -72,11 +72,12 @@ impl Installation {
             timeline: server.timeline,
             ended_runs: Vec::new(),
             addresses: vec![hash(&[&site.address])],
-            machines: Vec::from_iter(
-                site.folder
-                    .as_ref()
-                    .map(|it| hash(&[&it.inode, &it.mount, &site.address])),
-            ),
+            machines: site
+                .folder
+                .as_ref()
+                .map(|it| hash(&[&it.inode, &it.mount, &site.address]))
+                .into_iter()
+                .collect::<Vec<_>>(),
         }
     }
 

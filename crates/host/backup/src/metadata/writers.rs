@@ -89,7 +89,7 @@ impl Writers {
             own,
             ..Writers::default()
         };
-        let mut in_use = BTreeSet::from_iter(store.store_writers(space).await?);
+        let mut in_use: BTreeSet<_> = store.store_writers(space).await?.into_iter().collect();
         writers.unmarked = &in_use - &writers.own;
         writers.own.extend(&in_use);
         let Some(tombstone) = store.tombstones(&[*space]).await?.remove(space) else {

@@ -58,7 +58,11 @@ impl Kind for LedgerEntries {
         let subscription = store
             .pending_backup(&RecordKey::subscription(&id.0))
             .await?;
-        let mut keys = Vec::from_iter(subscription.filter(|it| !it.is_deletion).map(|it| it.key));
+        let mut keys: Vec<_> = subscription
+            .filter(|it| !it.is_deletion)
+            .map(|it| it.key)
+            .into_iter()
+            .collect();
         let ledger = RecordKey::new(Self::KIND, format!("{}/", id.0));
         let mut entries = Vec::new();
         for pending in store

@@ -25,7 +25,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 /// leases now held, in shard order.
 async fn acquire_all(store: &Store, first: Lease, ttl: Duration) -> Result<Vec<Lease>, StoreError> {
     store.renew_lease(&first, ttl).await?;
-    let others = Vec::from_iter((1..store.shards()).map(Shard));
+    let others: Vec<_> = (1..store.shards()).map(Shard).collect();
     let mut leases = vec![first];
     leases.extend(store.acquire_leases(first.holder, &others, ttl).await?);
     Ok(leases)
@@ -177,14 +177,17 @@ impl<'a> Merge<'a> {
     ) -> Result<u64> {
         let store = self.store;
         let mut page = page.to_vec();
-        let ids = Vec::from_iter(page.iter().map(|entry| entry.space.space));
+        let ids: Vec<_> = page.iter().map(|entry| entry.space.space).collect();
         let tombstones = store.tombstones(&ids).await?;
         let is_deleted = |it: &mut BackedUpSpace| {
             tombstones
                 .get(&it.space.space)
                 .is_some_and(|at| it.revision < *at)
         };
-        let deleted = Vec::from_iter(page.extract_if(.., is_deleted).map(|it| it.space.space));
+        let deleted: Vec<_> = page
+            .extract_if(.., is_deleted)
+            .map(|it| it.space.space)
+            .collect();
         // Such a document says nothing about a space that is hosted again.
         for space in store.unknown_spaces(&deleted).await? {
             settle_unknown_space(store, self.bucket, lease, space).await?;

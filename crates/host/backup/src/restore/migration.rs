@@ -279,7 +279,11 @@ impl Migration {
             funds: funds.len() as u64,
             total_balance: funds.fold(Money::ZERO, |sum, fund| sum + fund.amount()),
             spent_payments: self.billing.payments.len() as u64,
-            unreadable: Vec::from_iter(BTreeSet::from_iter(unreadable.cloned())),
+            unreadable: unreadable
+                .cloned()
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .collect::<Vec<_>>(),
         }
     }
 

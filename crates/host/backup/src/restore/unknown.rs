@@ -67,7 +67,10 @@ pub async fn settle_unknown_space(
             });
         }
     }
-    let entries = Vec::from_iter(document.map(|document| restore_entry(document, &HashMap::new())));
+    let entries: Vec<_> = document
+        .map(|document| restore_entry(document, &HashMap::new()))
+        .into_iter()
+        .collect();
     Ok(
         if !entries.is_empty() && store.schedule_restores(lease, &entries, false).await? > 0 {
             Settlement::Restoring

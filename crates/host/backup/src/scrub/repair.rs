@@ -198,17 +198,20 @@ impl Repair<'_> {
     async fn delete_writer(&self, writer: WriterId) -> Result<(), BackupError> {
         let bucket = self.bucket;
         let space = self.space;
-        let mut segments = Vec::from_iter(
-            bucket
-                .list_segments(space)
-                .await?
-                .iter()
-                .map(SegmentKey::from),
-        );
+        let mut segments: Vec<_> = bucket
+            .list_segments(space)
+            .await?
+            .iter()
+            .map(SegmentKey::from)
+            .collect();
         segments.retain(|segment| segment.writer == writer);
         bucket.delete_segments(space, &segments).await?;
-        let mut files =
-            Vec::from_iter(bucket.list_files(space).await?.iter().map(|it| it.location));
+        let mut files: Vec<_> = bucket
+            .list_files(space)
+            .await?
+            .iter()
+            .map(|it| it.location)
+            .collect();
         files.retain(|file| file.writer == writer);
         bucket.delete_files(&files).await?;
         Ok(bucket.delete_writer_markers(space, [&writer]).await?)

@@ -119,7 +119,7 @@ impl Scrubber<'_> {
             from = (row.writer, row.counter + 1);
             self.pace(0).await;
         }
-        let unlisted = Vec::from_iter(unlisted);
+        let unlisted: Vec<_> = unlisted.into_iter().collect();
         let mut remaining = &unlisted[..];
         while let Some(page) = self.next_page(&mut remaining).await? {
             for stored in page.iter().filter(|stored| !stored.is_damaged()) {
@@ -180,7 +180,12 @@ impl Scrubber<'_> {
     }
 
     async fn remove_unflushed(&self, versions: &mut HashSet<ContentId>) -> Result<(), StoreError> {
-        for page in Vec::from_iter(versions.iter().copied()).chunks(PAGE_SIZE) {
+        for page in versions
+            .iter()
+            .copied()
+            .collect::<Vec<_>>()
+            .chunks(PAGE_SIZE)
+        {
             for id in self.store.unflushed_among(self.space, page).await? {
                 versions.remove(&id);
             }

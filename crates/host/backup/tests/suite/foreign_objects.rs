@@ -74,7 +74,10 @@ async fn assert_lists_only_host_data(bucket: &HostBucket) {
     assert!(!bucket.is_empty().await.unwrap());
     let listed = bucket.list_segments(&space).await.unwrap();
     assert_eq!(
-        Vec::from_iter(listed.iter().map(|segment| &segment.name)),
+        listed
+            .iter()
+            .map(|segment| &segment.name)
+            .collect::<Vec<_>>(),
         [&name]
     );
 }

@@ -135,7 +135,7 @@ async fn assert_converted(objects: &Arc<InMemory>) {
     let subscriptions = bucket.list_subscriptions(&secret).try_collect();
     let subscriptions: Vec<Subscription> = subscriptions.await.unwrap();
     let summary = |row: &Subscription| (row.id, row.paid_until, row.carry.is_some());
-    let mut found = Vec::from_iter(subscriptions.iter().map(summary));
+    let mut found: Vec<_> = subscriptions.iter().map(summary).collect();
     found.sort_by_key(|(_, paid_until, _)| *paid_until);
     let payer = account("subscription");
     assert_eq!(

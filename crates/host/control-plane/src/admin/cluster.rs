@@ -173,7 +173,10 @@ fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
             id.to_string(),
             report.name
         );
-        let missed = Vec::from_iter(reachable.iter().filter(|id| !report.reaches(**id)));
+        let missed: Vec<_> = reachable
+            .iter()
+            .filter(|id| !report.reaches(**id))
+            .collect();
         if !missed.is_empty() {
             let is_outage = missed
                 .iter()
@@ -196,7 +199,11 @@ fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
             warnings.push(format!("{subject}: {fault}."));
         }
     }
-    let differing = Vec::from_iter(snapshot.differing_settings()).join(", ");
+    let differing = snapshot
+        .differing_settings()
+        .into_iter()
+        .collect::<Vec<_>>()
+        .join(", ");
     if !differing.is_empty() {
         warnings.push(format!(
             "The processes' settings differ in {differing}. The most generous values apply, and \

@@ -231,7 +231,7 @@ impl ErasureView {
                 .iter()
                 .map(|address| format!("Removes the address {address}.")),
         );
-        let mut spaces = Vec::from_iter(&self.spaces);
+        let mut spaces: Vec<_> = self.spaces.iter().collect();
         spaces.sort_by_key(|it| it.kept_because.is_some());
         lines.extend(spaces.into_iter().map(|it| match &it.kept_because {
             None => format!("Deletes the space {} ({}).", it.space, it.bytes.size()),

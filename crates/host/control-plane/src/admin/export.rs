@@ -68,7 +68,12 @@ pub(super) async fn export_account(
         (admin.clock)().date()
     );
     let event = AuditEvent::new("export");
-    let event = event.target(Vec::from_iter(ids.iter().map(ToString::to_string)).join(" "));
+    let event = event.target(
+        ids.iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(" "),
+    );
     let caller = Arc::clone(&admin);
     let (finished, is_finished) = oneshot::channel();
     let export = async move {

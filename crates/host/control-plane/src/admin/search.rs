@@ -169,7 +169,11 @@ impl Admin {
 }
 
 fn ambiguous(ids: &[SubscriptionId]) -> AdminError {
-    let listed = Vec::from_iter(ids.iter().take(LISTED_CANDIDATES).map(ToString::to_string));
+    let listed: Vec<_> = ids
+        .iter()
+        .take(LISTED_CANDIDATES)
+        .map(ToString::to_string)
+        .collect();
     let count = ids.len();
     let listed = listed.join(", ");
     AdminError::conflict(format!(

@@ -270,7 +270,10 @@ impl Admin {
         let policy = self.service.as_ref().map(|service| service.policy());
         let stored = self.stored_space(space, policy.as_deref());
         let limit = stored.exceeded_limit((self.clock)()).await?;
-        let mut warnings = Vec::from_iter(limit.map(|text| format!("Limit: {text}")));
+        let mut warnings: Vec<_> = limit
+            .map(|text| format!("Limit: {text}"))
+            .into_iter()
+            .collect();
         warnings.extend(
             stored
                 .stall()
@@ -389,11 +392,10 @@ impl From<SpaceFacts> for SpaceDataView {
                 "the last scrub found a difference",
             ),
         ];
-        let problems = Vec::from_iter(
-            problems
-                .into_iter()
-                .filter_map(|(is, text)| is.then_some(text)),
-        );
+        let problems: Vec<_> = problems
+            .into_iter()
+            .filter_map(|(is, text)| is.then_some(text))
+            .collect();
         SpaceDataView {
             visibility: if facts.is_private {
                 "private"

@@ -264,7 +264,10 @@ impl Admin {
 
     /// Waits until a change to the suspension of `target` is in effect. A repeated request waits too.
     async fn propagate(&self, target: SuspensionTarget) -> Result<(), AdminError> {
-        let own = async |id| self.store.subscription(&id).await.map(Vec::from_iter);
+        let own = async |id| {
+            let found = self.store.subscription(&id).await;
+            found.map(|subscription| subscription.into_iter().collect::<Vec<_>>())
+        };
         let (subscriptions, scope) = match target {
             SuspensionTarget::Address(_) => {
                 self.control.publish(Topic::Addresses).await;

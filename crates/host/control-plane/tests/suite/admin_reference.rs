@@ -35,7 +35,10 @@ fn render(document: &Value) -> String {
     for (name, schema) in members(&document["components"]["schemas"]) {
         page += &format!("\n### {name}\n\n{}\n\n", text(&schema["description"]));
         if let Some(values) = schema["enum"].as_array() {
-            let values = Vec::from_iter(values.iter().map(|value| format!("`{}`", text(value))));
+            let values: Vec<_> = values
+                .iter()
+                .map(|value| format!("`{}`", text(value)))
+                .collect();
             page += &format!("One of {}.\n", values.join(", "));
             continue;
         }
@@ -88,11 +91,15 @@ fn type_name(schema: &Value) -> String {
         return format!("[{name}](#{})", name.to_lowercase());
     }
     if let Some(alternatives) = schema["oneOf"].as_array() {
-        return Vec::from_iter(alternatives.iter().map(type_name)).join(" or ");
+        return alternatives
+            .iter()
+            .map(type_name)
+            .collect::<Vec<_>>()
+            .join(" or ");
     }
     match &schema["type"] {
         Value::Null => "object".to_owned(),
-        Value::Array(types) => Vec::from_iter(types.iter().map(text)).join(" or "),
+        Value::Array(types) => types.iter().map(text).collect::<Vec<_>>().join(" or "),
         kind if kind == "array" => format!("array of {}", type_name(&schema["items"])),
         kind => text(kind),
     }
@@ -100,7 +107,7 @@ fn type_name(schema: &Value) -> String {
 
 /// Sorted by key, whichever map `serde_json` is built with.
 fn members(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    let mut members = Vec::from_iter(object.as_object().unwrap());
+    let mut members: Vec<_> = object.as_object().unwrap().into_iter().collect();
     members.sort_by_key(|(key, _)| *key);
     members.into_iter()
 }

@@ -226,7 +226,7 @@ fn a_push_reaches_every_peer_that_holds_its_collection_and_no_other() {
         while host.step() {}
         let is_push =
             |message: &PeerMessage| matches!(message, PeerMessage::Sync(Message::PushUpdate(_)));
-        let mut peers = Vec::from_iter(1..=6);
+        let mut peers: Vec<_> = (1..=6).collect();
         peers.retain(|peer| host.take_sent(*peer).iter().any(is_push));
         peers
     };

@@ -159,12 +159,11 @@ fn records_are_evicted_before_access_changes() {
 #[test]
 fn a_stall_is_reported_with_its_cause_until_the_dependency_is_stored() {
     let refusals = |host: &Host| {
-        Vec::from_iter(
-            host.rows
-                .waiting
-                .values()
-                .map(|(row, _)| row.refused.is_some()),
-        )
+        host.rows
+            .waiting
+            .values()
+            .map(|(row, _)| row.refused.is_some())
+            .collect::<Vec<_>>()
     };
     for is_refused_first in [true, false] {
         let (mut host, mut signer) = host_and_signer(EngineConfig::default());

@@ -49,16 +49,16 @@ pub(crate) async fn capacity(run: Run, report: &mut Report) {
     let worker = cluster.define(Role::Worker);
     cluster.limit_memory(worker, WORKER_MEMORY);
     let count = devices.div_ceil(DEVICES_PER_FRONT);
-    let fronts = Vec::from_iter((0..count).map(|_| cluster.define(Role::Front)));
+    let fronts: Vec<_> = (0..count).map(|_| cluster.define(Role::Front)).collect();
     let generators = fronts.iter().enumerate().map(|(index, front)| {
         let numbers = [index, index + 1].map(|index| WRITERS + devices * index / count);
         start_generator(numbers, cluster[*front].address())
     });
     let (mut generators, rows): (Vec<_>, String) = join_all(generators).await.into_iter().unzip();
-    let mut writers = Vec::from_iter((0..WRITERS).map(Tenant::new));
+    let mut writers: Vec<_> = (0..WRITERS).map(Tenant::new).collect();
     host_spaces(
         &mut cluster,
-        &(rows + &String::from_iter(writers.iter().map(row))),
+        &(rows + &writers.iter().map(row).collect::<String>()),
     );
     cluster.start(worker).await;
     cluster.start_all(&fronts).await;
@@ -71,7 +71,7 @@ pub(crate) async fn capacity(run: Run, report: &mut Report) {
     report.add("connected devices", connected, AtLeast(devices as f64));
     report.add("time to connect them, s", seconds, None);
 
-    let front_pids = Vec::from_iter(fronts.iter().map(|front| cluster[*front].pid()));
+    let front_pids: Vec<_> = fronts.iter().map(|front| cluster[*front].pid()).collect();
     let cpu = || {
         let fronts = front_pids.iter().map(|pid| cpu_seconds(*pid));
         [cpu_seconds(cluster[worker].pid()), fronts.sum()]
@@ -205,11 +205,13 @@ async fn until_connected(cluster: &Cluster, worker: NodeId, devices: usize) -> (
 
 /// Runs a generator, until its input ends. `arguments` are those that [`start_generator`] passes.
 pub(crate) async fn generate(arguments: &str) {
-    let [from, to, front] = Vec::from_iter(arguments.split(' '))[..] else {
+    let [from, to, front] = arguments.split(' ').collect::<Vec<_>>()[..] else {
         panic!("expected two numbers and an address");
     };
-    let tenants = Vec::from_iter((from.parse().unwrap()..to.parse().unwrap()).map(Tenant::new));
-    print!("{}", String::from_iter(tenants.iter().map(row)));
+    let tenants: Vec<_> = (from.parse().unwrap()..to.parse().unwrap())
+        .map(Tenant::new)
+        .collect();
+    print!("{}", tenants.iter().map(row).collect::<String>());
     let next_line = || spawn_blocking(|| std::io::stdin().read_line(&mut String::new()).unwrap());
     next_line().await.unwrap();
     let first_dials = Arc::new(Semaphore::new(CONCURRENCY));

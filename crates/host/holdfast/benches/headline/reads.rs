@@ -91,7 +91,7 @@ pub(crate) async fn download(run: Run, report: &mut Report) {
         });
         let versions: Vec<_> = versions.collect();
         writer.request(&versions).call(&mut socket).await.unwrap();
-        let ids = Vec::from_iter(versions.iter().map(Version::id));
+        let ids: Vec<_> = versions.iter().map(Version::id).collect();
         let id = RequestId::from(batch as u32);
         wants.push(write_sync(&writer.device.did(), |out| {
             write_want(out, id, &ids)

@@ -459,7 +459,7 @@ impl Storage {
         }
         let snapshot = store.cluster_snapshot().await?;
         for (id, report) in &snapshot.processes {
-            let owned = Vec::from_iter(snapshot.shards_of(*id));
+            let owned: Vec<_> = snapshot.shards_of(*id).collect();
             if let (BucketHealth::Failing(cause), false) = (&report.bucket, owned.is_empty()) {
                 bail!("the worker on {} cannot write them: {cause}", report.name);
             }
@@ -546,7 +546,10 @@ impl Storage {
             text += ", all reachable from here";
         }
         let running = SharedSettings::of_running(database.store()).await?;
-        let differing = Vec::from_iter(SharedSettings::new(&self.config).differences(&running));
+        let differing: Vec<_> = SharedSettings::new(&self.config)
+            .differences(&running)
+            .into_iter()
+            .collect();
         if !differing.is_empty() {
             return Ok(Finding::Warn(format!(
                 "{text}; running processes have other values for {}: unless a change is being \

@@ -48,7 +48,7 @@ pub async fn run(args: &ServeArgs, matches: &ArgMatches) -> Result<bool> {
 async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
     let mut hangup = signal(SignalKind::hangup())?;
     let limits = loaded.fit(Resources::detect()).map(|(_, report)| report);
-    let limits = Result::<Vec<_>, _>::from_iter(limits)?;
+    let limits = limits.into_iter().collect::<Result<Vec<_>, _>>()?;
     for variable in &loaded.unknown_variables {
         tracing::warn!(
             variable,

@@ -130,7 +130,7 @@ async fn expect<S, R: PartialEq + std::fmt::Debug>(
 
 /// A byte pattern with a prime period, so that misplaced fragments change the contents.
 fn payload(length: usize) -> Bytes {
-    Bytes::from(Vec::from_iter(0..251).repeat(length / 251 + 1)).slice(..length)
+    Bytes::from((0..251).collect::<Vec<_>>().repeat(length / 251 + 1)).slice(..length)
 }
 
 fn upload(connection: ConnectionId, length: usize) -> ToWorker {

@@ -167,7 +167,13 @@ impl Reporter {
             store.notify(Topic::Cluster).await?;
         }
         if report.differing_settings != self.last.0.differing_settings {
-            match Vec::from_iter(report.differing_settings.iter().cloned()).join(", ") {
+            match report
+                .differing_settings
+                .iter()
+                .cloned()
+                .collect::<Vec<_>>()
+                .join(", ")
+            {
                 settings if settings.is_empty() => {
                     tracing::info!("all processes agree on the settings")
                 }

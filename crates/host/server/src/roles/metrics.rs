@@ -156,12 +156,17 @@ tenant. See [Monitoring](../operations/monitoring.md) for dashboards and alerts.
                     .filter(|pair| pair.name() == label.as_str())
                     .map(|pair| pair.value())
                     .collect();
-                match Vec::from_iter(values).join(", ") {
+                match values.into_iter().collect::<Vec<_>>().join(", ") {
                     values if values.is_empty() => format!("`{label}`"),
                     values => format!("`{label}`: {values}"),
                 }
             };
-            let labels = Vec::from_iter(metric.labels.iter().map(label)).join("; ");
+            let labels = metric
+                .labels
+                .iter()
+                .map(label)
+                .collect::<Vec<_>>()
+                .join("; ");
             let kind = format!("{:?}", metric.kind).to_lowercase();
             let row = format!("| `{name}` | {kind} | {labels} | {} |", metric.help);
             rows.insert(name.clone(), row);

@@ -188,12 +188,12 @@ impl ClusterSnapshot {
             }
         }
         let rank = |id: &Holder| self.own_fault(*id).map_or(Rank::Healthy, |(rank, _)| rank);
-        let mut workers = Vec::from_iter(self.workers.iter().map(|worker| worker.info.id));
+        let mut workers: Vec<_> = self.workers.iter().map(|worker| worker.info.id).collect();
         prefer(&mut workers, |id| {
             self.fronts().any(|front| front.reaches(*id))
         });
         prefer(&mut workers, |id| rank(id) < Rank::NoSync);
-        let mut fronts = Vec::from_iter(self.fronts());
+        let mut fronts: Vec<_> = self.fronts().collect();
         fronts.retain(|front| workers.iter().any(|id| front.reaches(*id)));
         prefer(&mut workers, |id| {
             2 * fronts.iter().filter(|front| front.reaches(*id)).count() >= fronts.len()

@@ -91,7 +91,7 @@ impl ErasurePlan {
     pub fn fingerprint(&self) -> ContentId {
         let subscriptions = self.ids.iter().map(ToString::to_string);
         let spaces = self.deleted_spaces().map(|it| it.space.to_string());
-        let names = Vec::from_iter(subscriptions.chain(spaces));
+        let names: Vec<_> = subscriptions.chain(spaces).collect();
         ContentId::of(names.join(" ").as_bytes())
     }
 }

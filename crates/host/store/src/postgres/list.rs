@@ -50,7 +50,7 @@ pub(super) async fn write(
             let text = text(statement, binding, &mut parameters);
             format!("write_{index} AS ({text})")
         });
-        let text = format!("WITH {} SELECT", Vec::from_iter(texts).join(", "));
+        let text = format!("WITH {} SELECT", texts.collect::<Vec<_>>().join(", "));
         let query = bind(text, binding, &combined);
         query.execute(connection).await.map_err(write_error)?;
     }
@@ -82,7 +82,7 @@ fn text(statement: &ListStatement<'_>, binding: Binding, parameters: &mut usize)
             Binding::Arrays => format!("${parameters}::{element}[]"),
         }
     });
-    let columns = Vec::from_iter(columns).join(", ");
+    let columns = columns.collect::<Vec<_>>().join(", ");
     let names = names(&statement.columns);
     let rows = match binding {
         Binding::Scalars => format!("(SELECT {columns}) AS requested ({names})"),

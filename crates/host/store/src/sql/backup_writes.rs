@@ -347,7 +347,10 @@ impl<'a> Writes<'a> {
                 .with("name", |(_, row)| &row.name)
                 .with("bytes", |(_, row)| row.bytes)
                 .with("versions", |(_, row)| {
-                    Vec::from_iter(row.versions.iter().flat_map(|id| *id.digest()))
+                    row.versions
+                        .iter()
+                        .flat_map(|id| *id.digest())
+                        .collect::<Vec<_>>()
                 })
                 .insert_into("segments"),
             key_list(&self.uploaded).delete_from("replaced_segments"),

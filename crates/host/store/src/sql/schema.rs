@@ -80,7 +80,7 @@ mod tests {
                 format!("{}  {folder}/{version:04}_{name}.sql", hex::encode(&digest))
             })
         });
-        let lines = Vec::from_iter(lines);
+        let lines: Vec<_> = lines.collect();
         assert!(RELEASED.lines().count() >= folders.len());
         for released in RELEASED.lines() {
             let is_kept = lines.iter().any(|line| line == released);

@@ -25,7 +25,10 @@ pub(super) async fn write(
     connection: &mut SqliteConnection,
     statements: &[ListStatement<'_>],
 ) -> Result<(), WriteError> {
-    let statements = Vec::from_iter(statements.iter().filter(|statement| statement.len > 0));
+    let statements: Vec<_> = statements
+        .iter()
+        .filter(|statement| statement.len > 0)
+        .collect();
     if statements.is_empty() {
         return Ok(());
     }
@@ -83,7 +86,7 @@ fn build(statements: &[&ListStatement<'_>]) -> SqliteQuery {
     let texts = statements
         .iter()
         .map(|it| text(it, binding, &mut parameters));
-    let query = sqlx::query(AssertSqlSafe(Vec::from_iter(texts).join(";")));
+    let query = sqlx::query(AssertSqlSafe(texts.collect::<Vec<_>>().join(";")));
     statements
         .iter()
         .fold(query, |query, statement| match binding {

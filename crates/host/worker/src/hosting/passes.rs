@@ -236,9 +236,12 @@ impl PassApplier {
             lease,
             carry_space,
             tracker: QuotaTracker::new(usage, limits),
-            reader_keys: HashMap::from_iter(
-                self.hosting.read(store.reader_keys(&carry_space)).await?,
-            ),
+            reader_keys: self
+                .hosting
+                .read(store.reader_keys(&carry_space))
+                .await?
+                .into_iter()
+                .collect::<HashMap<_, _>>(),
             subscriptions,
             account,
             has_unclaimed_spaces: self.hosting.read(store.has_unclaimed_spaces()).await?,

@@ -266,7 +266,7 @@ impl UserTracker {
             let accounts = judge.accounts();
             self.is_shared = accounts.len() > 1;
             let replaced = judge.replaced_read_keys();
-            let mut readers = Readers::from_iter(replaced.iter().map(|key| (*key, true)));
+            let mut readers: Readers = replaced.iter().map(|key| (*key, true)).collect();
             for (account, is_member) in &accounts {
                 let account = account.to_string_lossy();
                 if !is_member {

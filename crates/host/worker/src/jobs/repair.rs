@@ -1,5 +1,6 @@
 //! Repairs what a scrub or an ordinary read has found, while the worker keeps serving.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use backup::{
@@ -205,12 +206,12 @@ impl Repairer {
         drop(lock);
         outcome.needs_rebuild = outcome.needs_rebuild && self.may_rebuild(&space).await?;
         if outcome != RepairOutcome::default() {
-            let kinds = report
+            let kinds: BTreeSet<_> = report
                 .inconsistencies
                 .iter()
-                .map(|found| found.kind.as_str());
-            let kinds = std::collections::BTreeSet::from_iter(kinds);
-            let findings = Vec::from_iter(kinds).join(", ");
+                .map(|found| found.kind.as_str())
+                .collect();
+            let findings = kinds.into_iter().collect::<Vec<_>>().join(", ");
             tracing::warn!(findings, "a space differs from its backup; repairing it");
             self.router.rescan_files(space).await;
             self.queues.metadata.spaces().trigger(space);

@@ -161,7 +161,7 @@ impl Scrubber {
         if self.seen_request.swap(at, Ordering::Relaxed) != at {
             shards.iter().for_each(|shard| queues.scrub.scan(*shard));
         }
-        let listed = BTreeMap::from_iter(store.listings_after(at).await?);
+        let listed: BTreeMap<_, _> = store.listings_after(at).await?.into_iter().collect();
         shards.retain(|shard| !listed.contains_key(shard));
         if !shards.is_empty() && at <= store.database_clock().await? {
             self.listings.trigger(());
@@ -182,7 +182,11 @@ impl Scrubber {
         if times.now == times.requested_at {
             return Ok(Next::After(CLOCK_POLL_INTERVAL));
         }
-        let mut unknown = BTreeMap::from_iter(leases.shards().into_iter().map(|shard| (shard, 0)));
+        let mut unknown: BTreeMap<_, _> = leases
+            .shards()
+            .into_iter()
+            .map(|shard| (shard, 0))
+            .collect();
         let mut pages = listed_spaces(bucket).try_chunks(LISTING_PAGE_SIZE);
         loop {
             let Some(page) = self.pause.unless_paused(pages.next()).await else {

@@ -54,8 +54,9 @@ impl Health {
             others.filter(|it| it.info.id != own.info.id && !it.is_draining)
         };
         let is_outranked = |rank| others().any(|it| it.rank < rank);
-        let faults =
-            Vec::from_iter(others().map(|it| (it.info.id, snapshot.worker_fault(it.info.id))));
+        let faults: Vec<_> = others()
+            .map(|it| (it.info.id, snapshot.worker_fault(it.info.id)))
+            .collect();
         // Without a front-end, nothing shows whether a link has recovered.
         let is_unobserved = !snapshot.processes.is_empty() && snapshot.fronts().next().is_none();
         for (rank, state) in &mut self.faults {
@@ -139,7 +140,7 @@ mod tests {
                 });
             }
             for front in workers..workers + fronts {
-                cluster.link(front.into(), &Vec::from_iter(0..workers));
+                cluster.link(front.into(), &(0..workers).collect::<Vec<_>>());
             }
             assert!(cluster.run(1).await.iter().all(|rank| *rank == Healthy));
             cluster

@@ -244,7 +244,7 @@ mod allowlist {
     type Allowlist = Option<BTreeSet<Did>>;
 
     pub(super) fn serialize<S: Serializer>(list: &Allowlist, to: S) -> Result<S::Ok, S::Error> {
-        let texts = |list: &BTreeSet<Did>| Vec::from_iter(list.iter().map(Did::to_string));
+        let texts = |list: &BTreeSet<Did>| list.iter().map(Did::to_string).collect::<Vec<_>>();
         list.as_ref().map(texts).serialize(to)
     }
 

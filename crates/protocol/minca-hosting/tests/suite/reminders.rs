@@ -90,7 +90,7 @@ fn mails_about_a_lapse(end: impl Fn(u64) -> Option<u64>) -> Vec<(u64, Urgency, b
         subscription
             .lifecycle
             .retention
-            .update(Vec::from_iter(endings), 30, now);
+            .update(endings.into_iter().collect::<Vec<_>>(), 30, now);
         for mail in inbox.at(Some(&subscription), now) {
             mails.push((now / DAY, mail.notice.unwrap().1, mail.is_closer));
         }

@@ -58,7 +58,11 @@ fn timeline(periods: &[(u64, u64, bool)]) -> Vec<(u64, Option<(Stage, u64)>)> {
 fn only_a_served_space_with_several_writers_goes_over() {
     let reasons = |activity: Activity| {
         let limit = evaluate(None, &activity, &TIER, 0, 0);
-        Vec::from_iter(limit.iter().flat_map(|limit| limit.reasons.names())).join(",")
+        limit
+            .iter()
+            .flat_map(|limit| limit.reasons.names())
+            .collect::<Vec<_>>()
+            .join(",")
     };
     assert_eq!(reasons(activity(10, 1_000, true)), "");
     assert_eq!(reasons(activity(11, 1_000, true)), "writers");

@@ -40,7 +40,7 @@ fn one_per_keys_match_the_vectors() {
     let cases = cases.as_array().unwrap();
     assert_eq!(cases.len(), 11);
     for case in cases {
-        let rules = Case::from_iter([("onePer", case["onePer"].clone())]);
+        let rules: Case = [("onePer", case["onePer"].clone())].into_iter().collect();
         let parts = Rules::from_json(&to_value(&rules))
             .unwrap()
             .one_per

@@ -130,11 +130,7 @@ fn tag(case: &Case, links: &[Link<'_>]) -> String {
     let key = TagKey::for_public_space(id(case, "space"));
     let topics = [Topic::parse(string(case, "topic")).unwrap()];
     let body = to_value(&case["body"]);
-    String::from_iter(tags(
-        &key,
-        string(case, "collection"),
-        &topics,
-        &body,
-        links,
-    ))
+    tags(&key, string(case, "collection"), &topics, &body, links)
+        .into_iter()
+        .collect::<String>()
 }

@@ -93,7 +93,7 @@ impl Reply<'_> {
             }
             Reply::Pong => ("pong", Vec::new()),
         };
-        let mut message = Object::from_iter(members);
+        let mut message: Object = members.into_iter().collect();
         message.insert("type", kind);
         message.canonical()
     }

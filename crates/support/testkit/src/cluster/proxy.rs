@@ -118,9 +118,11 @@ fn owns_port(pid: u32, port: u16) -> bool {
     let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
     let rows = sockets
         .lines()
-        .map(|line| Vec::from_iter(line.split_whitespace()));
+        .map(|line| line.split_whitespace().collect::<Vec<_>>());
     let rows = rows.filter(|row| row[1].ends_with(&format!(":{port:04X}")));
-    let names = Vec::from_iter(rows.map(|row| PathBuf::from(format!("socket:[{}]", row[9]))));
+    let names: Vec<_> = rows
+        .map(|row| PathBuf::from(format!("socket:[{}]", row[9])))
+        .collect();
     let mut files = std::fs::read_dir(format!("/proc/{pid}/fd"))
         .into_iter()
         .flatten()

@@ -205,7 +205,11 @@ fn log_show_ls_and_cat_read_any_version() {
         versions.insert(0, directory.record());
     }
     let log = |arguments: &[&str]| column(&directory.json(arguments)["entries"], "version");
-    let select = |rows: &[usize]| Vec::from_iter(rows.iter().map(|&row| versions[row].clone()));
+    let select = |rows: &[usize]| {
+        rows.iter()
+            .map(|&row| versions[row].clone())
+            .collect::<Vec<_>>()
+    };
     assert_eq!(log(&["log"]), versions);
     assert_eq!(log(&["log", "dir/c"]), select(&[0, 2, 3]));
     assert_eq!(log(&["log", "dir"]), select(&[0, 2, 3]));

@@ -45,7 +45,7 @@ fn check(kind: &str, files: &[&str], lines: [&str; 2], outcomes: &[&[&str]]) -> 
                     format!("{name}~={content}")
                 })
             });
-            assert_eq!(Vec::from_iter(files), *outcome, "{}", commands[choice]);
+            assert_eq!(files.collect::<Vec<_>>(), *outcome, "{}", commands[choice]);
         }
     }
     shown

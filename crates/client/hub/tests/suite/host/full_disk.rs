@@ -48,7 +48,7 @@ fn record_sync_and_checkout_fail_on_a_full_disk_and_succeed_afterwards_as_root()
     alice.sync();
     run_on_full_disk(&["sync"]);
     alice.sync();
-    assert_eq!(Vec::from_iter(alice.tree().0.keys()), ["film", "song"]);
+    assert_eq!(alice.tree().0.keys().collect::<Vec<_>>(), ["film", "song"]);
     bob.assert_tree(&alice.tree());
 
     run_on_full_disk(&["checkout", &first]);

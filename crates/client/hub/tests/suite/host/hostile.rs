@@ -79,7 +79,7 @@ fn hostile_names_are_never_written() {
     let bob = host.join("bob", &alice);
     for device in [&alice, &bob] {
         assert_eq!(
-            Vec::from_iter(device.tree().0.keys()),
+            device.tree().0.keys().collect::<Vec<_>>(),
             ["harmless", "nested"]
         );
         assert_eq!(device.read("harmless").unwrap(), "hostile");

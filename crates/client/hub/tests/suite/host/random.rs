@@ -46,7 +46,7 @@ fn lines_below(path: &Path) -> Vec<String> {
     let texts = files
         .iter()
         .filter(|it| !it.to_str().unwrap().contains("/.hub/"));
-    let texts = Vec::from_iter(texts.map(|it| fs::read_to_string(it).unwrap()));
+    let texts: Vec<_> = texts.map(|it| fs::read_to_string(it).unwrap()).collect();
     texts
         .iter()
         .flat_map(|it| it.lines())
@@ -90,7 +90,9 @@ impl Session {
         let tree = device.tree().0;
         let paths = |is_file: bool| {
             let paths = tree.iter().filter(|(_, hash)| hash.is_some() == is_file);
-            Vec::from_iter(paths.map(|(path, _)| device.root.join(path)))
+            paths
+                .map(|(path, _)| device.root.join(path))
+                .collect::<Vec<_>>()
         };
         let files = paths(true);
         let directories = paths(false);
@@ -209,20 +211,19 @@ impl Session {
             let steps = conflicts
                 .iter()
                 .flat_map(|it| ["show", "resolve"].map(|list| it[list].as_array().unwrap()));
-            let commands = Vec::from_iter(steps.flatten().map(|step| text(&step["command"])));
-            let reads = Vec::from_iter(
-                commands
-                    .iter()
-                    .filter(|it| it.starts_with("hub cat --blob"))
-                    .cloned(),
-            );
+            let commands: Vec<_> = steps.flatten().map(|step| text(&step["command"])).collect();
+            let reads: Vec<_> = commands
+                .iter()
+                .filter(|it| it.starts_with("hub cat --blob"))
+                .cloned()
+                .collect();
             found.extend(device.shell(&reads.join("\n")).lines().map(str::to_owned));
             match commands.iter().find(|it| it.starts_with("hub restore")) {
                 Some(restore) if !self.wanted.is_subset(&found) => device.shell(restore),
                 _ => break,
             };
         }
-        let lost = Vec::from_iter(self.wanted.difference(&found));
+        let lost: Vec<_> = self.wanted.difference(&found).collect();
         assert!(lost.is_empty(), "lost: {lost:?}{}", context());
     }
 }
@@ -243,7 +244,11 @@ fn run(host: &Host, seed: u64, is_live: bool) {
     session.ambiguous.clear();
     let [second, third] = [1, 2].map(|user| host.join(&format!("{seed}/{user}"), &first));
     let devices = [first, second, third];
-    let watchers = Vec::from_iter(devices.iter().filter(|_| is_live).map(Device::watch));
+    let watchers: Vec<_> = devices
+        .iter()
+        .filter(|_| is_live)
+        .map(Device::watch)
+        .collect();
     for _ in 0..STEPS {
         let user = session.random.random_range(0..3);
         let device = &devices[user];

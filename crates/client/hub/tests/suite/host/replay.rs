@@ -223,7 +223,7 @@ fn remove_member(owner: &Device, member: &Device) {
     failure(&mut member.command(&["sync"]));
     owner.sync();
     let after = owner.tree();
-    let changed = Vec::from_iter(after.differences(&before));
+    let changed: Vec<_> = after.differences(&before).into_iter().collect();
     assert_eq!(changed, [&note("after-removal")]);
 }
 

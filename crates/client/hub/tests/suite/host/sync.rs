@@ -142,7 +142,10 @@ fn a_working_directory_copied_on_one_machine_keeps_the_edits_of_both() {
         device.sync();
     }
     for device in [&original, &copy, &bob] {
-        assert_eq!(Vec::from_iter(device.tree().0.keys()), ["copy", "original"]);
+        assert_eq!(
+            device.tree().0.keys().collect::<Vec<_>>(),
+            ["copy", "original"]
+        );
         device.assert_settled();
     }
 }
@@ -166,7 +169,10 @@ fn a_device_restored_from_a_backup_keeps_what_it_had_synced_since() {
     assert_eq!(alice.run(&["sync"])["rescued"], 2);
     bob.sync();
     for device in [&alice, &bob] {
-        assert_eq!(Vec::from_iter(device.tree().0.keys()), ["earlier", "later"]);
+        assert_eq!(
+            device.tree().0.keys().collect::<Vec<_>>(),
+            ["earlier", "later"]
+        );
         device.assert_settled();
     }
 }

@@ -106,7 +106,12 @@ impl FileIndex {
     ) -> Result<(), StorageError> {
         let own = match &mut self.own {
             Some(own) => own,
-            unknown => unknown.insert(HashSet::from_iter(self.mirror.clean_and_list(writer)?)),
+            unknown => unknown.insert(
+                self.mirror
+                    .clean_and_list(writer)?
+                    .into_iter()
+                    .collect::<HashSet<_>>(),
+            ),
         };
         if own.iter().all(|id| store.references_file(id)) {
             return Ok(());

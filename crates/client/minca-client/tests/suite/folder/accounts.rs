@@ -278,7 +278,7 @@ fn no_secret_is_stored_in_the_clear() {
                 .iter()
                 .any(|form| bytes.windows(form.len()).any(|window| window == form))
         });
-        Vec::from_iter(files.into_keys())
+        files.into_keys().collect::<Vec<_>>()
     };
     // The planted copy shows that the search works.
     plant(

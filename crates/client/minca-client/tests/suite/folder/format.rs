@@ -283,7 +283,9 @@ fn written_entries_are_standard_and_keep_other_clients_data() {
 
     folder.remove_space(entry.space.id()).unwrap();
     let id = entry.space.id().to_string();
-    let mut paths = Vec::from_iter(snapshot(&foreign.root().join("folder")).into_keys());
+    let mut paths: Vec<_> = snapshot(&foreign.root().join("folder"))
+        .into_keys()
+        .collect();
     paths.retain(|path| path.to_str().unwrap().contains(&id));
     assert_eq!(paths, [foreign.entry_path("holdfast-removed", &entry)]);
 }
@@ -346,7 +348,9 @@ fn new_folder_has_only_the_standard_layout() {
     ];
     expected.sort();
     assert_eq!(
-        Vec::from_iter(snapshot(&shared.path("folder")).into_keys()),
+        snapshot(&shared.path("folder"))
+            .into_keys()
+            .collect::<Vec<_>>(),
         expected
     );
     assert!(shared.stored("registry/versions").is_dir());

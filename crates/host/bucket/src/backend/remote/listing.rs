@@ -68,7 +68,7 @@ mod tests {
                     .map(|key| format!("<{entry}><{name}>{key}</{name}></{entry}>"));
                 format!(
                     "<Page>{}<Next>a//b</Next></Page>",
-                    String::from_iter(entries)
+                    entries.collect::<String>()
                 )
             };
             let format = Format::from_query(query).unwrap();

@@ -62,11 +62,10 @@ mod tests {
     use super::*;
 
     fn plot(history: &[(u64, u64)]) -> Option<(u64, String)> {
-        let history = Vec::from_iter(
-            history
-                .iter()
-                .map(|&(day, bytes)| (day * DAY_SECONDS, bytes)),
-        );
+        let history: Vec<_> = history
+            .iter()
+            .map(|&(day, bytes)| (day * DAY_SECONDS, bytes))
+            .collect();
         Plot::new(&history, 200 * DAY_SECONDS).map(|plot| (plot.top, plot.path))
     }
 

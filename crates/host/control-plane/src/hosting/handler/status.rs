@@ -34,7 +34,10 @@ impl Handler {
         status.taken_down = match id {
             SubscriptionId::Space(space) => {
                 let is_suspended = store.is_suspended(&SuspensionTarget::Space(space)).await?;
-                Vec::from_iter(is_suspended.then_some(space))
+                is_suspended
+                    .then_some(space)
+                    .into_iter()
+                    .collect::<Vec<_>>()
             }
             SubscriptionId::Account(_) => {
                 let passed = usage.iter().flat_map(|usage| &usage.passed);

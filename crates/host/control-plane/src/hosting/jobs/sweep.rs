@@ -237,7 +237,9 @@ impl SubscriptionService {
             return Ok(());
         }
         let notices = subscription.lifecycle.retention.notices();
-        let due = Vec::from_iter(notices.filter(|notice| notice.due_at() <= clocks.passed()));
+        let due: Vec<_> = notices
+            .filter(|notice| notice.due_at() <= clocks.passed())
+            .collect();
         let is_releasing =
             (usage.retained()).any(|(_, at)| due.iter().any(|notice| notice.covers(at)));
         // A forecast is not enough: the service must have ended, except for an idle account.

@@ -184,7 +184,8 @@ fn seal_request(
 fn open_request(token: &str, secret: &BucketSecret, now: u64) -> Option<(ContentId, Recipient)> {
     let sealed = base64url::decode(token).ok()?;
     let text = String::from_utf8(secret.decrypt(TOKEN_LABEL, &sealed)?).ok()?;
-    let [expires_at, source, subscription, address] = Vec::from_iter(text.split(' '))[..] else {
+    let [expires_at, source, subscription, address] = text.split(' ').collect::<Vec<_>>()[..]
+    else {
         return None;
     };
     let recipient = Recipient::new(

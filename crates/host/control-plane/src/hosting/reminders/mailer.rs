@@ -228,7 +228,13 @@ impl Content<'_> {
     /// The paragraph about one notice: its dates, its spaces and the remedy.
     fn paragraph(&self, stated: &StatedNotice) -> String {
         let notice = stated.notice;
-        let spaces = match &*Vec::from_iter(stated.spaces.iter().map(prefix)).join(", ") {
+        let spaces = match &*stated
+            .spaces
+            .iter()
+            .map(prefix)
+            .collect::<Vec<_>>()
+            .join(", ")
+        {
             "" => String::new(),
             list => format!(" This concerns spaces whose IDs start with {list}."),
         };
@@ -314,7 +320,7 @@ impl Content<'_> {
             "The account stores {}, and the free quota is {}. Its largest spaces, by ID: {}.",
             total.size(),
             quota.size(),
-            Vec::from_iter(largest).join(", ")
+            largest.collect::<Vec<_>>().join(", ")
         ))
     }
 }

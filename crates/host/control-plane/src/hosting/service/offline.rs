@@ -108,7 +108,7 @@ impl SubscriptionService {
                     },
                 )
             };
-            let changes = Vec::from_iter(optional.iter().map(withhold));
+            let changes: Vec<_> = optional.iter().map(withhold).collect();
             self.store.change_passes(&carry_space, &changes, 0).await?;
             return Ok(Settlement::Changed);
         }
@@ -237,7 +237,7 @@ impl SubscriptionService {
                 .passed
                 .iter()
                 .filter(|it| limits.exclusion(it).is_some());
-            let excluded = BTreeSet::from_iter(excluded.map(|it| it.space));
+            let excluded: BTreeSet<_> = excluded.map(|it| it.space).collect();
             spaces.retain(|it| !it.is_paused && !excluded.contains(&it.space));
             spaces.extend(self.paused_spaces(subscription, attaching, now).await?);
         }

@@ -21,7 +21,11 @@ pub(super) fn verify(webhook: &Webhook<'_>, secret: &str) -> Result<(), WebhookE
     mac.update(format!("{signed_at}.").as_bytes());
     mac.update(webhook.body);
     let tag = mac.sign();
-    let expected = String::from_iter(tag.as_ref().iter().map(|byte| format!("{byte:02x}")));
+    let expected: String = tag
+        .as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
     let is_valid = |signature: &str| {
         constant_time::verify_slices_are_equal(signature.as_bytes(), expected.as_bytes()).is_ok()
     };

@@ -50,13 +50,12 @@ async fn any_identifier_finds_its_subscription() {
         let found = world
             .admin("GET", &format!("search?q={text}"), Value::Null)
             .await;
-        let found = Vec::from_iter(
-            found["subscriptions"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .map(|it| &it["id"]),
-        );
+        let found: Vec<_> = found["subscriptions"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|it| &it["id"])
+            .collect();
         assert_eq!(found, [&id], "{text}");
     }
     for text in &whole {

@@ -276,9 +276,9 @@ async fn run_batch(batch: u64) {
     let mut host = start_host().await;
     let mut rng = StdRng::seed_from_u64(!batch);
     let seeds = batch * BATCH_SIZE..(batch + 1) * BATCH_SIZE;
-    let mut schedules = Vec::from_iter(seeds.map(Schedule::new));
+    let mut schedules: Vec<_> = seeds.map(Schedule::new).collect();
     // Every batch has a rollback to an earlier round, and a loss of the database.
-    let mut rounds = Vec::from_iter(0..ROUNDS);
+    let mut rounds: Vec<_> = (0..ROUNDS).collect();
     rounds.shuffle(&mut rng);
     let copied = rounds[0].min(rounds[1]);
     let rolled_back = rounds[0].max(rounds[1]);

@@ -31,7 +31,7 @@ async fn the_sdk_sends_the_same_requests_and_accepts_the_responses_and_webhooks(
     let input = json!({
         "url": stripe.url(), "key": SECRET_KEY, "secret": WEBHOOK_SECRET,
         "host": key("host").did().to_string(), "subscription": account().to_string(),
-        "once": once.intent, "monthly": monthly.intent, "webhooks": Vec::from_iter(webhooks),
+        "once": once.intent, "monthly": monthly.intent, "webhooks": webhooks.collect::<Vec<_>>(),
     });
     let script = ["-c", include_str!("stripe_sdk.py"), &input.to_string()];
     let output = Command::new("python3").args(script).output().await.unwrap();

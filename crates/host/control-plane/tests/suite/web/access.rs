@@ -188,7 +188,13 @@ async fn the_audit_log_names_the_actor_and_failed_logins_are_limited() {
             it["error"].is_null()
         )
     };
-    let mut entries = Vec::from_iter(audit.as_array().unwrap().iter().rev().map(summary));
+    let mut entries: Vec<_> = audit
+        .as_array()
+        .unwrap()
+        .iter()
+        .rev()
+        .map(summary)
+        .collect();
     assert_eq!(entries.len(), 25);
     entries.dedup();
     assert_eq!(

@@ -131,7 +131,7 @@ async fn the_statement_adds_up_to_the_current_balance() {
         json!(["credit", 0, 5_000_000, 5_000_000]),
         json!(["usage", 0, 0, 0]),
     ];
-    assert_eq!(Vec::from_iter(lines), expected);
+    assert_eq!(lines.collect::<Vec<_>>(), expected);
     let older = port.api(&format!("{ledger}?before=3")).await.json();
     assert_eq!(older["entries"], json!(entries[1..]));
     let view = &port.api("subscriptions").await.json()[0];
@@ -153,7 +153,7 @@ async fn the_export_has_one_row_per_subscription_across_pages() {
         .await
         .unwrap();
     let ids = (0..520).map(|number| SubscriptionId::Space(new_space(&number.to_string()).space));
-    let unpaid = Vec::from_iter(ids.map(|id| (Subscription::new(id, NOW), None)));
+    let unpaid: Vec<_> = ids.map(|id| (Subscription::new(id, NOW), None)).collect();
     port.host
         .store
         .restore_subscriptions(&unpaid)

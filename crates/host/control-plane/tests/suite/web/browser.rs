@@ -170,7 +170,7 @@ async fn the_pages_work_in_chromium() {
         .iter()
         .map(|entry| &entry["operation"]);
     assert_eq!(
-        Vec::from_iter(operations),
+        operations.collect::<Vec<_>>(),
         [
             "login", "logout", "resume", "suspend", "credit", "login", "login"
         ]

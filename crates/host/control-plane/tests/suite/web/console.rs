@@ -216,7 +216,7 @@ async fn forms_are_idempotent_audited_and_escaped() {
         .iter()
         .map(|entry| &entry["operation"]);
     assert_eq!(
-        Vec::from_iter(operations),
+        operations.collect::<Vec<_>>(),
         ["resume", "suspend", "credit", "credit", "login"]
     );
     let detail = format!("5 (key {key}) &#60;script&#62;");

@@ -366,7 +366,11 @@ impl Client {
             .values()
             .map(|(_, version)| text(version, "collection"));
         let sum = |name: &str| (name.into(), Some(self.items(name).total().fingerprint()));
-        BTreeSet::from_iter(names).into_iter().map(sum).collect()
+        names
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .map(sum)
+            .collect()
     }
 
     fn send_hello(&mut self, reply: bool) {

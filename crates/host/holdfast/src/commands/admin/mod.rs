@@ -270,7 +270,7 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
             let query = reason
                 .iter()
                 .map(|reason| format!("?reason={}", url_encode(reason)));
-            let path = suspension(target) + &String::from_iter(query);
+            let path = suspension(target) + &query.collect::<String>();
             runner.call::<SuspendedView>(Method::PUT, &path).await
         }
         AdminCommand::Resume { target, .. } => {

@@ -204,8 +204,11 @@ impl Render for SpaceView {
                 }
                 false => "Named by a pass of subscription",
             };
-            let obstacle =
-                String::from_iter(reference.obstacle.iter().map(|text| format!(" ({text})")));
+            let obstacle: String = reference
+                .obstacle
+                .iter()
+                .map(|text| format!(" ({text})"))
+                .collect();
             let _ = write!(out, "\n  {relation} {}{obstacle}.", reference.subscription);
         }
         if let more @ 1.. = self
@@ -259,7 +262,11 @@ impl Render for SuspendedView {
 }
 
 fn suspension_details(view: &SuspendedView) -> String {
-    let reason = String::from_iter(view.reason.iter().map(|reason| format!(": {reason}")));
+    let reason: String = view
+        .reason
+        .iter()
+        .map(|reason| format!(": {reason}"))
+        .collect();
     format!(" by {} on {}{reason}", view.by, format_date(view.at))
 }
 

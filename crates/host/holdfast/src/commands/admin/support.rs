@@ -335,7 +335,7 @@ impl Render for SearchView {
             .chain(self.account.iter().map(Render::render))
             .chain(self.subscriptions.iter().map(Render::render))
             .chain(former.map(|id| format!("{id}  deleted; see `holdfast admin ledger`")));
-        Vec::from_iter(lines).join("\n")
+        lines.collect::<Vec<_>>().join("\n")
     }
 }
 

@@ -45,7 +45,11 @@ pub(super) async fn through_host(
     out: &mut dyn Write,
 ) -> Result<Option<Report>> {
     let client = AdminClient::from_config(config);
-    let ids = Vec::from_iter(spaces.iter().map(ContentId::to_string)).join(",");
+    let ids = spaces
+        .iter()
+        .map(ContentId::to_string)
+        .collect::<Vec<_>>()
+        .join(",");
     let path = format!("/admin/repair?spaces={ids}");
     let requested: RepairProgress = match client.call(Method::POST, &path, Vec::new()).await {
         Err(CallError::NoHost(_)) => return Ok(None),

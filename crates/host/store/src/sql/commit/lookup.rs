@@ -128,7 +128,7 @@ impl<'a> Lookup<'a> {
 }
 
 fn distinct<T: Ord>(keys: impl Iterator<Item = T>) -> impl ExactSizeIterator<Item = T> {
-    BTreeSet::from_iter(keys).into_iter()
+    keys.into_iter().collect::<BTreeSet<_>>().into_iter()
 }
 
 impl StoredState {

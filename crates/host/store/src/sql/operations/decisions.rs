@@ -342,7 +342,7 @@ async fn update_subscribers(
     mut subscribers: Vec<Subscription>,
     space: Option<ContentId>,
 ) -> StoreResult<()> {
-    let mut affected = Vec::from_iter(space);
+    let mut affected: Vec<_> = space.into_iter().collect();
     let mut pauses = Vec::new();
     for subscription in &mut subscribers {
         let (account, space) = subscriber(subscription);

@@ -102,7 +102,7 @@ impl Store {
                 tx.roll_back().await?;
                 return Ok(None);
             }
-            let spaces = Vec::from_iter(plan.deleted_spaces().map(|it| it.space));
+            let spaces: Vec<_> = plan.deleted_spaces().map(|it| it.space).collect();
             let erasure = Erasure {
                 subscriptions: column(&plan.subscriptions, |it| ErasedSubscription {
                     id: it.id,
@@ -159,7 +159,7 @@ impl Store {
 }
 
 async fn plan(tx: &mut Transaction<'_>, ids: &[SubscriptionId]) -> StoreResult<ErasurePlan> {
-    let ids = BTreeSet::from_iter(ids);
+    let ids: BTreeSet<_> = ids.iter().collect();
     let mut found = Vec::new();
     let mut addresses = Vec::new();
     let mut held = BTreeSet::<ContentId>::new();
@@ -179,7 +179,7 @@ async fn plan(tx: &mut Transaction<'_>, ids: &[SubscriptionId]) -> StoreResult<E
         addresses.extend(tx.fetch_all::<ContentId>(sql, &[id]).await?);
         found.extend(subscription);
     }
-    let params: Params = &[&Vec::from_iter(held), &detached];
+    let params: Params = &[&held.into_iter().collect::<Vec<_>>(), &detached];
     let mut spaces: Vec<PlannedSpace> = tx.fetch_all(PLANNED_SPACES, params).await?;
     spaces.sort_unstable_by_key(|it| it.space);
     Ok(ErasurePlan {

@@ -98,7 +98,7 @@ impl Store {
         let op = Operation::new("record_outage", "maintenance");
         self.run(op, async move {
             let earlier = self.outages().await?.into_iter().filter(|it| it.0 < start);
-            let mut outages = Vec::from_iter(earlier.map(|it| (it.0, it.1.min(start))));
+            let mut outages: Vec<_> = earlier.map(|it| (it.0, it.1.min(start))).collect();
             outages.push((start, end));
             let json = serde_json::json!(outages[outages.len().saturating_sub(MAX_OUTAGES)..]);
             let sql = "INSERT INTO host_properties (name, value) VALUES ('outages', $1)

@@ -461,7 +461,11 @@ impl Store {
         let op = Operation::new("set_readers", "subscriptions");
         self.run(op, async move {
             let sql = "SELECT did, is_removed FROM readers WHERE space = $1";
-            let stored = BTreeSet::from_iter(self.read_all::<(Did, bool)>(sql, &[space]).await?);
+            let stored: BTreeSet<_> = self
+                .read_all::<(Did, bool)>(sql, &[space])
+                .await?
+                .into_iter()
+                .collect();
             if stored == *readers {
                 return Ok(());
             }

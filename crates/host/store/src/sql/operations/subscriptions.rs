@@ -406,7 +406,7 @@ async fn write_change(
         Some(carry_space) => PauseChange::prepare(tx, carry_space, Some(subscription)).await?,
         None => None,
     };
-    let mut affected = Vec::from_iter(change.space.map(|space| space.space));
+    let mut affected: Vec<_> = change.space.map(|space| space.space).into_iter().collect();
     affected.extend(pause.iter().flat_map(|pause| &pause.spaces));
     if let Some(detachment) = &detachment {
         affected.extend(&detachment.spaces);

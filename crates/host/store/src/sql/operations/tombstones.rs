@@ -140,7 +140,7 @@ pub(super) async fn continue_revisions(
     spaces: &[ContentId],
 ) -> StoreResult<()> {
     let found = tx.fetch_all(BY_DIGEST, &[&column(spaces, digest)]).await?;
-    for (space, revision) in Vec::from_iter(by_space(spaces, found)) {
+    for (space, revision) in by_space(spaces, found).collect::<Vec<_>>() {
         let sql = "UPDATE spaces SET revision = $2 WHERE id = $1 AND revision < $2";
         tx.execute(sql, &[&space, &revision]).await?;
     }

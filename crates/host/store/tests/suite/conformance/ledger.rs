@@ -56,7 +56,11 @@ async fn revision(store: &Store, number: u32) -> u64 {
 pub(crate) async fn a_posting_is_appended_once_and_creates_its_subscription(store: &Store) {
     let append = async |postings: &[Posting], now| {
         let entries = store.append_to_ledger(&id(1), TERMS, postings, now).await;
-        Vec::from_iter(entries.unwrap().iter().map(|entry| entry.event.kind()))
+        entries
+            .unwrap()
+            .iter()
+            .map(|entry| entry.event.kind())
+            .collect::<Vec<_>>()
     };
     assert_eq!(append(&[], NOW).await, ["usage"]);
     assert_eq!(store.subscription(&id(1)).await.unwrap(), None);

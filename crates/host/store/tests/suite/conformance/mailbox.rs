@@ -86,7 +86,7 @@ pub(crate) async fn mail_quotas_hold_under_concurrent_drops(store: &Store) {
     // Each batch is small enough not to exceed the pool's timeout.
     let flood = async |count: i64, make: &dyn Fn(i64) -> NewMail| {
         let mut results = Vec::new();
-        for batch in Vec::from_iter((0..count).map(make)).chunks(10) {
+        for batch in (0..count).map(make).collect::<Vec<_>>().chunks(10) {
             let drops = batch
                 .iter()
                 .map(|mail| store.store_mail(mail, CAPACITY, NOW));
@@ -192,13 +192,13 @@ pub(crate) async fn expired_links_make_room_and_unchanged_ones_are_not_rewritten
     };
     let mut oldest = link(0);
     oldest.until = None;
-    let mut links = Vec::from_iter((1..64).map(link).map(entry));
+    let mut links: Vec<_> = (1..64).map(link).map(entry).collect();
     links.push(entry(oldest.clone()));
     apply(&links, NOW).await;
 
     // A real link's key determines its blob. Here, a different blob reveals a rewrite.
     oldest.blob = "rewritten".to_owned();
-    let mut links = Vec::from_iter((64..128).map(link).map(entry));
+    let mut links: Vec<_> = (64..128).map(link).map(entry).collect();
     links[0].1.as_mut().unwrap().until = None;
     links.push(entry(oldest.clone()));
     apply(&links, NOW + TTL).await;

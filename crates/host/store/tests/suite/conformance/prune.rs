@@ -101,8 +101,14 @@ pub(crate) async fn unreferenced_collections_are_pruned_after_their_retention(st
     let mut steps = 1;
     while !store.prune(&lease, &space_id, 300).await.unwrap() {
         steps += 1;
-        let sums =
-            BTreeMap::from_iter(store.open_space(&space_id).await.unwrap().unwrap().sums)["notes"];
+        let sums = store
+            .open_space(&space_id)
+            .await
+            .unwrap()
+            .unwrap()
+            .sums
+            .into_iter()
+            .collect::<BTreeMap<_, _>>()["notes"];
         assert_eq!(
             sums.at(Depth::Shallow),
             sums.at(Depth::Full),

@@ -403,7 +403,7 @@ async fn an_erasure_is_atomic_when_cut() {
                 expected.sort_unstable();
                 assert_eq!(deleting, expected);
                 let pending = store.pending_backups(None, 9, true).await.unwrap();
-                let kinds = Vec::from_iter(pending.iter().map(|it| it.key.kind.name()));
+                let kinds: Vec<_> = pending.iter().map(|it| it.key.kind.name()).collect();
                 assert_eq!(kinds, ["decision", "subscription"]);
             },
         )

@@ -126,7 +126,7 @@ async fn a_commit_across_shards_blocks_the_takeover_of_each() {
         batches.extend(batch_for(space_id, insert_batch(vec![version(1)])));
     }
     let shards: Vec<_> = leases.iter().map(|lease| lease.shard).collect();
-    assert_eq!(BTreeSet::from_iter(&shards).len(), 3);
+    assert_eq!(shards.iter().collect::<BTreeSet<_>>().len(), 3);
 
     session.block_commits().await;
     let _ = tokio::join!(store.commit(&leases, &batches), async {

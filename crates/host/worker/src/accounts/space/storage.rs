@@ -560,7 +560,7 @@ fn demands<'a>(
         demand.change_bytes += if version.is_small_change() { bytes } else { 0 };
         demand.files.extend(files);
     }
-    let mut demands = Vec::from_iter(by_key);
+    let mut demands: Vec<_> = by_key.into_iter().collect();
     demands.sort_by_cached_key(|(_, it)| size_of_files(it.files.iter()).saturating_add(it.bytes));
     demands
 }

@@ -189,7 +189,7 @@ impl Model {
     }
 
     async fn damage_row(&self, world: &World, rng: &mut StdRng) -> &'static str {
-        let backed_up = Vec::from_iter(world.backed_up());
+        let backed_up: Vec<_> = world.backed_up().into_iter().collect();
         let id = backed_up
             .choose(rng)
             .map(|id| minca_record::hex::encode(id.digest()));

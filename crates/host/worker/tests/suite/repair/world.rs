@@ -119,7 +119,10 @@ impl World {
         let connection = self.connections;
         let space = self.space.id();
         let front = &mut self.host.front;
-        let files = Vec::from_iter((!file.is_empty()).then(|| file.to_vec()));
+        let files: Vec<_> = (!file.is_empty())
+            .then(|| file.to_vec())
+            .into_iter()
+            .collect();
         let mut source = FileSource::new(&files);
         let mut is_stored = false;
         front.admit(connection, space, key(connection).did()).await;

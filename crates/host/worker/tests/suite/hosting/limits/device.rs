@@ -320,7 +320,7 @@ impl Device {
                     .files
                     .values()
                     .filter(|file| named_file(file).id == want.file);
-                let mut source = FileSource::new(&Vec::from_iter(files.cloned()));
+                let mut source = FileSource::new(&files.cloned().collect::<Vec<_>>());
                 source.respond(front, connection, &want).await;
             }
             _ => {}

@@ -19,7 +19,7 @@ impl Generator {
     /// `view`.
     pub(super) fn change(&self, name: &str, root: &Did, view: &State, rng: &mut TestRng) -> Kind {
         let own = did_text(*root);
-        let members = Vec::from_iter(view.members());
+        let members: Vec<_> = view.members().into_iter().collect();
         let member = |rng: &mut TestRng| rng.pick(&members).cloned().unwrap_or_else(|| own.clone());
         let any_account = |rng: &mut TestRng| did_text(*rng.pick(accounts()).unwrap());
         let roles: Vec<Text> = view.roles.keys().cloned().collect();
@@ -108,7 +108,7 @@ impl Generator {
             },
             "fork" => self.fork(rng),
             "stepdown" => {
-                let founders = Vec::from_iter(&view.founders);
+                let founders: Vec<_> = view.founders.iter().collect();
                 let is_own = view.founders.contains(&own) || rng.chance(50);
                 let did = if is_own {
                     Some(own)

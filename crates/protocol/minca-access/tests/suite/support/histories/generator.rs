@@ -182,7 +182,7 @@ impl Generator {
             // Offline.
             50..72 => own_events,
             // Backdated to an earlier event.
-            72..93 => match rng.pick(&Vec::from_iter(&all)) {
+            72..93 => match rng.pick(&all.iter().collect::<Vec<_>>()) {
                 Some(index) => {
                     let mut old = self
                         .model
