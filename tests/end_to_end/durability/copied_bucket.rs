@@ -286,6 +286,10 @@ async fn a_misnamed_record_fails_the_commands_and_stops_the_sweep() {
     );
     let error = Operator::new(&host.kit).run(&["sweep"]).await.unwrap_err();
     assert!(error.contains("misnamed"), "{error}");
+    // The host's own sweep raises `HoldfastJobFailing`. After a restart it need not wait for the restore.
+    host.kit.restart().await;
+    let failing = "minca_host_job_failing_items{name=\"sweep\"} 1\n";
+    eventually!(host.kit.metrics().await.contains(failing));
 
     host.kit.stop().await;
     for path in [&head, &revisions] {
@@ -295,4 +299,38 @@ async fn a_misnamed_record_fails_the_commands_and_stops_the_sweep() {
     host.kit.restart().await;
     assert!(!sweep(&host.kit).await.held_back);
     host.assert_serves(&["first-credit"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_newer_copy_inside_an_older_one_fails_the_restore() {
+    let storage = Storage::folder();
+    let mut host = Fixture::populate(&storage).await;
+    let inside = |outer: &Storage, name: &str| Storage {
+        root: outer.root.join(name),
+        ..Storage::folder()
+    };
+    let backup = Storage::folder();
+    storage.copy_to(&backup, "");
+    host.kit.restart().await;
+    host.admin(&["credit", &host.subscription, "7", "--key", "second-credit"])
+        .await;
+    host.kit.stop().await;
+    let current = Storage::folder();
+    storage.copy_to(&current, "");
+
+    // An older snapshot in the bucket is harmless.
+    backup.copy_to(&inside(&storage, "Snapshot"), "");
+    let text = host.run(&["restore", "--dry-run"]).await.unwrap();
+    assert!(text.contains("Warning"), "{text}");
+
+    // This is the result of running `cp -r Bucket backup` twice.
+    current.copy_to(&inside(&backup, "Bucket"), "");
+    host.lose_database(&backup).await;
+    for command in [&["restore", "--dry-run"][..], &["restore"]] {
+        let text = host.run(command).await.unwrap_err();
+        assert!(
+            text.contains("newer copy") && text.contains("  Bucket/\n"),
+            "{command:?}: {text}"
+        );
+    }
 }

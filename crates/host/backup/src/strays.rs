@@ -13,8 +13,9 @@ use minca_record::segment::SegmentName;
 use serde::Serialize;
 
 use crate::error::BucketError;
-use crate::host_bucket::HostBucket;
+use crate::host_bucket::{HostBucket, ReadOutcome, decode_with_checksum};
 use crate::keys::{self, WriterId, below};
+use crate::metadata::OwnerRecord;
 use crate::records::{is_revision_key, parse_document_id, parse_reference_token};
 
 /// The number of names that a [`NameSample`] keeps.
@@ -73,6 +74,9 @@ pub struct Strays {
     pub misnamed: NameSample,
     /// Other programs' objects, which are harmless.
     pub unrelated: NameSample,
+    /// Folders that contain a newer copy of this host's bucket. `cp -r` creates one if its target
+    /// exists. Their objects count as unrelated.
+    pub newer_copies: NameSample,
 }
 
 /// A number of objects, and the first few of their names.
@@ -94,7 +98,8 @@ impl NameSample {
 }
 
 impl HostBucket {
-    /// Lists `scope` and reports its stray objects. Reads no object.
+    /// Lists `scope` and reports its stray objects. Reads objects only if another bucket is nested in
+    /// this one.
     ///
     /// # Errors
     /// The bucket failed.
@@ -112,10 +117,33 @@ impl HostBucket {
             match classify(&name, size) {
                 Class::Expected => {}
                 Class::Misnamed => strays.misnamed.add(name),
-                Class::Unrelated => strays.unrelated.add(name),
+                Class::Unrelated => {
+                    if let Some(prefix) = name.strip_suffix(keys::OWNER_KEY)
+                        && prefix.ends_with('/')
+                        && self.is_newer_copy(prefix).await?
+                    {
+                        strays.newer_copies.add(prefix.to_owned());
+                    }
+                    strays.unrelated.add(name);
+                }
             }
         }
         Ok(strays)
+    }
+
+    /// Whether the keys that start with `prefix` are a later state of this bucket. Another host's bucket
+    /// or an older snapshot has nothing that a restore needs.
+    async fn is_newer_copy(&self, prefix: &str) -> Result<bool, BucketError> {
+        let key = format!("{prefix}{}", keys::OWNER_KEY);
+        let nested = self.get_confirmed(&key, decode_with_checksum::<OwnerRecord>);
+        // Another host's objects need not be readable with this host's permissions.
+        let Ok(ReadOutcome::Valid(nested)) = nested.await else {
+            return Ok(false);
+        };
+        if matches!(self.get_owner().await?, ReadOutcome::Valid(own) if own.host != nested.host) {
+            return Ok(false);
+        }
+        Ok(self.latest_checkpoint(prefix).await? > self.latest_checkpoint("").await?)
     }
 }
 
@@ -137,7 +165,7 @@ fn classify(name: &str, size: u64) -> Class {
         Class::Unrelated
     } else if possible_keys(name).any(|key| is_in_layout(&key)) {
         Class::Expected
-    } else if resembles_layout(&name.to_ascii_lowercase()) {
+    } else if resembles_layout(&name.to_ascii_lowercase()) || is_in_renamed_folder(name) {
         Class::Misnamed
     } else {
         Class::Unrelated
@@ -195,6 +223,25 @@ fn is_host_key(key: &str) -> bool {
 fn split_listed_folder(key: &str) -> Option<(&'static str, &str)> {
     let mut folders = LISTED_FOLDERS.into_iter();
     folders.find_map(|folder| Some((folder, below(key, folder)?)))
+}
+
+/// Whether `name` would be part of the layout if a folder such as `files (1)/` or `files/files/` were
+/// `files/`. Tools make such folders when the target of a copy exists.
+fn is_in_renamed_folder(name: &str) -> bool {
+    let Some((first, rest)) = name.split_once('/') else {
+        return false;
+    };
+    [keys::HOST, keys::FILES].into_iter().any(|folder| {
+        let relative = match below(rest, folder) {
+            Some(relative) if first == folder => relative,
+            _ => rest,
+        };
+        let original = format!("{folder}/{relative}");
+        let is_restored = folder == keys::FILES || split_listed_folder(&original).is_some();
+        first.to_ascii_lowercase().contains(folder)
+            && is_restored
+            && possible_keys(&original).any(|key| is_in_layout(&key))
+    })
 }
 
 /// Whether a lower-case name is among the host's objects, and is like theirs.
@@ -276,6 +323,10 @@ mod tests {
             "host/subscriptions/did%3Akey%3Az.json".to_owned(),
             format!("host/ledger (1)/space%3A{id}/{id}"),
             "host/audit/seven/1.json".to_owned(),
+            "host/host/audit/7/1.json".to_owned(),
+            format!("host (1)/revisions/space%253%41{id}/5.json"),
+            format!("Copy of files/{id}/{writer}/{file}"),
+            format!("files/files/{id}/{writer}/{file}.list"),
         ];
         let unrelated = [
             format!("host/revisions/space%3A{id}/._5.json"),
@@ -284,6 +335,9 @@ mod tests {
             format!("host/ledger/space%3A{id}/notes.txt"),
             format!("{id}/{writer}/.DS_Store"),
             format!("other-host/host/carried/{id}.json"),
+            format!("other-host/files/{id}/{writer}/{file}"),
+            format!("files-host/{id}/{writer}/{segment}"),
+            "logs/audit/7/1.json".to_owned(),
             "host/subscriptions/notes.json".to_owned(),
             "host/.DS_Store".to_owned(),
             "host/notes.txt".to_owned(),

@@ -189,6 +189,25 @@ impl HostBucket {
         Ok(CheckpointStatus { watermark, slots })
     }
 
+    /// The latest intact checkpoint of the bucket whose keys start with `prefix`, or 0. `prefix` is
+    /// empty for this bucket, and otherwise ends with `/`.
+    pub(crate) async fn latest_checkpoint(&self, prefix: &str) -> Result<u64, BucketError> {
+        let read = async |slot| {
+            let key = format!("{prefix}{}", keys::checkpoint(slot));
+            let objects = self.objects();
+            objects
+                .get_parsed(&key, MAX_SMALL_OBJECT_BYTES, decode)
+                .await
+        };
+        let mut latest = 0;
+        for outcome in try_join_all((0..SLOTS).map(read)).await? {
+            if let ReadOutcome::Valid(checkpoint) = outcome {
+                latest = latest.max(checkpoint);
+            }
+        }
+        Ok(latest)
+    }
+
     /// [`HostBucket::checkpoint_status`] for a running host that has seen no rollback. Unless another
     /// slot shows a rollback, rewrites the damaged slots.
     pub async fn repair_checkpoints(&self, store: &Store) -> Result<CheckpointStatus, BackupError> {

@@ -1,10 +1,10 @@
 //! `holdfast restore`: rebuilds a lost or outdated database from the bucket.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use backup::MigrationReport;
 use clap::Args;
 
-use super::output::print_line;
+use super::output::{eprint_line, print_line};
 use super::storage_checks::{check_sqlite_file, describe_strays, find_strays};
 use server::config::{Config, ConfigArgs};
 use server::storage::recovery;
@@ -28,19 +28,29 @@ pub struct RestoreArgs {
 /// Runs [`recovery::restore`] and prints its summary.
 ///
 /// # Errors
-/// The restore failed, or the bucket has unreadable documents or misnamed objects.
+/// The restore failed, or the bucket has unreadable documents, misnamed objects or a newer copy of
+/// itself.
 pub async fn run(args: &RestoreArgs, config: &Config) -> Result<()> {
-    // The names come first, because they may explain why the rest fails.
-    let strays = find_strays(config).await?;
-    describe_strays(&strays)
-        .into_iter()
-        .try_for_each(print_line)?;
-    if args.dry_run {
-        rehearse(config).await?;
+    let restored = if args.dry_run {
+        rehearse(config).await
     } else {
         check_sqlite_file(config, IntegrityCheck::PagesAndIndexes).await?;
-        restore(args, config).await?;
+        restore(args, config).await
+    };
+    // This lists every object, which is slow in a large bucket. It comes last so that the host can
+    // start in the meantime, and it also follows a failure, which the names may explain.
+    eprint_line("Checking the names of all objects in the bucket.");
+    let strays = find_strays(config).await;
+    for line in strays.iter().flat_map(describe_strays) {
+        print_line(line)?;
     }
+    restored?;
+    let strays = strays.context("cannot check the bucket for misnamed objects")?;
+    ensure!(
+        strays.newer_copies.count == 0,
+        "a restore from this bucket is outdated: point the bucket settings at the newer copy listed \
+         above, or move that copy out of the bucket, then run this command again"
+    );
     ensure!(
         strays.misnamed.count == 0,
         "a restore is incomplete without the {} listed above: correct the bucket, then run this \

@@ -59,6 +59,13 @@ pub(super) fn describe_strays(strays: &Strays) -> Vec<String> {
         ));
         lines.extend(list_names(&strays.misnamed));
     }
+    if strays.newer_copies.count > 0 {
+        lines.push(
+            "The bucket contains a newer copy of a host's bucket, which the host does not read:"
+                .to_owned(),
+        );
+        lines.extend(list_names(&strays.newer_copies));
+    }
     lines
 }
 

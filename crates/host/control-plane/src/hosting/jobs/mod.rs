@@ -140,7 +140,9 @@ fn spawn_hosting_jobs(runner: &Runner, service: &Arc<SubscriptionService>) -> Qu
 
     let sweeps = Queue::default();
     sweeps.trigger(());
-    runner.spawn(job("sweep"), &sweeps, Arc::clone(service), run_sweep);
+    // A sweep may list the whole bucket, so a lasting failure must not make it run more often.
+    let sweep = Job::new("sweep").backoff(Duration::from_secs(15), SWEEP_INTERVAL);
+    runner.spawn(sweep, &sweeps, Arc::clone(service), run_sweep);
     let reviews = review::spawn(runner, Arc::clone(service));
     reviews.trigger(review::Run::Round);
     runner.spawn_periodic(
@@ -184,7 +186,16 @@ fn spawn_hosting_jobs(runner: &Runner, service: &Arc<SubscriptionService>) -> Qu
 }
 
 async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Error> {
-    Ok(Next::After(if service.sweep().await?.ran {
+    let report = service.sweep().await?;
+    if report.held_back {
+        // The data stays until an operator acts, and only a failing job raises an alert.
+        return Err(
+            "the sweep kept data that is due, because the bucket is unreachable or has unreadable or \
+             misnamed objects; `holdfast restore --dry-run` tells which"
+                .into(),
+        );
+    }
+    Ok(Next::After(if report.ran {
         SWEEP_INTERVAL
     } else {
         BLOCKED_RETRY_DELAY.min(service.review_interval)

@@ -87,6 +87,7 @@ impl SubscriptionService {
             && !self.are_names_valid(scope).await
         {
             report.held_back = true;
+            self.prune_usage().await?;
             return Ok(report);
         }
         if has_unclaimed && !self.has_all_subscriptions().await? {
@@ -111,9 +112,15 @@ impl SubscriptionService {
                 "swept subscriptions"
             );
         }
-        store.prune_readers().await?;
-        store.prune_payer_usage().await?;
+        self.prune_usage().await?;
         result.map(|()| report)
+    }
+
+    /// Deletes the expired records of readers and traffic, which do not depend on the bucket.
+    async fn prune_usage(&self) -> Result<(), StoreError> {
+        self.store.prune_readers().await?;
+        self.store.prune_payer_usage().await?;
+        Ok(())
     }
 
     /// Whether `scope` has no misnamed object. One may be anybody's subscription or payment.
