@@ -62,7 +62,7 @@ fn run(matches: &ArgMatches) -> Result<bool> {
             }
             let report = runtime.block_on(verify::run(&args, &config, &mut stderr()))?;
             print(&report.render(args.json)?)?;
-            return Ok(report.is_consistent());
+            return Ok(report.has_passed());
         }
         Command::Export(args) => return runtime.block_on(export::run(&args, &config()?)),
         Command::Import(args) => runtime.block_on(import::run(&args, &config()?))?,

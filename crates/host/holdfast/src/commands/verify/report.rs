@@ -103,6 +103,11 @@ impl Report {
             && self.inconsistent_spaces.iter().all(is_repaired)
     }
 
+    /// Whether the report is consistent and covers every space. It decides the exit code.
+    pub fn has_passed(&self) -> bool {
+        self.is_consistent() && self.pending_restores == 0
+    }
+
     /// The report of a repair that has finished.
     pub(super) fn of_repair(status: ScrubStatus) -> Result<Report> {
         let mut report = Report {
@@ -231,7 +236,8 @@ impl Report {
             let spaces = plural(self.pending_restores, "space");
             writeln!(
                 text,
-                "Skipped {spaces} that the host has yet to restore from the bucket."
+                "Skipped {spaces} that the host has yet to restore from the bucket. Verify again when \
+                 the log reports `all spaces are restored`."
             )?;
         }
         if self.unknown_spaces > 0 {
