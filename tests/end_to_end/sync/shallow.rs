@@ -48,7 +48,7 @@ async fn the_shallow_set_is_the_first_and_current_version_before_and_after_a_res
     }
     connection.close(&mut writer).await;
     let items = [first.item(), current].map(|(timestamp, id)| Item { timestamp, id });
-    let items: SortedItems = items.collect();
+    let items: SortedItems = items.into_iter().collect();
 
     let id = space.id().to_string();
     let device = account.new_device(&mut SystemRandomness).unwrap();
