@@ -177,6 +177,7 @@ async fn statements_read_only_the_requested_rows() {
         erasure::PLANNED_SPACES,
         attachments::PAUSE_INPUTS,
         passes::UNCLAIMED_BY_KEY,
+        passes::SHARED_SPACE,
         transaction::BEGIN_COMMIT,
         transaction::SPACES,
         versions::ACCESS_IDS,

@@ -129,13 +129,6 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
         invite: invite.into(),
     };
     let previous = subscription.carry.replace(carry);
-    if previous
-        .as_ref()
-        .is_none_or(|previous| previous.account != account)
-    {
-        // Anyone with a view-only invite can name an account, and must not add spaces to its own.
-        subscription.lifecycle.former_spaces.clear();
-    }
     (
         subscription.lifecycle.left_at,
         subscription.lifecycle.resumed_at,

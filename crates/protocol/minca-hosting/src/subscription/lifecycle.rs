@@ -5,6 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_record::hash::hex40;
 use serde::{Deserialize, Serialize};
 
 use super::policy::Policy;
@@ -32,6 +35,10 @@ const RENEWAL_PERIOD_SECONDS: u64 = 31 * DAY;
 
 /// A payment that was too small counts as an attempt to pay for this long.
 const RECENT_PAYMENT_SECONDS: u64 = 14 * DAY;
+
+/// A pass that was deleted at most this long before the account left the host, or replaced its carry
+/// space, was deleted for that reason. Otherwise the account left the pass's space.
+const CLOSING_SECONDS: u64 = DAY;
 
 /// The host's decisions about a subscription's service. They are backed up with it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,16 +73,29 @@ pub struct Lifecycle {
     pub is_return_requested: bool,
     /// The most that the subscriber has chosen to pay for the time offline of spaces that are new to it.
     pub accepted_charge: Money,
-    /// The ids of the spaces that the account hosted through carry spaces that it has replaced, most
-    /// recent first. They are not new to the account. A space is listed until a pass hosts it again.
+    /// The spaces that an account hosted until it left the host or replaced its carry space, as
+    /// [`former_space_key`]s, most recent first. They are not new to that account. A space is listed
+    /// until a pass hosts it again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub former_spaces: Vec<String>,
+    /// The recently deleted passes. Their spaces become former spaces if the account leaves soon.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted_passes: Option<DeletedPasses>,
     /// Until when the operator kept the subscription offline: 0 if never, `u64::MAX` while that lasts.
     pub excused_until: u64,
     /// The last period in which the balance was used up although a payment was being collected.
     pub collection: Option<Collection>,
     /// When a notice last came due and ended the retention of data, or 0.
     pub deleted_at: u64,
+}
+
+/// Passes that had hosted their spaces, and were deleted within a day of each other.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedPasses {
+    /// When the first one was deleted.
+    pub since: u64,
+    /// Their spaces, as [`former_space_key`]s, most recent first.
+    pub spaces: Vec<String>,
 }
 
 /// A period in which the provider was collecting a monthly payment or a bank debit.
@@ -178,31 +198,56 @@ impl Lifecycle {
         (self.resumed_at, self.is_return_requested) = (now, false);
     }
 
-    /// Remembers the spaces that a carry space with `usage` hosts or retains, before it is replaced.
-    pub fn remember_spaces(&mut self, usage: &Usage) {
-        let hosted = usage.hosted();
+    /// Removes the deleted passes, and returns them if they are still recent at `now`.
+    fn take_deleted_passes(&mut self, now: u64) -> Option<DeletedPasses> {
+        let deleted = self.deleted_passes.take();
+        deleted.filter(|deleted| now.saturating_sub(deleted.since) <= CLOSING_SECONDS)
+    }
+
+    /// Records that a pass which had hosted `space` for `account` was deleted at `now`.
+    ///
+    /// That alone does not keep the space the account's own. Otherwise a stranger could fill a space
+    /// that the account has left, let it lapse, and drain the balance with a second invite.
+    pub fn record_deleted_pass(&mut self, account: &Did, space: &ContentId, now: u64) {
+        let mut deleted = self.take_deleted_passes(now).unwrap_or(DeletedPasses {
+            since: now,
+            spaces: Vec::new(),
+        });
+        prepend(&mut deleted.spaces, vec![former_space_key(account, space)]);
+        self.deleted_passes = Some(deleted);
+    }
+
+    /// Remembers the spaces whose passes an app has just deleted in order to close its carry space.
+    fn remember_deleted_passes(&mut self, now: u64) {
+        if let Some(deleted) = self.take_deleted_passes(now) {
+            prepend(&mut self.former_spaces, deleted.spaces);
+        }
+    }
+
+    /// Remembers the spaces that a carry space of `account` with `usage` hosts or retains, before it
+    /// is replaced or detached at `now`.
+    pub fn remember_spaces(&mut self, account: &Did, usage: &Usage, now: u64) {
+        self.remember_deleted_passes(now);
         let retained = usage
             .retained()
             .filter(|(_, ending)| ending.cause != Cause::Removed);
-        let held = hosted.chain(retained.map(|(space, _)| space));
-        let mut spaces: Vec<String> = held.map(|space| space.to_string()).collect();
-        spaces.append(&mut self.former_spaces);
-        let mut seen = BTreeSet::new();
-        spaces.retain(|space| seen.insert(space.clone()));
-        spaces.truncate(MAX_SPACES);
-        self.former_spaces = spaces;
+        let held = usage.hosted().chain(retained.map(|(space, _)| space));
+        let keys = held.map(|space| former_space_key(account, &space));
+        prepend(&mut self.former_spaces, keys.collect());
     }
 
-    /// Forgets the former spaces that the current carry space, which has `usage`, hosts again or
-    /// has been removed from. Their passes then show whether they are new.
-    pub fn forget_spaces(&mut self, usage: &Usage) {
+    /// Forgets the former spaces that the current carry space of `account`, which has `usage`, hosts
+    /// again or has been removed from. Their passes then show whether they are new.
+    pub fn forget_spaces(&mut self, account: &Did, usage: &Usage) {
         if self.former_spaces.is_empty() {
             return;
         }
         let removed = usage.passed.iter().filter(|passed| passed.is_removed);
         let known = usage.hosted().chain(removed.map(|passed| passed.space));
-        let known: BTreeSet<String> = known.map(|space| space.to_string()).collect();
-        self.former_spaces.retain(|space| !known.contains(space));
+        let known: BTreeSet<String> = known
+            .map(|space| former_space_key(account, &space))
+            .collect();
+        self.former_spaces.retain(|key| !known.contains(key));
     }
 
     fn collected_renewals(&self) -> impl Iterator<Item = &Renewal> {
@@ -240,6 +285,7 @@ impl Subscription {
         // Apps leave by themselves after a lapse, and a payment must undo that.
         self.update_service(policy, Clocks::at(now));
         (self.lifecycle.left_at, self.lifecycle.is_return_requested) = (Some(now), false);
+        self.lifecycle.remember_deleted_passes(now);
         self.revision += 1;
         true
     }
@@ -387,4 +433,19 @@ impl Subscription {
 /// changes at most daily.
 pub fn idle_deadline(idle_seconds: u64, now: u64) -> u64 {
     (now.saturating_add(idle_seconds) / DAY + 1).saturating_mul(DAY)
+}
+
+/// Identifies a space that `account` has hosted. The key includes the account because a subscription
+/// can go on to name any other account whose view-only invite its holder has.
+pub fn former_space_key(account: &Did, space: &ContentId) -> String {
+    hex40(&format!("{account} {space}"))
+}
+
+/// Puts `keys` at the front of `list`, and keeps the first [`MAX_SPACES`] distinct ones.
+fn prepend(list: &mut Vec<String>, mut keys: Vec<String>) {
+    keys.append(list);
+    let mut seen = BTreeSet::new();
+    keys.retain(|key| seen.insert(key.clone()));
+    keys.truncate(MAX_SPACES);
+    *list = keys;
 }

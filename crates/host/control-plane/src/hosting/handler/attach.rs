@@ -125,11 +125,10 @@ impl Handler {
                 delete_at = now + REPLACEMENT_SECONDS;
             }
             let previous = before.as_ref().and_then(|before| before.carry.as_ref());
-            if let Some(replaced) = &replaces
-                && previous.is_some_and(|carry| carry.account == carry_space.reader.account())
-            {
-                let usage = self.service.store.usage(replaced).await?;
-                subscription.lifecycle.remember_spaces(&usage);
+            if let Some(replaced) = previous.filter(|_| replaces.is_some()) {
+                let usage = self.service.store.usage(&replaced.space).await?;
+                let lifecycle = &mut subscription.lifecycle;
+                lifecycle.remember_spaces(&replaced.account, &usage, now);
             }
             let change = SubscriptionChange {
                 request: Some(&request),

@@ -260,6 +260,11 @@ impl SubscriptionService {
         } else if has_ended {
             self.cancel_all_renewals(subscription).await?;
             let replaces = Some(subscription.revision);
+            if let Some(carry) = &subscription.carry {
+                // Other members may still host some of the spaces.
+                let lifecycle = &mut subscription.lifecycle;
+                lifecycle.remember_spaces(&carry.account, usage, clocks.now);
+            }
             subscription.detach();
             subscription.lifecycle.renewals.clear();
             subscription.lifecycle.deleted_at = clocks.passed();

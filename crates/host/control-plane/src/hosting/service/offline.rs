@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use minca_hosting::billing::Money;
+use minca_hosting::lifecycle::former_space_key;
 use minca_hosting::offline::{OfflineSpace, OfflineTariff, Quote};
 use minca_hosting::retention::Notice;
 use minca_hosting::review::PassChange;
@@ -50,7 +51,8 @@ impl SubscriptionService {
                 .flat_map(|subscription| &subscription.lifecycle.former_spaces)
                 .collect();
             for offline in &mut spaces {
-                offline.is_new &= !former.contains(&offline.space.to_string());
+                offline.is_new &=
+                    !former.contains(&former_space_key(&carry.account, &offline.space));
             }
         }
         Ok(spaces)

@@ -137,7 +137,10 @@ impl SubscriptionService {
         }
         if !is_restoring {
             let before = subscription.lifecycle.clone();
-            subscription.lifecycle.forget_spaces(&measured.usage);
+            if let Some(carry) = &subscription.carry {
+                let lifecycle = &mut subscription.lifecycle;
+                lifecycle.forget_spaces(&carry.account, &measured.usage);
+            }
             let updated = self.update_notices(&mut subscription, &measured, idle_at, clocks);
             deadlines.extend(updated.await?);
             if subscription.lifecycle != before && !self.save(&mut subscription).await? {

@@ -282,6 +282,86 @@ async fn a_space_that_was_hosted_through_a_replaced_carry_space_is_not_new() {
 }
 
 #[tokio::test]
+async fn a_shared_space_is_not_new_to_a_subscriber_who_left_the_host_while_another_hosted_it() {
+    for (deletes_pass, other_leaves_on, is_restored) in [
+        (true, 1, false),
+        (true, 1, true),
+        // By then the host has detached Bob's carry space.
+        (true, 40, false),
+        (false, 40, false),
+    ] {
+        let case = format!("{deletes_pass} {other_leaves_on} {is_restored}");
+        let (mut world, ada) = customer(100).await;
+        let bob = User::sign_up(&mut world, 2, 100, 0).await;
+        world.set_pass(bob.carry_space, ada.space, true).await;
+        world.run_jobs().await;
+        if deletes_pass {
+            world.set_pass(bob.carry_space, ada.space, false).await;
+            world.run_jobs().await;
+        }
+        bob.leave(&world).await;
+        world.run_until(other_leaves_on).await;
+        ada.leave(&world).await;
+        world.run_jobs().await;
+        if is_restored {
+            world.restore().await;
+        }
+        world.run_until(other_leaves_on + 20).await;
+        let bob = replace_carry_space(&world, &bob, 2, 8).await;
+        world.set_pass(bob.carry_space, ada.space, true).await;
+        world.run_jobs().await;
+        assert!(world.is_hosted(ada.space).await, "{case}");
+        assert_eq!(bob.offline_cents(&world).await, 2_000, "{case}");
+    }
+}
+
+#[tokio::test]
+async fn a_strangers_second_invite_does_not_drain_a_subscriber_who_left_the_space() {
+    for leaves_host_later in [false, true] {
+        let mut world = World::start(priced()).await;
+        let stranger = User::sign_up(&mut world, 1, 100, 0).await;
+        let mut bob = User::sign_up(&mut world, 2, 100, 0).await;
+        for is_present in [true, false] {
+            world
+                .set_pass(bob.carry_space, stranger.space, is_present)
+                .await;
+            world.run_jobs().await;
+        }
+        world.resize(stranger.space, 6 * MB).await;
+        stranger.leave(&world).await;
+        world.run_until(20).await;
+        if leaves_host_later {
+            bob.leave(&world).await;
+            bob = replace_carry_space(&world, &bob, 2, 8).await;
+        }
+        world.set_pass(bob.carry_space, stranger.space, true).await;
+        world.run_jobs().await;
+        assert!(bob.status(&world).await["offer"].is_object());
+        assert_eq!(bob.offline_cents(&world).await, 0);
+    }
+}
+
+#[tokio::test]
+async fn deleting_a_pass_that_only_waited_does_not_make_its_space_the_subscribers_own() {
+    let (mut world, stranger) = customer(100).await;
+    let bob = User::sign_up(&mut world, 2, 100, 0).await;
+    stranger.leave(&world).await;
+    world.run_until(20).await;
+    for is_present in [true, false] {
+        world
+            .set_pass(bob.carry_space, stranger.space, is_present)
+            .await;
+        world.run_jobs().await;
+    }
+    bob.leave(&world).await;
+    let bob = replace_carry_space(&world, &bob, 2, 8).await;
+    world.set_pass(bob.carry_space, stranger.space, true).await;
+    world.run_jobs().await;
+    assert!(bob.status(&world).await["offer"].is_object());
+    assert_eq!(bob.offline_cents(&world).await, 0);
+}
+
+#[tokio::test]
 async fn a_space_that_the_quota_withheld_is_not_new_after_its_notice_has_come_due() {
     let mut world = World::start(free_tier()).await;
     let ada = User::sign_up(&mut world, 1, 500, 6 * MB + MB / 5).await;

@@ -15,7 +15,9 @@ use super::{hosting_state, outbox, reviews};
 use crate::codec;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
-use crate::model::{ChangeKind, ChangedPass, Lease, NewSpace, PassTarget, Shard};
+use crate::model::{
+    ChangeKind, ChangedPass, Lease, NewSpace, PassTarget, Shard, SubscriptionChange, WriteOutcome,
+};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
@@ -104,6 +106,16 @@ const WITHDRAW_PASS: &str = "UPDATE passes
             SELECT 1 FROM passes other INNER JOIN carry_spaces c ON c.carry_space = other.carry_space
             WHERE other.space = passes.space AND other.is_waiting = false
                 AND other.carry_space <> $1 AND NOT c.is_paused
+        )";
+
+/// The space of the pass `$2` in the carry space `$1`, if that pass has hosted it and another pass
+/// hosts it too. [`WITHDRAW_PASS`] may then keep no row.
+pub(crate) const SHARED_SPACE: &str = "SELECT space FROM passes
+    WHERE carry_space = $1 AND key = $2 AND NOT is_withdrawn AND coalesce(end_cause, '') <> 'removed'
+        AND (NOT is_waiting OR ended_at IS NOT NULL OR end_cause <> 'passDeleted')
+        AND EXISTS (
+            SELECT 1 FROM passes other
+            WHERE other.space = passes.space AND other.is_waiting = false AND other.carry_space <> $1
         )";
 
 /// Rewrites a deleted pass. It keeps its notice if its space has been offline since `$3` or longer.
@@ -277,6 +289,9 @@ impl Store {
                 Some(_) => 0,
                 None => self.now().await?,
             };
+            if target.is_none() {
+                Box::pin(self.record_deleted_pass(changed, now)).await?;
+            }
             let kind = TransactionKind::ChangeReferences;
             let mut tx = self.begin_fenced(kind, lease, &[]).await?;
             tx.lock_carry_spaces(&[*carry_space]).await?;
@@ -360,6 +375,34 @@ impl Store {
             reviews::request(&mut tx, None, Some(carry_space)).await?;
             tx.commit().await
         })
+    }
+
+    /// Records in the carry space's subscriptions that a pass for a shared space is about to be deleted.
+    /// It is safe to repeat, and harmless if the pass stays, so it is not part of that transaction.
+    async fn record_deleted_pass(&self, pass: &ChangedPass, now: u64) -> StoreResult<()> {
+        let params: Params = &[&pass.carry_space, &pass.key];
+        let Some(space): Option<ContentId> = self.read_optional(SHARED_SPACE, params).await? else {
+            return Ok(());
+        };
+        for attached in self.subscriptions_for(&pass.carry_space).await? {
+            let mut current = Some(attached);
+            while let Some(mut subscription) = current {
+                let carry = subscription.carry.as_ref();
+                let Some(carry) = carry.filter(|carry| carry.space == pass.carry_space) else {
+                    break;
+                };
+                let lifecycle = &mut subscription.lifecycle;
+                lifecycle.record_deleted_pass(&carry.account, &space, now);
+                let replaces = Some(subscription.revision);
+                subscription.revision += 1;
+                let change = SubscriptionChange::new(&subscription, replaces);
+                current = match self.write_subscription(&change).await? {
+                    WriteOutcome::Written | WriteOutcome::Replayed => None,
+                    WriteOutcome::Conflict => self.subscription(&subscription.id).await?,
+                };
+            }
+        }
+        Ok(())
     }
 
     /// Dequeues passes of one carry space whose effect has not changed, in one transaction. If they
