@@ -539,3 +539,30 @@ async fn an_incomplete_export_of_an_account_fails_and_says_why() {
     let imported = run_holdfast(&other.config().data, &["import", archive]).await;
     assert!(imported.status.success(), "{}", output_text(&imported));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_export_follows_the_access_history_and_not_the_pass() {
+    let host = Fixture::start(&[]).await;
+    let ann = host.subscriber("ann").await;
+    let bob = host.subscriber("bob").await;
+    let invite = member(&ann.folder, &["invite", "open", "editor"]).await;
+    member(&bob.folder, &["join", invite.lines().last().unwrap()]).await;
+    member(&bob.folder, &["sync"]).await;
+    let is_exported = async |id: &str| {
+        let line = ["admin", "export", id, "--to", "-"];
+        let export = run_holdfast(&host.kit.config().data, &line).await;
+        assert!(export.status.success(), "{}", output_text(&export));
+        output_text(&export).contains(&format!("{}/", ann.space))
+    };
+
+    // Bob's pass keeps the old key, because his device stays offline.
+    member(&ann.folder, &["sync"]).await;
+    member(&ann.folder, &["key", "change"]).await;
+    member(&ann.folder, &["sync"]).await;
+    assert!(is_exported(&bob.account).await);
+
+    member(&ann.folder, &["remove", &bob.account]).await;
+    member(&ann.folder, &["sync"]).await;
+    assert!(!is_exported(&bob.account).await);
+    assert!(is_exported(&ann.account).await);
+}

@@ -3,7 +3,9 @@
 use engine::Judge;
 use minca_record::constitution::Constitution;
 use rows::StoredVersion;
-use store::{Store, StoreError};
+use store::{HostedSpace, Store, StoreError};
+
+use crate::scrub::metadata::parse_constitution;
 
 /// A page has at most this many bytes, or else one version.
 pub const HISTORY_PAGE_BYTES: usize = 1 << 20;
@@ -80,4 +82,15 @@ where
         judge = finished.ok_or(HistoryError::Corrupt)?;
     }
     Ok(*judge)
+}
+
+/// [`load_history`] for a space that is hosted or retained, with the steps on blocking threads.
+///
+/// # Errors
+/// [`HistoryError`]. A damaged constitution counts as [`HistoryError::Corrupt`].
+pub async fn load_stored_history(store: &Store, row: &HostedSpace) -> Result<Judge, HistoryError> {
+    let constitution = parse_constitution(row.space, &row.constitution);
+    let constitution = constitution.ok_or(HistoryError::Corrupt)?;
+    let run = |step| async move { tokio::task::spawn_blocking(step).await.ok() };
+    load_history(store, constitution, None, run).await
 }

@@ -37,7 +37,7 @@ pub use archive::{
 pub use delete::delete_space;
 pub use error::BackupError;
 pub use files::{FILE_PART_BYTES, ListedFile, delete_dropped_files};
-pub use history::{HISTORY_PAGE_BYTES, HistoryError, Step, load_history};
+pub use history::{HISTORY_PAGE_BYTES, HistoryError, Step, load_history, load_stored_history};
 pub use host_bucket::{
     BucketGuard, BucketProbe, CheckpointStatus, DeletionKind, DeletionLog, FolderIdentity,
     HostBucket, Installation, LastRun, ReadAddress, Site,

@@ -129,7 +129,7 @@ pub(super) async fn intact_metadata(
 }
 
 /// Parses a stored constitution, which omits its id, and verifies it against `space`.
-pub(super) fn parse_constitution(space: ContentId, canonical: &[u8]) -> Option<Constitution> {
+pub(crate) fn parse_constitution(space: ContentId, canonical: &[u8]) -> Option<Constitution> {
     let Ok(Value::Object(mut object)) = json::from_slice(canonical, json::MAX_MESSAGE_DEPTH) else {
         return None;
     };

@@ -11,7 +11,7 @@ mod checker;
 mod cursor;
 mod files;
 mod findings;
-mod metadata;
+pub(crate) mod metadata;
 mod repair;
 mod report;
 mod segments;

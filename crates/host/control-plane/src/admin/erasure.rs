@@ -13,6 +13,7 @@ use utoipa::ToSchema;
 use super::Admin;
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
+use super::membership::Membership;
 use crate::web::{FormatMoney, FormatNumber};
 
 const OUT_OF_DATE: &str =
@@ -113,7 +114,8 @@ impl Admin {
                  again when it has finished",
             ));
         }
-        let plan = self.store.plan_erasure(&[id]).await?;
+        let mut plan = self.store.plan_erasure(&[id]).await?;
+        self.keep_spaces_of_others(&mut plan).await?;
         if plan.subscriptions.is_empty() && plan.recipients.is_empty() && plan.spaces.is_empty() {
             return Err(AdminError::not_found(
                 "subscription not found, so there is nothing to erase. To erase one space, take it down. \
@@ -139,6 +141,39 @@ impl Admin {
         }
         view.warnings = self.erasure_warnings(&plan, &view.addresses).await?;
         Ok((plan, view))
+    }
+
+    /// Leaves those spaces to their retention period that the subscriber has no right to delete early.
+    async fn keep_spaces_of_others(&self, plan: &mut ErasurePlan) -> Result<(), AdminError> {
+        let mut account = None;
+        if let Some(carry) = plan
+            .subscriptions
+            .iter()
+            .find_map(|erased| erased.carry.as_ref())
+        {
+            // Only a pass shows that the account itself uses the carry space.
+            let usage = self.store.usage(&carry.space).await?;
+            let has_pass = !usage.passed.is_empty() || !usage.withdrawn.is_empty();
+            account = has_pass.then_some(carry.account);
+        }
+        let now = (self.clock)();
+        for planned in &mut plan.spaces {
+            if planned.kept_because.is_some() {
+                continue;
+            }
+            let Some(status) = self.store.space_status(&planned.space).await? else {
+                continue;
+            };
+            planned.kept_because = match self.membership(account.as_ref(), &status.row).await? {
+                Membership::OnlyMember => None,
+                Membership::NotAMember => Some(KeepReason::NotAMember),
+                // The host does not record to whom it owes the retention period.
+                Membership::Member | Membership::Unknown => {
+                    (planned.retain_until > now).then_some(KeepReason::Retained)
+                }
+            };
+        }
+        Ok(())
     }
 
     async fn erasure_warnings(
@@ -247,6 +282,12 @@ impl From<&PlannedSpace> for ErasedSpaceView {
             KeepReason::OtherSubscriber => "it has another subscriber, which its page names",
             KeepReason::AddedByOperator => "the operator added it with `carry add`",
             KeepReason::Suspended => "it is taken down; erase it separately",
+            KeepReason::NotAMember => {
+                "nothing shows that the subscriber is a member; it is deleted after the retention period"
+            }
+            KeepReason::Retained => {
+                "it may be retained for another member; it is deleted after the retention period"
+            }
         };
         ErasedSpaceView {
             space: planned.space.to_string(),

@@ -1,6 +1,6 @@
 //! Streams an account's data as an archive that `holdfast import` reads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufWriter};
 use std::sync::Arc;
@@ -13,12 +13,14 @@ use axum::{BoxError, Extension};
 use backup::{ArchiveWriter, ExportGaps};
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
+use minca_hosting::pass::pass_key;
 use minca_hosting::quota::PassState;
-use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use store::{SpaceReader, SuspensionTarget};
+use store::{HostedSpace, SpaceReader, SuspensionTarget};
 use tokio::net::unix::pipe::pipe;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
@@ -28,6 +30,7 @@ use utoipa::IntoParams;
 use super::Admin;
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
+use super::membership::Membership;
 use crate::web::FormatNumber;
 
 /// Opens a reader on the host's database.
@@ -117,9 +120,17 @@ pub(super) async fn export_account(
     Ok((headers, Body::from_stream(body)).into_response())
 }
 
+/// The stored spaces of one subscription.
+#[derive(Default)]
+struct Selection {
+    readable: Vec<ContentId>,
+    /// The ids of the private spaces that the subscriber is not known to have access to.
+    unreadable: Vec<String>,
+}
+
 impl Admin {
-    /// The spaces to export, and the description of each subscription. Leaves out the spaces that are
-    /// taken down, that have removed the account, or that it has never hosted.
+    /// The spaces to export, and the description of each subscription, which lists the spaces that are
+    /// left out.
     async fn describe_account(
         &self,
         ids: &[SubscriptionId],
@@ -128,33 +139,92 @@ impl Admin {
         let mut descriptions = Vec::new();
         for id in ids {
             let subscription = self.require_subscription(id).await?;
-            if let Some(referrer) = subscription.referrer_id() {
-                let passed = self.store.usage(&referrer).await?.passed;
-                // Only a pass shows that the account itself uses the carry space. Without one, it
-                // may be someone else's space that the subscriber has attached with an invite.
-                let takedown = SuspensionTarget::Space(referrer);
-                if !passed.is_empty() && !self.store.is_suspended(&takedown).await? {
-                    spaces.insert(referrer);
-                }
-                let own = passed.into_iter().filter(|it| {
-                    !it.is_suspended && !it.is_removed && it.state != PassState::Waiting
-                });
-                spaces.extend(own.map(|it| it.space));
-            }
+            let selection = self.select_spaces(&subscription).await?;
+            spaces.extend(selection.readable);
             descriptions.push(json!({
                 "details": self.details(id).await?,
                 "ledger": self.statement(id, None, usize::MAX).await?,
                 "reminder_addresses": self.service()?.addresses_of(id).await?,
+                "unreadable_spaces": selection.unreadable,
             }));
         }
-        for space in &spaces {
-            if self.store.needs_restore(space).await? {
+        Ok((spaces, descriptions))
+    }
+
+    /// Divides a subscription's spaces by whether its holder could read them through sync. Leaves out
+    /// the spaces that are taken down, or that it has never hosted.
+    async fn select_spaces(&self, subscription: &Subscription) -> Result<Selection, AdminError> {
+        let mut selection = Selection::default();
+        let Some(referrer) = subscription.referrer_id() else {
+            return Ok(selection);
+        };
+        let usage = self.store.usage(&referrer).await?;
+        let mut read_keys: BTreeMap<String, String> = self
+            .store
+            .reader_keys(&referrer)
+            .await?
+            .into_iter()
+            .collect();
+        let mut candidates = Vec::new();
+        for passed in &usage.passed {
+            if passed.is_removed {
+                read_keys.remove(&pass_key(&passed.space));
+            }
+            if passed.state != PassState::Waiting {
+                candidates.push(passed.space);
+            }
+        }
+        // An app deletes its passes when its user removes the host.
+        candidates.extend(usage.withdrawn.iter().map(|(space, _)| *space));
+        // Only a pass shows that the account itself uses the carry space. Without one, it may be
+        // someone else's space that the subscriber has attached with an invite.
+        if !usage.passed.is_empty() || !usage.withdrawn.is_empty() {
+            candidates.push(referrer);
+        }
+        let account = subscription.carry.as_ref().map(|carry| &carry.account);
+        for space in candidates {
+            let takedown = SuspensionTarget::Space(space);
+            if self.store.is_suspended(&takedown).await? {
+                continue;
+            }
+            let Some(status) = self.store.space_status(&space).await? else {
+                continue;
+            };
+            if status.needs_restore {
                 let message =
                     "one of the spaces is being restored: try again when that has finished";
                 return Err(AdminError::unavailable(message));
             }
+            let read_key = read_keys.get(&pass_key(&space));
+            if self.can_read(account, read_key, &status.row).await? {
+                selection.readable.push(space);
+            } else {
+                selection.unreadable.push(space.to_string());
+            }
         }
-        Ok((spaces, descriptions))
+        Ok(selection)
+    }
+
+    /// Whether `space` is public, `read_key` is its current key, or `account` is a member (04 §6.3).
+    async fn can_read(
+        &self,
+        account: Option<&Did>,
+        read_key: Option<&String>,
+        space: &HostedSpace,
+    ) -> Result<bool, AdminError> {
+        let current_key = space.read_key.map(|key| key.to_string());
+        if current_key.is_none() || current_key.as_ref() == read_key {
+            return Ok(true);
+        }
+        match self.membership(account, space).await? {
+            Membership::OnlyMember | Membership::Member => Ok(true),
+            Membership::NotAMember => Ok(false),
+            Membership::Unknown => Err(AdminError::unavailable(format!(
+                "the access history of the space {} is damaged, so its members are not known: run \
+                 `holdfast verify --repair`, and export again",
+                space.space
+            ))),
+        }
     }
 
     /// Leaves out the manifest if the archive has gaps that `query` does not allow, so that no import

@@ -16,6 +16,7 @@ mod erasure;
 mod error;
 mod export;
 mod ledger;
+mod membership;
 mod openapi;
 mod operators;
 mod payers;

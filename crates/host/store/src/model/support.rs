@@ -66,6 +66,9 @@ pub struct PlannedSpace {
     pub space: ContentId,
     /// The size of its versions and files.
     pub bytes: u64,
+    /// Until when the space must be retained for references that have ended, in seconds since 1970.
+    /// 0 if none has.
+    pub retain_until: u64,
     /// Why the erasure keeps the space. `None` if it deletes the space.
     pub kept_because: Option<KeepReason>,
 }
@@ -79,6 +82,10 @@ pub enum KeepReason {
     AddedByOperator,
     /// The space is suspended, and its data may be evidence.
     Suspended,
+    /// Nothing shows that the subscriber is a member of the space.
+    NotAMember,
+    /// The space is shared, and the retention period of an earlier reference has not ended.
+    Retained,
 }
 
 impl ErasurePlan {

@@ -1,6 +1,9 @@
 //! Support requests that involve payments and mail: the search, and the erasure of an account.
 
+use minca_record::content_id::ContentId;
+use minca_record::derive::SpaceKey;
 use serde_json::{Value, json};
+use testkit::accounts::private_space;
 
 use super::user::User;
 use super::world::{MB, World, free_tier, priced};
@@ -307,4 +310,131 @@ async fn only_the_erasure_of_the_accounts_own_subscription_ends_its_admission() 
     let id = ann.id().to_string();
     assert_eq!(erase(&world, &id, &preview(&world, &id).await).await.0, 200);
     assert_eq!(world.admin("GET", "accounts", Value::Null).await, json!([]));
+}
+
+const KEY: [u8; 32] = [7; 32];
+
+/// A private space of `members` with [`KEY`], which the first of them hosts.
+async fn host_private_space(world: &mut World, members: &[&User]) -> ContentId {
+    let founders: Vec<_> = members.iter().map(|user| user.account.did()).collect();
+    let space = world.found(&private_space(&founders, &SpaceKey::new(KEY)));
+    world.set_pass(members[0].carry_space, space, true).await;
+    world.run_jobs().await;
+    space
+}
+
+async fn is_exported(world: &World, user: &User, space: ContentId) -> bool {
+    let path = format!("subscriptions/{}/export", user.id());
+    let (status, archive) = world.try_admin("POST", &path, Value::Null).await;
+    assert_eq!(status, 200, "{archive}");
+    archive.contains(&format!("{space}/"))
+}
+
+#[tokio::test]
+async fn an_export_has_a_private_space_only_for_a_member_or_the_holder_of_its_key() {
+    let mut world = World::start(free_tier()).await;
+    let ann = User::sign_up(&mut world, 1, 0, 0).await;
+    let space = host_private_space(&mut world, &[&ann]).await;
+    assert!(is_exported(&world, &ann, space).await);
+    for (number, key, is_expected) in [
+        (2, None, false),
+        (3, Some([8; 32]), false),
+        (4, Some(KEY), true),
+    ] {
+        let user = User::sign_up(&mut world, number, 0, 0).await;
+        world.reader_key = key.map(|key| SpaceKey::new(key).read_key().did());
+        world.set_pass(user.carry_space, space, true).await;
+        world.reader_key = None;
+        world.run_jobs().await;
+        assert_eq!(
+            is_exported(&world, &user, space).await,
+            is_expected,
+            "{number}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_export_has_the_spaces_whose_passes_the_app_deleted_when_it_left() {
+    let mut world = World::start(free_tier()).await;
+    let ann = User::sign_up(&mut world, 1, 0, 0).await;
+    let space = host_private_space(&mut world, &[&ann]).await;
+    for hosted in [ann.space, space] {
+        world.set_pass(ann.carry_space, hosted, false).await;
+    }
+    ann.leave(&world).await;
+    world.run_jobs().await;
+    assert!(is_exported(&world, &ann, space).await);
+    assert!(is_exported(&world, &ann, ann.carry_space).await);
+
+    let id = ann.id().to_string();
+    assert_eq!(erase(&world, &id, &preview(&world, &id).await).await.0, 200);
+    assert_eq!(state(&world, space).await, "being deleted");
+}
+
+async fn state(world: &World, space: ContentId) -> Value {
+    let path = format!("spaces/{space}");
+    world.admin("GET", &path, Value::Null).await["state"].take()
+}
+
+#[tokio::test]
+async fn an_erasure_does_not_shorten_the_retention_that_another_subscriber_is_owed() {
+    for way in ["a stranger's pass", "a member's pass", "an invite"] {
+        let mut world = World::start(priced()).await;
+        let ann = User::sign_up(&mut world, 1, 5, 0).await;
+        let mut other = User::sign_up(&mut world, 2, 5, 0).await;
+        let space = match way {
+            "a member's pass" => host_private_space(&mut world, &[&ann, &other]).await,
+            "a stranger's pass" => host_private_space(&mut world, &[&ann]).await,
+            _ => {
+                other = User::with_subscription(1, 9);
+                other.pay(&world, 5).await;
+                assert_eq!(other.attach(&world).await, 200);
+                world
+                    .set_pass(ann.carry_space, other.carry_space, true)
+                    .await;
+                other.carry_space
+            }
+        };
+        if way == "an invite" {
+            // Ann's new carry space has yet to list the space.
+            let replaced = User {
+                subscription: ann.subscription.clone(),
+                ..User::with_subscription(1, 8)
+            };
+            assert_eq!(replaced.attach(&world).await, 200);
+        } else {
+            world.set_pass(other.carry_space, space, true).await;
+            world.set_pass(ann.carry_space, space, false).await;
+        }
+        world.run_jobs().await;
+
+        let id = other.id().to_string();
+        assert_eq!(erase(&world, &id, &preview(&world, &id).await).await.0, 200);
+        assert_eq!(state(&world, space).await, "not hosted", "{way}");
+        world.run_until(40).await;
+        let day = world.deleted_on(space);
+        assert!(day.is_some_and(|day| day > 30), "{way}: {day:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_erasure_deletes_a_members_space_unless_another_member_may_be_owed_its_retention() {
+    let mut world = World::start(free_tier()).await;
+    let ann = User::sign_up(&mut world, 1, 0, 0).await;
+    let own = host_private_space(&mut world, &[&ann]).await;
+    // This starts a retention period, which is owed only to Ann.
+    let replaced = User {
+        subscription: ann.subscription.clone(),
+        ..User::with_subscription(1, 8)
+    };
+    assert_eq!(replaced.attach(&world).await, 200);
+    world.set_pass(replaced.carry_space, own, true).await;
+    let shared = host_private_space(&mut world, &[&replaced, &User::new(2)]).await;
+
+    let id = ann.id().to_string();
+    assert_eq!(erase(&world, &id, &preview(&world, &id).await).await.0, 200);
+    for space in [own, shared, ann.carry_space, replaced.carry_space] {
+        assert_eq!(state(&world, space).await, "being deleted");
+    }
 }

@@ -17,6 +17,7 @@ use limits::AddressKey;
 use minca_hosting::billing::Money;
 use minca_hosting::pass::pass_key;
 use minca_hosting::policy::{FreeTier, Policy, Pricing};
+use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use object_store::memory::InMemory;
 use serde_json::Value;
@@ -93,7 +94,7 @@ struct Database {
     sql: SqliteConnection,
     /// The worker's lease.
     lease: Lease,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 pub(super) struct World {
@@ -108,6 +109,8 @@ pub(super) struct World {
     pub(super) client: Option<std::net::IpAddr>,
     /// The read key in the passes that are written from now on.
     pub(super) reader_key: Option<minca_record::did::Did>,
+    /// The spaces that have a real constitution.
+    constitutions: BTreeMap<ContentId, NewSpace>,
     /// The size of each space in the bucket.
     stored: BTreeMap<ContentId, u64>,
     /// The records in each carry space: whether each space's pass is present or deleted.
@@ -142,7 +145,7 @@ impl Database {
             lease: leases.unwrap()[0],
             store: Arc::new(store),
             sql: SqliteConnection::connect(&url).await.unwrap(),
-            _folder: folder,
+            folder,
         }
     }
 }
@@ -185,6 +188,7 @@ impl World {
             deleted: BTreeMap::new(),
             client: None,
             reader_key: None,
+            constitutions: BTreeMap::new(),
             stored: BTreeMap::new(),
             passes: BTreeMap::new(),
             routes: Router::new(),
@@ -222,8 +226,8 @@ impl World {
         self.service = Arc::new(service);
         // The tests are the worker, and apply no changes that a request could wait for.
         self.execute("CREATE TRIGGER IF NOT EXISTS no_outbox BEFORE INSERT ON outbox BEGIN SELECT RAISE(IGNORE); END").await;
-        let admin =
-            crate::admin_context(&store, &self.service, Default::default(), host_time).await;
+        let data = self.database.folder.path().to_owned();
+        let admin = crate::admin_context(&store, &self.service, data, host_time).await;
         let token = AdminToken::new(ADMIN_TOKEN);
         let api = control_plane::admin::routes(admin, token);
         self.routes = routes(Arc::clone(&self.service), key("host"), &settings).merge(api);
@@ -304,6 +308,13 @@ impl World {
         }
     }
 
+    /// Lets passes name a space with this constitution, and returns its id.
+    pub(super) fn found(&mut self, constitution: &Constitution) -> ContentId {
+        let id = constitution.id();
+        self.constitutions.insert(id, NewSpace::from(constitution));
+        id
+    }
+
     /// Writes or deletes a pass, and applies it as the worker does.
     pub(super) async fn set_pass(
         &mut self,
@@ -317,8 +328,9 @@ impl World {
             key: pass_key(&space),
             version: space,
         };
+        let founded = self.constitutions.get(&space).cloned();
         let target = is_present.then(|| PassTarget {
-            space: new_space(space),
+            space: founded.unwrap_or_else(|| new_space(space)),
             is_waiting: false,
             exceeds_ceiling: false,
             reader_key: self.reader_key,

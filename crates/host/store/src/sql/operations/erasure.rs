@@ -3,7 +3,7 @@
 //! An erasure is a decision that lists what it deletes. [`apply`] performs it, both at once and when
 //! a restore finds the decision in the bucket, so no older copy of the data comes back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
@@ -40,7 +40,8 @@ pub(crate) const PLANNED_SPACES: &str = "SELECT s.id, s.bytes + s.file_bytes,
                 AND (NOT p.is_waiting OR p.ended_at IS NOT NULL) AND NOT (p.carry_space = ANY ($2))
             LIMIT 1
         ) IS NOT NULL OR (s.is_carry_space AND NOT (s.id = ANY ($2))),
-        s.by_operator, (SELECT true FROM decisions WHERE suspended_space = s.id) IS NOT NULL
+        s.by_operator, (SELECT true FROM decisions WHERE suspended_space = s.id) IS NOT NULL,
+        coalesce(s.retain_until, 0)
     FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id";
 
 const SPACES_IN_RANGE: &str = "SELECT id, revision FROM spaces WHERE id > $1 AND id <= $2";
@@ -72,7 +73,8 @@ const ERASE_USAGE: [&str; 4] = [
 
 /// Erasure on request.
 impl Store {
-    /// What [`Store::erase_subscriptions`] would delete now.
+    /// What [`Store::erase_subscriptions`] would delete now. The store does not read access histories,
+    /// so the caller adds [`KeepReason::NotAMember`] and [`KeepReason::Retained`].
     pub fn plan_erasure<'a>(&'a self, ids: &'a [SubscriptionId]) -> StoreFuture<'a, ErasurePlan> {
         self.run(operation("plan_erasure"), async move {
             let mut tx = self.begin(TransactionKind::Plain).await?;
@@ -95,7 +97,18 @@ impl Store {
     ) -> StoreFuture<'a, Option<DecisionKey>> {
         self.run(operation("erase_subscriptions"), async move {
             let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
-            let plan = plan(&mut tx, &expected.ids).await?;
+            let mut plan = plan(&mut tx, &expected.ids).await?;
+            let kept: BTreeMap<ContentId, KeepReason> = expected
+                .spaces
+                .iter()
+                .filter_map(|planned| Some((planned.space, planned.kept_because?)))
+                .filter(|(_, reason)| {
+                    matches!(reason, KeepReason::NotAMember | KeepReason::Retained)
+                })
+                .collect();
+            for planned in &mut plan.spaces {
+                planned.kept_because = planned.kept_because.or(kept.get(&planned.space).copied());
+            }
             let renews = |it: &Subscription| !it.lifecycle.renewals.is_empty();
             if plan.fingerprint() != expected.fingerprint() || plan.subscriptions.iter().any(renews)
             {
@@ -279,6 +292,7 @@ impl FromRow for PlannedSpace {
         Ok(PlannedSpace {
             space: row.get(0)?,
             bytes: row.get(1)?,
+            retain_until: row.get(5)?,
             kept_because: match (row.get(2)?, row.get(3)?, row.get(4)?) {
                 (true, ..) => Some(KeepReason::OtherSubscriber),
                 (_, true, _) => Some(KeepReason::AddedByOperator),

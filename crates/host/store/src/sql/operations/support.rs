@@ -3,10 +3,11 @@
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
+use super::spaces;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::Read;
-use crate::model::{SpaceFacts, StalledSpace};
+use crate::model::{SpaceFacts, SpaceStatus, StalledSpace};
 use crate::sql::Store;
 use crate::sql::row::{FromRow, Row};
 
@@ -53,6 +54,17 @@ const RECORD_CONNECTIONS: &str = "INSERT INTO last_connections (space, connected
 
 /// Lookups for support.
 impl Store {
+    /// A space's row, or `None` if it is neither hosted nor retained.
+    pub fn space_status<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Option<SpaceStatus>> {
+        let op = Operation::new("space_status", "lookup").with_kind(Read);
+        self.run(op, async move {
+            self.read_optional(spaces::STATUS, &[space]).await
+        })
+    }
+
     /// The state of a space's data, or `None` if the space has no row.
     pub fn space_facts<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<SpaceFacts>> {
         let find = async move { self.read_optional(FACTS, &[space]).await };

@@ -1,0 +1,48 @@
+//! Decides what a subscriber is to a space. A pass does not show that, because anyone who knows a
+//! space's constitution can write one.
+
+use backup::{HistoryError, load_stored_history};
+use minca_record::did::Did;
+use store::HostedSpace;
+
+use super::Admin;
+use super::error::AdminError;
+
+/// An account's position in a space's access history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Membership {
+    /// It is a member, and the history names no other account.
+    OnlyMember,
+    /// It is a member of a shared space.
+    Member,
+    /// It is not a current member.
+    NotAMember,
+    /// The history or the constitution is damaged.
+    Unknown,
+}
+
+impl Admin {
+    /// Replays the access history of `space`. `account` is `None` if the subscriber has proven none.
+    pub(super) async fn membership(
+        &self,
+        account: Option<&Did>,
+        space: &HostedSpace,
+    ) -> Result<Membership, AdminError> {
+        let Some(account) = account else {
+            return Ok(Membership::NotAMember);
+        };
+        let mut judge = match load_stored_history(&self.store, space).await {
+            Ok(judge) => judge,
+            Err(HistoryError::Corrupt) => return Ok(Membership::Unknown),
+            Err(HistoryError::Store(error)) => return Err(error.into()),
+            Err(error @ HistoryError::Interrupted) => return Err(AdminError::unavailable(error)),
+        };
+        Ok(if !judge.is_member(account) {
+            Membership::NotAMember
+        } else if judge.accounts().len() == 1 {
+            Membership::OnlyMember
+        } else {
+            Membership::Member
+        })
+    }
+}
