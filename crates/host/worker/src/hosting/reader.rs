@@ -39,7 +39,7 @@ pub(super) enum PassRecord {
     Unreadable,
     /// The pass was deleted, in a version with this date in Unix seconds.
     Deleted(u64),
-    /// The version does not stand, or is not a pass.
+    /// The version does not stand, is another account's, or is not a pass.
     Removed,
     /// A record at a short link's key. `None` if it has no link to serve.
     Link(Option<HostedLink>),
@@ -55,6 +55,14 @@ impl OpenedCarrySpace {
         let Some((current, stands)) = self.judge.judge_stored(current) else {
             return PassRecord::Unreadable;
         };
+        // Anyone with a view-only invite can attach a shared space in its founder's name. Another
+        // member's record must not count as the founder's pass, not even as an unreadable one.
+        let is_by_other = |reader: &CarrySpaceReader| reader.account() != current.root;
+        if self.readers.first().is_some_and(is_by_other)
+            && !current.version.key().starts_with(LINK_KEY_PREFIX)
+        {
+            return PassRecord::Removed;
+        }
         // A carry space that is also an ordinary space stores what any of its apps may write.
         if !is_written_for_account(&current) {
             return if current.version.key().starts_with(LINK_KEY_PREFIX) {

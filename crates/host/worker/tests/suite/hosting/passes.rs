@@ -5,13 +5,15 @@ use minca_access::record_keys;
 use minca_hosting::constants::{CARRY_CLOSED, PASSES};
 use minca_hosting::pass::{pass_body, pass_key};
 use minca_hosting::subscription::SubscriptionId;
+use minca_record::constitution::Constitution;
+use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
 use minca_record::json::{Object, Value};
 use minca_sync::close::Close;
 
 use super::fixture::{Account, Fixture, new_record, seal};
 use testkit::accounts;
-use testkit::signer::{Draft, VersionSigner, key, note, space, version_id};
+use testkit::signer::{Draft, VersionSigner, key, note, private_space, space, version_id};
 
 #[tokio::test]
 async fn a_space_is_served_while_its_pass_exists() {
@@ -222,6 +224,37 @@ async fn an_unreadable_pass_keeps_its_space_hosted_and_adds_none() {
     let deletion = account.signer.write(&Draft::after(&pass, None));
     fixture.write(7, &account, &deletion).await;
     assert!(!fixture.is_hosted(&club).await);
+}
+
+#[tokio::test]
+async fn another_members_record_is_not_a_pass_of_the_account() {
+    let mut fixture = Fixture::start().await;
+    // The host finds a space by a pass's record key once the space has lost a pass.
+    let mut owner = Account::new(3);
+    let club = space(&[&key(3)], &[]);
+    let pass = fixture.host_space(&mut owner, &club).await;
+    let deletion = owner.signer.write(&Draft::after(&pass, None));
+    fixture.write(2, &owner, &deletion).await;
+
+    // A member attaches a shared space in its founder's name, and writes in it.
+    let founder = Account::new(1);
+    let read_key = founder.space_key.read_key().did();
+    let shared = private_space(&[&founder.key], &[&key(2)], &read_key);
+    let mut shared = shared.object().clone();
+    shared.insert("encryptionKeyId", founder.space_key.key_id());
+    shared.insert("id", ContentId::of(&shared.canonical()).to_string());
+    let carry = Constitution::check(shared.into()).unwrap();
+    let mut impostor = Account {
+        signer: VersionSigner::new(key(2), &carry),
+        carry,
+        ..founder
+    };
+    fixture.attach(&impostor).await;
+    let forged = impostor.pass(&club, None);
+    fixture.write(3, &impostor, &forged).await;
+    let usage = fixture.store.usage(&impostor.carry.id()).await.unwrap();
+    assert_eq!(usage.passed, []);
+    assert_eq!(fixture.passes_read("removed"), 2);
 }
 
 #[tokio::test]
