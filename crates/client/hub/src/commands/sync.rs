@@ -22,7 +22,7 @@ const MAX_LISTED_CONFLICTS: usize = 5;
 
 #[derive(Serialize)]
 pub(super) struct SyncReport {
-    /// Whether the hosts and this device have every change and every current file.
+    /// Whether there is a host, and the hosts and this device have every change and every current file.
     synced: bool,
     version: String,
     recorded: usize,
@@ -47,7 +47,9 @@ impl fmt::Display for SyncReport {
         let recorded = count(self.recorded, "change");
         let updated = count(self.updated, "file");
         let version = short(&self.version);
-        let outcome = if self.synced {
+        let outcome = if self.hosts.is_empty() {
+            "Only on this device"
+        } else if self.synced {
             "Synced"
         } else {
             "Partly synced"
@@ -134,7 +136,7 @@ pub(super) async fn sync(
     let (repository, synced) = Box::pin(Repository::open(&login).await?.sync(&options)).await?;
     let summary = &synced.summary;
     Ok(SyncReport {
-        synced: synced.is_complete,
+        synced: synced.is_complete && !synced.hosts.is_empty(),
         version: summary.target.version.id().to_string(),
         recorded: synced.recording.changes.len(),
         deleted: synced.recording.deleted_files,

@@ -280,3 +280,11 @@ fn member_commands_use_the_working_directorys_account_and_name_hub() {
     directory.write(".hub/config", "damaged");
     assert_contains(&directory.error(&["member", "spaces"]), "damaged");
 }
+
+#[test]
+fn a_folder_without_a_host_is_not_reported_as_synced() {
+    let directory = Directory::with_files(&["a"]);
+    let printed = directory.run(&["sync"]);
+    assert!(printed.starts_with("Only on this device at "), "{printed}");
+    assert_eq!(directory.json(&["sync"])["synced"], false);
+}
