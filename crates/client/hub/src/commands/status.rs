@@ -134,7 +134,7 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
     let worktree = location.worktree();
     let mut index = worktree.load_index()?;
     let summary = match Summary::load(&location) {
-        Some(summary) if summary.target.version == *index.base() => summary,
+        Some(summary) if !summary.is_outdated && summary.target.version == *index.base() => summary,
         // Another command has changed the index, and will update the summary next.
         Some(mut summary) if location.is_locked() => {
             if summary.head == summary.target.version && !index.is_pinned() {

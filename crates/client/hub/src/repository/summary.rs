@@ -17,6 +17,9 @@ use crate::worktree::Target;
 const FILE: &str = "summary";
 const FORMAT: &str = "hub/summary/1";
 
+/// Follows the summary in its file. Version 0.1.0 does not write this, and ignores it.
+const WRITER: &str = env!("CARGO_PKG_VERSION");
+
 const MAX_PAST_VERSIONS: usize = 256;
 
 /// The state of the space when a command last opened it.
@@ -42,12 +45,21 @@ pub(crate) struct Summary {
     /// Recent heads that would otherwise be lost: merges, whose ids name no op, and versions with
     /// withdrawn changes. Oldest first.
     pub(super) past_versions: Vec<Frontier>,
+    /// Whether another version of hub wrote the summary, which may have judged the space differently.
+    #[serde(skip)]
+    pub(crate) is_outdated: bool,
 }
 
 impl Summary {
     /// Returns `None` if the file is missing or damaged.
     pub(crate) fn load(location: &Location) -> Option<Summary> {
-        read_state(&location.state_path(FILE), FORMAT).ok()?
+        let path = location.state_path(FILE);
+        let (mut summary, writer): (Summary, String) = match read_state(&path, FORMAT) {
+            Ok(loaded) => loaded?,
+            Err(_) => (read_state(&path, FORMAT).ok()??, String::new()),
+        };
+        summary.is_outdated = writer != WRITER;
+        Some(summary)
     }
 
     pub(super) fn refused_packs(&self) -> impl Iterator<Item = FileId> {
@@ -69,7 +81,7 @@ impl Repository {
         saved = saved.and(self.store.save_snapshot().map(drop));
         if self.summary.as_ref() != Some(&summary) {
             let path = self.location().state_path(FILE);
-            saved = saved.and(write_state(&path, FORMAT, &summary));
+            saved = saved.and(write_state(&path, FORMAT, &(&summary, WRITER)));
         }
         match saved {
             Ok(()) => self.summary = Some(summary.clone()),
@@ -155,6 +167,7 @@ impl Repository {
             tree_conflicts,
             ref_conflicts,
             past_versions,
+            is_outdated: false,
         })
     }
 }

@@ -3,6 +3,7 @@
 use std::fs;
 
 use serde_json::json;
+use sha2::{Digest, Sha256};
 
 use super::fixture::{Directory, assert_contains, column, quoted_command};
 
@@ -85,4 +86,23 @@ fn files_are_kept_when_their_history_is_gone() {
     assert_contains(&directory.error(&["checkout"]), "may be outdated");
     directory.shell("hub checkout && hub sync");
     assert_eq!(directory.run(&["cat", "a"]), "a");
+}
+
+#[test]
+fn status_does_not_trust_the_summary_of_an_earlier_release() {
+    let (first, second) = Directory::pair(&["a"]);
+    second.write("a", "remote");
+    second.record();
+    assert_eq!(first.status()["behind"], false);
+
+    // Version 0.1.0 wrote the same file, without the final string that names the writer.
+    let path = first.root.join(".hub/summary");
+    let current = fs::read(&path).unwrap();
+    let suffix = 1 + env!("CARGO_PKG_VERSION").len() + Sha256::output_size();
+    let body = &current[..current.len() - suffix];
+    fs::write(&path, [body, &Sha256::digest(body)[..]].concat()).unwrap();
+    assert_eq!(first.status()["behind"], true);
+    let rewritten = fs::read(&path).unwrap();
+    let body = &rewritten[..rewritten.len() - Sha256::output_size()];
+    assert!(body.ends_with(env!("CARGO_PKG_VERSION").as_bytes()));
 }
