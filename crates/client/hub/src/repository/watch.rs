@@ -139,6 +139,7 @@ pub(crate) async fn watch(login: &Login, report: &dyn Fn(Event)) -> Result<()> {
         is_ready: false,
         has_exchanged: false,
         is_connected: None,
+        reported: None,
         last_error: None,
     };
     tokio::select! {
@@ -192,6 +193,8 @@ struct Watcher<'a> {
     has_exchanged: bool,
     /// The connection state that was last reported.
     is_connected: Option<bool>,
+    /// The version that was last reported as synced or as partly synced, and whether it was complete.
+    reported: Option<(Frontier, bool)>,
     last_error: Option<String>,
 }
 
@@ -206,8 +209,6 @@ struct Link {
     changed_at: Instant,
     /// The problems of the hosts' copy of head, or `None` until the upload has ended and the host has been asked.
     host_problems: Option<Vec<String>>,
-    /// The version that was last reported as synced or as partly synced, and whether it was complete.
-    reported: Option<(Frontier, bool)>,
     /// The number of chunks uploaded, and when the host last asked for one or received a record.
     upload_progress: (usize, Instant),
 }
@@ -300,7 +301,7 @@ impl Watcher<'_> {
             if is_changed && repository.needs_upgrade() {
                 self.set_problems(Task::Receive, repository.describe_unreceived());
             }
-            if let Some(link) = &mut link {
+            if let Some(link) = &link {
                 self.report_outcome(link, &repository);
             }
 
@@ -491,6 +492,8 @@ impl Watcher<'_> {
             let exchanged = repository.exchange_records(&SyncOptions::default()).await;
             self.has_exchanged = true;
             (repository, failure) = exchanged?;
+            // The check does not cover the files of records that arrive during it.
+            let records = repository.replica.store().len();
             if failure.is_none() && repository.nodes()?.len() > 1 {
                 let checked =
                     repository.check_hosts(Exchanged::Nothing, &Repair::NoHost, FETCH_TIMEOUT);
@@ -498,7 +501,7 @@ impl Watcher<'_> {
             }
             self.last_exchange = None;
             if failure.is_none() {
-                self.last_exchange = Some((Instant::now(), repository.replica.store().len()));
+                self.last_exchange = Some((Instant::now(), records));
                 self.exchange_at = Instant::now() + EXCHANGE_INTERVAL;
             }
         }
@@ -535,7 +538,6 @@ impl Watcher<'_> {
             last_hello: Instant::now(),
             changed_at: Instant::now(),
             host_problems: None,
-            reported: None,
             upload_progress: (0, Instant::now()),
         };
         Ok((repository, Some(link)))
@@ -552,6 +554,7 @@ impl Watcher<'_> {
         }
         self.connect_at = Instant::now() + self.backoff.next_delay(reason);
         if self.is_connected.replace(false) != Some(false) {
+            self.reported = None;
             let cause = if repository.is_removed() {
                 REMOVED.to_owned()
             } else {
@@ -651,7 +654,14 @@ impl Watcher<'_> {
             }
         }
         (repository.check_connected_host(&link.url, &mut link.connection, FETCH_TIMEOUT)).await?;
-        link.host_problems = Some(repository.unsent()?.problems());
+        let unsent = repository.unsent()?;
+        // Another device may supply the files, and only an exchange asks the other hosts again.
+        if let Some((time, _)) = self.last_exchange.filter(|_| link.has_other_hosts)
+            && !unsent.describe_stranded().is_empty()
+        {
+            self.exchange_at = self.exchange_at.min(time + EXCHANGE_RETRY_INTERVAL);
+        }
+        link.host_problems = Some(unsent.problems());
         self.upload.reset();
         self.backoff.reset();
         repository.save_caches()?;
@@ -659,7 +669,7 @@ impl Watcher<'_> {
     }
 
     /// Reports whether the folder is synced, once nothing is in progress and if that has changed.
-    fn report_outcome(&mut self, link: &mut Link, repository: &Repository) {
+    fn report_outcome(&mut self, link: &Link, repository: &Repository) {
         let Some(host_problems) = &link.host_problems else {
             return;
         };
@@ -690,7 +700,7 @@ impl Watcher<'_> {
         }
         self.set_problems(Task::Receive, repository.describe_unreceived());
         let outcome = Some((head.clone(), is_complete));
-        if replace(&mut link.reported, outcome.clone()) != outcome {
+        if replace(&mut self.reported, outcome.clone()) != outcome {
             (self.report)(if is_complete {
                 Event::Synced(head.clone())
             } else {
