@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use hub_core::{BlobId, Frontier, Kind};
+use minca_client::api::is_guest_at;
 use minca_client::client::Connection;
 use minca_record::files::FileId;
 use minca_record::version::Version;
 
-use super::hosts::is_out_of_room;
+use super::hosts::remaining_room;
 use super::merge::{MAX_TEXT_BYTES, divergences};
 use super::{Repair, Repository, SyncOptions};
 use crate::console::Progress;
@@ -190,19 +191,39 @@ impl Repository {
     /// Moves the contents of head out of refused packs that mostly hold older contents. Returns the new records.
     ///
     /// A stalled upload looks like a refusal, and the host may still take the old pack. This therefore needs the user's
-    /// request, or the host's statement that it has no room.
+    /// request, or every host's statement that the old pack does not fit.
     pub(super) async fn repack(&mut self, repair: &Repair) -> Result<Vec<Version>> {
         if !self.refused.is_empty() {
             self.refused = &self.refused & &self.store.unsent_packs(&self.replica);
         }
         let blobs = self.blobs_if_refused()?;
-        let sparse = self.store.sparse_packs(&blobs, &self.refused);
-        if sparse.is_empty()
-            || !(*repair == Repair::AllHosts || is_out_of_room(&mut self.member).await?)
-        {
+        let mut sparse = self.store.sparse_packs(&blobs, &self.refused);
+        if !sparse.is_empty() && *repair != Repair::AllHosts {
+            sparse = &sparse & &Box::pin(self.oversized_packs()).await?;
+        }
+        if sparse.is_empty() {
             return Ok(Vec::new());
         }
         Ok((self.store).store_again(&mut self.replica, &blobs, &sparse, &HashMap::new())?)
+    }
+
+    /// Returns this device's packs that are larger than the room which each of the space's hosts states.
+    async fn oversized_packs(&mut self) -> Result<HashSet<FileId>> {
+        let entry = self.member.folder().space(self.replica.space().id())?;
+        let mut most_room = None;
+        for node in self.nodes()? {
+            // A guest's own subscription says nothing about the room in the inviter's.
+            if is_guest_at(&entry, &self.replica, &node) {
+                return Ok(HashSet::new());
+            }
+            let Some(room) = remaining_room(&mut self.member, &node).await else {
+                return Ok(HashSet::new());
+            };
+            most_room = most_room.max(Some(room));
+        }
+        let packs = self.replica.complete_files().into_iter();
+        let oversized = packs.filter(|pack| most_room.is_some_and(|room| pack.size > room));
+        Ok(oversized.map(|pack| pack.id).collect())
     }
 
     /// Returns the contents of head, or none if no pack was refused.

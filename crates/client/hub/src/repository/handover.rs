@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use hub_core::{BlobId, Tree};
 use minca_client::Member;
-use minca_client::folder::entry::{SpaceEntry, is_same_node};
-use minca_client::replica::Replica;
+use minca_client::api::is_guest_at;
+use minca_client::folder::entry::SpaceEntry;
 use minca_record::files::{FileId, FileRef};
 
 use super::completeness::{Exchanged, files_where, list_files};
@@ -183,13 +183,4 @@ impl Hosts<'_> {
             reached,
         })
     }
-}
-
-/// Returns whether the account was invited to a space at this host. The inviter's subscription then keeps the space
-/// there.
-fn is_guest_at(entry: &SpaceEntry, replica: &Replica, node: &str) -> bool {
-    let account = replica.device().account().did().to_string();
-    let state = replica.gatekeeper().history().current();
-    let is_founder = (state.founders.iter()).any(|founder| founder.as_str() == Some(&account));
-    !is_founder && (entry.invited_nodes.iter()).any(|invited| is_same_node(invited, node))
 }

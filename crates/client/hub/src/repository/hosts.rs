@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Error, Result};
 use hub_core::{BlobId, Tree};
-use minca_client::api::nodes_to_dial;
+use minca_client::api::{nodes_to_dial, parse_node_url};
 use minca_client::client::{Connection, ConnectionError, FetchError};
 use minca_client::folder::entry::is_same_node;
 use minca_client::replica::Replica;
@@ -89,7 +89,7 @@ impl Hosts<'_> {
         // A copy can take long, and a host that is restoring may have found the packs meanwhile.
         let missing = self.missing(node, &packs).await?;
         let mut avoided = &missing & &unavailable;
-        if is_out_of_room(self.member).await? {
+        if remaining_room(self.member, node).await.is_some() {
             avoided.extend(self.store.sparse_packs(blobs, &missing));
         }
         if check_writable(self.replica).is_ok() {
@@ -218,14 +218,11 @@ pub(super) fn address(node: &str) -> &str {
     node.split_once('#').map_or(node, |(address, _)| address)
 }
 
-/// Returns whether one of the account's hosts states that it has no room for the waiting files.
-pub(super) async fn is_out_of_room(member: &mut Member) -> Result<bool> {
-    for host in member.hosts()? {
-        if Box::pin(member.is_out_of_room(host.host)).await {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+/// Returns the size in bytes above which a host has no room for a pack of the account, if the host states that files
+/// wait for room.
+pub(super) async fn remaining_room(member: &mut Member, node: &str) -> Option<u64> {
+    let host = parse_node_url(node).ok()?.pin()?;
+    Box::pin(member.remaining_room(host)).await
 }
 
 /// Runs `call`, and shows the progress of its uploads.

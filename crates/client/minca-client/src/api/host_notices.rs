@@ -243,28 +243,33 @@ impl Member {
     /// Whether the account's subscription at `node` has files that wait for room, and is not slowed.
     /// Returns `false` if the account has no subscription there, or the host does not answer.
     pub async fn is_out_of_room(&mut self, node: Did) -> bool {
+        self.remaining_room(node).await.is_some()
+    }
+
+    /// If the subscription at `node` [is out of room](Member::is_out_of_room), returns the size in bytes
+    /// above which no file fits. A smaller file may be waiting for another reason.
+    pub async fn remaining_room(&mut self, node: Did) -> Option<u64> {
         let mut hosts = self.hosts().unwrap_or_default().into_iter();
-        let Some(host) = hosts.find(|host| host.host == node) else {
-            return false;
-        };
+        let host = hosts.find(|host| host.host == node)?;
         let client = HostClient::new(&host.url).with_timeout(TIMEOUT);
-        let Ok(response) = client
-            .subscription(node, host.subscription_key())
-            .status()
-            .await
-        else {
-            return false;
+        let subscription = client.subscription(node, host.subscription_key());
+        let status = subscription.status().await.ok()?.status;
+        self.report_warnings(&host.url, &status);
+        let report = status.allowances.as_ref()?;
+        let limits = report.warnings();
+        let is_slowed = |warning: &LimitWarning| {
+            matches!(warning, LimitWarning::Slowed(..) | LimitWarning::Retained)
         };
-        self.report_warnings(&host.url, &response.status);
-        let limits: Vec<_> = response
-            .status
-            .allowances
-            .iter()
-            .flat_map(|it| it.warnings())
-            .collect();
-        let is_slowed =
-            |it: &LimitWarning| matches!(it, LimitWarning::Slowed(..) | LimitWarning::Retained);
-        limits.contains(&LimitWarning::FilesWaiting) && !limits.iter().any(is_slowed)
+        if !limits.contains(&LimitWarning::FilesWaiting) || limits.iter().any(is_slowed) {
+            return None;
+        }
+        let storage = report.storage?;
+        // A host with a free tier accepts files beyond the quota, up to the ceiling.
+        let quota = status.quota.filter(|_| status.plan.is_none());
+        Some(match quota {
+            Some(quota) => quota.saturating_sub(status.bytes.unwrap_or_default()),
+            None => storage.limit.saturating_sub(storage.used),
+        })
     }
 
     pub(super) fn report_warnings(&mut self, origin: &str, status: &Status) {

@@ -15,6 +15,7 @@
 
 mod carry;
 mod error;
+mod exclusive_files;
 mod host_notices;
 mod invites;
 mod joining;
@@ -25,6 +26,7 @@ mod subscription;
 mod sync;
 
 pub use error::{MemberError, Subscriber};
+pub use exclusive_files::{ExclusiveFiles, is_guest_at};
 pub use host_notices::{HostNotice, Warning, format_date};
 pub use invites::{Closing, CreatedInvite, DEFAULT_LINK_LIFETIME};
 pub use joining::resolve_invite;

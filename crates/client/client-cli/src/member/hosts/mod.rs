@@ -90,7 +90,8 @@ pub(super) struct StatusArgs {
 pub(super) struct LeaveArgs {
     /// The host's URL.
     url: String,
-    /// Leave even if the host is unreachable or refuses. Later syncs retry notifying it.
+    /// Leave even if the host has the only copy of some files, is unreachable or refuses. Later
+    /// syncs retry notifying it.
     #[arg(long)]
     force: bool,
     /// Leave even if paid time remains. It is not refunded, but stays with the subscription.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use clock::UnixTime;
 use indicatif::DecimalBytes;
 use minca_hosting::subscription::SubscriptionId;
@@ -102,6 +102,21 @@ pub(super) async fn leave(member: Member, args: &LeaveArgs, out: Output<'_>) -> 
         force: args.force,
         give_up_paid_time: args.give_up_paid_time,
     };
+    // An unknown host fails here, before any transfer.
+    member.host(&args.url)?;
+    match Box::pin(print_exclusive_files(&mut member, &args.url, out)).await {
+        Ok(true) if !args.force => bail!(
+            "the host was not left, because it may have the only copy of some files. Download them \
+             with `{MEMBER} file get`, or give them up with --force. For a hub folder, `hub member \
+             host leave` copies them to the other hosts"
+        ),
+        // A damaged space must not keep the account subscribed.
+        Err(error) if args.force => {
+            let cause = escape_control(&error.to_string());
+            writeln!(out, "Warning: cannot tell what only that host has: {cause}")?;
+        }
+        result => _ = result?,
+    }
     let host = member.host(&args.url)?;
     let fresh = member.host_status(&host).await.ok();
     let renews = fresh
@@ -120,4 +135,23 @@ pub(super) async fn leave(member: Member, args: &LeaveArgs, out: Output<'_>) -> 
         out,
         "This account's spaces are no longer synced with that host."
     )?)
+}
+
+/// Prints the files that only the host at `url` has. Returns whether leaving it would give any up.
+async fn print_exclusive_files(member: &mut Member, url: &str, out: Output<'_>) -> Result<bool> {
+    let spaces = member.exclusive_files(url).await?;
+    for space in &spaces {
+        writeln!(
+            out,
+            "Only that host has {} of the files in {:?} ({}), with {}.",
+            space.files.len(),
+            display_name(&space.entry),
+            space.entry.space.id(),
+            DecimalBytes(space.files.iter().map(|file| file.size).sum())
+        )?;
+        if space.is_guest {
+            writeln!(out, "They stay there while another member subscribes.")?;
+        }
+    }
+    Ok(spaces.iter().any(|space| !space.is_guest))
 }

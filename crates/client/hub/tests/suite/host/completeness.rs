@@ -5,8 +5,9 @@ use std::fs;
 use clock::UnixTime;
 use minca_client::replica::Write;
 use minca_record::base64url;
+use serde_json::Value;
 
-use super::fixture::{Device, Host, failure, noise, output, packs, text};
+use super::fixture::{Device, Host, failure, holdfast, noise, output, packs, text};
 
 /// Records 40 files in one pack, and deletes 21 of them. A new device then downloads only a part of
 /// the pack. Returns the first version.
@@ -247,5 +248,51 @@ fn a_change_of_an_unknown_format_fails_the_sync_until_its_author_is_removed() {
 
     alice.remove(&mallory);
     assert_synced(&alice);
+    watcher.wait_for("synced");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_plain_client_does_not_leave_a_host_that_has_the_only_copy_of_a_file() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    let laptop = host.recover("laptop", &alice);
+    // The laptop has not heard of this space.
+    let founded = serde_json::from_slice::<Value>(&alice.member(&["found", "Films", "--json"]));
+    let films = text(&founded.unwrap()["id"]);
+    alice.shell(&format!(
+        "seq 9999 > ../film && hub member sync && hub member file put ../film --space {films}"
+    ));
+    let leave = ["member", "host", "leave", &host.url()];
+    let mut plain = laptop.isolate(holdfast());
+    for command in [plain.args(leave), &mut laptop.command(&leave)] {
+        let result = command.output().unwrap();
+        let printed = String::from_utf8_lossy(&result.stdout);
+        assert!(
+            printed.contains("1 of the files in \"Films\""),
+            "{result:?}"
+        );
+        assert_eq!(result.status.code(), Some(1));
+    }
+    assert_synced(&laptop);
+
+    let mut forced = laptop.isolate(holdfast());
+    let printed = String::from_utf8(output(forced.args(leave).arg("--force"))).unwrap();
+    assert!(printed.contains("1 of the files"), "{printed}");
+    assert!(laptop.shell("hub sync").starts_with("Only on this device"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn watch_notices_that_its_other_host_has_received_the_files() {
+    let old = Host::start(&[]);
+    let new = Host::start(&[]);
+    let alice = old.init("alice");
+    write_mostly_deleted_pack(&alice);
+    let laptop = old.recover("laptop", &alice);
+    laptop.member(&["host", "use", &new.url()]);
+    let watcher = laptop.watch();
+    watcher.wait_for("partly-synced");
+    alice.sync();
     watcher.wait_for("synced");
 }

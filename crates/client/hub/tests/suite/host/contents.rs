@@ -11,13 +11,17 @@ use super::fixture::{Device, Host, failure, noise, output, packs, text};
 
 /// Gives the host's only subscription a quota that makes 4 MB its ceiling.
 fn limit_storage(host: &Host) {
+    set_quota(host, "1MB");
+}
+
+fn set_quota(host: &Host, quota: &str) {
     let listed = output(&mut host.command(&["admin", "subscriptions"]));
     let listed = String::from_utf8(listed).unwrap();
     let id = listed
         .split_whitespace()
         .find(|it| it.starts_with("did:"))
         .unwrap();
-    output(&mut host.command(&["admin", "quota", id, "1MB"]));
+    output(&mut host.command(&["admin", "quota", id, quota]));
 }
 
 #[test]
@@ -81,6 +85,27 @@ fn an_upload_that_only_times_out_is_packed_again_on_request() {
     bob.run(&["sync", "--repair"]);
     alice.sync();
     alice.assert_tree(&bob.tree());
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_pack_that_fits_is_not_replaced_because_another_one_waits_for_room() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    set_quota(&host, "100KB");
+    alice.write("video", noise("video", 3_000_000));
+    alice.run(&["record"]);
+    for name in 0..8 {
+        alice.write(&name.to_string(), noise(&name.to_string(), 200_000));
+    }
+    failure(&mut alice.command(&["sync"]));
+    alice.shell("rm video [1-7] && hub record");
+    let before = packs(&alice.home).len();
+
+    // The host now has room for the small files, and still reports that the video waits.
+    set_quota(&host, "2MB");
+    assert_eq!(alice.run(&["sync"])["synced"], true);
+    assert_eq!(packs(&alice.home).len(), before);
 }
 
 #[test]

@@ -148,7 +148,7 @@ async fn request(address: SocketAddr, line: &str, token: &str) -> String {
     String::from_utf8(response.body).unwrap()
 }
 
-fn holdfast() -> Command {
+pub fn holdfast() -> Command {
     Command::new(std::env::var_os("HOLDFAST").map_or_else(host_process::binary, PathBuf::from))
 }
 

@@ -1,0 +1,92 @@
+//! Finds the files that the account would lose by leaving a host.
+
+use std::collections::HashSet;
+
+use minca_record::files::{FileId, FileRef};
+
+use super::sync::{PassAge, close_after_error};
+use super::{Member, Result, nodes_to_dial};
+use crate::folder::entry::{SpaceEntry, is_same_node};
+use crate::replica::Replica;
+
+/// The files of one space that only one host has.
+#[derive(Debug)]
+pub struct ExclusiveFiles {
+    /// The space.
+    pub entry: SpaceEntry,
+    /// The files. There is at least one.
+    pub files: Vec<FileRef>,
+    /// Whether the account [is a guest](is_guest_at) in the space at that host.
+    pub is_guest: bool,
+}
+
+impl Member {
+    /// Returns the files of the [carried spaces](Member::carried_spaces) that neither this device nor
+    /// another host has, except those that the host at `url` reports as missing too. A host that
+    /// does not answer counts as having every file if it is that one, and as having none otherwise.
+    ///
+    /// # Errors
+    /// [`MemberError::UnknownHost`](super::MemberError::UnknownHost), or a local failure.
+    pub async fn exclusive_files(&mut self, url: &str) -> Result<Vec<ExclusiveFiles>> {
+        // Other devices may have added spaces and hosts.
+        self.sync_account().await?;
+        let (leaving, spaces) = self.carried_spaces(url)?;
+        let mut exclusive = Vec::new();
+        for mut entry in spaces {
+            let mut replica = self.open(&entry)?;
+            let lost = Box::pin(self.absent_at(&mut entry, &leaving, &mut replica)).await;
+            let lost = lost.unwrap_or_default();
+            let mut files = replica.absent_files();
+            files.retain(|file| !lost.contains(&file.id));
+            for node in nodes_to_dial(&entry, &replica) {
+                if files.is_empty() || is_same_node(&node, &leaving) {
+                    continue;
+                }
+                let missing = Box::pin(self.absent_at(&mut entry, &node, &mut replica)).await;
+                if let Ok(missing) = missing {
+                    files.retain(|file| missing.contains(&file.id));
+                }
+            }
+            if !files.is_empty() {
+                exclusive.push(ExclusiveFiles {
+                    is_guest: is_guest_at(&entry, &replica, &leaving),
+                    entry,
+                    files,
+                });
+            }
+        }
+        Ok(exclusive)
+    }
+
+    /// Exchanges records with a host, and returns the files that both it and this device lack.
+    async fn absent_at(
+        &self,
+        entry: &mut SpaceEntry,
+        node: &str,
+        replica: &mut Replica,
+    ) -> Result<HashSet<FileId>> {
+        let mut connection = self
+            .pull(entry, node, replica, PassAge::Established)
+            .await?;
+        let absent = replica.absent_files();
+        match connection
+            .missing_files(replica, &absent, self.timeout)
+            .await
+        {
+            Ok(missing) => {
+                connection.close(replica).await;
+                Ok(missing.iter().map(|file| file.id).collect())
+            }
+            Err(error) => Err(close_after_error(connection, replica, error).await),
+        }
+    }
+}
+
+/// Returns whether the account was invited to a space at this host. The inviter's subscription then normally keeps
+/// the space there.
+pub fn is_guest_at(entry: &SpaceEntry, replica: &Replica, node: &str) -> bool {
+    let account = replica.device().account().did().to_string();
+    let state = replica.gatekeeper().history().current();
+    let is_founder = (state.founders.iter()).any(|founder| founder.as_str() == Some(&account));
+    !is_founder && (entry.invited_nodes.iter()).any(|invited| is_same_node(invited, node))
+}
