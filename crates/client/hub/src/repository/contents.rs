@@ -177,8 +177,15 @@ impl Repository {
         self.refused = self.store.unsent_packs(&self.replica);
     }
 
+    fn forget_confirmed_packs(&mut self) {
+        if !self.refused.is_empty() {
+            self.refused = &self.refused & &self.store.unsent_packs(&self.replica);
+        }
+    }
+
     /// Returns the refused packs that only older versions need. They are still offered, but no sync waits for them.
     pub(super) fn dispensable_packs(&mut self) -> Result<HashSet<FileId>> {
+        self.forget_confirmed_packs();
         let mut packs = self.refused.clone();
         for blob in self.blobs_if_refused()? {
             for pack in self.store.packs_needed(&blob, &self.refused) {
@@ -193,9 +200,7 @@ impl Repository {
     /// A stalled upload looks like a refusal, and the host may still take the old pack. This therefore needs the user's
     /// request, or every host's statement that the old pack does not fit.
     pub(super) async fn repack(&mut self, repair: &Repair) -> Result<Vec<Version>> {
-        if !self.refused.is_empty() {
-            self.refused = &self.refused & &self.store.unsent_packs(&self.replica);
-        }
+        self.forget_confirmed_packs();
         let blobs = self.blobs_if_refused()?;
         let mut sparse = self.store.sparse_packs(&blobs, &self.refused);
         if !sparse.is_empty() && *repair != Repair::AllHosts {

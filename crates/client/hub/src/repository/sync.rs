@@ -123,7 +123,10 @@ impl Repository {
                     Ok(())
                 });
             }
-            failure = failure.or(Box::pin(self.repack(&options.repair)).await.err());
+            // The host may have taken a pack that it refused earlier, so only this round's refusal counts.
+            if refusal.is_some() || options.repair == Repair::AllHosts {
+                failure = failure.or(Box::pin(self.repack(&options.repair)).await.err());
+            }
             let dispensable = self.dispensable_packs()?;
             let must_upload = round == 0 && !unawaited.is_subset(&dispensable);
             if self.replica.store().len() == known && !must_upload {

@@ -277,7 +277,6 @@ impl Watcher<'_> {
                 self.monitor.problem().into_iter().collect::<Vec<_>>(),
             );
             if !records.is_empty() {
-                records.extend(Box::pin(repository.repack(&Repair::NoHost)).await?);
                 repository.replica.sync_mirrors()?;
             }
             if is_changed || base != repository.target() {
