@@ -5,9 +5,9 @@
 //! transaction, and repeats. Groups therefore grow with the load, and a single write waits for no
 //! timer.
 //!
-//! All small commands share the *express* lane, which makes the groups as large as possible. Work
-//! that would delay them goes to the *bulk* lanes, by shard: large or expensive commits, and those
-//! of a space that another transaction has locked.
+//! All small commands share the *express* lane, which makes the groups as large as possible. Commits
+//! that would delay that lane go to the *bulk* lanes, by shard: large or expensive commits, and
+//! commits of a space that another transaction has locked.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -31,27 +31,31 @@ use crate::flush_queue::FlushQueue;
 use crate::metrics::WorkerMetrics;
 use crate::shards::LeaseWatch;
 
-/// Queued commands per lane.
+/// The most commands that can wait in one lane.
 const QUEUE_CAPACITY: usize = 1_024;
-/// A group takes no more commands once it has this weight, which bounds its duration. A command
-/// weighs 1 for each row, or for each [`BYTES_PER_WEIGHT`] if that is more.
+/// A group takes no more commands once it has reached this weight, which bounds how long the group
+/// runs. A command's weight is its number of rows, or its size in units of [`BYTES_PER_WEIGHT`] if
+/// that is more.
 const MAX_GROUP_WEIGHT: usize = 2_048;
-/// A heavier read runs at once instead, so that a bulk upload is judged while its previous commit is
+/// The heaviest command that may use the express lane. A heavier commit goes to a bulk lane. A
+/// heavier read bypasses the lanes, so that a bulk upload can be judged while its previous commit is
 /// in flight.
 const MAX_EXPRESS_WEIGHT: usize = 32;
 const BYTES_PER_WEIGHT: u64 = 4 << 10;
-/// Enough to isolate a few corrupt spaces in a group. More suggest that the whole database fails.
+/// How often a failing group is halved to find the spaces with corrupt data. Needing more splits
+/// suggests that the whole database is failing.
 const MAX_SPLITS: usize = 32;
 
-/// Whether a command's weight is a bound on its cost.
+/// Whether a command's weight (its rows and bytes) is a reliable bound on its cost to the database.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cost {
     Bounded,
-    /// The command must stay out of the express lane.
+    /// The command may cost much more than its weight suggests, so it must stay out of the express
+    /// lane.
     Unbounded,
 }
 
-/// A handle to the lanes.
+/// Submits reads and commits to the lanes, which run them in groups. Clones share the lanes.
 #[derive(Clone)]
 pub(crate) struct Batcher {
     store: Arc<Store>,
@@ -144,8 +148,8 @@ fn batch_weight(batch: &Batch) -> usize {
 }
 
 impl Batcher {
-    /// Starts `lanes` tasks, at least two. They end once all handles are dropped and their queues
-    /// are empty.
+    /// Starts `lanes` lane tasks, at least two. The tasks end once all clones of the batcher are
+    /// dropped and their queues are empty.
     pub(crate) fn start(
         store: &Arc<Store>,
         leases: &LeaseWatch,
@@ -178,13 +182,13 @@ impl Batcher {
         }
     }
 
-    /// Whether a lane has died. While this handle exists, only a panic ends one.
+    /// Whether a lane's task has ended. While a `Batcher` exists, only a panic can cause that.
     pub(crate) fn has_failed(&self) -> bool {
         self.express.is_closed() || self.bulk.iter().any(mpsc::Sender::is_closed)
     }
 
-    /// Waits for the space's queued batches. It is opened only after this, because a batch from its
-    /// previous task would invalidate the state just loaded.
+    /// Waits until the space has no queued commits. Call this before opening the space, because a
+    /// late commit from its previous task would invalidate the loaded state.
     pub(crate) async fn settle_space(
         &self,
         shard: Shard,
@@ -198,13 +202,13 @@ impl Batcher {
         }
     }
 
-    /// Waits for the shard's queued batches.
+    /// Waits until the commits that are already queued for the shard have finished.
     pub(crate) async fn settle(&self, shard: Shard) -> Result<(), StoreFailure> {
         submit(&self.express, Command::Settle).await?;
         submit(self.bulk_lane(shard), Command::Settle).await
     }
 
-    /// Versions committed since the start.
+    /// The number of versions that were committed since the worker started.
     pub(crate) fn versions_committed(&self) -> u64 {
         self.versions_committed.load(Ordering::Relaxed)
     }
@@ -220,7 +224,8 @@ impl Batcher {
         query: RowQuery,
         cost: Cost,
     ) -> Result<RowSet, StoreFailure> {
-        // Only ingest reads records. The reads that serve peers must not wait for a commit.
+        // Only queries for ingesting versions ask for records. Other queries serve peers, and bypass
+        // the lanes so that they never wait for a commit.
         let is_express = cost == Cost::Bounded
             && !query.records.is_empty()
             && query.bodies.is_empty()
@@ -289,9 +294,10 @@ async fn submit<T>(
     outcome.await.unwrap_or(Err(StoreFailure::NotOwner))
 }
 
-/// Runs commands, one group at a time.
+/// A task that runs queued commands, one group at a time.
 ///
-/// Replies are ignored if the engine was dropped: it reloads its state when the space reopens.
+/// A reply that cannot be delivered is dropped. Its space has closed, and reloads its state when it
+/// reopens.
 struct Lane {
     is_express: bool,
     store: Arc<Store>,
@@ -328,7 +334,8 @@ impl Lane {
         }
     }
 
-    /// Halves a group that meets corrupt data, so that only the space at fault fails.
+    /// Runs `reads` as one query. If the query meets corrupt data, the group is halved and retried,
+    /// so that only the affected space fails.
     async fn read(&self, reads: Vec<Read>) {
         let mut groups = vec![reads];
         let mut splits = 0..MAX_SPLITS;
@@ -353,8 +360,9 @@ impl Lane {
         }
     }
 
-    /// Halves a group that meets corrupt data or a lost lease, so that only the space or the shard
-    /// at fault fails. Neither error leaves anything written.
+    /// Runs `commits` as one transaction. If the transaction meets corrupt data or a lost lease, the
+    /// group is halved and retried, so that only the affected space or shard fails. Retrying is safe
+    /// because neither error leaves anything written.
     async fn commit(&self, mut commits: Vec<Commit>) {
         let lacks_valid_lease =
             |commit: &mut Commit| self.leases.for_shard(commit.lease.shard) != Some(commit.lease);
@@ -400,7 +408,8 @@ impl Lane {
         group: &[Commit],
     ) -> StoreResult<Vec<Result<(), BatchError>>> {
         self.group_size.observe(group.len() as f64);
-        // A span has one parent, so the other commits link to it.
+        // A span can have only one parent. The first commit's span is the parent, and the other
+        // commits link to the group's span.
         let span = span!(
             group.first().and_then(|commit| commit.span.id()),
             "group_commit",
@@ -418,7 +427,8 @@ impl Lane {
         catch_panic(commit.instrument(span)).await
     }
 
-    /// Schedules the flushes, even if the submitting spaces have closed, and replies.
+    /// Sends each commit its outcome, and schedules a flush of its space. The flush is scheduled here
+    /// because the space may have closed in the meantime.
     fn finish(
         &self,
         group: Vec<Commit>,
@@ -429,7 +439,8 @@ impl Lane {
                 let count = batch.batch.inserts.len() as u64;
                 self.versions_committed.fetch_add(count, Ordering::Relaxed);
             }
-            // An unavailable store may have committed, and an empty flush is cheap.
+            // A commit that failed as unavailable may still have been applied, and an unnecessary
+            // flush is cheap.
             if matches!(
                 outcome,
                 Ok(Outcome::Committed) | Err(StoreFailure::Unavailable)
@@ -442,7 +453,7 @@ impl Lane {
     }
 }
 
-/// Keeps a panic in the store from ending the lane.
+/// Converts a panic in `operation` into an error, so that the panic does not end the lane.
 async fn catch_panic<T>(operation: impl Future<Output = StoreResult<T>>) -> StoreResult<T> {
     let outcome = AssertUnwindSafe(operation).catch_unwind().await;
     outcome.unwrap_or_else(|_| {

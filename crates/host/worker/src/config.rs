@@ -26,15 +26,17 @@ pub struct WorkerConfig {
     /// How long a joining peer waits for memory before it is told to redial. Must be shorter than
     /// the front-end's admission timeout.
     pub memory_wait_timeout: Duration,
-    /// The lease TTL. Leases are renewed every third of it.
+    /// The time for which a shard's lease is valid. Leases are renewed after each third of this time.
     pub lease: Duration,
-    /// How long a request that was sent before a lease ended may take to reach the bucket.
+    /// How long a bucket request may still take effect after the lease under which it was sent has
+    /// ended.
     pub max_request_delay: Duration,
-    /// Concurrent group commits, at least 2: one for small batches, and the others for large ones.
-    /// Each uses one store connection.
+    /// The number of concurrent group commits, at least 2. One is for small batches, and the others
+    /// are for large batches. Each uses one store connection.
     pub max_concurrent_commits: usize,
-    /// Store connections that peers' downloads may occupy, at least 1. The same limit applies to the
-    /// lookups of handshakes and to loading spaces, so that a mass reconnect cannot delay commits.
+    /// The most store connections that peers' downloads may occupy, at least 1. Handshake lookups and
+    /// the loading of spaces each have a separate limit of the same size, so that a mass reconnect
+    /// cannot delay commits.
     pub max_concurrent_bulk_reads: usize,
     /// Memory budget, in bytes, for messages that expand greatly when parsed, such as long arrays
     /// of numbers.
@@ -62,15 +64,16 @@ pub struct WorkerConfig {
 }
 
 impl WorkerConfig {
-    /// The maximum healthy age of an unflushed commit. It can wait once in a shard's previous owner
-    /// and once in the next, and the flush itself may take a minute.
+    /// The maximum healthy age of an unflushed commit. A commit can wait `flush_after` on a shard's
+    /// previous owner and again on its next owner, and the flush itself may take a minute.
     pub fn max_flush_lag(&self) -> Duration {
         let wait = self.flush_after.saturating_mul(2);
         wait.saturating_add(Duration::from_secs(60))
     }
 
-    /// A space that would need more bytes of memory than this is not opened. Uploads stop well
-    /// before, so only an import or a lower `space_memory` leads to such a space.
+    /// The most bytes of memory that one space may need; a larger space is not opened. Uploads are
+    /// refused well below this size, so only an import or a lowered `space_memory` leads to such a
+    /// space.
     pub fn max_space_bytes(&self) -> usize {
         (self.space_memory.max(32 << 20) / 2).saturating_mul(3)
     }

@@ -1,4 +1,4 @@
-//! Damage that an ordinary read has found, on its way to the repair job.
+//! Reports of damaged rows and files, which ordinary reads send to the repair job.
 
 use std::sync::Arc;
 
@@ -9,30 +9,31 @@ use minca_record::files::FileId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A suspicion about a space. The repair job confirms it before it changes anything.
+/// Suspected damage to a space. The repair job confirms the damage before it changes anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Damage {
-    /// Rows that the counters or sums include were not found.
+    /// Rows are missing, although the space's counters or sums include them.
     MissingRows,
     /// Rows failed their checksums, or could not be decoded.
     CorruptRows,
     /// A stored file could not be read from the bucket, or a peer asks for a file that may have
     /// reappeared there.
     File(FileId),
-    /// A file was found lost a while ago, and gets its second check.
+    /// A file was found missing or damaged a while ago, and is due for a second check.
     LostFile(FileId),
 }
 
 /// The queue of the repair job.
 pub(crate) type DamageQueue = Queue<(ContentId, Damage)>;
 
-/// A space's failed lookups per minute. Each also counts once for every [`LOOKUP_BYTES`] that it read.
+/// How many unsuccessful searches for a lost file each space may cause per minute. A search counts
+/// once more for every [`LOOKUP_BYTES`] that it read.
 const LOOKUPS_PER_MINUTE: u64 = 30;
 const LOOKUP_BYTES: u64 = 8 << 20;
 const MAX_TRACKED_SPACES: usize = 4_096;
 
-/// Limits how often peers' requests make the repair job look for lost files in vain. Clones share the
-/// budgets.
+/// Limits, per space, how often peers' requests can make the repair job search the bucket for a lost
+/// file without success. Clones share the limits.
 #[derive(Clone)]
 pub(crate) struct FileLookups {
     budgets: Arc<Mutex<KeyedRateLimiter<ContentId>>>,

@@ -1,8 +1,9 @@
 //! Decides when each space is flushed to the bucket. The flush job does the writing.
 //!
-//! A space gets a segment as soon as it has enough bytes to fill one. When its oldest commit
-//! reaches `flush_after`, or on request, it is drained up to a high-water mark: the newest version
-//! pending at that moment. Later commits start a new timer, so they never prolong a flush.
+//! A segment is written as soon as a space has enough unflushed bytes to fill one. When the space's
+//! oldest commit reaches the age `flush_after`, or on request, the space is *drained*: it is flushed
+//! up to a high-water mark, the newest version pending at that moment. Later commits start a new
+//! timer, so they never prolong a drain.
 //!
 //! Timers are rounded down, so that spaces become due together and share backup batches.
 
@@ -15,11 +16,11 @@ use parking_lot::Mutex;
 use store::Shard;
 use tokio::time::{Duration, Instant};
 
-/// Timers are rounded down to one of this many ticks per `flush_after`, so a flush is early by at most
-/// one tick.
+/// `flush_after` is divided into this many ticks, and each flush timer is rounded down to a tick. A
+/// flush is therefore early by at most one tick.
 const TICKS: u32 = 10;
 
-/// Tracks the spaces with unflushed commits and schedules their runs.
+/// Tracks the spaces with unflushed commits, and schedules the flush job's runs for them.
 pub(crate) struct FlushQueue {
     policy: FlushPolicy,
     /// The time of the first tick.
@@ -39,23 +40,26 @@ struct State {
 
 #[derive(Default)]
 struct Pending {
-    /// Commits since the last drain began.
+    /// The age and size of the commits that were made since the last drain began.
     commits: FlushBacklog,
     is_drain_requested: bool,
-    /// Changes only after a successful run, so a failure or panic loses nothing.
+    /// The drain in progress, if any. Only a successful run advances or ends it, so a failure or
+    /// panic loses nothing.
     drain: Option<Slice>,
 }
 
-/// The work of one run.
+/// What one run of the flush job must write for a space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Slice {
-    /// Write one segment, because this many bytes are pending.
+    /// Write one segment, because enough data is pending to fill it. The value is the pending bytes.
     Full(u64),
-    /// Write the next segment up to this version number, which the first run reads.
+    /// Write the next segment of a drain that ends at this version number. The number is `None` until
+    /// the drain's first run has read it.
     Drain(Option<u64>),
 }
 
-/// Suspends a space's size trigger until dropped: pulled versions are already in the bucket.
+/// While this guard exists, a space is not flushed because of the size of its commits. The commits
+/// come from a pull, so their versions are already in the bucket.
 pub(crate) struct PullGuard<'a> {
     queue: &'a FlushQueue,
     space: ContentId,
@@ -118,7 +122,8 @@ impl FlushQueue {
         self.shards.trigger(shard);
     }
 
-    /// Records a scan, and returns whether it was the first since [`FlushQueue::scan`].
+    /// Records that the shard was scanned. Returns whether this was its first scan since
+    /// [`FlushQueue::scan`] was called.
     pub(crate) fn mark_scanned(&self, shard: Shard) -> bool {
         self.state.lock().unscanned.remove(&shard)
     }
@@ -128,7 +133,7 @@ impl FlushQueue {
         self.state.lock().pending.remove(&space);
     }
 
-    /// Makes the space's next run begin a drain. It does not trigger that run.
+    /// Makes the space's next flush run begin a drain, without triggering that run.
     pub(crate) fn request_drain(&self, space: ContentId) {
         self.state
             .lock()
@@ -157,7 +162,7 @@ impl FlushQueue {
         }
     }
 
-    /// Schedules the space's next run, or forgets the space if it needs none.
+    /// Schedules the space's next flush run, or forgets the space if nothing is left to flush.
     fn reschedule(&self, state: &mut State, space: ContentId) {
         let Some(pending) = state.pending.get(&space) else {
             return;
@@ -172,7 +177,8 @@ impl FlushQueue {
         }
     }
 
-    /// The work of the run that starts now; `None` if nothing is due.
+    /// Returns what the flush run that starts now must write for the space, or `None` if nothing is
+    /// due.
     pub(crate) fn next_slice(&self, space: ContentId) -> Option<Slice> {
         let mut state = self.state.lock();
         let policy = self.policy(state.pulling.contains(&space));
@@ -189,7 +195,8 @@ impl FlushQueue {
             .or(is_full.then_some(Slice::Full(pending.commits.bytes())))
     }
 
-    /// Records a successful run: the pending bytes it covered, and the mark of an unfinished drain.
+    /// Records a successful flush run that wrote `bytes` of the pending data. `mark` is the last
+    /// version number of a drain that is not finished yet. Returns whether the job must run again.
     pub(crate) fn finish(&self, space: ContentId, bytes: u64, mark: Option<u64>) -> Next {
         let mut state = self.state.lock();
         if let Some(pending) = state.pending.get_mut(&space) {

@@ -12,10 +12,11 @@ use crate::accounts::SpaceAccount;
 use crate::database::parse_constitution;
 use crate::scheduling::{CpuPool, Submitter};
 
-/// The cost of a step in the pool's queue, apart from its bytes.
+/// The estimated CPU time of one replay step, in microseconds, excluding the time that depends on its
+/// bytes. The CPU pool schedules by this estimate.
 const STEP_MICROS: u64 = 5_000;
 
-/// Serves both the opening of spaces and the pass applier.
+/// Loads a space's access history, both for opening the space and for applying its passes.
 pub(crate) struct HistoryLoader {
     store: Arc<Store>,
     pool: Arc<CpuPool>,
@@ -26,19 +27,21 @@ impl HistoryLoader {
         HistoryLoader { store, pool }
     }
 
-    /// Whether a history takes more than one read.
+    /// Whether the access history is too large for one read, and must be loaded in pages.
     pub(crate) fn is_paged(size: &LoadSize) -> bool {
         size.access.bytes > HISTORY_PAGE_BYTES as u64
     }
 
-    /// The memory that loading needs in addition to the finished history, in bytes. A page is copied
-    /// while it is read, unpacked and parsed, and it can be one version of the maximum size.
+    /// Returns the bytes of memory that loading needs in addition to the finished history. Several
+    /// copies of a page exist while it is read, unpacked and parsed, and a page can be as large as
+    /// the largest message.
     pub(crate) fn peak_bytes(size: &LoadSize) -> usize {
         let bytes = usize::try_from(size.access.bytes).unwrap_or(usize::MAX);
         4 * bytes.min(link::MAX_MESSAGE_BYTES)
     }
 
-    /// Reads a space's state, with its access versions if they fit one page.
+    /// Reads a space's stored state. The result includes the access versions only if they fit in one
+    /// page.
     pub(crate) async fn read(
         &self,
         account: &SpaceAccount,
@@ -51,8 +54,8 @@ impl HistoryLoader {
         }
     }
 
-    /// Replays the history of a space that [`HistoryLoader::read`] returned, and takes its access
-    /// versions.
+    /// Replays the access history of `stored`, a result of [`HistoryLoader::read`]. Any preloaded
+    /// access versions are moved out of `stored`.
     pub(crate) async fn replay(
         &self,
         account: &Arc<SpaceAccount>,
@@ -70,7 +73,8 @@ impl HistoryLoader {
         load_history(&self.store, constitution, preloaded, run).await
     }
 
-    /// Runs `work`, estimated to take `micros`, in the payer's turn, and charges it. `None` if it panics.
+    /// Runs `work` on the CPU pool, and charges the time that it takes to the space's payer. `micros`
+    /// is the estimated time, for scheduling. Returns `None` if `work` panics.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         account: &Arc<SpaceAccount>,

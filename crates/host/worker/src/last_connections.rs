@@ -1,4 +1,4 @@
-//! Records when a device last connected to each space, which support staff read.
+//! Records when a device last connected to each space, for the use of support staff.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ const WRITE_DELAY: Duration = Duration::from_secs(2);
 
 const BATCH_SIZE: usize = 1_000;
 
-/// Bounds the memory while the database is unavailable.
+/// The most spaces that wait to be written, which bounds memory while the database is unavailable.
 const MAX_PENDING: usize = 100_000;
 
 /// The spaces whose latest connection is not in the database yet.

@@ -75,7 +75,8 @@ pub struct WorkerMetrics {
     pub cpu_busy: Counter,
     pub limit_hits: IntCounterVec,
     pub connections: IntGauge,
-    /// Set by the code that creates the link, because the link enforces this limit.
+    /// The limit on connections. The link enforces it, so the code that creates the link sets this
+    /// gauge.
     pub connections_limit: IntGauge,
     pub open_spaces: IntGauge,
     pub space_opens: IntCounterVec,
@@ -367,7 +368,7 @@ impl WorkerMetrics {
                 debug_assert!(FETCH_RESULTS.contains(&result), "unlisted result {result}");
                 self.file_fetches.with_label_values(&[result]).inc();
             }
-            // The batcher counts every result.
+            // The batcher already counts failed commits.
             Metric::CommitFailed => {}
             Metric::VersionDropped => self.dropped_versions.inc(),
         }

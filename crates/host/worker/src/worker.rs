@@ -68,11 +68,11 @@ pub struct Worker {
     router: RouterHandle,
     batcher: Batcher,
     pause: Arc<Pause>,
-    /// `None` once stopped.
+    /// The running tasks. `None` once the worker has been stopped.
     tasks: Mutex<Option<Tasks>>,
 }
 
-/// The parts that a stop consumes.
+/// The worker's running tasks and its end of the link, which [`Worker::stop`] consumes.
 struct Tasks {
     router: JoinHandle<()>,
     to_front: LinkSender<ToFront>,
@@ -104,9 +104,9 @@ impl ShutdownSteps for Shutdown {
 }
 
 impl Worker {
-    /// Registers the worker, acquires those of its shards that are free, and starts all tasks. It
-    /// never waits for a shard. `node` is the host's DID, `holder` identifies this process, and
-    /// `end` is the link to the front-ends.
+    /// Registers the worker, acquires the free shards that are assigned to it, and starts all tasks.
+    /// Starting never waits for another worker to release a shard. `node` is the host's DID, `holder`
+    /// identifies this process, and `end` is the link to the front-ends.
     ///
     /// # Errors
     /// If the database fails or the CPU pool cannot start.
@@ -325,7 +325,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Why database operations have been failing for a while, if they have.
+    /// Returns the cause if database operations have been failing for longer than the grace period.
     pub fn database_fault(&self) -> Option<String> {
         self.monitor.persistent_failure()
     }
@@ -349,7 +349,7 @@ impl Worker {
     }
 
     /// Whether the router, a batcher lane or the lease manager has died. Their state cannot be
-    /// rebuilt, so the process must restart.
+    /// rebuilt, so the process must then restart.
     pub fn has_failed(&self) -> bool {
         self.router.is_closed() || self.batcher.has_failed() || self.manager.has_ended()
     }

@@ -1,6 +1,7 @@
 //! Throttles the accounts that use the most CPU time while the worker is busy.
 //!
-//! The CPU pool is fair by itself. This also covers the work on the engines' own threads.
+//! The CPU pool already schedules its own tasks fairly. This meter also covers the work that engines
+//! do on the async runtime's threads.
 
 use std::collections::HashMap;
 
@@ -8,20 +9,22 @@ use engine::Millis;
 
 use crate::scheduling::PayerId;
 
-/// Usage halves after each period, so a steady rate settles below two periods' worth.
+/// Recorded usage is halved once per period. The total of a steady consumer therefore stays below
+/// what it uses in two periods.
 const PERIOD: Millis = 1_000;
 
-/// A payer, or the address of peers that are not members.
+/// Whom CPU time is charged to: a space's payer, or the client address of peers that are not members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Consumer {
     Payer(PayerId),
     Address(u64),
 }
 
-/// Recent estimated CPU time, in microseconds.
+/// Tracks each consumer's recent estimated CPU time, in microseconds.
 #[derive(Debug)]
 pub(super) struct CpuMeter {
-    /// The total from which the worker counts as busy: about three quarters of its threads.
+    /// The worker counts as busy when `total` exceeds this value, which corresponds to about three
+    /// quarters of its threads being in use.
     busy: u64,
     period: u64,
     total: u64,
@@ -38,8 +41,9 @@ impl CpuMeter {
         }
     }
 
-    /// Records work. If the worker is busy and the consumer has used over twice the average, returns
-    /// when it may continue. The average includes all `payers` with an open space, even idle ones.
+    /// Records `micros` of CPU time. If the worker is busy and the consumer has used over twice the
+    /// average, returns the time until which to throttle the consumer. `payers` is the number of
+    /// payers with an open space, so that the average includes idle payers.
     pub(super) fn charge(
         &mut self,
         consumer: Consumer,

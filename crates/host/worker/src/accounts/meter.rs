@@ -1,4 +1,5 @@
-//! Charges what is sent to one peer, and makes it wait for the minimum rate beyond the allowance.
+//! Charges the data that is sent to one peer to the space's payers. Once their allowance is used up,
+//! sending is slowed to the minimum rate.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,29 +9,31 @@ use tokio::time::{Duration, timeout};
 
 use super::{SpaceAccount, Urgency};
 
-/// A request for a file counts as this many bytes, which cost as much as its reads from the bucket.
+/// Each request for a file is charged as this many bytes of egress, which cost about as much as the
+/// request's reads from the bucket.
 const FILE_REQUEST_BYTES: u64 = 10_000;
 
-/// How long a slowed request for a file waits for its first part. The engine ends a reply after 20 s.
+/// How long a slowed file request waits for the minimum rate to admit its first part. It must be
+/// below the 20 s after which the engine ends a reply.
 const FILE_PATIENCE: Duration = Duration::from_secs(15);
 
-/// How long anything else that must not wait does so, to let work that need not wait either pass.
+/// The timeout for file data that must not queue for the minimum rate. It is not zero, so that other
+/// work that the rate admits at once can pass first.
 const BRIEF_PATIENCE: Duration = Duration::from_millis(50);
 
-/// What the host knows about a peer.
+/// Whether a metered peer is still connected, and whether it is a member of the space.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Standing {
-    /// It is not a member, or has not proved that yet.
+    /// The peer is not a member, or has not yet proved that it is.
     Other,
     Member,
-    /// It has disconnected.
     Gone,
 }
 
-/// The egress of one peer.
+/// Meters the bytes that are sent to one peer.
 ///
-/// Bulk data is paid for before it is read, so that it waits in the database or the bucket instead
-/// of in memory. That gives the peer *credit*, which sending uses up.
+/// Bulk data is paid for before it is read, so that it waits in the database or the bucket instead of
+/// in memory. Paying in advance gives the peer *credit*, which later sends use up.
 pub(crate) struct PeerMeter {
     account: Arc<SpaceAccount>,
     standing: watch::Sender<Standing>,
@@ -63,22 +66,23 @@ impl PeerMeter {
         self.standing.send_replace(Standing::Gone);
     }
 
-    /// Whether every payer of the space has allowances.
+    /// Whether the traffic of every payer of the space is limited by allowances.
     pub(crate) fn has_limits(&self) -> bool {
         self.account.has_limits()
     }
 
-    /// Whether the last charge found the allowance used up.
+    /// Whether the most recent charge failed because the allowance was used up.
     pub(crate) fn was_slowed(&self) -> bool {
         self.is_slowed.load(Ordering::Relaxed)
     }
 
-    /// Whether the allowance is used up.
+    /// Whether the allowance that applies to this peer is used up now.
     pub(crate) fn is_slowed(&self) -> bool {
         !self.try_charge(0)
     }
 
-    /// Charges a message if the peer's credit or the allowance covers it, and returns whether it did.
+    /// Charges a message of `bytes` to the peer's credit, or else to the allowance. Returns false if
+    /// neither covers the message.
     pub(crate) fn try_send(&self, bytes: u64) -> bool {
         let spend = |credit: u64| credit.checked_sub(bytes);
         let credit = self
@@ -92,15 +96,16 @@ impl PeerMeter {
         self.credit.load(Ordering::Relaxed)
     }
 
-    /// Waits until the minimum rate admits `bytes`, and credits them. False if the peer has left.
+    /// Waits until the minimum rate admits `bytes`, and adds them to the peer's credit. Returns false
+    /// if the peer disconnected meanwhile.
     pub(crate) async fn pay(&self, bytes: u64, urgency: Urgency) -> bool {
         let is_paid = self.wait(bytes, urgency).await;
         self.credit.fetch_add(bytes, Ordering::Relaxed);
         is_paid
     }
 
-    /// Charges a request for a file whose first part takes `bytes` to send. False if that part must
-    /// wait for another request.
+    /// Charges a request for a file whose first part takes `bytes` to send. Returns false if the
+    /// minimum rate did not admit the part in time, in which case the peer must request it again.
     pub(crate) async fn start_file(&self, bytes: u64) -> bool {
         if self.try_charge(FILE_REQUEST_BYTES) {
             return true;
@@ -114,7 +119,8 @@ impl PeerMeter {
         is_paid
     }
 
-    /// Whether the reply to a request for a file may continue with a part that takes `bytes` to send.
+    /// Returns whether a file download may continue with its next part, which takes `bytes` to send.
+    /// If the peer is slowed, the part is paid for first.
     pub(crate) async fn continue_file(&self, bytes: u64) -> bool {
         !self.is_slowed()
             || timeout(BRIEF_PATIENCE, self.pay(bytes, Urgency::Bulk)).await == Ok(true)
@@ -130,7 +136,8 @@ impl PeerMeter {
         is_charged
     }
 
-    /// A peer that proves to be a member changes its place in line.
+    /// Waits until the minimum rate admits `bytes`. Returns false if the peer disconnects first. The
+    /// wait restarts if the peer's membership changes, because members have a higher priority.
     async fn wait(&self, bytes: u64, urgency: Urgency) -> bool {
         let mut changes = self.standing.subscribe();
         loop {

@@ -1,10 +1,11 @@
 //! Counts everything that spaces use on this worker against their payers.
 //!
-//! - `space` resolves an open space to its payers, and finds one that has room.
+//! - `space` resolves an open space to its payers, and finds a payer that is within its limits.
 //! - `meter` charges what is sent to one peer.
-//! - `usage` counts traffic against the payer's cluster-wide allowances, and `rate` slows it beyond them.
-//! - `memory`, `uploads` and `cpu` share this process's memory and CPU time. Idle capacity may be borrowed, and
-//!   under pressure the payer that uses the most is throttled or evicted.
+//! - `usage` counts traffic against a payer's cluster-wide allowances.
+//! - `rate` slows the traffic that exceeds the allowances.
+//! - `memory`, `uploads` and `cpu` share this process's memory and CPU time. Idle capacity may be
+//!   borrowed, and under pressure the payer that uses the most is throttled or evicted.
 
 mod cpu;
 mod memory;
@@ -38,10 +39,10 @@ pub(crate) use space::SpaceAccount;
 pub(crate) use uploads::{FirstPartSlot, Reservation, UploadBudget};
 use usage::PayerUsage;
 
-/// How often usage is written to the database, which is also how other workers learn of it.
+/// How often usage is written to the database. Other workers learn of the usage from there.
 const RECORD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The payers that a worker reports, by memory and by sockets.
+/// A worker reports this many payers with the most memory, and as many more with the most sockets.
 const REPORTED_PAYERS: usize = 20;
 
 /// The usage of all payers that have an open space on this worker.
@@ -62,7 +63,7 @@ pub(crate) struct Accounts {
 #[derive(Clone)]
 struct Payer {
     usage: Arc<PayerUsage>,
-    /// `None` if nothing limits the payer.
+    /// The payer's subscription and its allowances. `None` if the payer has no limits.
     plan: Option<(Arc<Subscription>, Allowances)>,
 }
 
@@ -71,7 +72,8 @@ impl Payer {
         self.plan.as_ref()?.1.ceiling
     }
 
-    /// `None` for a space that pays for itself, and for a payer without limits.
+    /// Returns the payer's attached carry space. `None` for a self-funded space, and for a payer
+    /// without limits.
     fn carry(&self) -> Option<&Carry> {
         self.plan.as_ref()?.0.carry.as_ref()
     }
@@ -83,7 +85,7 @@ impl Payer {
         })
     }
 
-    /// Counts `bytes` against its minimum rate.
+    /// Charges `bytes` to the payer's minimum rate, which delays the payer's later slowed traffic.
     fn charge_rate(&self, bytes: u64) {
         if let Some((_, allowances)) = &self.plan {
             let rate = allowances.minimum_rate(&self.usage.current());
@@ -93,7 +95,7 @@ impl Payer {
 }
 
 impl Accounts {
-    /// Open spaces keep `index` up to date.
+    /// Creates the accounts. Each space adds its payer to `index` for as long as the space is open.
     pub(crate) fn new(
         store: Arc<Store>,
         policy: Option<SharedPolicy>,
@@ -119,7 +121,7 @@ impl Accounts {
         self.index.clone()
     }
 
-    /// The payers of a space, starting with the first to have asked for it. A space that no
+    /// Reads the payers of a space, in the order in which they asked to host it. A space that no
     /// subscription hosts is its own payer, without limits.
     async fn payers(&self, space: ContentId) -> Result<Vec<Payer>, StoreError> {
         let mut payers = Vec::new();
@@ -151,7 +153,8 @@ impl Accounts {
         Arc::clone(usage.or_insert_with(|| Arc::new(PayerUsage::new(id))))
     }
 
-    /// Starts the job that records usage, and this worker's heaviest payers.
+    /// Starts the periodic job that writes usage to the database and reports the payers that put the
+    /// most load on this worker.
     pub(crate) fn spawn(self: &Arc<Self>, runner: &Runner, worker: Holder) {
         runner.spawn_periodic(
             Job::new("payer_usage"),
@@ -164,8 +167,8 @@ impl Accounts {
         );
     }
 
-    /// Adds the payers' usage to the database, and forgets the payers that are no longer in
-    /// use. Small amounts wait for more, unless `is_final`.
+    /// Adds the payers' pending usage to the database, and forgets the payers without an open space.
+    /// Usage below `threshold` stays pending, unless its payer has no open space.
     pub(crate) async fn record_usage(&self, is_final: bool) -> Result<(), StoreError> {
         let mut due = Vec::new();
         self.usage.lock().retain(|_, usage| {
@@ -175,7 +178,7 @@ impl Accounts {
             !is_unused || pending.is_some()
         });
         due.sort_unstable_by_key(|(usage, _)| usage.id());
-        // Short transactions, because reservations lock the same rows.
+        // Keep each transaction short, because storage reservations lock the same rows.
         for page in due.chunks(100) {
             let added: Vec<_> = page
                 .iter()

@@ -1,8 +1,9 @@
 //! The minimum rate that all of one payer's slowed traffic shares.
 //!
-//! Admitting bytes adds the time that they take at that rate to a *backlog*, which shrinks as time
-//! passes. Work may start while the backlog is shorter than the burst of its [`Priority`], and then
-//! runs at full speed. Workers share the backlog through the database.
+//! Admitting bytes adds the time that they would take at the minimum rate to a *backlog*, which
+//! shrinks as time passes. Each [`Priority`] has a *burst*: its work may start while the backlog is
+//! shorter than that burst, and then runs at full speed. Workers share the backlog through the
+//! database.
 
 use std::sync::Arc;
 
@@ -11,17 +12,19 @@ use parking_lot::Mutex;
 use tokio::sync::{MutexGuard, OwnedMutexGuard};
 use tokio::time::{Duration, Instant};
 
-/// The most bytes that one turn admits. It covers an encoded chunk of a file, and takes far less
-/// than the difference between two bursts, so that it cannot delay more urgent work.
+/// The most bytes that are admitted in one turn at the head of a queue. This is enough for an encoded
+/// file chunk. It adds far less backlog than the difference between two bursts, so a turn cannot
+/// delay work of a higher priority.
 pub(super) const MAX_TURN_BYTES: u64 = 512 << 10;
 
 /// A write or a message of up to this many bytes is urgent.
 const MAX_SMALL_BYTES: u64 = 32 << 10;
 
-/// The burst of each priority, in minutes at the minimum rate.
+/// For each [`Priority`], the longest backlog at which its work may still start, in minutes.
 const BURST_MINUTES: [u64; 5] = [10, 20, 120, 130, 140];
 
-/// Whether slowed work goes first.
+/// The urgency of traffic that waits for the minimum rate. Urgent traffic is admitted before bulk
+/// traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Urgency {
     /// Small messages, and the `sys.*` records that joining and recovery need.
@@ -39,13 +42,15 @@ impl Urgency {
     }
 }
 
-/// An index into [`BURST_MINUTES`].
+/// The priority of slowed traffic, as an index into [`BURST_MINUTES`]. A higher index is served
+/// first.
 #[derive(Clone, Copy)]
 pub(super) struct Priority(usize);
 
 impl Priority {
-    /// Strangers come last. Among the others, urgent work comes first. Their bulk work takes turns in
-    /// one queue, because a larger burst for some would stop the rest for as long as the difference.
+    /// Ranks traffic: public traffic comes last, and otherwise urgent work comes before bulk work.
+    /// All non-public bulk work shares one priority. If some of it had a larger burst, the rest would
+    /// stall for as long as the difference between the bursts.
     pub(super) fn new(scope: Scope, urgency: Urgency) -> Priority {
         Priority(match (scope, urgency) {
             (Scope::Public, Urgency::Bulk) => 0,
@@ -57,11 +62,11 @@ impl Priority {
     }
 }
 
-/// One payer's minimum rate, as this worker knows it.
+/// This worker's view of one payer's minimum rate: the backlog, and the work that is waiting.
 pub(super) struct MinimumRate {
-    /// When the backlog is gone.
+    /// The time at which the backlog reaches zero.
     caught_up_at: Mutex<Instant>,
-    /// Tokio's mutex is fair, so each of these is a queue.
+    /// One first-in, first-out queue per priority. Tokio's mutex is fair, so it serves as a queue.
     queues: [tokio::sync::Mutex<()>; BURST_MINUTES.len()],
     file_slots: [Arc<tokio::sync::Mutex<()>>; 2],
 }
@@ -89,7 +94,8 @@ impl MinimumRate {
             .saturating_sub(Duration::from_mins(BURST_MINUTES[priority.0]))
     }
 
-    /// Waits until earlier work of this priority has had its turn.
+    /// Waits for all earlier work of the same priority. The caller is at the head of the queue until
+    /// it drops the guard.
     pub(super) async fn queue(&self, priority: Priority) -> MutexGuard<'_, ()> {
         self.queues[priority.0].lock().await
     }
@@ -104,7 +110,7 @@ impl MinimumRate {
         *caught_up_at = Instant::now().max(*caught_up_at) + added;
     }
 
-    /// Adopts the backlog of all workers.
+    /// Replaces the local backlog with `backlog`, the total of all workers.
     pub(super) fn set_backlog(&self, backlog: Duration) {
         *self.caught_up_at.lock() = Instant::now() + backlog;
     }

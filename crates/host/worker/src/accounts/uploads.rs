@@ -9,14 +9,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 /// Bytes per semaphore permit.
 const UNIT: usize = 1 << 10;
 
-/// Parts wait in FIFO order for memory before they are requested from a peer. Half of the budget is
-/// reserved for the first part of each payer, so the slow devices of a few payers cannot block the
-/// rest.
+/// Limits the memory of the file parts that are being uploaded. A part waits for memory, in FIFO
+/// order, before it is requested from a peer. Half of the budget is reserved for the first part of
+/// each payer, so the slow devices of a few payers cannot block all other payers.
 #[derive(Debug)]
 pub(crate) struct UploadBudget {
     units: Arc<Semaphore>,
     total_units: u32,
-    /// The half of the budget that additional parts may use.
+    /// Permits for the half of the budget that a payer's second and later parts may use.
     extra_units: Arc<Semaphore>,
     /// The number of waiting reservations.
     waiting: watch::Sender<usize>,
@@ -32,14 +32,14 @@ impl Default for FirstPartSlot {
     }
 }
 
-/// Released on drop.
+/// Memory that is reserved for one file part. Dropping the reservation releases the memory.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     _units: OwnedSemaphorePermit,
     _share: OwnedSemaphorePermit,
 }
 
-/// Counts as a waiter until dropped.
+/// Counts a reservation in [`UploadBudget::waiting`] until dropped.
 struct WaiterGuard<'a>(&'a watch::Sender<usize>);
 
 impl WaiterGuard<'_> {
@@ -91,7 +91,7 @@ impl UploadBudget {
         acquire.await
     }
 
-    /// Resolves when any reservation is waiting.
+    /// Waits until at least one reservation is waiting for memory.
     pub(crate) async fn contended(&self) {
         let _ = self
             .waiting

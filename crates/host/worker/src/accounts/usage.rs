@@ -1,4 +1,5 @@
-//! What one payer has recently used: the database's total, and what this worker has added since.
+//! One payer's recent usage: the total in the database, plus what this worker has not yet written
+//! there.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -11,12 +12,12 @@ use super::FirstPartSlot;
 use super::rate::MinimumRate;
 use crate::scheduling::PayerId;
 
-/// Smaller amounts are not worth a database write. Indexed by [`Traffic`].
+/// The smallest pending traffic that is worth a database write, indexed by [`Traffic`].
 const MIN_RECORDED_TRAFFIC: [u64; 2] = [256 << 10, 16];
 const MIN_RECORDED_MICROS: u64 = 100_000;
 const MIN_RECORDED_BACKLOG_MS: u64 = 5_000;
 
-/// A limit that is met continuously is recorded again after this many seconds.
+/// While a payer keeps hitting a limit, the hit is written to the database once in this many seconds.
 const HIT_INTERVAL_SECONDS: u64 = 60;
 
 /// One payer's counters on this worker.
@@ -63,7 +64,8 @@ impl PayerUsage {
         self.sockets.load(Ordering::Relaxed)
     }
 
-    /// Records that one of its spaces went from `before` to `after` sockets.
+    /// Updates the payer's socket count after one of its spaces went from `before` to `after`
+    /// sockets.
     pub(super) fn change_sockets(&self, before: usize, after: usize) {
         self.sockets
             .fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
@@ -86,7 +88,8 @@ impl PayerUsage {
         &self.rate
     }
 
-    /// The amounts that count against the allowances now.
+    /// Returns the usage that counts against the allowances now, including usage that is not yet in
+    /// the database.
     pub(super) fn current(&self) -> RecentUsage {
         let usage = self.usage.lock();
         let mut current = usage.recorded.unwrap_or_default().at(clock::unix_seconds());
@@ -111,7 +114,8 @@ impl PayerUsage {
         self.usage.lock().pending.hits.refused_at = clock::unix_seconds();
     }
 
-    /// Records the basis of the payer's paid plan, if it is the largest so far.
+    /// Records the size on which the allowances of the payer's paid plan are based, if `basis` is the
+    /// largest so far.
     pub(super) fn record_paid_basis(&self, basis: u64) {
         if basis > self.current().paid_basis {
             self.usage.lock().pending.paid_basis = basis;
@@ -122,7 +126,8 @@ impl PayerUsage {
         self.usage.lock().pending.cpu += micros;
     }
 
-    /// The usage that the database lacks, if it is worth recording or `includes_small` is set.
+    /// Returns the usage that is not yet in the database, or `None` if that usage is below
+    /// `threshold`.
     pub(super) fn pending(&self, includes_small: bool) -> Option<RecentUsage> {
         let Usage { recorded, pending } = *self.usage.lock();
         let hits = pending.hits;
@@ -139,7 +144,7 @@ impl PayerUsage {
         (is_large || (includes_small && pending != RecentUsage::default())).then_some(pending)
     }
 
-    /// Records that the database has added `added`, and now has `total`.
+    /// Records a successful write: `added` is no longer pending, and the database now holds `total`.
     pub(super) fn mark_recorded(&self, added: &RecentUsage, total: RecentUsage) {
         let Usage { recorded, pending } = &mut *self.usage.lock();
         let amounts = pending.traffic.as_flattened_mut().iter_mut();

@@ -1,7 +1,8 @@
 //! Parses peers' messages within CPU and memory bounds.
 //!
-//! Other budgets count a message by its length. That suits ordinary messages, but dense JSON such
-//! as `[0,0,…]` takes over 30 times its length to parse. The excess is reserved here first.
+//! The other memory budgets count a message by its length. That suits ordinary messages, but parsing
+//! dense JSON such as `[0,0,…]` takes over 30 times its length in memory. This module reserves that
+//! *excess* memory before parsing.
 
 use std::panic::catch_unwind;
 use std::sync::Arc;
@@ -22,25 +23,27 @@ use crate::config::WorkerConfig;
 use crate::metrics::WorkerMetrics;
 use crate::scheduling::{CpuPool, FairSemaphore, Submitter, estimate_micros};
 
-/// Longer messages are parsed on the pool instead of the connection's task.
+/// Messages longer than this are parsed on the CPU pool instead of on the connection's task.
 const MAX_INLINE_BYTES: usize = 32 << 10;
-/// Longer messages could occupy a pool thread for a second, so they get a thread that the
-/// operating system can preempt.
+/// Messages longer than this are parsed on a thread of their own, which the operating system can
+/// preempt. On the CPU pool, one could occupy a thread for a second.
 const MAX_POOLED_BYTES: usize = 1 << 20;
 /// Maximum threads for messages over [`MAX_POOLED_BYTES`] (04 §7.2).
 const MAX_LARGE_PARSES: usize = 4;
-/// The minimum average size of a JSON value in an ordinary message. Denser messages have an excess.
+/// An ordinary message has at least this many bytes per JSON value, on average. A denser message
+/// needs a reservation for the excess memory that parsing it takes.
 const BYTES_PER_VALUE: usize = 8;
-/// Excess bytes that a connection may hold without a reservation, so that small messages never
-/// wait for another peer.
+/// The bytes of excess parsing memory that a connection may hold without a reservation, so that small
+/// messages never wait for another peer.
 pub(crate) const UNRESERVED_BYTES: usize = 128 << 10;
-/// Any peer can send an unknown version, so the warning is rate limited.
+/// The minimum time between warnings about an unknown sync protocol version. Any peer can cause the
+/// warning.
 const VERSION_WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 pub(crate) struct Parser {
     pool: Arc<CpuPool>,
     large_parses: FairSemaphore,
-    /// One permit per byte.
+    /// The budget for excess parsing memory, with one permit per byte.
     memory: Arc<Semaphore>,
     memory_limit: usize,
     /// Orders the waiters for `memory` fairly.
@@ -51,9 +54,10 @@ pub(crate) struct Parser {
 
 pub(crate) struct Parsed {
     pub(crate) message: PeerMessage,
-    /// Bytes of memory beyond those of an ordinary message of this length.
+    /// The bytes of memory that the parsed message uses beyond an ordinary message of the same
+    /// length.
     pub(crate) excess: usize,
-    /// Covers `excess` if that is over [`UNRESERVED_BYTES`].
+    /// The memory reserved for `excess`. `None` if `excess` is at most [`UNRESERVED_BYTES`].
     pub(crate) reservation: Option<OwnedSemaphorePermit>,
 }
 
@@ -183,11 +187,13 @@ impl Parser {
 
 fn excess_memory(text: &[u8]) -> usize {
     let extra_values = count_values(text).saturating_sub(text.len() / BYTES_PER_VALUE);
-    // A value exists twice while its array is moved off the parser's stack.
+    // The factor is two because each value exists twice while its array is moved off the parser's
+    // stack.
     extra_values * 2 * size_of::<Value>()
 }
 
-/// Unwraps (04 §9) and checks (05 §4) a data message. Also names the limit it exceeds, if any.
+/// Unwraps (04 §9) and checks (05 §4) a data message. Returns the message, and the name of the
+/// protocol limit that it exceeds, if any.
 fn parse_message(bytes: &[u8]) -> (PeerMessage, Option<&'static str>) {
     let envelope = match Envelope::parse(Frame::Binary(bytes)) {
         Ok(Some(envelope)) => envelope,
@@ -209,7 +215,7 @@ fn parse_message(bytes: &[u8]) -> (PeerMessage, Option<&'static str>) {
 fn parse_sync(payload: Value) -> PeerMessage {
     match Message::from_json(payload) {
         Ok(Message::Versions(mut message)) => {
-            // Dropping large invalid entries can be slow, so do it here instead of on the space's
+            // Dropping large invalid entries can be slow, so drop them here instead of on the space's
             // task.
             message.versions.retain(|entry| entry.as_object().is_some());
             PeerMessage::Sync(Message::Versions(message))

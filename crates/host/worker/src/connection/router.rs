@@ -1,5 +1,5 @@
-//! Routes link messages to connections, and starts and reaps the tasks of spaces. It never waits
-//! for either.
+//! Routes link messages to connections, and starts and cleans up the tasks of spaces. The router
+//! never waits for a connection or a space, so a slow one cannot block the link.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ use crate::space::{self, AuthenticatedPeer, DisconnectCause, Input, RestoreOutco
 
 const COMMAND_QUEUE_CAPACITY: usize = 16;
 
-/// Bounds the queue of lookups while the database hangs. The front-end retries.
+/// How long a read policy lookup waits for its turn. The timeout bounds the queue while the database
+/// hangs, and the front-end retries.
 const LOOKUP_QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Lets the rest of the worker reach the tasks of spaces.
@@ -36,7 +37,8 @@ pub(crate) struct RouterHandle {
 }
 
 impl RouterHandle {
-    /// Disconnects the peers of an open space that `cause` affects, and waits for that.
+    /// Tells an open space that its database row changed, and waits until the space has disconnected
+    /// the peers that `cause` affects.
     pub(crate) async fn disconnect(&self, space: ContentId, cause: DisconnectCause) {
         let (done, closed) = oneshot::channel();
         let input = Input::Disconnect { cause, done };
@@ -46,8 +48,8 @@ impl RouterHandle {
         let _ = closed.await;
     }
 
-    /// Opens a space without a peer, to restore it or to derive its read key from its history.
-    /// Returns `None` if that failed.
+    /// Opens a space without a peer, to restore the space or to derive its read key from its history.
+    /// Returns `None` if opening or restoring failed.
     pub(crate) async fn restore(&self, space: ContentId) -> Option<RestoreOutcome> {
         let (done, restored) = oneshot::channel();
         let _ = self.commands.send((space, Input::Restore { done })).await;
@@ -63,13 +65,14 @@ impl RouterHandle {
         self.connection_count.load(Ordering::Relaxed)
     }
 
-    /// Whether the router has stopped, because the link is down or it panicked.
+    /// Whether the router has stopped, because the link is down or the router panicked.
     pub(crate) fn is_closed(&self) -> bool {
         self.commands.is_closed()
     }
 }
 
-/// A finished task's space and receiver, which may contain a late join.
+/// What a space's task returns when it ends: the space id and the input channel, in which a peer's
+/// join may still be waiting.
 type EndedTask = (ContentId, mpsc::Receiver<Input>);
 
 /// Owns the connections and the tasks of spaces.
@@ -81,7 +84,8 @@ pub(crate) struct Router {
     leases: LeaseWatch,
     to_front: LinkSender<ToFront>,
     commands: mpsc::Receiver<(ContentId, Input)>,
-    /// An entry stays until its task has ended, so a space never has two tasks.
+    /// The input channel of each space's task. An entry stays until the task has ended, so a space
+    /// never has two tasks.
     spaces: HashMap<ContentId, mpsc::Sender<Input>>,
     tasks: JoinSet<EndedTask>,
     connections: HashMap<ConnectionId, Connection>,
@@ -121,7 +125,7 @@ impl Router {
         (router, handle)
     }
 
-    /// Runs until the link is down; then waits for the spaces' tasks to end.
+    /// Routes messages until the link is down, and then waits for the spaces' tasks to end.
     pub(crate) async fn run(mut self, mut from_front: LinkReceiver<ToWorker>) {
         loop {
             tokio::select! {
@@ -226,7 +230,8 @@ impl Router {
         tokio::spawn(async move { to_front.send(message).await });
     }
 
-    /// A restore opens the space. Other commands concern only a space that is already open.
+    /// Forwards a job's command to a space's task. A restore request opens the space; other commands
+    /// apply only if the space is already open.
     fn handle_command(&mut self, space: ContentId, input: Input) {
         match input {
             Input::Disconnect { done, .. } if !self.spaces.contains_key(&space) => {
@@ -240,7 +245,7 @@ impl Router {
         }
     }
 
-    /// The channel to a space's task, which is started if there is none.
+    /// Returns the channel to a space's task, and starts the task if it is not running.
     fn ensure_task(&mut self, space: ContentId) -> mpsc::Sender<Input> {
         if let Some(task) = self.spaces.get(&space) {
             return task.clone();
@@ -260,7 +265,8 @@ impl Router {
         });
     }
 
-    /// Removes a finished task, or restarts it if a connection can still send to it.
+    /// Cleans up after a space's task has ended. The task is restarted if it has unread inputs or a
+    /// connection can still send to it.
     fn reap(&mut self, ended: Result<EndedTask, tokio::task::JoinError>) {
         let Ok((space, inputs)) = ended else {
             // Connections close when they find the task's channel closed. The next peer reopens the
@@ -269,7 +275,8 @@ impl Router {
             self.spaces.retain(|_, task| !task.is_closed());
             return;
         };
-        // One sender is the router's own.
+        // The router itself holds one sender, so any further sender belongs to a connection or a
+        // command.
         if inputs.sender_strong_count() > 1 || !inputs.is_empty() {
             self.start(space, inputs);
         } else {
@@ -278,8 +285,8 @@ impl Router {
     }
 }
 
-/// The policy for a peer that claims `read_keys`. Needs no lease, and costs the same whether or not
-/// the space exists.
+/// Looks up the read policy of a space for a peer that claims `read_keys`. The lookup needs no lease,
+/// and costs the same whether or not the space exists.
 async fn read_policy(
     store: &Store,
     space: &ContentId,

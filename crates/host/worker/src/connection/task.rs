@@ -25,14 +25,15 @@ use super::parser::{ParseError, Parser, UNRESERVED_BYTES};
 use crate::scheduling::Submitter;
 use crate::space::{AuthenticatedPeer, Barrier, Input};
 
-/// Messages that may wait for a connection's task. It holds a full link window of the smallest
-/// sync messages, so a burst gets backpressure instead of a close.
+/// The most messages that may wait for a connection's task. The queue can hold a full link window of
+/// the smallest sync messages, so a burst causes backpressure instead of closing the socket.
 const QUEUE_CAPACITY: usize = link::INBOUND_WINDOW / 64;
 
 /// The router's handle to a connection's task.
 #[derive(Debug)]
 pub(super) struct Connection {
-    /// Not a tokio channel, which keeps 1.5 KB allocated while it is empty.
+    /// The queue to the connection's task. A tokio channel would keep 1.5 KB allocated even while
+    /// empty.
     messages: queue::Sender<Inbound>,
     credit: Arc<PendingCredit>,
     _connected: DropGuard,
@@ -89,9 +90,10 @@ impl Connection {
         handle
     }
 
-    /// Returns false if the queue is full, which means that the link window was exceeded.
+    /// Queues a message from the peer. Returns false if the queue is full, which means that the
+    /// front-end exceeded the link window.
     pub(super) fn try_enqueue(&mut self, bytes: Bytes) -> bool {
-        // A task that has ended closes its own connection.
+        // Ignore a closed queue: the task has ended, and has closed the connection itself.
         let result = self.messages.try_send(Inbound::Message(bytes));
         !result.is_err_and(|error| error.is_full())
     }
@@ -159,7 +161,8 @@ impl Task {
                 span,
             })
         };
-        // Excess bytes forwarded since the last barrier.
+        // The excess parsing memory of the messages that were forwarded since the last barrier, in
+        // bytes.
         let mut excess = 0;
         while let Some(next) = inbound.next().await {
             let Inbound::Message(bytes) = next else {
@@ -180,7 +183,8 @@ impl Task {
                 }
             };
             if let PeerMessage::Sync(Message::Stored(_)) = parsed.message {
-                // Every reader acknowledges every delivery, and a host has no use for that (05 §4).
+                // Drop acknowledgements here: every peer sends one for each delivery, and the host
+                // has no use for them (05 §4).
                 let bytes = u32::try_from(length).unwrap_or(u32::MAX);
                 let credit = ToFront::Credit { connection, bytes };
                 let _ = self.to_front.send(credit).await;

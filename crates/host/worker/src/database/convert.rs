@@ -17,7 +17,8 @@ pub(crate) fn to_store_failure(error: StoreError) -> StoreFailure {
     }
 }
 
-/// Parses a stored constitution, which omits its id because that equals the space's.
+/// Parses a stored constitution. The stored form omits the `id` field, which is always the id of
+/// `space`.
 pub(crate) fn parse_constitution(space: ContentId, canonical: &[u8]) -> Option<Constitution> {
     let Ok(Value::Object(mut object)) = json::from_slice(canonical, json::MAX_MESSAGE_DEPTH) else {
         return None;

@@ -11,13 +11,16 @@ use parking_lot::Mutex;
 use store::{OperationKind, Store, StoreError};
 use tokio::time::{Duration, Instant, timeout};
 
-/// An outage ends after this long without a failure: dead connections are found one by one.
+/// An outage counts as over after this long without a failure. One success is not enough, because the
+/// pool discovers its dead connections one at a time.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(1);
-/// Failures further apart than this are unrelated. Commits are retried at least every 5 s.
+/// Failures further apart than this do not count as consecutive. The engine retries a failed commit
+/// at least every 5 s.
 const MAX_GAP: Duration = Duration::from_secs(15);
 /// A failed operation that is not retried within this time no longer keeps an outage open.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
-/// This plus the probe interval must be less than [`MAX_GAP`].
+/// The timeout of a write probe. Together with the probe interval it must stay below
+/// [`MAX_FAILURE_GAP`], so that failed probes count as consecutive.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The error of an operation that the worker stopped waiting for.
@@ -27,7 +30,8 @@ fn timed_out() -> StoreError {
     )
 }
 
-/// A success clears the failures of its own kind and of all kinds ordered before it.
+/// A kind of operation whose failures are tracked separately. A success clears the failures of its
+/// own kind and of all kinds that are ordered before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Operation {
     Store(OperationKind),
@@ -44,12 +48,12 @@ pub(crate) struct StoreMonitor {
 }
 
 impl StoreMonitor {
-    /// `lease` is the duration of a lease.
+    /// Creates a monitor. Its grace period is derived from `lease`, the duration of a shard's lease.
     pub(crate) fn new(lease: Duration) -> StoreMonitor {
         StoreMonitor {
             outage: Mutex::new(None),
             probe_due: AtomicBool::new(false),
-            // A lease that cannot be renewed is paused after the same time.
+            // A lease that cannot be renewed is also paused after two thirds of its duration.
             grace: lease.min(MAX_GAP) * 2 / 3,
         }
     }
@@ -109,7 +113,8 @@ impl StoreMonitor {
 
     fn record_failure(&self, operation: Operation, error: &StoreError) {
         self.probe_due.store(true, Ordering::Relaxed);
-        // These errors may concern a single space. The probe checks whether they affect all spaces.
+        // Corrupt data and aborted transactions may concern a single space. The probe checks whether
+        // they affect all spaces.
         let is_isolated = operation != Operation::Probe
             && matches!(error, StoreError::Corrupt(_) | StoreError::Aborted(_));
         if is_isolated && matches!(error, StoreError::Corrupt(_)) {
@@ -153,7 +158,8 @@ impl StoreMonitor {
     fn record_success(&self, operation: Operation) {
         let mut guard = self.outage.lock();
         let Some(outage) = &mut *guard else { return };
-        // A probe that never reproduced the failure does not show that it has ended.
+        // If no probe has failed during this outage, a successful probe does not show that the outage
+        // has ended.
         if operation == Operation::Probe && !outage.streaks.contains_key(&operation) {
             return;
         }

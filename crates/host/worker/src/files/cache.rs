@@ -1,5 +1,5 @@
-//! A cache of small files, which many devices request soon after they are added, and of the chunk lists
-//! of large ones.
+//! A cache of small files, which many devices request soon after the files are added. For a large
+//! file, only the chunk list is cached.
 
 use std::sync::Mutex;
 
@@ -12,14 +12,14 @@ use minca_record::content_id::ContentId;
 use minca_record::files::{ChunkList, FileId};
 use store::StoredFile;
 
-/// Four chunks.
+/// The size of the largest file that is cached whole: four chunks.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// Bytes per entry in addition to the file.
+/// The estimated memory that a cache entry uses in addition to its contents, in bytes.
 const ENTRY_OVERHEAD: usize = 256;
 
-/// Shared by all spaces and never invalidated: callers must first check in the store that the space
-/// still has the file.
+/// Caches small files, and the chunk lists of large files, for all spaces. Entries are never
+/// invalidated, so callers must first check in the store that the space still has the file.
 #[derive(Debug)]
 pub(crate) struct FileCache(Mutex<Cache<(ContentId, FileId), Bytes>>);
 
@@ -32,7 +32,8 @@ impl FileCache {
         size <= MAX_FILE_BYTES
     }
 
-    /// The caller must have verified `bytes`.
+    /// Caches a file's contents or chunk list. The caller must have verified `bytes` against the
+    /// file's id.
     pub(crate) fn put(&self, space: ContentId, file: FileId, bytes: Bytes) {
         if let Ok(mut files) = self.0.lock() {
             let weight = bytes.len() + ENTRY_OVERHEAD;
@@ -77,8 +78,8 @@ pub(super) async fn read_cached(
     Ok(is_intact.then_some(bytes))
 }
 
-/// Reads the chunk list of a file that is too large for the cache, and caches that in its place. `None`
-/// if the list is missing or corrupt in the bucket.
+/// Reads, through the cache, the chunk list of a file that is too large to cache whole. Returns
+/// `None` if the list is missing or corrupt in the bucket.
 pub(super) async fn read_list_cached(
     cache: &FileCache,
     bucket: &HostBucket,

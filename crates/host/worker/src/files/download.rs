@@ -26,13 +26,15 @@ use crate::jobs::Queues;
 use crate::metrics::WorkerMetrics;
 use crate::scheduling::{CpuPool, Submitter, estimate_micros};
 
-/// Bytes encoded per batch of frames.
+/// The most file bytes that are encoded in one batch of frames.
 const BATCH_BYTES: usize = 4 * MAX_FILE_BYTES;
 
-/// Consecutive bucket requests without progress before the rest is reported missing.
+/// After this many consecutive bucket requests without progress, the rest of the file is reported to
+/// the peer as missing.
 const MAX_ATTEMPTS: usize = 3;
 
-/// How long a reply waits for the check of a file that may have reappeared in the bucket.
+/// How long a download waits while the repair job checks whether a lost file has reappeared in the
+/// bucket.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves files to the peers of all spaces.
@@ -70,7 +72,8 @@ impl Downloader {
         }
     }
 
-    /// Looks up a stored file. For a lost one, first has the repair job look in the bucket again.
+    /// Looks up a stored file. If the file is recorded as lost, the repair job first searches the
+    /// bucket for it again.
     async fn find(&self, space: ContentId, id: FileId) -> Option<StoredFile> {
         let stored = self.store.stored_file(&space, &id).await.ok()?;
         if stored.is_some()
@@ -87,7 +90,7 @@ impl Downloader {
         self.store.stored_file(&space, &id).await.ok()?
     }
 
-    /// Begins the reply to `want`. Nothing is read before [`Download::next`].
+    /// Creates the download that answers `want`. Nothing is read until [`Download::next`] is called.
     pub(crate) fn open(
         self: &Arc<Self>,
         from: Submitter,
@@ -121,8 +124,9 @@ enum State {
 }
 
 impl Download {
-    /// The next frames of the reply. The last call also returns the missing parts. A slowed reply
-    /// ends between two chunks, because the reference client gives up on one that trickles.
+    /// Returns the next frames of the reply. The last result also lists the parts that were not sent.
+    /// If the peer is slowed, the reply ends between two chunks, because the reference client gives
+    /// up on a reply that arrives too slowly.
     pub(crate) async fn next(&mut self) -> FileRead {
         let mut reader = match std::mem::replace(&mut self.state, State::Done) {
             State::New => {
@@ -130,7 +134,8 @@ impl Download {
                 else {
                     return self.missing_from(0);
                 };
-                // A client probes all of its files in every sync. Reading them would use up its allowance.
+                // A client probes all of its files in every sync. Answer without reading the file, or
+                // the probes would use up the payer's allowance.
                 if self.want.selection == PartSelection::Probe && self.meter.has_limits() {
                     return self.missing_from(u32::MAX);
                 }
@@ -197,7 +202,8 @@ impl Download {
         })
     }
 
-    /// Has the repair job check the file if the bucket did not return a part of it.
+    /// Returns `part` unchanged. If it is `None`, because the bucket did not return it, asks the
+    /// repair job to check the file.
     fn or_report<T>(&self, part: Option<T>) -> Option<T> {
         if part.is_none() {
             let damage = Damage::File(self.want.file);
@@ -218,7 +224,8 @@ impl Download {
         }
     }
 
-    /// Ends the reply before `chunk`, which the peer must ask for again.
+    /// Ends the reply before `chunk` because the peer is slowed. The peer must request the remaining
+    /// chunks again.
     fn slowed_from(&self, chunk: u32) -> FileRead {
         FileRead {
             is_slowed: true,
@@ -240,7 +247,8 @@ impl Download {
         })
     }
 
-    /// `None` at the end of the range, or after a failure.
+    /// Reads and encodes the next batch of frames. Returns `None` at the end of the requested range,
+    /// or after a failure.
     async fn next_frames(&mut self, reader: &mut ChunkReader) -> Option<Vec<FileFrame>> {
         if reader.offset == reader.end {
             return None;
@@ -273,7 +281,7 @@ struct FoundFile {
     size: u64,
     /// The whole file, if it is small enough to cache.
     cached: Option<Bytes>,
-    /// Otherwise its chunk list, if that is intact.
+    /// The chunk list of a file that is too large to cache. `None` if the list is missing or damaged.
     list: Option<Box<ChunkList>>,
 }
 
@@ -283,12 +291,12 @@ struct ChunkReader {
     offset: u64,
     end: u64,
     body: Option<BoxStream<'static, Result<Bytes, BucketError>>>,
-    /// Bytes from `offset` on that `body` has delivered.
+    /// The bytes that `body` has delivered but that were not yet returned. They start at `offset`.
     buffer: BytesMut,
 }
 
 impl ChunkReader {
-    /// Clamps `chunks` to the file's size.
+    /// Creates a reader for the range `chunks`, clamped to the file's size.
     fn new(file: FoundFile, chunks: &RangeInclusive<u32>) -> ChunkReader {
         let count = chunk_count(file.size).unwrap_or(0);
         let position = |chunk: u64| (chunk.min(count) * CHUNK_SIZE).min(file.size);
@@ -301,8 +309,9 @@ impl ChunkReader {
         }
     }
 
-    /// The `length` bytes at `offset`, which the caller then advances. `None` if the bucket
-    /// does not return them intact. A chunk is verified before its first bytes are returned.
+    /// Returns the `length` bytes at `self.offset`, which the caller must then advance. Returns
+    /// `None` if the bucket does not deliver them intact. Each chunk is verified before its first
+    /// bytes are returned.
     async fn read(&mut self, bucket: &HostBucket, length: usize) -> Option<Bytes> {
         if let Some(cached) = &self.file.cached {
             let start = self.offset as usize;
@@ -314,7 +323,8 @@ impl ChunkReader {
         Some(self.buffer.split_to(length).freeze())
     }
 
-    /// Buffers the chunk at `offset`. `None` if it differs from the chunk list in [`MAX_ATTEMPTS`] reads.
+    /// Reads the chunk at `offset` into the buffer. Returns `None` if reading fails, or if the chunk
+    /// does not match the chunk list after [`MAX_ATTEMPTS`] reads.
     async fn buffer_verified_chunk(&mut self, bucket: &HostBucket) -> Option<()> {
         let index = self.offset / CHUNK_SIZE;
         let length = usize::try_from(chunk_len(self.file.size, index)?).ok()?;
@@ -359,7 +369,8 @@ impl ChunkReader {
         self.offset < self.end && self.offset.is_multiple_of(CHUNK_SIZE)
     }
 
-    /// A partly sent chunk counts as unsent. The file's last chunk may be short.
+    /// Returns the index of the first chunk that was not sent completely. At the end of the range the
+    /// offset is rounded up, because the file's last chunk may be short.
     fn first_unsent_chunk(&self) -> u32 {
         let chunk = if self.offset == self.end {
             self.offset.div_ceil(CHUNK_SIZE)

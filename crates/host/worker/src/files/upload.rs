@@ -52,7 +52,7 @@ impl Uploader {
         }
     }
 
-    /// A handle for a space that was opened under `lease`.
+    /// Returns the handle through which a space that was opened under `lease` uploads its files.
     pub(crate) fn for_space(self: &Arc<Self>, space: ContentId, lease: Lease) -> SpaceUploads {
         SpaceUploads {
             uploader: Arc::clone(self),
@@ -84,7 +84,8 @@ impl SpaceUploads {
         }
     }
 
-    /// The chunk list of an interrupted upload. `None` if there is none or it cannot be read.
+    /// Reads the chunk list that an interrupted upload of `file` left in the bucket. Resolves to
+    /// `None` if there is no such upload or the list cannot be read.
     pub(crate) fn chunk_list(
         &self,
         file: FileRef,
@@ -119,10 +120,11 @@ struct Multipart {
 struct Multiparts(HashMap<FileRef, Arc<Mutex<Option<Multipart>>>>);
 
 impl Multiparts {
-    /// The slot for a file's upload. The first part to lock it starts the upload.
+    /// Returns the shared slot for a file's multipart upload. The first part that locks the slot
+    /// starts the upload.
     fn slot(&mut self, file: FileRef) -> Arc<Mutex<Option<Multipart>>> {
-        // Evict other unused entries, which the store can reload. This file's entry stays, because
-        // reloading it for each part would read every part's row.
+        // Evict the unused entries of other files, which can be reloaded from the store. Keep this
+        // file's entry: reloading it for each part would read the rows of all its parts.
         self.0
             .retain(|other, slot| *other == file || Arc::strong_count(slot) > 1);
         Arc::clone(self.0.entry(file).or_default())
@@ -193,7 +195,8 @@ impl Upload {
         self.put_with_retry(&UploadStep::Complete).await
     }
 
-    /// Uploads with a few retries, since giving up means fetching the bytes from the peer again.
+    /// Runs one upload step, and retries it a few times after a bucket error. Giving up is costly,
+    /// because the bytes must then be fetched from the peer again.
     async fn put_with_retry(&self, request: &UploadStep) -> Result<UploadOutcome, StoreFailure> {
         let put = || async move {
             match request {
@@ -225,7 +228,8 @@ impl Upload {
         self.bucket().put_file(&location, pieces.to_vec()).await?;
         self.bucket().put_chunk_list(&location, &self.list).await?;
         let outcome = self.mark_stored(writer).await?;
-        // Peers that receive the referencing version will request the file next.
+        // Cache the file, because the peers that receive the version that names it will request it
+        // next.
         if outcome == UploadOutcome::Stored && FileCache::is_cacheable(self.file.size) {
             let bytes = pieces.concat().into();
             self.uploader.cache.put(self.space, self.file.id, bytes);
@@ -266,7 +270,8 @@ impl Upload {
         else {
             return Ok(UploadOutcome::NotWanted);
         };
-        // Providers assemble whichever parts they are given, even if some are missing.
+        // Check the number of parts here: object stores complete an upload with whichever parts they
+        // are given, even if some are missing.
         let count = self.file.size.div_ceil(FILE_PART_BYTES);
         let Some(name) = upload.filter(|_| parts.len() as u64 == count) else {
             return Ok(UploadOutcome::Expired);
@@ -327,7 +332,8 @@ impl Upload {
             return Ok(upload.clone());
         }
         let location = self.location(writer);
-        // Written first, because resuming after a restart needs it to verify the remaining parts.
+        // Write the chunk list first. An upload that resumes after a restart needs the list to verify
+        // the remaining parts.
         self.bucket().put_chunk_list(&location, &self.list).await?;
         let name = self.bucket().begin_upload(&location).await?;
         let store = self.store();
@@ -341,8 +347,9 @@ impl Upload {
         Ok(upload.clone())
     }
 
-    /// Records the file's location before any upload. The location is kept across owners. `None` if
-    /// the file is no longer referenced.
+    /// Records the file's location in the store, unless it is already recorded. This precedes any
+    /// upload, and the location stays the same if the shard changes owner. Returns `None` if the file
+    /// is no longer referenced.
     async fn ensure_recorded(&self) -> Result<Option<FileUpload>, UploadError> {
         let store = self.store();
         if let Some(recorded) = store.file_upload(&self.space, &self.file).await? {

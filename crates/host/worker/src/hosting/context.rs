@@ -14,11 +14,12 @@ pub struct Hosting {
     pub store: Arc<Store>,
     /// Requirements and quotas for carry spaces.
     pub policy: SharedPolicy,
-    /// The key for the hashes by which the shared-space limit counts writers and readers.
+    /// The key with which account and session ids are hashed when writers and readers are counted for
+    /// the shared-space limit.
     pub secret: Arc<BucketSecret>,
 }
 
-/// [`Hosting`] with outage tracking and the retention clock.
+/// The store and policy of [`Hosting`], together with the outage monitor and the retention clock.
 pub(crate) struct HostingContext {
     store: Arc<Store>,
     policy: SharedPolicy,
@@ -40,7 +41,8 @@ impl HostingContext {
         }
     }
 
-    /// Wrap each call in [`HostingContext::read`] or [`HostingContext::write`].
+    /// Returns the store. Wrap each store call in [`HostingContext::read`] or
+    /// [`HostingContext::write`], so that the outage monitor sees the result.
     pub(super) fn store(&self) -> &Store {
         &self.store
     }
@@ -59,14 +61,16 @@ impl HostingContext {
         self.policy.get().deletion_date(self.now())
     }
 
-    /// The time to compare retention deadlines with; `None` while references may be incomplete.
+    /// Returns the time with which to compare retention deadlines, in Unix seconds. Returns `None`
+    /// while the references to spaces may be incomplete, in which case nothing may expire.
     pub(super) async fn expiry_cutoff(&self) -> Result<Option<u64>, StoreError> {
         let now = self.retention.read().await?.trusted();
         let are_known = self.read(are_references_known(&self.store, now)).await?;
         Ok(are_known.then_some(now))
     }
 
-    /// Reports the result to the monitor, because the hosting store has no middleware.
+    /// Awaits `operation` and reports its result to the outage monitor. The hosting store has no
+    /// middleware that would do so.
     async fn monitored<T>(
         &self,
         kind: OperationKind,

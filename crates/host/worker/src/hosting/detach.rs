@@ -7,8 +7,10 @@ use store::{StoreError, SubscriptionChange, WriteOutcome};
 
 use super::context::HostingContext;
 
-/// Ends the service of `subscriptions`, which stay paid. `closed_at` is the date of the closing
-/// record, in Unix seconds. A payment since then overrides it, because apps close after a lapse.
+/// Ends the service of the `subscriptions` through which `account` attached `carry_space`. Their paid
+/// periods stay unchanged. `closed_at` is the date of the closing record, in Unix seconds. A
+/// subscription that has resumed since then is left alone, because apps also close a carry space
+/// after its subscription lapses.
 ///
 /// # Errors
 /// If the store fails. The closing record stays pending and is retried.

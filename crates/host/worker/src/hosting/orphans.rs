@@ -5,8 +5,8 @@ use store::{Lease, StoreError};
 
 use super::context::HostingContext;
 
-/// Marks at most `limit` expired orphans of a shard for deletion and returns their number, or
-/// `None` while references may be incomplete.
+/// Marks at most `limit` of a shard's orphaned spaces for deletion, if their retention period is
+/// over. Returns how many were marked, or `None` while the references to spaces may be incomplete.
 pub(crate) async fn expire_orphans(
     hosting: &HostingContext,
     lease: &Lease,
@@ -28,8 +28,8 @@ pub(crate) async fn expire_orphans(
     Ok(Some(count))
 }
 
-/// Deletes the versions that have waited for longer than the retention period, in at most `limit`
-/// spaces of a shard. Returns the number of those spaces.
+/// Deletes the waiting versions that are older than the retention period, in at most `limit` spaces
+/// of a shard. Returns the number of spaces that were processed successfully.
 pub(crate) async fn expire_waiting(
     hosting: &HostingContext,
     lease: &Lease,
@@ -49,8 +49,8 @@ pub(crate) async fn expire_waiting(
     Ok(count)
 }
 
-/// At most `limit` spaces of a shard that are hosted only for `sys.*` and still have expired
-/// application collections.
+/// Returns at most `limit` spaces of a shard that are now hosted only for their `sys.*` collections,
+/// and still have application records whose retention period is over.
 pub(crate) async fn spaces_to_prune(
     hosting: &HostingContext,
     lease: &Lease,

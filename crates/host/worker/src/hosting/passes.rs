@@ -4,10 +4,11 @@
 //! space, because it may withdraw or reinstate any of them.
 //!
 //! A carry space applies its pending passes when it opens and after each commit, before any peer
-//! learns of the commit ([`PassApplier::apply`]). A background job applies those left by a
-//! crash or added by an attach.
+//! learns of the commit ([`PassApplier::apply`]). A background job applies the passes that are still
+//! pending after a crash or an attach.
 //!
-//! Short links (06 §4.2) share this queue, and are copied to where the mailbox finds them.
+//! Records of short links (06 §4.2) are marked as pending in the same way. Applying one copies the
+//! link to where the relay mailbox looks it up.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -38,14 +39,14 @@ use crate::history::HistoryLoader;
 use crate::metrics::WorkerMetrics;
 use crate::scheduling::{FairSemaphore, SpaceLocks, Submitter, estimate_micros};
 
-/// Limits on the passes, and on the bytes of their versions, read per query.
+/// The most passes that one query reads. [`PAGE_BYTES`] limits the total size of their versions.
 const PAGE_SIZE: usize = 256;
 const PAGE_BYTES: usize = 4 << 20;
 
-/// The carry spaces whose readers are cached, at a few hundred bytes each.
+/// The number of carry spaces whose readers are cached. Each entry takes a few hundred bytes.
 const CACHED_READERS: usize = 2_048;
 
-/// The estimated cost of checking and decrypting a pass.
+/// The estimated CPU time to check and decrypt one pass, in microseconds.
 const PASS_MICROS: u64 = 200;
 
 /// Readers by carry space, with the invites they were built from. Cached because building a reader
@@ -71,7 +72,8 @@ pub(crate) struct PassApplier {
     accounts: Arc<Accounts>,
     histories: Arc<HistoryLoader>,
     locks: SpaceLocks,
-    /// Long histories are outside the memory budget here, so only one is loaded at a time.
+    /// Lets only one large access history be loaded at a time, because these loads are not covered by
+    /// the memory budget of open spaces.
     long_history: FairSemaphore,
     readers: ReaderCache,
     retries: Queue<ContentId>,
@@ -89,14 +91,16 @@ struct PageContext<'a> {
     /// The read key in each recorded pass, by its record key.
     reader_keys: HashMap<String, String>,
     account: Arc<SpaceAccount>,
-    /// Whether a deleted pass that is not recorded may retain a restored space.
+    /// Whether the host has restored spaces that no reference has claimed yet. If so, even a deleted
+    /// pass that was never recorded must be written, because it may retain such a space.
     has_unclaimed_spaces: bool,
-    /// The passes whose effect has not changed: those that are recorded, and those that are not.
+    /// The passes that are recorded in the store and whose effect has not changed.
     unchanged: [Vec<ChangedPass>; 2],
 }
 
 impl PassApplier {
-    /// A carry space for which [`PassApplier::apply`] fails is added to `retries`.
+    /// Creates the applier. When [`PassApplier::apply`] fails for a carry space, the space is added
+    /// to `retries`.
     pub(crate) fn new(
         hosting: Arc<HostingContext>,
         store: Arc<Store>,
@@ -121,7 +125,7 @@ impl PassApplier {
         }
     }
 
-    /// At most `limit` carry spaces of a shard that have pending passes, oldest first.
+    /// Returns at most `limit` carry spaces of a shard that have pending passes, oldest first.
     pub(crate) async fn spaces_with_pending_passes(
         &self,
         shard: Shard,
@@ -140,12 +144,13 @@ impl PassApplier {
             if passes.len() < rows || spaces.len() == limit {
                 return Ok(spaces);
             }
-            // One space's passes can fill a page, and must not hide the other spaces.
+            // One space's passes can fill a whole page. Read more rows, so that they do not hide the
+            // other spaces.
             rows *= 8;
         }
     }
 
-    /// Applies all pending passes of a carry space, stopping early at any whose version is missing
+    /// Applies all pending passes of a carry space. Stops early if the version of a pass is missing
     /// or damaged.
     ///
     /// # Errors
@@ -156,9 +161,11 @@ impl PassApplier {
         carry_space: ContentId,
     ) -> Result<(), StoreError> {
         let applier = Arc::clone(self);
-        // Spawned, so that no lock or transaction waits for the caller to be polled.
+        // Run in a separate task, so that no lock or transaction stays open while the caller is not
+        // being polled.
         let task = tokio::spawn(async move {
-            // The caller may be gone before it retries.
+            // Queue a retry in the background too, because the caller may be dropped before it
+            // retries.
             let retry = |_: &StoreError| applier.retries.trigger(carry_space);
             while applier
                 .apply_page(&lease, carry_space)
@@ -181,8 +188,9 @@ impl PassApplier {
         let _ = apply.retry(backoff).await;
     }
 
-    /// Applies the oldest changed passes of a carry space. False if there were none, or some could
-    /// not be applied.
+    /// Applies one page of a carry space's pending passes, oldest first. Returns false if no pass was
+    /// pending or some could not be applied, and true if the caller should continue with the next
+    /// page.
     pub(crate) async fn apply_page(
         &self,
         lease: &Lease,
@@ -196,7 +204,8 @@ impl PassApplier {
         if changed.is_empty() {
             return Ok(false);
         }
-        // Read after the pending passes, so that it includes the changes that marked them.
+        // Read the access history after the pending passes, so that it includes the access changes
+        // that made them pending.
         let Some(size) = self.store.load_size(&carry_space).await? else {
             return Ok(false);
         };
@@ -258,13 +267,15 @@ impl PassApplier {
         // Even after an error, some passes may have been written.
         self.control.notify().await;
         if limits.charges_offline_time {
-            // A pass for a space that is offline takes effect only in a review.
+            // Request a billing review, because a pass for a space that is offline takes effect only
+            // in a review.
             self.control.publish(Topic::Subscriptions).await;
         }
         result
     }
 
-    /// Returns whether every pass was applied. The others stay pending.
+    /// Reads and applies the `changed` passes. Returns whether all of them were applied; those that
+    /// were not stay pending.
     async fn apply_all(
         &self,
         context: &mut PageContext<'_>,
@@ -357,7 +368,7 @@ impl PassApplier {
                 return Ok(());
             }
             PassRecord::Pass(parsed) => ("valid", Some(NewSpace::from(parsed.space()))),
-            // The record key still identifies the space.
+            // An unreadable pass keeps its space, which the pass's record key still identifies.
             PassRecord::Unreadable => {
                 let store = self.hosting.store();
                 let stored = store.space_by_pass_key(&context.carry_space, &pass.key);
@@ -396,7 +407,8 @@ impl PassApplier {
         } else if requested.is_none() && !is_removed && !context.has_unclaimed_spaces {
             context.unchanged[1].push(pass.clone());
         } else {
-            // The space's metadata is backed up again.
+            // Changing a pass causes another backup of the space's metadata, so charge one bucket
+            // object.
             context.account.charge_objects(1);
             self.write(context, pass, requested.as_ref()).await?;
         }
@@ -429,7 +441,8 @@ impl PassApplier {
         self.write(context, closing, None).await
     }
 
-    /// The readers that decrypt a carry space's records. `None` if building them panics.
+    /// Returns the readers that decrypt a carry space's records, from the cache if possible. Returns
+    /// `None` if building them panics.
     async fn readers(
         &self,
         account: &Arc<SpaceAccount>,

@@ -30,13 +30,15 @@ impl QuotaTracker {
         }
     }
 
-    /// Whether [`QuotaTracker::exceeds_ceiling`] applies to the pass at `key`.
+    /// Whether the pass at `key` must be checked with [`QuotaTracker::exceeds_ceiling`]: the pass is
+    /// new, and the account has a free ceiling.
     pub(super) fn has_ceiling_for(&self, key: &str) -> bool {
         self.limits.free_ceiling().is_some() && !self.by_key.contains_key(key)
     }
 
-    /// Whether a new pass for a space that already has `bytes` would take a free account over its
-    /// ceiling. Otherwise new accounts could take turns at hosting a space of any size.
+    /// Whether a new pass for a space that already stores `bytes` would take a free account over its
+    /// ceiling. If the space fits, its bytes are counted. Without this check, new accounts could take
+    /// turns at hosting a space of any size.
     pub(super) fn exceeds_ceiling(&mut self, bytes: u64) -> bool {
         let hosted = self
             .usage
@@ -61,7 +63,8 @@ impl QuotaTracker {
                 return None;
             }
             self.by_key.insert(key.to_owned(), space);
-            // Bytes already stored for other subscribers count from the next measurement.
+            // The space starts with a size of zero. Any bytes that it already stores for other
+            // subscribers count from the next measurement.
             self.usage
                 .passed
                 .push(RequestedSpace::new(space, PassState::Waiting));
@@ -78,7 +81,8 @@ impl QuotaTracker {
         Some(!is_hosted)
     }
 
-    /// Whether the pass at `key` is recorded as hosted or waiting. Reviews admit those that wait.
+    /// Whether the pass at `key` is already recorded as hosted or as waiting for quota. A waiting
+    /// pass needs no further action here, because a billing review admits it.
     pub(super) fn is_in_effect(&self, key: &str) -> bool {
         let space = self.by_key.get(key);
         let mut passed = self
@@ -89,7 +93,7 @@ impl QuotaTracker {
         passed.any(|it| matches!(it.state, PassState::Hosted | PassState::Waiting))
     }
 
-    /// Returns whether there was a pass at `key`.
+    /// Forgets the pass at `key`, and returns whether there was one.
     pub(super) fn remove(&mut self, key: &str) -> bool {
         let space = self.by_key.remove(key);
         self.usage

@@ -23,19 +23,20 @@ pub(super) fn build_readers(attached: &[Carry]) -> Readers {
     readers.map(|invited| invited.reader).collect()
 }
 
-/// A snapshot of a carry space's access state.
+/// A carry space's access state and decryption keys, which together interpret its records.
 pub(super) struct OpenedCarrySpace {
     judge: Judge,
     readers: Readers,
 }
 
-/// The meaning of a queued record.
+/// What a pending record of a carry space asks the host to do.
 pub(super) enum PassRecord {
     /// A request to host a space.
     Pass(Box<Pass>),
     /// This account has closed the carry space, in a version with this date in Unix seconds.
     Closed(Did, u64),
-    /// Unknown: the body cannot be opened or parsed. This is never evidence of deletion.
+    /// The body cannot be decrypted or parsed, so the meaning is unknown. This is never treated as a
+    /// deletion.
     Unreadable,
     /// The pass was deleted, in a version with this date in Unix seconds.
     Deleted(u64),
@@ -63,7 +64,8 @@ impl OpenedCarrySpace {
         {
             return PassRecord::Removed;
         }
-        // A carry space that is also an ordinary space stores what any of its apps may write.
+        // If the carry space is also an ordinary space, apps can write to it. Only a version that was
+        // written for the account itself can be a pass or a link.
         if !is_written_for_account(&current) {
             return if current.version.key().starts_with(LINK_KEY_PREFIX) {
                 PassRecord::Link(None)
@@ -97,7 +99,8 @@ impl OpenedCarrySpace {
     }
 }
 
-/// Whether the version's note, if it has one, covers the account itself (08 §10.1).
+/// Whether the version was written with the account's own authority: it has no note, or its note
+/// covers the account's own spaces (08 §10.1).
 fn is_written_for_account(
     VerifiedVersion {
         version, author, ..

@@ -1,5 +1,6 @@
-//! Records who uses a space: who can no longer read it (08 §11.1) and, on a free tier, whether it syncs
-//! and who its writers and readers are (08 §17).
+//! Records who uses a space. This includes the accounts that can no longer read it (08 §11.1). On a
+//! host with a free tier, it also includes whether the space syncs, and its writers and readers
+//! (08 §17).
 //!
 //! Open spaces queue their events in memory, and a job writes them in batches, so commits never wait.
 //! The writes are neither fenced nor durable. A lost write undercounts, and a lost removal is
@@ -31,20 +32,21 @@ const MAX_EVENTS: usize = 100_000;
 const EVENTS_PER_TRANSACTION: usize = 100;
 const BATCH_DELAY: Duration = Duration::from_millis(250);
 
-/// A space's counts saturate at this many more than the limit on writers.
+/// The store stops counting a space's users at this number above the free tier's limit on writers.
 const MAX_EXCESS_USERS: u64 = 1_000;
 
-/// See [`Store::set_readers`].
+/// The accounts and read keys of a space, each with whether it has lost access. See
+/// [`Store::set_readers`].
 type Readers = BTreeSet<(Did, bool)>;
 
-/// The process-wide queue of events.
+/// Queues the user events of all open spaces, and writes them to the store in the background.
 pub(crate) struct UserRecorder {
     store: Arc<Store>,
     secret: Arc<BucketSecret>,
     policy: SharedPolicy,
     events: Mutex<Events>,
     job: Queue<()>,
-    /// The latest readers of the spaces in `removals`.
+    /// For each space that is queued in `removals`, the readers to write to the store.
     removed: Mutex<HashMap<ContentId, Arc<Readers>>>,
     removals: Queue<ContentId>,
     /// The day on which each space was last queued in `syncs`.
@@ -54,8 +56,9 @@ pub(crate) struct UserRecorder {
 
 struct Events {
     queued: VecDeque<UserEvent>,
-    /// The last action queued for each hash, with its lease term and day. In another term, another
-    /// worker may have changed the row.
+    /// For each user hash, the last queued action with its lease term and day. Used to skip
+    /// duplicates. The term is included because another worker may have changed the row between two
+    /// terms.
     recent: Cache<[u8; 16], (UserAction, u64, u64)>,
 }
 
@@ -111,7 +114,7 @@ impl UserRecorder {
         Ok(Next::Done)
     }
 
-    /// Queues a space's sync as activity, at most once a day.
+    /// Queues a write that records the space as active, unless one was already queued on this `day`.
     fn push_sync(&self, space: ContentId, day: u64) {
         let mut synced = self.synced.lock();
         if synced.get(&space) != Some(day) {
@@ -147,7 +150,8 @@ impl UserRecorder {
         })
     }
 
-    /// Queues an event, unless the queue is full or today's events already cover it.
+    /// Queues an event. Does nothing if the host has no free tier, the queue is full, or an
+    /// equivalent event was already queued today.
     fn push(&self, space: ContentId, term: u64, did: &str, action: UserAction) {
         if self.policy.get().free_tier.is_none() {
             return;
@@ -175,17 +179,19 @@ impl UserRecorder {
     }
 }
 
-/// Derives the events of one open space.
+/// Observes the sessions and commits of one open space, and reports its users to the
+/// [`UserRecorder`].
 pub(crate) struct UserTracker {
     recorder: Arc<UserRecorder>,
     space: ContentId,
     term: u64,
     /// The batch of the commit in flight.
     committing: Option<Arc<Batch>>,
-    /// Writers that await a membership check, and whether the version was dated before the window.
+    /// The accounts that have written and whose membership is not yet checked. The flag is whether
+    /// the version is dated before the period in which the free tier counts writers.
     writers: HashSet<(Did, bool)>,
     has_access_changes: bool,
-    /// Whether the history names more than one account.
+    /// Whether the space's access history names more than one account.
     is_shared: bool,
     /// The last day on which a peer was connected.
     synced_on: u64,
@@ -213,16 +219,16 @@ impl UserTracker {
         tracker
     }
 
-    /// Counts an admitted session. A private space with one account is skipped: most spaces are of
-    /// that kind, and every session would add a row to each.
+    /// Counts an admitted session as a reader. Private spaces with one account are skipped: they are
+    /// the most common kind, and counting them would add a row for every session.
     pub(crate) fn on_admitted(&self, session: &Did, is_public: bool) {
         if is_public || self.is_shared {
             self.push(&session.to_string(), UserAction::Read);
         }
     }
 
-    /// Counts a connected peer as activity of the accounts that host the space. Call after each
-    /// event, so that a socket that stays open counts every day.
+    /// Records that a peer is connected today, which counts as activity of the accounts that host the
+    /// space. Call this after each engine event, so that a socket that stays open counts every day.
     pub(crate) fn on_connected(&mut self) {
         if self.recorder.policy.get().idle_seconds().is_none() {
             return;
@@ -237,7 +243,8 @@ impl UserTracker {
         self.committing = Some(Arc::clone(batch));
     }
 
-    /// Takes the writers from the finished commit if `is_counted`.
+    /// Notes the writers and access changes of the commit that has just finished. The writers count
+    /// as users only if `is_counted` is set.
     pub(crate) fn on_commit_finished(&mut self, is_counted: bool) {
         let Some(batch) = self.committing.take() else {
             return;
@@ -253,8 +260,9 @@ impl UserTracker {
         }
     }
 
-    /// Records the pending writers that are members, and removes the accounts that are not. Call
-    /// after each event, because this waits until the engine's access state is committed.
+    /// Reports the pending writers that are members, and the accounts that have lost their
+    /// membership. Does nothing while the engine has uncommitted access changes, so call this after
+    /// each engine event.
     pub(crate) fn check_membership(&mut self, engine: &mut Engine) {
         if self.writers.is_empty() && !self.has_access_changes {
             return;
@@ -277,7 +285,8 @@ impl UserTracker {
                 if let Ok(did) = Did::parse(&account)
                     && (*is_member || judge.is_former_member(&did))
                 {
-                    // A key change can name any DID, including a member's.
+                    // A key change can name any DID as the replaced key, even a member's. The
+                    // account's own entry takes precedence.
                     readers.remove(&(did, true));
                     readers.insert((did, !is_member));
                 }

@@ -7,12 +7,13 @@ use tokio::time::{Duration, Instant, timeout};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Opens when a write fails and a probe of the bucket fails too. One space's failure does not open
-/// it. After each cooldown, a probe must succeed before writes resume.
+/// Stops bucket writes during an outage. The breaker opens when a write fails and a probe of the
+/// bucket fails too, so one space's failure does not open it. After each cooldown, a probe must
+/// succeed before writes resume.
 pub(super) struct CircuitBreaker {
     bucket: HostBucket,
     cooldown: Duration,
-    /// When it last opened, and the cause.
+    /// When the breaker last opened, and the error that opened it. `None` while it is closed.
     opened: Mutex<Option<(Instant, String)>>,
     probing: tokio::sync::Mutex<()>,
 }
@@ -27,14 +28,15 @@ impl CircuitBreaker {
         }
     }
 
-    /// Runs `write`, or fails at once with the outage's cause while open.
+    /// Runs `write`. While the breaker is open, fails at once with the cause of the outage instead.
     pub(super) async fn call<T>(
         &self,
         write: impl Future<Output = Result<T, BackupError>>,
     ) -> Result<T, Error> {
         if self.opened.lock().is_some() {
             let _probing = self.probing.lock().await;
-            // The probe of another call may have closed it meanwhile.
+            // Check again: another call's probe may have closed the breaker while this call waited
+            // for the lock.
             let opened = self.opened.lock().clone();
             if let Some((_, cause)) = opened {
                 self.probe(cause).await;
@@ -52,7 +54,8 @@ impl CircuitBreaker {
         Err(error.into())
     }
 
-    /// Opens or closes according to a probe, unless a cooldown is running. The caller holds `probing`.
+    /// Probes the bucket, and opens or closes the breaker accordingly. Does nothing during a
+    /// cooldown. The caller must hold the `probing` lock.
     async fn probe(&self, cause: String) {
         if self.outage().is_none() {
             let probe = timeout(PROBE_TIMEOUT, self.bucket.objects().probe()).await;
@@ -61,7 +64,7 @@ impl CircuitBreaker {
         }
     }
 
-    /// The cause of the outage, while open.
+    /// Returns the cause of the outage if the breaker is open and its cooldown is still running.
     pub(super) fn outage(&self) -> Option<String> {
         let (opened_at, cause) = self.opened.lock().clone()?;
         (opened_at.elapsed() < self.cooldown).then_some(cause)

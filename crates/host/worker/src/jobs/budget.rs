@@ -1,13 +1,14 @@
 //! Bounds the memory of a job whose runs differ in size.
 //!
-//! Small runs must be many, so that they share transactions and checkpoints. Large runs must be few.
+//! Many small runs should be concurrent, so that they share transactions and checkpoints. Only a few
+//! large runs fit in memory. A limit on the number of runs cannot achieve both.
 
 use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 
-/// Permits per full segment.
+/// The number of semaphore permits that represent the memory of one full segment.
 const UNITS: u32 = 64;
 
-/// Room for a number of full segments.
+/// A memory budget whose size is a number of full segments.
 pub(super) struct SegmentBudget {
     semaphore: Semaphore,
     capacity: u32,
@@ -23,7 +24,8 @@ impl SegmentBudget {
         }
     }
 
-    /// Waits for room for `bytes`, or for the whole budget if that is less.
+    /// Waits until `bytes` of memory are free, and reserves them. A request larger than the budget
+    /// reserves the whole budget.
     pub(super) async fn reserve(&self, bytes: u64) -> Result<SemaphorePermit<'_>, AcquireError> {
         self.semaphore.acquire_many(self.units(bytes)).await
     }

@@ -19,13 +19,16 @@ use crate::damage::{Damage, DamageQueue};
 use crate::random::random_writer_id;
 use crate::scheduling::SpaceLocks;
 
-/// Concurrent runs share transactions and checkpoints.
+/// The most concurrent compactions. It is high because concurrent runs share transactions and
+/// checkpoints.
 const CONCURRENCY: usize = 100;
 
-/// The full segments that all runs together hold in memory. It is enough for two of the largest steps.
+/// The memory budget of all compactions together, in full segments. It is enough for two of the
+/// largest compaction steps.
 pub(super) const MEMORY_SEGMENTS: u32 = 64;
 
-/// Planning reads all of a space's segment rows, so it reserves as much as the largest step.
+/// The memory that planning a compaction reserves, in full segments. Planning reads all of a space's
+/// segment rows, so it reserves as much as the largest step.
 const PLAN_SEGMENTS: u64 = 32;
 
 /// The compaction job.
@@ -77,8 +80,8 @@ impl Compactor {
     /// Compacts one space. Releases the locks between steps, so that the space's own flush and a
     /// pause wait for one step only.
     ///
-    /// A repair may have scheduled a restore in the meantime. The rows are then incomplete, and the end of
-    /// the restore queues another compaction.
+    /// Stops if a repair has scheduled a restore of the space, because its rows are then incomplete.
+    /// The end of the restore queues another compaction.
     async fn compact(&self, lease: &Lease, space: ContentId) -> Result<(), Error> {
         let store = &*self.store;
         let bucket = &self.bucket;

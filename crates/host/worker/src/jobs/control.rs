@@ -1,7 +1,7 @@
 //! Applies the control changes that any process commits through [`store::Control`].
 //!
-//! Disconnects, flushes and the pause are separate jobs, so one that waits for the bucket or for a
-//! busy space delays no other. A request stays in the database until it has been applied.
+//! Disconnects, flushes and the pause are separate jobs, so a job that waits for the bucket or for a
+//! busy space does not delay the others. A request stays in the database until it has been applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +19,15 @@ use crate::connection::RouterHandle;
 use crate::shards::LeaseWatch;
 use crate::space::{DisconnectCause, OpenSpaces};
 
-/// Bounds the delay that a lost notification causes.
+/// How often the outbox is polled, which bounds the delay that a lost notification causes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A flush or pause command repeats its notification while it waits. Polling only finds the requests
-/// of a command that was interrupted.
+/// How often flush and pause requests are polled. It can be long, because a command repeats its
+/// notification while it waits. Polling is needed only for the request of an interrupted command.
 const MAINTENANCE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Outbox rows read per run, in addition to those waiting for a disconnect.
+/// The number of outbox rows that one run reads, in addition to the rows of spaces that are already
+/// queued for a disconnect.
 const PAGE: usize = 512;
 
 /// The settings of a control job.
@@ -77,7 +78,8 @@ impl Outbox {
         runner.spawn(control_job("outbox"), queue, outbox, read);
     }
 
-    /// Completes, in one batch, the changes that affect no open space, and queues the others.
+    /// Reads a page of the outbox. Changes that affect no open space are completed in one batch. For
+    /// each other change, the space is queued for a disconnect.
     pub(super) async fn read(&self) -> Result<Next, StoreError> {
         let limit = PAGE + self.disconnects.scan_limit();
         let changes = self.store.pending_changes(self.worker, None, limit);
@@ -103,7 +105,8 @@ impl Outbox {
         let changes = store
             .pending_changes(self.worker, Some(space), PAGE)
             .await?;
-        // All rows carry the same state. The operator's changes determine the close code.
+        // All of a space's changes carry the same current state, so apply each kind once. The
+        // operator's changes go first, because the first disconnect determines the close code.
         let mut ordered: Vec<_> = changes.iter().collect();
         ordered.sort_by_key(|change| std::cmp::Reverse(change.kind as u8));
         ordered.dedup_by_key(|change| change.kind);
@@ -121,8 +124,9 @@ impl Outbox {
         Ok(Next::Done)
     }
 
-    /// Triggers the jobs that the changes need, then deletes their rows. After a crash or a
-    /// handover, the next owner's first scan finds the same work.
+    /// Triggers the jobs that `changes` need, then deletes the changes from the outbox. A trigger
+    /// that is lost in a crash or handover does no harm, because the next owner's first scan finds
+    /// the same work.
     async fn complete(&self, changes: &[SpaceChange]) -> Result<(), StoreError> {
         if changes.is_empty() {
             return Ok(());
@@ -168,7 +172,7 @@ impl MaintenanceRequests {
         runner.spawn(control_job("pause"), &pauses, requests, Self::follow_pause);
     }
 
-    /// Answers the flush requests of the owned shards.
+    /// Serves the pending `bucket flush` requests for this worker's shards, and records the results.
     async fn flush(self: Arc<Self>, (): ()) -> Result<Next, Error> {
         let store = &self.store;
         let mut requests = store.flush_status().await?;
@@ -181,7 +185,8 @@ impl MaintenanceRequests {
         }
         let is_flushed = self.flusher.flush_all().await;
         if !self.leases.current().is_uninterrupted_since(&leases) {
-            // A handover is not a failure: each shard's current owner tries again.
+            // A lease was interrupted, for example by a handover. Record no failure: each shard's
+            // current owner serves the request again.
             return Ok(Next::Done);
         }
         for request in &requests {
@@ -190,7 +195,8 @@ impl MaintenanceRequests {
         Ok(Next::Done)
     }
 
-    /// Follows the pause state, and acknowledges a pause once no step is in progress.
+    /// Reloads the pause state and acknowledges it in the database. A pause is acknowledged only once
+    /// no maintenance step is in progress.
     async fn follow_pause(self: Arc<Self>, (): ()) -> Result<Next, Error> {
         let store = &self.store;
         let state = self.pause.reload().await?;
@@ -198,7 +204,8 @@ impl MaintenanceRequests {
         if !unacknowledged.contains(&self.worker) {
             return Ok(Next::Done);
         }
-        // A hung step must not keep this job from seeing a resume.
+        // Wait with a timeout, so that a hung maintenance step cannot keep this job from noticing a
+        // resume.
         if state.is_paused && timeout(POLL_INTERVAL, self.pause.drain()).await.is_err() {
             return Ok(Next::Continue);
         }

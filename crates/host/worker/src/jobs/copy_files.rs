@@ -30,16 +30,18 @@ const PAGE_SIZE: usize = 1_000;
 /// The longest backoff between listings of one space, in pull intervals. A power of two.
 const MAX_BACKOFF_INTERVALS: u64 = 32;
 
-/// Spaces whose backoff is remembered. An evicted space is listed at its next run.
+/// The most spaces whose backoff is remembered. If a space's entry is evicted, its files are listed
+/// at its next run.
 const MAX_BACKOFFS: usize = 16_384;
 
-/// Where each unfinished scan continues. A space whose files are unavailable stays in the results,
-/// so a scan cannot start from the top for each page. Clones share the cursors.
+/// The position at which each shard's unfinished scan continues. A scan cannot start from the
+/// beginning for each page, because spaces whose files are unavailable stay in the results. Clones
+/// share the cursors.
 #[derive(Clone, Default)]
 pub(super) struct ScanCursors(Arc<Mutex<HashMap<Shard, Option<FetchingSpace>>>>);
 
 impl ScanCursors {
-    /// Makes the next page the first one, even if a query is in flight.
+    /// Restarts the shard's scan from the beginning, even if the query for a page is in flight.
     pub(super) fn rewind(&self, shard: Shard) {
         self.0.lock().insert(shard, None);
     }
@@ -82,7 +84,7 @@ impl IdleRuns {
     }
 }
 
-/// The job that copies files.
+/// The job that copies pending files from other store writers' objects in the bucket.
 pub(super) struct FileCopier {
     pub(super) store: Arc<Store>,
     pub(super) bucket: HostBucket,
@@ -92,8 +94,9 @@ pub(super) struct FileCopier {
     pub(super) router: RouterHandle,
     /// The limit on one space's file bytes.
     pub(super) file_quota: Option<u64>,
-    /// `None` if the bucket is not shared. The job then runs only after a restore and once per
-    /// lease, which repeats a copy that a restart or a handover interrupted.
+    /// How often shards are scanned. `None` if the bucket is not shared with other writers. The job
+    /// then runs only after a restore, and once per lease to repeat any copy that a restart or a
+    /// handover interrupted.
     pub(super) interval: Option<Duration>,
     pub(super) cursors: ScanCursors,
     pub(super) idle_runs: IdleRuns,
@@ -129,7 +132,8 @@ impl SpaceJob for FileCopier {
         Ok(page.into_iter().map(|found| found.space).collect())
     }
 
-    /// A run begins with its own check, and `find` would advance the scan.
+    /// Always true, because `run` checks for pending files itself. The default implementation would
+    /// call `find`, which advances the scan.
     async fn is_needed(&self, _: &Lease, _: ContentId, _: usize) -> Result<bool, StoreError> {
         Ok(true)
     }
@@ -157,7 +161,8 @@ impl SpaceJob for FileCopier {
 }
 
 impl FileCopier {
-    /// Lists the space's files and copies the pending ones, of which `page` is the first page.
+    /// Lists the space's files in the bucket, and copies those that are pending. `page` is the first
+    /// page of pending files.
     async fn copy_all(
         &self,
         lease: &Lease,
@@ -165,7 +170,8 @@ impl FileCopier {
         mut page: Vec<PendingFile>,
     ) -> Result<(), Error> {
         let mut listed = self.bucket.list_files(&space).await?;
-        // An own object of a pending file is damaged, or belongs to an upload that will be resumed.
+        // Skip the host's own objects. If such an object belongs to a pending file, it is damaged or
+        // part of an upload that will be resumed.
         let own = self.store.store_writers(&space).await?;
         listed.retain(|file| !own.contains(&file.location.writer));
         let mut copies: HashMap<FileRef, Vec<FileLocation>> = HashMap::new();
@@ -199,8 +205,8 @@ impl FileCopier {
         }
     }
 
-    /// Applies the same limits as a fetch from a peer. A partly stored file has already passed the
-    /// payers' limits.
+    /// Whether the file may be stored, under the same limits as a file that is fetched from a peer. A
+    /// partly stored file has already passed the payers' limits.
     async fn fits_quota(&self, space: &ContentId, file: &PendingFile) -> Result<bool, StoreError> {
         let bytes = file.remaining_bytes();
         let is_started = !file.stored_parts.is_empty();
@@ -225,8 +231,9 @@ impl FileCopier {
         Ok(stored.saturating_add(bytes) <= quota)
     }
 
-    /// Uploads the missing parts of a file, each from the first of `copies` in which it is intact.
-    /// If there is none, the file stays pending and keeps the parts uploaded so far.
+    /// Uploads the missing parts of a file, reading each part from the first of `copies` that has it
+    /// intact. If no copy has a part intact, the file stays pending and keeps the parts uploaded so
+    /// far.
     async fn copy(
         &self,
         lease: &Lease,
@@ -264,13 +271,15 @@ impl FileCopier {
             }
         }
         if parts == 1 || is_stored(upload.complete().await)? {
-            // An open space stops fetching the file, and reads its usage again.
+            // If the space is open, make it stop fetching the file from peers and read its usage
+            // again.
             self.router.rescan_files(space).await;
         }
         Ok(())
     }
 
-    /// The first value that `read` finds in `copies`. Fails only if there is none and a read failed.
+    /// Tries `read` on each of `copies`, and returns the first value found. Returns an error only if
+    /// no value was found and a read failed.
     async fn first_intact<'a, T, R>(
         &self,
         copies: &'a [FileLocation],
@@ -291,7 +300,8 @@ impl FileCopier {
     }
 }
 
-/// Whether an upload step succeeded. If not, the file is no longer wanted or its upload restarted.
+/// Whether an upload step stored its data. False means that the file is no longer referenced, or that
+/// its upload was restarted.
 fn is_stored(outcome: Result<UploadOutcome, StoreFailure>) -> Result<bool, Error> {
     let outcome = outcome.map_err(|_| "a file could not be uploaded; see the preceding errors")?;
     Ok(outcome == UploadOutcome::Stored)

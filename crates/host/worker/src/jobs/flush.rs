@@ -26,14 +26,17 @@ use crate::random::random_writer_id;
 use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 
-/// Concurrent runs share transactions and checkpoints. Compaction and deletion together lock fewer
-/// spaces than this, so runs waiting for their locks cannot take every slot.
+/// The most concurrent flushes. It is high because concurrent runs share transactions and
+/// checkpoints. It also exceeds the number of spaces that compaction and deletion can lock together,
+/// so flushes that wait for those locks cannot take every slot.
 const CONCURRENCY: usize = 128;
 
-/// The full segments that all runs together hold in memory, and the runs that read at one time.
+/// The memory budget of all flushes together, in full segments. A run reserves a full segment while
+/// it reads, so this is also the most runs that read at once.
 const MEMORY_SEGMENTS: u32 = 8;
 
-/// Bounds memory: a version larger than a segment (up to 15 MiB) is uploaded whole.
+/// The most concurrent flushes of a version that is larger than a segment. Such a version (up to 15
+/// MiB) is uploaded whole, so this limit bounds memory.
 const OVERSIZED_CONCURRENCY: usize = 2;
 
 /// [`Flusher::flush_all`] gives up after this long without progress.
@@ -74,7 +77,7 @@ impl SegmentCounter {
     }
 }
 
-/// What the runs of the job share.
+/// The resources that concurrent runs of the flush job share.
 struct Shared {
     gathering: Gathering,
     budget: SegmentBudget,
@@ -116,8 +119,9 @@ impl Flusher {
         runner.spawn(job, self.queue.shards(), Arc::clone(self), Flusher::scan);
     }
 
-    /// Finds pending versions that the queue does not track. Versions left by a previous owner are
-    /// flushed at once: restarting their timer at every handover could postpone them indefinitely.
+    /// Finds a shard's spaces with unflushed versions, in case the queue does not know of them.
+    /// Versions left by a previous owner are flushed at once: restarting their timer at every
+    /// handover could postpone the flush indefinitely.
     async fn scan(self: Arc<Self>, shard: Shard) -> Result<Next, Error> {
         let Some(lease) = self.leases.for_shard(shard) else {
             return Ok(Next::Done);
@@ -147,7 +151,7 @@ impl Flusher {
         let mut reserved = shared.budget.reserve(self.policy.max_bytes).await?;
         let mut reading = shared.gathering.begin();
         let backlog = self.store.flush_backlog(&space).await?;
-        // A commit may have changed the read key.
+        // A commit may have changed the read key, which makes the metadata backup outdated.
         if backlog.is_none_or(|backlog| backlog.is_metadata_pending) {
             self.metadata_backups.trigger(space);
         }
@@ -157,7 +161,8 @@ impl Flusher {
         let is_oversized =
             backlog.is_some_and(|backlog| backlog.first_bytes > self.policy.max_bytes);
         let _permit = if is_oversized {
-            // While it waits, it must not hold up ordinary runs.
+            // Leave the read barrier and release the memory while waiting for a permit, so that
+            // ordinary flushes are not held up.
             drop(reading);
             shared.budget.shrink(&mut reserved, 0);
             let permit = shared.oversized.acquire().await?;
@@ -186,7 +191,8 @@ impl Flusher {
         })
     }
 
-    /// Awaits `on_packed`, with the size of the segment, before it writes anything.
+    /// Packs the space's next unflushed versions into a segment and writes it to the bucket. Before
+    /// writing, awaits `on_packed` with the segment's size in bytes.
     async fn write_segment<F: Future<Output = ()>>(
         &self,
         lease: &Lease,
@@ -223,9 +229,9 @@ impl Flusher {
         Ok(flushed)
     }
 
-    /// Backs up everything committed before this call, with one attempt per space. Returns false if
-    /// a space failed or stalled, or a lease was paused or ended. The jobs keep retrying either
-    /// way.
+    /// Backs up everything committed before this call, with one attempt per space. Returns false if a
+    /// space's backup failed or stalled, or if a lease was paused or ended. The background jobs keep
+    /// retrying whatever is left.
     pub(super) async fn flush_all(&self) -> bool {
         let leases = self.leases.current().clone();
         self.breaker.close();

@@ -5,22 +5,24 @@
 
 use tokio::sync::watch;
 
-/// Counts the runs that are reading.
+/// A barrier at which a job's concurrent runs wait until none of them is reading from the database.
 #[derive(Default)]
 pub(super) struct Gathering(watch::Sender<Readers>);
 
 #[derive(Default)]
 struct Readers {
     active: usize,
-    /// How often `active` has reached zero.
+    /// The number of times that `active` has dropped to zero. A waiting run continues when it
+    /// changes.
     generation: u64,
 }
 
-/// A read in progress. Dropping it ends the read without waiting.
+/// Marks a run as reading. Dropping the guard ends the read without waiting for the other runs.
 pub(super) struct Reading<'a>(&'a Gathering);
 
 impl Gathering {
-    /// Call this only while holding everything that the read needs, because others wait for it.
+    /// Marks a run as reading. Acquire every lock and permit that the read needs first, because other
+    /// runs wait until the read ends.
     pub(super) fn begin(&self) -> Reading<'_> {
         self.0.send_if_modified(|readers| {
             readers.active += 1;
@@ -31,12 +33,13 @@ impl Gathering {
 }
 
 impl Reading<'_> {
-    /// Ends the read, and waits until no run is reading. That happens at the latest when the waiting
-    /// runs fill the job's concurrency or memory.
+    /// Ends this run's read, and waits until no run is reading. The wait is bounded: no new read can
+    /// begin once the waiting runs use up the job's concurrency or memory.
     pub(super) async fn gather(self) {
         let mut readers = self.0.0.subscribe();
         let generation = readers.borrow().generation;
-        // Lets a run begin that was waiting for the memory which this one has released.
+        // Yield first, so that a run that was waiting for the memory that this run released can begin
+        // its read.
         tokio::task::yield_now().await;
         drop(self);
         // The sender outlives this call.

@@ -18,7 +18,7 @@ use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 use crate::space::DisconnectCause;
 
-/// How soon a deletion that a guard blocked is considered again.
+/// How soon to check again for deletions that were blocked, for example by a restore.
 pub(super) const BLOCKED_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How often abandoned uploads are removed.
@@ -46,7 +46,8 @@ pub(super) struct GarbageCollector {
 }
 
 impl GarbageCollector {
-    /// Trigger `uploads` when the leader lease becomes valid.
+    /// Starts the deletion jobs. The caller must trigger `uploads` whenever the leader lease becomes
+    /// valid.
     pub(super) fn spawn(self, runner: &Runner, uploads: &Queue) {
         let gc = Arc::new(self);
         gc.spaces
@@ -61,7 +62,8 @@ impl GarbageCollector {
         );
     }
 
-    /// Covers the whole bucket, so only the leader runs it.
+    /// Removes abandoned multipart uploads. The job covers the whole bucket, so only the leader runs
+    /// it.
     async fn expire_uploads(self: Arc<Self>, (): ()) -> Result<Next, Error> {
         let _permit = self.pause.permit().await?;
         if self.leases.for_shard(Shard::LEADER).is_none() {
@@ -72,15 +74,16 @@ impl GarbageCollector {
         Ok(Next::After(UPLOAD_INTERVAL))
     }
 
-    /// Files dropped by this time, in Unix seconds, may be deleted. They stay as long as the bodies
-    /// that named them stay in the bucket.
+    /// Returns the time, in Unix seconds, by which a file must have become unreferenced to be deleted
+    /// now. Files are kept for `compact_after`, as long as the dropped bodies that named them stay in
+    /// the bucket.
     async fn file_cutoff(&self) -> Result<u64, StoreError> {
         let now = self.retention.read().await?.trusted();
         Ok(now.saturating_sub(self.compact_after.as_secs()))
     }
 
-    /// Whether a restore blocks deletion (08 §15), in which case the shard is scanned again soon. A
-    /// restored version may reference a file that looks unreferenced now.
+    /// Returns whether deletions in the shard must wait for a restore (08 §15), and if so schedules
+    /// another scan. A restored version may reference a file that looks unreferenced now.
     async fn defer_for_restore(&self, shard: Shard) -> Result<bool, StoreError> {
         let is_restoring = !self.store.spaces_to_restore(shard, 1).await?.is_empty();
         if is_restoring {
@@ -119,7 +122,7 @@ impl SpaceJob for SpaceDeletion {
 
     async fn run(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
         let gc = &self.0;
-        // A retained space may be open for its restore.
+        // Close the space first. Although it is not served, it may be open for a restore.
         (gc.router
             .disconnect(space, DisconnectCause::HostingState(None)))
         .await;
@@ -135,7 +138,7 @@ impl SpaceJob for SpaceDeletion {
             return Ok(Next::Continue);
         };
         if result? {
-            // The space's quarantined copies are now marked too.
+            // Deleting the space marked its quarantined copies for deletion too, so scan for them.
             gc.spaces.scan(lease.shard);
         }
         Ok(Next::Done)
@@ -178,14 +181,16 @@ impl SpaceJob for FileDeletion {
         let Some(_permit) = gc.pause.try_permit().await? else {
             return Ok(Next::Continue);
         };
-        // With wrong counts, a file that looks unreferenced may be in use.
+        // If the reference counts are wrong, a file that looks unreferenced may be in use. Delete
+        // nothing, and have the space repaired.
         if !gc.store.has_consistent_file_counts(&space).await? {
             gc.damage.trigger((space, Damage::CorruptRows));
             return Ok(Next::Done);
         }
         let cutoff = gc.file_cutoff().await?;
         let has_more = delete_dropped_files(&gc.store, &gc.bucket, lease, &space, cutoff).await;
-        // A deleted file that is still referenced is now pending.
+        // If a deleted file has been referenced again, it is now pending, and the open space must
+        // fetch it.
         gc.router.rescan_files(space).await;
         Ok(if has_more? {
             Next::Continue

@@ -17,11 +17,11 @@ use crate::shards::LeaseWatch;
 
 const MAX_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Caps the cost of counting missing files.
+/// The most pending files that are counted, which caps the cost of the query.
 const MAX_FILES: usize = 10_000;
 
-/// The maximum healthy lag. A dropped body must be gone within a day (08 §14.4), twice the default
-/// compaction delay.
+/// Returns the maximum healthy lags. The compaction bound is twice `compact_after`, which by default
+/// is the one day within which a dropped body must be gone (08 §14.4).
 fn bounds(config: &WorkerConfig) -> BackupLag {
     BackupLag {
         flush: config.max_flush_lag(),
@@ -105,7 +105,7 @@ fn whole_seconds(duration: Duration) -> i64 {
     gauge_value(duration.as_secs())
 }
 
-/// A change to log.
+/// A change in the state of a lag, which is logged once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Alert {
     /// The lag has exceeded its bound for the whole grace period.
@@ -113,7 +113,7 @@ enum Alert {
     CaughtUp,
 }
 
-/// The lag of one kind of bucket operation.
+/// Tracks how far one kind of bucket operation, flush or compaction, lags behind the database.
 #[derive(Debug)]
 struct Lag {
     bound: Duration,
@@ -137,7 +137,8 @@ impl Lag {
         }
     }
 
-    /// Records a reading. `None` means that the query failed, and no progress is assumed.
+    /// Records a reading of the lag, and returns an alert if one must be logged. A `reading` of
+    /// `None` means that the query failed, in which case the job is assumed to have made no progress.
     fn observe(&mut self, now: Instant, reading: Option<Duration>) -> Option<Alert> {
         let lag = reading.unwrap_or_else(|| match self.last {
             Some((at, lag)) if !lag.is_zero() => lag + (now - at),

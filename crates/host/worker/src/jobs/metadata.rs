@@ -1,6 +1,7 @@
 //! Keeps each space's metadata backup in the bucket consistent with its database row (08 §14.1).
 //!
-//! Changes trigger the job. Its scan covers a write that succeeded but reported an error.
+//! A change to the row triggers the job. The periodic scan also finds changes that were committed
+//! although their write reported an error.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,15 +61,16 @@ impl SpaceJob for MetadataBackup {
     }
 }
 
-/// The delay is part of the key, so that the queue does not merge the two repairs of one write.
+/// Identifies a scheduled rewrite of a metadata backup. The delay is part of the key, so that the
+/// queue does not merge the immediate and the delayed rewrite that follow one write.
 type RepairKey = (ContentId, Lease, Duration);
 
 /// Rewrites metadata backups that were written around a change of owner. The backup is the only
 /// object that successive owners overwrite, so a request that outlives its lease can undo the next
 /// owner's write.
 ///
-/// Both owners schedule a rewrite: the old one may exit, and the new one cannot know how long the
-/// old one stays frozen.
+/// Both owners schedule a rewrite, because neither is enough alone: the old owner may exit, and the
+/// new owner cannot know how long the old one stays frozen.
 pub(super) struct MetadataRepair {
     store: Arc<Store>,
     leases: LeaseWatch,
@@ -110,7 +112,7 @@ impl MetadataRepair {
 
     /// Makes the current owner rewrite the space's metadata backup.
     async fn repair(self: Arc<Self>, (space, lease, _): RepairKey) -> Result<Next, Error> {
-        // The store marks the backup as outdated even if the lease is fenced.
+        // Revision 0 marks the backup as outdated. The store does so even if the lease is fenced.
         match self.store.mark_metadata_backed_up(&lease, &space, 0).await {
             Ok(()) => self.backups.trigger(space),
             Err(StoreError::Fenced | StoreError::NotHosted) => {}
@@ -120,7 +122,8 @@ impl MetadataRepair {
     }
 }
 
-/// On drop, schedules a repair if the write may have raced with another owner's.
+/// Covers one write of a metadata backup. When dropped, it schedules a rewrite if the write may have
+/// raced with a write by the shard's previous or next owner.
 pub(super) struct RepairGuard<'a> {
     repairs: &'a MetadataRepair,
     lease: Lease,

@@ -63,7 +63,7 @@ use scrub::Scrubber;
 /// How long shutdown waits for running compaction and deletion steps before cancelling them.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
-/// How long deleted contents stay in SQLite's files.
+/// How often disk space is reclaimed, which bounds how long deleted contents stay in SQLite's files.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The longest time for which backups are skipped after the bucket was found to be down.
@@ -90,7 +90,7 @@ pub(crate) struct JobSetup {
     pub(crate) accounts: Arc<Accounts>,
 }
 
-/// The running jobs. Dropping this cancels them.
+/// The running jobs. Dropping this value cancels them.
 pub(crate) struct Jobs {
     /// The jobs that run until the final flush has finished.
     backup: Runner,
@@ -138,11 +138,12 @@ impl Jobs {
             delete_space: queues.delete_space.clone(),
             passes: queues.passes.clone(),
         };
-        // The job retries a failure.
+        // Ignore a failure: the outbox job reads the outbox again once it has started.
         let _ = outbox.read().await;
 
         let backup = Runner::new(metrics.jobs.clone());
-        // Flush and compaction share a segment counter, and a deletion must not overlap a write.
+        // The jobs share the space locks, because a deletion must not overlap a write. Flush and
+        // compaction also share the segment counter.
         let locks = SpaceLocks::default();
         let segments = SegmentCounter::new(metrics.segments_written.clone());
         let cooldown = config.flush_after.min(MAX_BREAKER_COOLDOWN);
@@ -296,7 +297,8 @@ impl Jobs {
         }
     }
 
-    /// Starts the monitor's write probe, and the reclaiming of disk space. `store` must not report to `monitor`.
+    /// Starts the jobs that probe the database for the monitor and reclaim disk space. `store` must
+    /// be a handle without the monitor's middleware.
     pub(crate) fn spawn_database_jobs(&self, monitor: Arc<StoreMonitor>, store: Arc<Store>) {
         self.maintenance.spawn_periodic(
             Job::new("reclaim_disk"),

@@ -15,7 +15,7 @@ use crate::hosting::{HostingContext, expire_orphans, expire_waiting, prune, spac
 use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 
-/// Orphaned spaces marked for deletion per run.
+/// The most orphaned spaces that one run marks for deletion.
 const EXPIRE_BATCH: usize = 64;
 
 /// The expiry and prune jobs.
@@ -38,7 +38,8 @@ impl OrphanCollector {
         runner.spawn(job, expire, collector, Self::expire);
     }
 
-    /// Marks orphaned spaces for deletion, and deletes waiting versions, after the retention period.
+    /// Marks a shard's orphaned spaces for deletion and deletes its waiting versions, once their
+    /// retention period is over.
     async fn expire(self: Arc<Self>, shard: Shard) -> Result<Next, Error> {
         let _permit = self.pause.permit().await?;
         let (Some(hosting), Some(lease)) = (&self.hosting, self.leases.for_shard(shard)) else {
@@ -56,7 +57,7 @@ impl OrphanCollector {
     }
 }
 
-/// Each run removes one batch of application records.
+/// The prune job. Each run removes one batch of a space's application records.
 impl SpaceJob for OrphanCollector {
     const SCAN_NAME: &'static str = "prune_scan";
 

@@ -18,7 +18,7 @@ impl SpaceJob for PassApplier {
         self.spaces_with_pending_passes(lease.shard, limit).await
     }
 
-    /// A run begins by reading the pending passes.
+    /// Always true, because `run` checks for pending passes itself.
     async fn is_needed(&self, _: &Lease, _: ContentId, _: usize) -> Result<bool, StoreError> {
         Ok(true)
     }

@@ -1,6 +1,7 @@
 //! This worker's view of `bucket pause`, which suspends compaction, deletion and scrubbing.
 //!
-//! The cached state only parks and cancels jobs. Every permit is checked against the database.
+//! The cached state is used only to make jobs wait and to cancel them. Before a maintenance step may
+//! start, the pause state is always checked in the database.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,19 +11,20 @@ use prometheus::IntGauge;
 use store::{Control, PauseState, Store, StoreError};
 use tokio::sync::{RwLockReadGuard, watch};
 
-/// Grants permits for maintenance steps.
+/// Tracks whether bucket maintenance is paused, and grants a permit for each maintenance step while
+/// it is not.
 pub(crate) struct Pause {
     store: Arc<Store>,
     control: Control,
     is_paused: watch::Sender<bool>,
     is_shut_down: AtomicBool,
-    /// The version of the current pause, if there is one.
+    /// The version number of the pause state in the database, while maintenance is paused.
     paused_at: Mutex<Option<i64>>,
     gauge: IntGauge,
 }
 
 impl Pause {
-    /// Reads the current state. `gauge` is 1 while paused.
+    /// Reads the pause state from the database. `gauge` is set to 1 while maintenance is paused.
     pub(crate) async fn load(store: Arc<Store>, gauge: IntGauge) -> Result<Pause, StoreError> {
         let pause = Pause {
             control: Control::new(Arc::clone(&store)),
@@ -41,7 +43,8 @@ impl Pause {
         self.paused_at.lock().is_some()
     }
 
-    /// Reads the state into the cache. Reinstates a pause that a database rollback has lost.
+    /// Reads the pause state from the database into the cache. If a database rollback has lost a
+    /// pause, pauses again.
     pub(super) async fn reload(&self) -> Result<PauseState, StoreError> {
         let store = &self.store;
         let mut state = store.pause_state().await?;
@@ -63,23 +66,25 @@ impl Pause {
         Ok(state)
     }
 
-    /// Waits for the steps in progress.
+    /// Waits until the maintenance steps in progress have finished.
     pub(super) async fn drain(&self) {
         drop(self.store.maintenance_lock().write().await);
     }
 
-    /// Pauses this worker permanently and waits for its steps in progress.
+    /// Pauses this worker's maintenance permanently, and waits for the steps in progress.
     pub(super) async fn shut_down(&self) {
         self.is_shut_down.store(true, Ordering::SeqCst);
         self.is_paused.send_replace(true);
         self.drain().await;
     }
 
-    /// A permit for one step, which a pause waits for. `None` while paused.
+    /// Returns a permit for one maintenance step, or `None` while maintenance is paused. A pause is
+    /// not acknowledged until all permits are dropped.
     pub(super) async fn try_permit(&self) -> Result<Option<RwLockReadGuard<'_, ()>>, StoreError> {
         let permit = self.control.maintenance_permit().await?;
         if permit.is_none() {
-            // Parks the jobs until the next poll, even if the notification was lost.
+            // Update the cached state, in case the pause's notification was lost. Jobs then wait
+            // until a reload finds that the pause has ended.
             self.is_paused.send_replace(true);
         }
         Ok(permit.filter(|_| !*self.is_paused.borrow()))
@@ -105,7 +110,8 @@ impl Pause {
             .await;
     }
 
-    /// Runs cancel-safe work. Returns `None` if a pause cancelled it.
+    /// Runs `work`, which must be cancel-safe. Returns `None` if maintenance is paused before the
+    /// work finishes.
     pub(super) async fn unless_paused<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut is_paused = self.is_paused.subscribe();
         tokio::select! {

@@ -11,7 +11,7 @@ use super::scan::ScanQueue;
 use crate::damage::{DamageQueue, FileLookups};
 use crate::flush_queue::FlushQueue;
 
-/// Clones share the queues.
+/// The work queues of all background jobs. Clones share the queues.
 #[derive(Clone)]
 pub(crate) struct Queues {
     pub(super) flush: Arc<FlushQueue>,
@@ -58,33 +58,33 @@ impl Queues {
         }
     }
 
-    /// The carry spaces for which the passes job runs.
+    /// Returns the queue of carry spaces whose pending passes must be applied.
     pub(crate) fn carry_spaces(&self) -> Queue<ContentId> {
         self.passes.spaces()
     }
 
-    /// Where reads report damage.
+    /// Returns the repair job's queue, to which reads report damage.
     pub(crate) fn damage(&self) -> DamageQueue {
         self.damage.clone()
     }
 
-    /// The budget of lookups for lost files.
+    /// Returns the rate limiter for searches for lost files.
     pub(crate) fn file_lookups(&self) -> FileLookups {
         self.file_lookups.clone()
     }
 
-    /// The spaces for which the scrub job runs.
+    /// Returns the scrub job's queue of spaces.
     pub(crate) fn scrubs(&self) -> Queue<ContentId> {
         self.scrub.spaces()
     }
 
-    /// The spaces whose pending files are looked for in the bucket.
+    /// Returns the queue of spaces whose pending files must be looked for in the bucket.
     pub(crate) fn file_copies(&self) -> Queue<ContentId> {
         self.copy_files.spaces()
     }
 
-    /// Finds the pending work of a shard whose lease was just acquired or resumed. Jobs drop the
-    /// work of a lease that is not valid, and rely on this to find it again.
+    /// Triggers every job's scan of a shard whose lease was just acquired or resumed. Jobs drop
+    /// queued work while the lease is not valid, and rely on these scans to find it again.
     pub(crate) fn scan(&self, shard: Shard) {
         if shard == Shard::LEADER {
             return self.expire_uploads.trigger(());

@@ -23,26 +23,28 @@ use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 use crate::space::DisconnectCause;
 
-/// Bounds the copies that a fault which survives every rebuild could leave behind.
+/// The most times that a space is rebuilt. Each rebuild leaves a quarantined copy of the rows, so a
+/// fault that survives every rebuild would otherwise fill the database.
 const MAX_QUARANTINED_COPIES: u64 = 5;
 
-/// Time for a transient fault to end, or for a device to send the file, before a loss is reported.
+/// How long after a file is found missing it is checked again and reported as lost. The delay lets a
+/// transient fault end, or a device send the file.
 const LOST_FILE_DELAY: Duration = Duration::from_secs(20);
 
-/// The check of suspected damage has one thread, and never sleeps.
+/// The throttle for checking suspected damage: one thread, with no rate limit.
 const THROTTLE: ScrubThrottle = ScrubThrottle {
     threads: 1,
     bytes_per_second: u64::MAX,
     slice_bytes: 64 << 20,
 };
 
-/// The result of checking a space, and its metric label.
+/// The result of checking a space against its backup. It determines the label of the scrub metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Intact,
     /// The space was not read, because it is unchanged.
     Skipped,
-    /// A check after the repair found nothing.
+    /// Damage was repaired, and a second check found nothing wrong.
     Repaired,
     /// Something is wrong that neither the database nor the bucket can correct.
     Damaged,
@@ -83,7 +85,8 @@ impl Repairer {
     }
 
     async fn run(self: Arc<Self>, (space, damage): (ContentId, Damage)) -> Result<Next, Error> {
-        // The next owner's reads find the damage again.
+        // If this worker no longer owns the space, drop the report. The next owner's reads will find
+        // the damage again.
         let Some(lease) = self.leases.for_space(&space) else {
             return Ok(Next::Done);
         };
@@ -100,7 +103,8 @@ impl Repairer {
         Ok(Next::Done)
     }
 
-    /// Takes the first steps of a scrub at full speed, until they confirm that rows are damaged.
+    /// Checks a report of damaged rows by running the first steps of a scrub at full speed, and
+    /// repairs any damage that the check confirms.
     async fn check_rows(
         &self,
         lease: &Lease,
@@ -122,7 +126,8 @@ impl Repairer {
             );
         }
         let report = Box::pin(self.scrubber(&space).find_damaged_rows()).await?;
-        // The damage may be of a kind that only a whole scrub finds.
+        // No damage was found, but it may be of a kind that only a full scrub finds. Return only if a
+        // scrub is already in progress; otherwise one is started below.
         if report.inconsistencies.is_empty() && row.schedule.started_at.is_some() {
             return Ok(());
         }
@@ -152,13 +157,14 @@ impl Repairer {
         if is_changed {
             (self.queues.damage).schedule((space, Damage::LostFile(id)), LOST_FILE_DELAY);
         } else if report.inconsistencies.is_empty() {
-            // A copy may be under a store writer whose marker is lost.
+            // Run the job that copies other writers' files: an intact copy may exist under one of the
+            // host's own store writers whose marker is lost.
             self.queues.copy_files.spaces().run_now(space).await;
         }
         Ok(())
     }
 
-    /// The second check of a file, which decides whether it counts as repaired.
+    /// Checks a file for the second time, and counts it as repaired or damaged accordingly.
     async fn recheck_file(&self, lease: &Lease, space: ContentId, id: FileId) -> Result<(), Error> {
         let (mut report, _) = self.scrubber(&space).scrub_file(id).await?;
         if self.repair(lease, space, &report).await?.is_attempted {
@@ -175,7 +181,8 @@ impl Repairer {
         Ok(())
     }
 
-    /// Begins a scrub that confirms the repair of `report`. See [`Store::begin_scrub`] for `due_since`.
+    /// Begins a scrub that checks whether the findings in `report` were repaired. See
+    /// [`Store::begin_scrub`] for `due_since`.
     pub(super) async fn follow_up(
         &self,
         space: ContentId,
@@ -229,13 +236,15 @@ impl Repairer {
         let store = &self.store;
         let cause = DisconnectCause::RestoreNeeded;
         if outcome.needs_rebuild {
-            // No commit that is based on the old rows may reach the new ones.
+            // Close the space and wait for its commits first. A commit that is based on the old rows
+            // must not be applied to the rebuilt rows.
             store.set_damaged(lease, &space).await?;
             self.router.disconnect(space, cause).await;
             let _lock = self.locks.lock(space).await;
             let settled = self.batcher.settle_space(lease.shard, space).await;
             settled.map_err(|_| "the commits of a damaged space did not finish")?;
-            // Another job may have rebuilt it meanwhile, or its deletion may have begun.
+            // Check again: another job may have rebuilt the space meanwhile, or its deletion may have
+            // begun.
             if store
                 .kept_space(&space)
                 .await?

@@ -17,7 +17,8 @@ pub(super) struct Restorer {
     pub(super) store: Arc<Store>,
     pub(super) leases: LeaseWatch,
     pub(super) router: RouterHandle,
-    /// The queue of the scrub, which waits for a space's restore.
+    /// The scrub job's queue. A space's scrub waits for its restore, so it is triggered once the
+    /// restore is complete.
     pub(super) scrubs: Queue<ContentId>,
 }
 
@@ -34,7 +35,7 @@ impl SpaceJob for Restorer {
         self.store.spaces_to_restore(lease.shard, limit).await
     }
 
-    /// A run begins with its own check.
+    /// Always true, because `run` itself checks whether the space needs a restore.
     async fn is_needed(&self, _: &Lease, _: ContentId, _: usize) -> Result<bool, StoreError> {
         Ok(true)
     }
@@ -42,13 +43,15 @@ impl SpaceJob for Restorer {
     async fn run(&self, _: &Lease, space: ContentId) -> Result<Next, Error> {
         let row = self.store.kept_space(&space).await?;
         if !row.is_some_and(|row| row.needs_restore) {
-            // The space's task cannot trigger the scrub if the space closes as its restore commits.
+            // Trigger the scrub here as well. The space's task misses its own trigger if the space
+            // closes just as its restore commits.
             self.scrubs.trigger(space);
             return Ok(Next::Done);
         }
         let is_closing = || self.router.is_closed() || !self.leases.is_admitting(&space);
         match self.router.restore(space).await {
-            // The space was opened before its restore was scheduled.
+            // The space was opened before its restore was scheduled, so its task restored nothing.
+            // Close the space and try again.
             Some(RestoreOutcome::Restored) if self.store.needs_restore(&space).await? => {
                 self.router
                     .disconnect(space, DisconnectCause::RestoreNeeded)

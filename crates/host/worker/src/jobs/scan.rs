@@ -10,7 +10,7 @@ use tokio::time::Duration;
 use super::pause::Pause;
 use crate::shards::LeaseWatch;
 
-/// Lower bound on intervals, so that a setting of zero does not cause a busy loop.
+/// The shortest interval of a job, so that a setting of zero does not cause a busy loop.
 pub(super) const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How often to scan for work that becomes due after `delay`.
@@ -34,7 +34,7 @@ pub(super) trait SpaceJob: Send + Sync + 'static {
         Duration::from_secs(300)
     }
 
-    /// `Some` if `bucket pause` suspends the job.
+    /// Returns the pause state if `bucket pause` suspends this job, and `None` otherwise.
     fn pause(&self) -> Option<&Pause> {
         None
     }
@@ -42,7 +42,8 @@ pub(super) trait SpaceJob: Send + Sync + 'static {
     /// Returns at most `limit` spaces of the lease's shard that need the job.
     fn find(&self, lease: &Lease, limit: usize) -> impl Future<Output = ScanResult> + Send;
 
-    /// Checked before each run, since a queued space may have waited through a pause or a backoff.
+    /// Whether the space still needs the job. Checked before each run, because a queued space may
+    /// have waited through a pause or a backoff.
     fn is_needed(
         &self,
         lease: &Lease,
@@ -52,7 +53,7 @@ pub(super) trait SpaceJob: Send + Sync + 'static {
         async move { Ok(self.find(lease, limit).await?.contains(&space)) }
     }
 
-    /// Cancelled when the lease ends or is paused.
+    /// Runs the job once for a space. The future is cancelled when the lease ends or is paused.
     fn run(
         &self,
         lease: &Lease,
@@ -77,7 +78,7 @@ impl ScanQueue {
         self.shards.schedule(shard, delay);
     }
 
-    /// For triggering a space without a scan.
+    /// Returns the job's queue of spaces, through which a space can be triggered without a scan.
     pub(super) fn spaces(&self) -> Queue<ContentId> {
         self.spaces.clone()
     }

@@ -1,5 +1,5 @@
-//! Compares each kept space with its backup, at a limited rate, and has the differences repaired. This is
-//! also the driver of `holdfast verify --repair`.
+//! Compares each kept space with its backup, at a limited rate, and has the differences repaired.
+//! This job also does the work of `holdfast verify --repair`.
 //!
 //! One run is one slice of one space. The spaces that are due take turns, and the database records
 //! where each resumes, so a large space neither blocks the others nor starts over after a handover.
@@ -25,21 +25,26 @@ use super::pause::Pause;
 use super::repair::{Outcome, Repairer};
 use super::scan::{ScanResult, SpaceJob, scan_interval};
 
-/// A slice reads about as much as the rate allows in this many seconds, but at most [`MAX_SLICE_BYTES`].
+/// One run of the job (a *slice*) reads about as many bytes as the scrub rate allows in this many
+/// seconds, but at most [`MAX_SLICE_BYTES`].
 const SLICE_SECONDS: u64 = 2;
 const MAX_SLICE_BYTES: u64 = 256 << 20;
 
-/// The scrubs that an unchanged space skips in a row. Only damage that changes no count, size or
-/// entity tag waits for the next one, and both copies would have to suffer it to lose data.
+/// The most consecutive scrubs that an unchanged space skips. Skipping delays only the discovery of
+/// damage that changes no count, size or entity tag. Data is lost only if such damage hits both the
+/// database and the bucket.
 const MAX_SKIPPED: i32 = 7;
 
 /// A space that references no file is searched for orphaned files once in this many intervals.
 const ORPHAN_SEARCH_INTERVALS: u64 = 8;
 
-/// A scrub serves only the requests of earlier seconds, so it may have to wait for the next second.
+/// How often to check whether the database's clock has reached the next second. A scrub satisfies
+/// only requests from earlier seconds, so it may have to wait before it starts.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The first listing of spaces comes early, so that a worker which restarts weekly still makes one.
+/// The longest time from the worker's start until it first lists the bucket's spaces. It is much
+/// shorter than the default scrub interval, so that a worker that restarts weekly still makes a
+/// listing.
 const FIRST_LISTING_DELAY: Duration = Duration::from_secs(3_600);
 const LISTING_PAGE_SIZE: usize = 1_000;
 
@@ -50,14 +55,16 @@ pub(super) struct Scrubber {
     /// How often each space is scrubbed.
     pub(super) interval: Duration,
     pub(super) bytes_per_second: u64,
-    /// The last request to scrub everything that made this worker scan its shards, or 0.
+    /// The time of the last request to scrub everything for which this worker has scanned its shards,
+    /// or 0 if there was none.
     pub(super) seen_request: AtomicU64,
     /// The queue of the job that compares the bucket's list of spaces with the database.
     pub(super) listings: Queue,
     pub(super) oldest_scrub: IntGauge,
 }
 
-/// The database's clock, and the time of the last request to scrub everything, or 0.
+/// The current time by the database's clock, and the time of the last request to scrub everything (0
+/// if there was none), both in Unix seconds.
 #[derive(Clone, Copy)]
 struct Times {
     now: u64,
@@ -92,7 +99,7 @@ impl SpaceJob for Scrubber {
         Ok(spaces.into_iter().map(|(space, _)| space).collect())
     }
 
-    /// A run begins with its own check.
+    /// Always true, because `run` itself checks whether a scrub is due.
     async fn is_needed(&self, _: &Lease, _: ContentId, _: usize) -> Result<bool, StoreError> {
         Ok(true)
     }
@@ -104,7 +111,8 @@ impl SpaceJob for Scrubber {
 }
 
 impl Scrubber {
-    /// `poll_interval` bounds the delay of a request whose notification is lost.
+    /// Starts the scrub's jobs. Scrub requests are polled every `poll_interval`, in case a
+    /// notification is lost.
     pub(super) fn spawn(self, runner: &Runner, poll_interval: Duration) {
         let scrubber = Arc::new(self);
         let Repairer {
@@ -131,7 +139,8 @@ impl Scrubber {
         let store = &self.repairer.store;
         let requested_at = store.milestone(Milestone::ScrubRequest).await?;
         let now = store.database_clock().await?;
-        // After the clock was set back, the request lies in the future, and no scrub could serve it.
+        // Ignore a request that lies in the future because the clock was set back. No scrub could
+        // satisfy it.
         let requested_at = requested_at.filter(|at| *at <= now).unwrap_or(0);
         Ok(Times { now, requested_at })
     }
@@ -141,7 +150,8 @@ impl Scrubber {
             || Duration::from_secs(times.now.saturating_sub(scrubbed_at)) >= self.interval
     }
 
-    /// Queues the spaces that were requested or whose scrub is unfinished.
+    /// Queues the spaces whose scrub was requested or is unfinished. After a request to scrub
+    /// everything, also triggers the shard scans and the listing of the bucket.
     async fn read_requests(self: Arc<Self>, (): ()) -> Result<Next, Error> {
         let Repairer {
             store,
@@ -169,7 +179,8 @@ impl Scrubber {
         Ok(Next::Done)
     }
 
-    /// Finds the spaces of this worker's shards that only the bucket has.
+    /// Lists the bucket to find spaces of this worker's shards that the database lacks, and restores
+    /// or deletes each of them.
     async fn scrub_listing(self: Arc<Self>, (): ()) -> Result<Next, Error> {
         let Repairer {
             store,
@@ -213,7 +224,8 @@ impl Scrubber {
         Ok(Next::After(self.interval.max(Duration::from_secs(1))))
     }
 
-    /// Restores a space that has no row, or deletes it again.
+    /// Handles a space that is in the bucket but not in the database: restores the space, or deletes
+    /// its objects if it had been deleted.
     async fn settle(&self, space: ContentId, times: Times) -> Result<(), Error> {
         let Repairer {
             store,
@@ -238,7 +250,8 @@ impl Scrubber {
                 tracing::warn!("the bucket has a space that the database lacks; restoring it");
                 let mut report = ScrubReport::default();
                 report.add(InconsistencyKind::MissingSpace, RepairSource::Bucket);
-                // A request that is still open must wait for this space too.
+                // If a request to scrub everything is still waiting for this shard's listing, it must
+                // wait for this space's scrub too.
                 let is_open = store
                     .listings_after(times.requested_at)
                     .await?
@@ -268,10 +281,11 @@ impl Scrubber {
         Ok(())
     }
 
-    /// Begins a scrub if one is due, or continues it.
+    /// Runs one slice of the space's scrub: begins a scrub if one is due, or continues the scrub in
+    /// progress.
     async fn run_slice(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
         let store = &self.repairer.store;
-        // A restore triggers this job when it has finished.
+        // Skip a space that needs a restore. The restore triggers this job when it has finished.
         let Some(row) = store
             .kept_space(&space)
             .await?
@@ -308,7 +322,8 @@ impl Scrubber {
         Ok(Next::Continue)
     }
 
-    /// Returns what the survey has checked, or `None` if the space is unchanged and its scrub is skipped.
+    /// Surveys the space cheaply to see whether it changed since its last scrub. Returns the checks
+    /// that the scrub need not repeat, or `None` if the space is unchanged and the scrub is skipped.
     async fn survey(
         &self,
         lease: &Lease,
@@ -320,10 +335,11 @@ impl Scrubber {
         let turn = times.now / self.interval.as_secs().max(1) + u64::from(space.digest()[0]);
         let is_requested = row.schedule.scrubbed_at <= times.requested_at && times.requested_at > 0;
         let seeks_orphans = is_requested || turn.is_multiple_of(ORPHAN_SEARCH_INTERVALS);
-        // A request to scrub everything changes every digest.
+        // The time of the last request to scrub everything is part of the digest, so no space is
+        // skipped after a new request.
         let survey = survey_space(store, bucket, space, row, times.requested_at, seeks_orphans);
-        // After a failure or a pause the space is scrubbed, which shows whether one object or the whole
-        // bucket fails.
+        // If the survey fails or is paused, scrub the space in full. The scrub shows whether one
+        // object or the whole bucket is failing.
         let Some(Ok(survey)) = self.pause.unless_paused(survey).await else {
             return Ok(Some(Checked::default()));
         };
@@ -349,7 +365,8 @@ impl Scrubber {
         if cursor.position() == ScrubPosition::Metadata
             && store.pending_metadata_backup(&space).await?.is_some()
         {
-            // A backup that is merely pending is no damage. If the job fails, the scrub reports that.
+            // Write the pending metadata backup first, so that it is not mistaken for damage. If the
+            // write fails, the scrub reports the outdated backup.
             queues.metadata.spaces().run_now(space).await;
         }
         let throttle = ScrubThrottle {
@@ -406,7 +423,7 @@ impl Scrubber {
         } else {
             repairer.count(Outcome::Intact);
         }
-        // A request may have arrived during the last slice.
+        // Scrub again if a request to scrub everything arrived during the last slice.
         let is_superseded = started_at <= self.times().await?.requested_at;
         Ok(if is_superseded {
             Next::Continue

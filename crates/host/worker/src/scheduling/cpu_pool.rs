@@ -18,7 +18,8 @@ use crate::metrics::WorkerMetrics;
 
 type Task = Box<dyn FnOnce() + Send>;
 
-/// A fixed set of threads. After the pool is dropped they finish the queue and exit.
+/// A fixed set of threads for CPU-bound tasks. After the pool is dropped, the threads finish the
+/// queued tasks and exit.
 pub(crate) struct CpuPool {
     queue: Arc<Queue>,
     queued: IntGauge,
@@ -75,8 +76,9 @@ impl CpuPool {
         self.index.clone()
     }
 
-    /// Queues `work`, estimated to take `micros`, without waiting to be polled. The result is
-    /// `None` if it panics. Dropping the future cancels work that has not started.
+    /// Queues `work` at once, without waiting for the future to be polled. `micros` is its estimated
+    /// duration. The future resolves to `None` if `work` panics. Dropping the future cancels the work
+    /// unless it has started.
     pub(crate) fn run<T, F>(
         &self,
         from: Submitter,

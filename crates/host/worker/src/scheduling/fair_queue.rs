@@ -36,13 +36,15 @@ impl Submitter {
     }
 }
 
-/// Costs may be in any one unit. An item costs at least 1.
+/// A queue that shares service fairly between submitters, according to the cost of their items. Costs
+/// may be in any unit that all items share, and an item costs at least 1.
 #[derive(Debug)]
 pub(crate) struct FairQueue<T> {
     lanes: FairScheduler<Lane>,
     index: PayerIndex,
     payers: BTreeMap<Lane, FairScheduler<PayerId>>,
-    /// The remaining maps keep no empty entries.
+    /// The spaces with waiting items, by lane and payer. This map and the two below keep no empty
+    /// entries.
     spaces: HashMap<(Lane, PayerId), FairScheduler<ContentId>>,
     peers: HashMap<(Lane, ContentId), PeerScheduler>,
     waiting: HashMap<Submitter, VecDeque<(T, u64)>>,
@@ -60,7 +62,7 @@ impl<T> FairQueue<T> {
         }
     }
 
-    /// Items of one submitter keep their order.
+    /// Adds an item. Items from the same submitter are popped in the order in which they were pushed.
     pub(crate) fn push(&mut self, from: Submitter, item: T, cost: u64) {
         let Submitter {
             lane,

@@ -13,17 +13,17 @@ pub(crate) struct FairSemaphore(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
-    /// Zero while there are waiters.
+    /// The number of available permits, which is zero while there are waiters.
     free: usize,
     waiters: FairQueue<oneshot::Sender<Permit>>,
 }
 
-/// Released on drop.
+/// A permit of a [`FairSemaphore`]. Dropping it passes it to the next waiter.
 #[derive(Debug)]
 pub(crate) struct Permit(Option<FairSemaphore>);
 
 impl FairSemaphore {
-    /// A semaphore with at least one permit.
+    /// Creates a semaphore with `permits` permits, but at least one.
     pub(crate) fn new(permits: usize, index: PayerIndex) -> FairSemaphore {
         FairSemaphore(Arc::new(Mutex::new(State {
             free: permits.max(1),
@@ -42,7 +42,7 @@ impl FairSemaphore {
             }
             state.waiters.push(from, sender, cost as u64);
         }
-        // A sender is never dropped unused.
+        // Receiving cannot fail, because a queued sender is only ever removed to send it a permit.
         permit.await.unwrap_or(Permit(None))
     }
 }
@@ -61,7 +61,7 @@ impl Drop for Permit {
             drop(state);
             match waiter.send(Permit(Some(semaphore.clone()))) {
                 Ok(()) => return,
-                // The waiter was cancelled.
+                // The waiter was cancelled. Disarm the returned permit and try the next waiter.
                 Err(mut unused) => unused.0 = None,
             }
         }

@@ -7,7 +7,8 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
 
-/// A hash of a payer's id. Every worker computes the same one.
+/// A short hash of a payer's subscription id. Every worker computes the same value for the same
+/// payer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct PayerId(pub(crate) u64);
 
@@ -21,7 +22,8 @@ impl PayerId {
     }
 }
 
-/// Each space's payer, and the number of its entries. Clones share the index.
+/// Maps each open space to its payer, together with the number of [`IndexEntry`] guards that keep the
+/// space in the index. Clones share the index.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PayerIndex(Arc<Mutex<HashMap<ContentId, (PayerId, usize)>>>);
 
@@ -29,13 +31,14 @@ pub(crate) struct PayerIndex(Arc<Mutex<HashMap<ContentId, (PayerId, usize)>>>);
 pub(crate) struct IndexEntry(PayerIndex, ContentId);
 
 impl PayerIndex {
-    /// A space that is in the index already keeps its payer.
+    /// Adds a space to the index until the returned entry is dropped. If the space is already in the
+    /// index, it keeps its existing payer.
     pub(crate) fn insert(&self, space: ContentId, payer: PayerId) -> IndexEntry {
         self.0.lock().entry(space).or_insert((payer, 0)).1 += 1;
         IndexEntry(self.clone(), space)
     }
 
-    /// A space that is not in the index is its own payer.
+    /// Returns the payer of a space. A space that is not in the index counts as its own payer.
     pub(super) fn payer_of(&self, space: ContentId) -> PayerId {
         let found = self.0.lock().get(&space).map(|(payer, _)| *payer);
         found.unwrap_or_else(|| PayerId::of(&SubscriptionId::Space(space)))

@@ -1,13 +1,14 @@
 //! The target assignment of shards to workers: rendezvous hashing with bounded load.
 //!
-//! Every worker computes it independently, so **it must not change between releases**. Workers that
-//! disagree leave shards unowned.
+//! Every worker computes the assignment independently, so **the algorithm must not change between
+//! releases**. Workers that disagree leave shards unowned.
 
 use minca_record::hash::sha256;
 use store::Holder;
 
-/// The target owner of each shard, by shard number; all `None` without workers. Shard counts differ
-/// by at most one, and the order of `workers` is irrelevant.
+/// Returns the target owner of each shard, indexed by shard number. All entries are `None` if
+/// `workers` is empty. The workers' shard counts differ by at most one, and the order of `workers`
+/// does not affect the result.
 pub(super) fn assign(shards: u32, workers: &[Holder]) -> Vec<Option<Holder>> {
     let mut owners = vec![None; shards as usize];
     let Some(share) = owners.len().checked_div(workers.len()) else {

@@ -26,18 +26,21 @@ use super::table::LeaseTable;
 use crate::database::StoreMonitor;
 use crate::metrics::WorkerMetrics;
 
-/// Limits how many peers redial at once.
+/// The most shards that are handed over at once, which limits how many peers reconnect at the same
+/// time.
 const MAX_CONCURRENT_HANDOVERS: usize = 4;
 /// How long a handover waits for commits in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// The fallback for lost notifications.
+/// How often the cluster's state is polled, in case a notification is lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Replaces [`POLL_INTERVAL`] while shards are moving.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Added to a lease's remaining time, which the database rounds.
+/// How long after a lease's expected expiry the next round starts. The margin is needed because the
+/// database rounds the remaining time.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// Longer than the default lease, in case the successor has crashed.
+/// How long a stopping worker tries to hand over its shards. It is longer than the default lease, so
+/// that a successor that has crashed can expire in time.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A stopping worker gives up after failing to reach the database for this long.
 const LEAVE_RETRY_PERIOD: Duration = Duration::from_secs(2);
@@ -49,13 +52,15 @@ pub(super) struct Balancer {
     heartbeat: Arc<Heartbeat>,
     id: Holder,
     listener: Listener,
-    /// The workers that shards were assigned to in the last round. Expired ones come first, which
-    /// reserves the leader lease for them during the grace period.
+    /// The workers that shards were assigned to in the last round. Workers whose registration expired
+    /// in a suspected database outage come first, which reserves the leader lease for them during the
+    /// grace period.
     members: Vec<Holder>,
     health: Health,
     handovers: FuturesUnordered<BoxFuture<'static, ()>>,
     is_leaving: bool,
-    /// The last logged number of shards, and leadership.
+    /// The number of shards that this worker owned, and whether it was the leader, when its
+    /// assignment was last logged.
     logged: Option<(usize, bool)>,
     unowned_shards: IntGauge,
     handover_duration: Histogram,
@@ -63,7 +68,7 @@ pub(super) struct Balancer {
 
 /// The result of one round.
 pub(super) struct Round {
-    /// Every shard has an owner, and this worker has none to hand over.
+    /// Whether every shard has an owner and no shard is moving to or from this worker.
     is_settled: bool,
     next_in: Duration,
 }
@@ -94,12 +99,13 @@ impl Balancer {
         }
     }
 
-    /// Why this worker is unhealthy, while it is.
+    /// Returns a receiver of the reason why this worker is unhealthy. The value is `None` while it is
+    /// healthy.
     pub(super) fn unhealthy_cause(&self) -> watch::Receiver<Option<String>> {
         self.health.cause()
     }
 
-    /// Cancel-safe.
+    /// Runs balancing rounds forever. Cancel-safe.
     pub(super) async fn run(&mut self) -> Infallible {
         loop {
             let round = self.timed_round().await;
@@ -107,9 +113,12 @@ impl Balancer {
         }
     }
 
-    /// Marks this worker as draining and hands its shards over. Without a successor it keeps them
-    /// and also acquires the free ones, so that its final flush covers the shards it released to a
-    /// worker that then stopped too. Returns whether every shard has an owner.
+    /// Marks this worker as draining and hands its shards over. Returns whether every shard has an
+    /// owner.
+    ///
+    /// If no other worker can take over, this worker keeps its shards and also acquires the free
+    /// ones. Its final flush then covers any shards that it had released to a worker that has since
+    /// stopped.
     pub(super) async fn leave(&mut self) -> bool {
         self.is_leaving = true;
         let rounds = async {
@@ -141,7 +150,8 @@ impl Balancer {
         }
     }
 
-    /// Returns `None` after a failure, which the store middleware logs.
+    /// Runs one round with a timeout. Returns `None` if the round failed; the store monitor logs the
+    /// error.
     async fn timed_round(&mut self) -> Option<Round> {
         let monitor = Arc::clone(&self.monitor);
         let limit = self.table.ttl() / 3;
@@ -183,7 +193,7 @@ impl Balancer {
             next_in: FAST_POLL_INTERVAL,
         };
         let Some(status) = snapshot.worker(self.id) else {
-            // The next heartbeat registers this worker again.
+            // This worker's registration has expired. The next heartbeat registers it again.
             return Ok(unsettled);
         };
         if self.is_leaving && !status.is_draining {
@@ -209,13 +219,15 @@ impl Balancer {
             return Ok(unsettled);
         }
         self.log_change();
-        // Expiry sends no notification.
+        // No notification is sent when a lease or a registration expires, so schedule the next round
+        // for the earliest expiry.
         let leases = snapshot.shards.iter().flatten().chain(&snapshot.leader);
         let workers = snapshot.workers.iter().map(|worker| worker.expires_in);
         let expiries = leases.map(|lease| lease.expires_in).chain(workers);
         Ok(Round {
             is_settled: true,
-            // The rank depends on frequent observations.
+            // Run at least three rounds per lease, because this worker's rank is decided from
+            // frequent observations.
             next_in: expiries.fold(self.table.ttl() / 3, Duration::min) + EXPIRY_MARGIN,
         })
     }
@@ -229,14 +241,17 @@ impl Balancer {
         }
     }
 
-    /// After a database outage every registration has expired. The first worker to reconnect keeps
+    /// Updates the list of workers that shards are assigned to.
+    ///
+    /// After a database outage, every registration has expired. The first worker to reconnect keeps
     /// the others as members for a grace period instead of taking their shards.
     fn update_members(&mut self, snapshot: &ClusterSnapshot) {
         let keeps_expired = self.heartbeat.suspects_outage();
         let previous = self.members.clone();
         self.members
             .retain(|id| keeps_expired && snapshot.worker(*id).is_none());
-        // The expired workers may have a better rank than the best of the others.
+        // While expired workers are kept as members, add only healthy workers. The expired workers
+        // may have a better rank than any registered worker.
         let is_complete = self.members.is_empty();
         let active = snapshot.workers.iter().filter(|worker| {
             let was_member = previous.contains(&worker.info.id);
@@ -247,7 +262,7 @@ impl Balancer {
 
     fn plan(&self, snapshot: &ClusterSnapshot) -> Plan {
         let holder_for = |shard| snapshot.lease(shard).map(|status| status.lease.holder);
-        // The leader stays until it drains or expires.
+        // The current leader keeps the leader lease until it drains or its registration expires.
         let leader = holder_for(Shard::LEADER).filter(|id| self.members.contains(id));
         let leader = leader.or(self.members.first().copied());
         let shards = (0..)
@@ -258,7 +273,8 @@ impl Balancer {
             .chain(shards)
             .map(|(shard, target)| (shard, target.unwrap_or(self.id)))
             .collect();
-        // A worker that has not picked up its free shards gets no more: it may have crashed.
+        // Hand no further shards to a worker that has not yet acquired the free shards assigned to
+        // it, because it may have crashed.
         let free = targets
             .iter()
             .filter(|(shard, _)| holder_for(*shard).is_none());
@@ -282,7 +298,8 @@ impl Balancer {
                     let is_worker = snapshot.worker(lease.holder).is_some();
                     plan.is_moving |= is_wanted && is_worker && !self.members.is_empty();
                 }
-                // Free, drained, or acquired by a request whose reply was lost.
+                // This worker is not using the shard. The lease is free, or is still this worker's in
+                // the database because the shard was drained or the reply to an acquisition was lost.
                 (None, unused) => {
                     plan.is_moving |= is_wanted || unused.is_some();
                     plan.release.extend(unused);

@@ -11,13 +11,16 @@ use tokio::time::Duration;
 
 use super::hysteresis::Hysteresis;
 
-/// The longest wait of a worker that keeps relapsing, in lease periods.
+/// The longest time for which a worker with a recurring fault stays out of service after the fault
+/// ends, in lease periods.
 const MAX_WAIT_PERIODS: u32 = 32;
 
 pub(super) struct Health {
-    /// One entry for each rank that a fault leads to, from best to worst.
+    /// The state of each kind of fault, with the rank that it gives the worker, from the best rank to
+    /// the worst.
     faults: [(Rank, Hysteresis); 2],
-    /// Until the worker has been healthy once, its rank follows its faults without a delay.
+    /// Whether the worker has never been healthy. A new worker's rank follows its faults without a
+    /// delay.
     is_new: bool,
     cause: watch::Sender<Option<String>>,
     gauge: IntGauge,
@@ -35,17 +38,20 @@ impl Health {
         }
     }
 
-    /// Why the worker takes no shards, while that is so.
+    /// Returns a receiver of the reason why the worker takes no shards. The value is `None` while it
+    /// takes shards.
     pub(super) fn cause(&self) -> watch::Receiver<Option<String>> {
         self.cause.subscribe()
     }
 
-    /// Records that other workers took this one's leases, so it alone had stopped serving.
+    /// Records that other workers took over this worker's leases. That shows a fault of this worker
+    /// alone, so it leaves service at once.
     pub(super) fn record_takeover(&mut self) {
         self.faults[1].1.leave();
     }
 
-    /// The rank that the worker `own` should publish.
+    /// Updates the fault states from `snapshot`, and returns the rank that this worker should
+    /// publish. `own` is this worker's entry in the snapshot.
     pub(super) fn decide(&mut self, snapshot: &ClusterSnapshot, own: &WorkerStatus) -> Rank {
         let fault = snapshot.worker_fault(own.info.id);
         let current = fault.as_ref().map_or(Rank::Healthy, |(rank, _)| *rank);
@@ -57,7 +63,8 @@ impl Health {
         let faults: Vec<_> = others()
             .map(|it| (it.info.id, snapshot.worker_fault(it.info.id)))
             .collect();
-        // Without a front-end, nothing shows whether a link has recovered.
+        // Only front-ends report whether a worker's link works. While there is none, a worker that is
+        // out of service for that fault stays out.
         let is_unobserved = !snapshot.processes.is_empty() && snapshot.fronts().next().is_none();
         for (rank, state) in &mut self.faults {
             let is_pending = is_unobserved && *rank == Rank::NoSync && state.is_out();
@@ -66,7 +73,8 @@ impl Health {
                 .iter()
                 .all(|(id, fault)| snapshot.proven_rank(*id, fault.clone()) >= *rank);
             state.observe(has_fault || is_pending, is_shared);
-            // A worker that starts during an outage of the bucket is as good as the others.
+            // If every other worker has a fault too, the bucket is probably down, and a new worker
+            // without the bucket is no worse than they are.
             let is_outage =
                 *rank == Rank::NoBucket && faults.iter().all(|(_, fault)| fault.is_some());
             if has_fault && self.is_new && !is_outage {
@@ -106,7 +114,7 @@ mod tests {
 
     const PERIOD: Duration = Duration::from_secs(15);
 
-    /// Workers that decide once a second, and front-ends.
+    /// A simulated cluster of front-ends and workers. Each worker decides its rank once a second.
     struct Cluster {
         snapshot: ClusterSnapshot,
         workers: Vec<Health>,

@@ -10,7 +10,8 @@ use tokio::time::{Duration, Instant, sleep_until};
 use super::table::LeaseTable;
 use crate::database::StoreMonitor;
 
-/// Short, because paused spaces wait for the renewal.
+/// How soon a failed heartbeat is retried. It is short, because spaces with a paused lease wait for
+/// the renewal.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Heartbeat {
@@ -25,7 +26,7 @@ pub(super) struct Heartbeat {
 struct History {
     /// When the last successful heartbeat was sent.
     last_success: Instant,
-    /// When every other worker should have reconnected after an outage.
+    /// The time by which every other worker should have reconnected after a database outage.
     grace_until: Instant,
     has_lost_leases: bool,
 }
@@ -91,7 +92,8 @@ impl Heartbeat {
         let mut history = self.history.lock();
         if lost > 0 {
             history.has_lost_leases = true;
-            // The other workers could reach the database, so they need no grace period.
+            // Start no grace period: the workers that took over the leases could reach the database,
+            // so there was no outage.
             tracing::warn!(
                 leases = lost,
                 "leases expired and were taken over by another process"
@@ -108,7 +110,8 @@ impl Heartbeat {
         std::mem::take(&mut self.history.lock().has_lost_leases)
     }
 
-    /// Whether a database outage, rather than a crash, may be why other workers have expired.
+    /// Whether the database was recently unreachable. If so, other workers' registrations may have
+    /// expired because of the outage and not because they crashed.
     pub(super) fn suspects_outage(&self) -> bool {
         let history = self.history.lock();
         history.last_success.elapsed() > self.table.ttl() / 2

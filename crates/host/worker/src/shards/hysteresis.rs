@@ -2,21 +2,23 @@
 
 use tokio::time::{Duration, Instant};
 
-/// Time without the fault cancels this fraction of the time with it. A fault that is present more than a
-/// fifth of the time therefore adds up.
+/// The accumulated time with the fault shrinks by the time without the fault, divided by this number.
+/// The total therefore grows if the fault is present more than a fifth of the time.
 const DECAY_DIVISOR: u32 = 4;
 
-/// A fault within this many waits of a return is a relapse.
+/// Leaving service again counts as a relapse if it happens within this multiple of the current wait
+/// after returning to service.
 const RELAPSE_WAITS: u32 = 4;
 
-/// Whether a process is out of service because of one kind of fault.
+/// Decides whether a process is out of service because of one kind of fault, and keeps that decision
+/// stable when the fault comes and goes.
 #[derive(Debug)]
 pub struct Hysteresis {
     period: Duration,
     max_wait: Duration,
-    /// How long the fault must be absent for a return.
+    /// How long the fault must be absent before the process returns to service.
     wait: Duration,
-    /// The recent time with the fault.
+    /// The accumulated time with the fault, which decays while the fault is absent.
     total: Duration,
     observed_at: Option<Instant>,
     /// While out of service, when the fault was last seen.
@@ -25,8 +27,9 @@ pub struct Hysteresis {
 }
 
 impl Hysteresis {
-    /// A process in service. It leaves once its time with the fault adds up to `period`, and returns
-    /// after as long without it. Each relapse doubles that wait, up to `max_wait`.
+    /// Creates the state of a process that is in service. The process leaves service once its time
+    /// with the fault adds up to `period`, and returns after `period` without the fault. Each relapse
+    /// doubles the wait before returning, up to `max_wait`.
     pub fn new(period: Duration, max_wait: Duration) -> Hysteresis {
         Hysteresis {
             period,
@@ -44,11 +47,12 @@ impl Hysteresis {
         self.failed_at.is_some()
     }
 
-    /// Records whether the process has had the fault since the previous call. A fault that `is_shared`
-    /// with all others takes no process out of service, but keeps it out.
+    /// Records whether the process has had the fault since the previous call, and updates the
+    /// decision.
     pub fn observe(&mut self, has_fault: bool, is_shared: bool) {
         let now = Instant::now();
-        // A gap between observations shows nothing about the fault.
+        // Ignore a gap of `period` or more between observations, because it is unknown whether the
+        // fault was present during the gap.
         let elapsed = self.observed_at.replace(now).map(|at| now - at);
         let elapsed = elapsed.filter(|it| *it < self.period).unwrap_or_default();
         match self.failed_at {
@@ -80,7 +84,7 @@ impl Hysteresis {
         self.total = Duration::ZERO;
     }
 
-    /// Returns the process to service without a wait. Call it when no other process serves better.
+    /// Returns the process to service without a wait. Call this when no other process serves better.
     pub fn end_wait(&mut self) {
         self.failed_at = None;
     }

@@ -10,23 +10,26 @@ use store::{Lease, Shard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A lease is *valid* until it expires by this process's clock. After that it is *paused*: nothing
-/// is read or written under it, but it resumes if it is renewed before another worker takes over.
+/// A snapshot of this worker's leases.
+///
+/// A lease is *valid* until it expires by this process's clock. After that it is *paused*: nothing is
+/// read or written under it, but it resumes if it is renewed before another worker takes over.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leases {
-    /// Includes [`Shard::LEADER`].
+    /// The lease of each shard that this worker holds, including the leader lease under
+    /// [`Shard::LEADER`].
     pub(super) entries: BTreeMap<Shard, Entry>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) lease: Lease,
-    /// When it was acquired or last resumed.
+    /// When the lease was acquired or last resumed.
     pub(super) valid_since: Instant,
-    /// Measured from before the request was sent, so it is never later than the expiry in the
-    /// database.
+    /// When the lease expires by this process's clock. It is measured from before the renewal request
+    /// was sent, so it is never later than the expiry in the database.
     pub(super) valid_until: Instant,
-    /// Each of the shard's open spaces holds one receiver.
+    /// Tells the shard's open spaces when to close. Each open space holds one receiver.
     pub(super) phase: watch::Sender<Phase>,
 }
 
@@ -65,12 +68,12 @@ impl Leases {
         Some(self.entries.get(&shard)?.valid_since)
     }
 
-    /// Whether this term's lease is valid.
+    /// Whether this worker holds `lease`, with the same term, and the lease is valid.
     pub(crate) fn is_valid(&self, lease: &Lease) -> bool {
         self.valid_lease(lease.shard) == Some(*lease)
     }
 
-    /// Whether this term's lease is valid or paused.
+    /// Whether this worker still holds `lease`, with the same term. The lease may be paused.
     pub(crate) fn contains(&self, lease: &Lease) -> bool {
         let entry = self.entries.get(&lease.shard);
         entry.is_some_and(|entry| entry.lease == *lease)
@@ -115,7 +118,7 @@ impl LeaseWatch {
         LeaseWatch { leases, shard_of }
     }
 
-    /// Holds a read lock. Clone the result to keep it across an `await`.
+    /// Returns the current leases under a read lock. Clone them to keep them across an `await`.
     pub(crate) fn current(&self) -> watch::Ref<'_, Leases> {
         self.leases.borrow()
     }
@@ -142,7 +145,8 @@ impl LeaseWatch {
         entry.is_some_and(Entry::is_admitting)
     }
 
-    /// A guard for opening the space, if [`LeaseWatch::is_admitting`].
+    /// Returns the guard that a space must hold while it is open, or `None` if the space's shard is
+    /// not admitting peers.
     pub(crate) fn guard(&self, space: &ContentId) -> Option<ShardGuard> {
         let leases = self.current();
         let entry = leases.entries.get(&(self.shard_of)(space))?;
@@ -189,7 +193,8 @@ impl LeaseWatch {
     }
 }
 
-/// Held by an open space. A handover waits, up to a timeout, until the shard's guards are dropped.
+/// Ties an open space to its shard's lease, and tells the space when to close. A handover waits, up
+/// to a timeout, until all of the shard's guards are dropped.
 pub(crate) struct ShardGuard {
     lease: Lease,
     phase: watch::Receiver<Phase>,
@@ -227,7 +232,8 @@ mod tests {
 
     use super::*;
 
-    /// The state just after SIGCONT: time has passed, but the heartbeat has not run yet.
+    /// Simulates a process that was frozen and has just resumed: time has passed, but the heartbeat
+    /// has not run yet.
     #[tokio::test(start_paused = true)]
     async fn expiry_by_the_clock_alone_stops_admissions_reads_and_jobs() {
         let shard = Shard(0);

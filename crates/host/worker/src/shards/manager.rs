@@ -13,7 +13,7 @@ use super::table::LeaseTable;
 use crate::database::StoreMonitor;
 use crate::metrics::WorkerMetrics;
 
-/// Bounds each step of a shutdown that waits for the database.
+/// The timeout for each shutdown step that waits for the database.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The steps that a stopping worker runs, in this order, while its leases are still being renewed.
@@ -32,7 +32,8 @@ pub(crate) trait ShutdownSteps: Send + Sync + 'static {
     fn stop_backups(&self) -> impl Future<Output = ()> + Send;
 }
 
-/// A handle to the task. Dropping it releases the leases without a handover or flush.
+/// A handle to the task that acquires, renews and releases this worker's leases. Dropping the handle
+/// releases the leases without a handover or a flush.
 pub(crate) struct LeaseManager<S> {
     stop: mpsc::Sender<(S, oneshot::Sender<bool>)>,
     heartbeat: Arc<Heartbeat>,
@@ -41,8 +42,8 @@ pub(crate) struct LeaseManager<S> {
 }
 
 impl<S: ShutdownSteps> LeaseManager<S> {
-    /// Registers `worker` and acquires those of its shards that are free. Each heartbeat reports
-    /// the result of `load`.
+    /// Registers `worker`, acquires the free shards that are assigned to it, and starts the task.
+    /// Each heartbeat reports the result of `load`.
     pub(crate) async fn start(
         store: Arc<Store>,
         monitor: Arc<StoreMonitor>,
@@ -63,7 +64,8 @@ impl<S: ShutdownSteps> LeaseManager<S> {
             id,
             metrics,
         );
-        // A restart within one process reuses the id, and may have failed to deregister.
+        // Clear the draining flag. A worker that restarts within one process reuses its id, and its
+        // previous run may have failed to deregister.
         store.set_draining(id, false).await?;
         heartbeat.send().await?;
         if let Err(error) = balancer.round().await {
@@ -92,7 +94,8 @@ impl<S: ShutdownSteps> LeaseManager<S> {
                 stopped = serve => stopped,
             };
             heartbeat.deregister(STEP_TIMEOUT).await;
-            // The caller may reopen the store as soon as it has the reply.
+            // Drop the store's handles before replying, because the caller may reopen the store as
+            // soon as it has the reply.
             drop((balancer, heartbeat, table));
             if let Some((reply, is_clean)) = stopped {
                 let _ = reply.send(is_clean);
@@ -101,7 +104,8 @@ impl<S: ShutdownSteps> LeaseManager<S> {
         Ok(manager)
     }
 
-    /// See [`crate::Worker::stop`].
+    /// Hands over or flushes the shards, and deregisters the worker. Returns whether every shard was
+    /// taken over or completely flushed. See [`crate::Worker::stop`].
     pub(crate) async fn stop(&self, steps: S) -> bool {
         let (reply, is_clean) = oneshot::channel();
         let _ = self.stop.send((steps, reply)).await;
@@ -126,7 +130,8 @@ impl<S: ShutdownSteps> LeaseManager<S> {
     }
 }
 
-/// Returns whether every shard was either taken over or completely flushed.
+/// Hands the shards over to other workers, and flushes any shard that none of them takes. Returns
+/// whether every shard was either taken over or completely flushed.
 async fn hand_over_or_flush(
     table: &LeaseTable,
     balancer: &mut Balancer,
@@ -144,7 +149,8 @@ async fn hand_over_or_flush(
             is_flushed = steps.flush() => return is_flushed && is_settled,
             () = balancer.wait_for_successor(), if is_settled => {}
         }
-        // The next round releases the leases. If the successor stops too, they come back.
+        // A successor has registered, so stop using the leases; the next round releases them in the
+        // database. If the successor stops too, this worker acquires them again.
         for lease in table.all() {
             table.remove(&lease, "released");
         }

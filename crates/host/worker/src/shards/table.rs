@@ -13,8 +13,8 @@ use tokio::time::{Duration, Instant, timeout};
 use super::leases::{Entry, LeaseWatch, Leases, Phase};
 use crate::metrics::WorkerMetrics;
 
-/// Peers of a paused shard stay connected for this many lease durations: by default, they outlast a
-/// database outage of one minute.
+/// How long peers stay connected to a shard whose lease is paused, in lease durations. With the
+/// default lease, peers stay connected through a database outage of one minute.
 const MAX_PAUSE_LEASES: u32 = 5;
 
 /// The leases that this worker holds.
@@ -111,7 +111,8 @@ impl LeaseTable {
         }
     }
 
-    /// Pauses the leases that expire within `margin`, and closes the spaces of long-paused ones.
+    /// Pauses the leases that expire within `margin`. Also closes the spaces of any shard whose lease
+    /// has been paused for longer than [`MAX_PAUSE_LEASES`] lease durations.
     pub(super) fn pause_expiring(&self, margin: Duration) {
         let now = Instant::now();
         let mut paused = 0;
@@ -157,7 +158,8 @@ impl LeaseTable {
         }
     }
 
-    /// Stops using a lease and counts it as `event`. False if it was already removed.
+    /// Removes a lease from the table, closes the shard's spaces, and counts `event` in the lease
+    /// metric. Returns false if the lease was already removed.
     pub(super) fn remove(&self, lease: &Lease, event: &str) -> bool {
         let Some(entry) = self.get(lease.shard).filter(|entry| entry.lease == *lease) else {
             return false;
@@ -168,7 +170,8 @@ impl LeaseTable {
         true
     }
 
-    /// `change` returns whether to wake the readers.
+    /// Applies `change` to the table, and updates the gauges and the leader lease. `change` returns
+    /// whether to wake the tasks that watch the table.
     fn update(&self, change: impl FnOnce(&mut BTreeMap<Shard, Entry>) -> bool) {
         self.leases
             .send_if_modified(|leases| change(&mut leases.entries));

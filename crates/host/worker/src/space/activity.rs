@@ -5,7 +5,8 @@ use tokio::time::{Duration, Instant};
 
 use crate::accounts::{MemoryShare, Pressure, Usage};
 
-/// Estimated memory overhead of a space's task and of each connection.
+/// The estimated memory overhead of a space's task, in bytes. [`CONNECTION_BYTES`] is added for each
+/// connection.
 const TASK_BYTES: usize = 16 << 10;
 const CONNECTION_BYTES: usize = 4 << 10;
 
@@ -70,7 +71,8 @@ impl Activity {
         self.last_active = self.clock.now();
     }
 
-    /// Call after each event. Reports memory usage if a report is due.
+    /// Updates the idle timer, and reports memory usage if a report is due. Call this after each
+    /// engine event.
     pub(super) fn update(&mut self, engine: &Engine, is_idle: bool) {
         let has_changed = is_idle != self.idle_since.is_some();
         if has_changed {
@@ -102,7 +104,8 @@ impl Activity {
         self.memory.pressure().await
     }
 
-    /// Counts a response to memory pressure: `evict`, `disconnect` or `shrink`.
+    /// Increments the metric of responses to memory pressure. `action` is `evict`, `disconnect` or
+    /// `shrink`.
     pub(super) fn count_reclaim(&self, action: &str) {
         self.memory.count_reclaim(action);
     }

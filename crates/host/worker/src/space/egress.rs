@@ -1,5 +1,5 @@
-//! Charges a space's output to its payers. Beyond their allowance, it holds each connection's
-//! messages, in order, until the minimum rate admits them.
+//! Charges a space's outgoing messages to its payers. Once their allowance is used up, each
+//! connection's messages are held, in order, until the minimum rate admits them.
 //!
 //! Only small messages wait here. Versions and files are paid for before they are read, and the engine
 //! stops answering a slowed peer whose messages pile up.
@@ -13,14 +13,15 @@ use link::{ConnectionId, ToFront};
 
 use crate::accounts::{PeerMeter, SpaceAccount, Urgency};
 
-/// The output to one connection.
+/// The meter and the held messages of one connection.
 struct Output {
     meter: Arc<PeerMeter>,
-    /// With their sizes. While there are any, a payment for them is in progress.
+    /// The messages that wait for the minimum rate, each with its size in bytes. While this queue is
+    /// not empty, a payment for its messages is in progress.
     held: VecDeque<(ToFront, u64)>,
 }
 
-/// The output of one space.
+/// Meters the outgoing messages of one space, and holds those that must wait for the minimum rate.
 pub(super) struct Egress {
     account: Arc<SpaceAccount>,
     outputs: HashMap<ConnectionId, Output>,
@@ -42,19 +43,21 @@ impl Egress {
         self.outputs.insert(connection, Output { meter, held });
     }
 
-    /// Drops a connection's held messages, and ends the waits on its behalf.
+    /// Drops a closed connection's held messages, and ends its waits for the minimum rate.
     pub(super) fn remove(&mut self, connection: ConnectionId) {
         if let Some(output) = self.outputs.remove(&connection) {
             output.meter.close();
         }
     }
 
-    /// `None` if the connection has closed.
+    /// Returns the connection's meter, or `None` if the connection has closed.
     pub(super) fn meter(&self, connection: ConnectionId) -> Option<&Arc<PeerMeter>> {
         Some(&self.outputs.get(&connection)?.meter)
     }
 
-    /// Returns a message of `bytes` bytes if it may be sent now.
+    /// Charges a message of `bytes` bytes, and returns the message if it may be sent now. Otherwise
+    /// the message is held until [`Egress::released`] returns it, or dropped if the connection has
+    /// closed.
     pub(super) fn pass(
         &mut self,
         connection: ConnectionId,
@@ -91,7 +94,8 @@ impl Egress {
 }
 
 impl Output {
-    /// Pays for the held messages.
+    /// Returns a future that waits until the minimum rate has admitted the held messages, and
+    /// resolves to `connection`.
     fn pay(&self, connection: ConnectionId) -> BoxFuture<'static, ConnectionId> {
         let meter = Arc::clone(&self.meter);
         let bytes: u64 = self.held.iter().map(|(_, bytes)| bytes).sum();

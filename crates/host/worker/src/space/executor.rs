@@ -28,8 +28,9 @@ use crate::scheduling::Submitter;
 use crate::shards::LeaseWatch;
 use crate::verify::{NoteVerifier, VersionVerifier};
 
-/// The store returns a collection's name with each of its versions, and the protocol does not limit
-/// its length. A space with a name of more bytes than this shares no express group.
+/// A space with a collection name longer than this many bytes does not use the batcher's express
+/// lane. The store returns the name with each version, and the protocol does not limit its length, so
+/// such a space's queries may be expensive.
 const MAX_EXPRESS_NAME_BYTES: usize = 1 << 10;
 
 /// The process-wide components to which executors delegate.
@@ -68,7 +69,8 @@ pub(super) struct Executor {
     account: Arc<SpaceAccount>,
     files: FileEffects,
     in_flight: FuturesUnordered<BoxFuture<'static, Event>>,
-    /// The peers that count a file as kept only after asking about it.
+    /// The peers that consider a file kept only after they have asked the host about it. Their
+    /// versions may be stored even if the files do not fit.
     file_checkers: HashSet<PeerId>,
     passes: Passes,
     cost: Cost,
@@ -172,8 +174,9 @@ impl Executor {
         event
     }
 
-    /// Starts an asynchronous effect, or translates a synchronous one for the caller. `meter` is
-    /// that of the peer for which the effect reads versions or a file, unless the peer has left.
+    /// Starts an asynchronous effect, or returns the action that the caller must perform for a
+    /// synchronous effect. For an effect that reads versions or a file for a peer, `meter` is that
+    /// peer's meter, or `None` if the peer has left.
     pub(super) fn execute(
         &mut self,
         effect: Effect,
@@ -213,7 +216,8 @@ impl Executor {
                     drop(span);
                     let valid: Vec<_> = outcomes.results.iter().flatten().collect();
                     let room = if is_new && !valid.is_empty() {
-                        // Boxed, because its state is large and most messages are small.
+                        // Box the future, because it is large and would otherwise enlarge the future
+                        // of every verification.
                         Box::pin(account.admit(&valid, with_files, principal)).await
                     } else {
                         Room::All
@@ -328,14 +332,16 @@ impl Executor {
         }
     }
 
-    /// Adds `work` to the work in flight, which leaves no action for the caller.
+    /// Adds `work` to the effects in flight. Always returns `None`, so that [`Executor::execute`] can
+    /// return the result directly.
     fn start(&mut self, work: impl Future<Output = Event> + Send + 'static) -> Option<Action> {
         self.in_flight.push(Box::pin(work));
         None
     }
 
-    /// Withholds the result while the lease is not valid. The result could then contain a new
-    /// owner's commits, and this engine would not know which members that owner has removed.
+    /// Like [`Executor::start`], but holds back the result of `read` while the lease is not valid.
+    /// Such a result could contain a new owner's commits, and this engine would not know which
+    /// members that owner has removed.
     fn start_fenced(
         &mut self,
         read: impl Future<Output = Event> + Send + 'static,

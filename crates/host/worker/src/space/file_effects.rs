@@ -22,9 +22,10 @@ pub(super) struct FileEffects {
     downloads: HashMap<JobId, Arc<Mutex<Download>>>,
     uploads: SpaceUploads,
     budget: Arc<UploadBudget>,
-    /// Held until each part is uploaded.
+    /// The memory that is reserved for each file part. It is held until the part is uploaded.
     reservations: Arc<parking_lot::Mutex<HashMap<JobId, Reservation>>>,
-    /// Dropping one ends its reservation's wait for the minimum rate.
+    /// A guard for each memory reservation that was requested. Dropping the guard cancels the
+    /// reservation's wait for the minimum rate.
     waits: HashMap<JobId, DropGuard>,
 }
 
@@ -48,8 +49,8 @@ impl FileEffects {
         }
     }
 
-    /// Returns the future of the resulting event, if the effect has one. A download needs the
-    /// `meter` of its peer.
+    /// Starts a file effect. Returns the future of the resulting event, or `None` if the effect has
+    /// no result. An effect that opens a download needs the `meter` of its peer.
     pub(super) fn execute(
         &mut self,
         effect: FileEffect,
@@ -65,7 +66,8 @@ impl FileEffects {
                     .files_to_fetch(&space, after.as_ref(), max)
                     .await;
                 let quota = match &files {
-                    // Even an empty later page needs the quota, for the files already queued.
+                    // Read the quota even if a later page is empty: the engine needs it for the files
+                    // from earlier pages.
                     Ok(page) if after.is_some() || !page.files.is_empty() => {
                         let sizes: Vec<_> = page.files.iter().map(|it| it.file_ref.size).collect();
                         account.room_for_files(&sizes).await
@@ -104,7 +106,8 @@ impl FileEffects {
                 let released = CancellationToken::new();
                 self.waits.insert(job, released.clone().drop_guard());
                 Box::pin(async move {
-                    // Before the reservation, so that a slowed payer holds no memory while it waits.
+                    // Wait for the minimum rate before reserving memory, so that a slowed payer holds
+                    // no memory while it waits.
                     let wait = released.run_until_cancelled(account.wait_for_part(bytes as u64));
                     if wait.await.is_some()
                         && let Some(reservation) = budget.reserve(bytes, first_part).await
@@ -172,7 +175,8 @@ impl FileEffects {
         })
     }
 
-    /// The next frames of a download. `None` if it is closed.
+    /// Returns a future that reads the next frames of a download, or `None` if the download is
+    /// closed.
     fn read(&self, peer: PeerId, job: JobId) -> Option<BoxFuture<'static, FileEvent>> {
         let download = Arc::clone(self.downloads.get(&job)?);
         Some(Box::pin(async move {

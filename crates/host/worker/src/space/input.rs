@@ -6,7 +6,8 @@ use minca_record::did::Did;
 use store::HostingState;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-/// When the queue is full, connections wait, which applies backpressure to their sockets.
+/// The most inputs that can wait for a space's task. When the queue is full, connections wait, which
+/// applies backpressure to their sockets.
 const QUEUE_CAPACITY: usize = 64;
 
 /// The channel to a space's task.
@@ -18,17 +19,19 @@ pub(crate) fn channel() -> (mpsc::Sender<Input>, mpsc::Receiver<Input>) {
 #[derive(Debug)]
 pub(crate) enum Input {
     Join(AuthenticatedPeer),
-    /// `bytes` is the message's length on the wire.
+    /// A parsed message from a peer. `bytes` is its length on the wire.
     Message {
         connection: ConnectionId,
-        /// Boxed, because the channel of every open space allocates 32 inputs at a time.
+        /// The message is boxed to keep `Input` small, because the channel of every open space
+        /// allocates 32 inputs at a time.
         message: Box<PeerMessage>,
         bytes: usize,
         span: tracing::Span,
     },
-    /// Dropped once the connection's earlier messages are handled.
+    /// Pauses a connection. The space drops the barrier once it has handled the connection's earlier
+    /// messages.
     Barrier(ConnectionId, Barrier),
-    /// `bytes` were written to the socket.
+    /// The front-end has written `bytes` to the peer's socket, so the engine may send more.
     Credit {
         connection: ConnectionId,
         bytes: usize,
@@ -41,7 +44,8 @@ pub(crate) enum Input {
     Restore {
         done: oneshot::Sender<RestoreOutcome>,
     },
-    /// A job may have made files pending. An open space does not poll for that.
+    /// Makes the space look for pending files again, because a job may have changed them. An open
+    /// space does not poll for such changes.
     RescanFiles,
     /// Disconnects all peers and closes the space, if `cause` makes the task's state stale.
     Disconnect {
@@ -50,18 +54,19 @@ pub(crate) enum Input {
     },
 }
 
-/// A change to a space's database row.
+/// A change to a space's database row that may require disconnecting its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DisconnectCause {
     /// The bucket has versions that must be restored first.
     RestoreNeeded,
-    /// The space's read key is now this one.
+    /// The space's read key has changed to this value.
     ReadKey(Option<Did>),
-    /// The space's hosting state is now this one; `None` if the space is no longer hosted.
+    /// The space's hosting state has changed to this value. `None` means that the space is no longer
+    /// hosted.
     HostingState(Option<HostingState>),
 }
 
-/// How a restore request ended, unless it failed.
+/// The result of a restore request that did not fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RestoreOutcome {
     /// The space needs no restore any more.

@@ -2,7 +2,7 @@
 //!
 //! `opener` waits for a peer, loads the space and assembles its `task` from these parts:
 //!
-//! - `peers` admits and disconnects peers, and sends them what `egress` lets through.
+//! - `peers` admits and disconnects peers, and sends them messages, which `egress` meters.
 //! - `executor` runs the engine's asynchronous effects, through `storage` and `file_effects`.
 //! - `bucket_reader` restores the space and pulls other writers' segments.
 //! - `activity` tracks idleness and reports memory usage.

@@ -8,7 +8,8 @@ use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
 use store::{ChangeKind, HostingState, SpaceChange};
 
-/// The state of each open space; `None` while it is loading, and if it is not hosted.
+/// The hosting state that each open space's task uses. The state is `None` while the space is
+/// loading, and if the space is not hosted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenSpaces(Arc<Mutex<HashMap<ContentId, Option<HostingState>>>>);
 
@@ -32,7 +33,8 @@ impl Drop for Registration {
 }
 
 impl OpenSpaces {
-    /// Call before reading anything about the space.
+    /// Registers a space as loading. Call this before reading the space's state, so that no later
+    /// change to the state is missed.
     pub(super) fn register(&self, space: ContentId) -> Registration {
         self.0.lock().insert(space, None);
         Registration {
@@ -46,7 +48,7 @@ impl OpenSpaces {
         self.0.lock().values().flatten().count()
     }
 
-    /// Whether the space has a task that may predate the change.
+    /// Whether the changed space is open and its task may be using the state from before `change`.
     pub(crate) fn is_affected(&self, change: &SpaceChange) -> bool {
         self.0.lock().get(&change.space).is_some_and(|cached| {
             let is_current = cached

@@ -32,8 +32,8 @@ use crate::hosting::UserTracker;
 use crate::metrics::WorkerMetrics;
 use crate::shards::{LeaseWatch, ShardGuard};
 
-/// A load that takes longer than this starts again if the space's row changes, so that a suspension
-/// does not wait for it.
+/// Once loading a space has taken this long, a change to the space's row restarts the load. A
+/// suspension therefore need not wait for a long load to finish.
 const LONG_LOAD: Duration = Duration::from_secs(1);
 
 /// Opens and runs the spaces of a worker.
@@ -79,14 +79,16 @@ impl SpaceOpener {
         inputs: &mut mpsc::Receiver<Input>,
         to_front: LinkSender<ToFront>,
     ) {
-        // Boxed separately, so that a running space does not retain the opening future's memory.
+        // Box the two futures separately, so that a running space does not retain the memory of the
+        // future that opened it.
         let opened = Box::pin(self.open_on_demand(space, inputs, to_front)).await;
         if let Some((task, joining)) = opened {
             Box::pin(task.run(inputs, joining)).await;
         }
     }
 
-    /// Returns the task and the inputs that waited for it, or `None` if no peer needs the space.
+    /// Waits for a join or a restore request, and opens the space. Returns the space's task and the
+    /// inputs that waited for it, or `None` if nothing needs the space.
     async fn open_on_demand(
         &self,
         space: ContentId,
@@ -141,14 +143,16 @@ impl SpaceOpener {
             if bytes > config.max_space_bytes() {
                 return Err(Rejection::TooLarge.into());
             }
-            // A large reservation must not wait for all other spaces to close.
+            // Reserve extra memory for loading only up to half of the budget, so that a large space
+            // need not wait for all other spaces to close.
             let with_peak = bytes.saturating_add(HistoryLoader::peak_bytes(&measured.size));
             let reserved = with_peak.min(config.space_memory / 2).max(bytes);
             let mut memory = measured.account.request_memory(reserved);
             waiters
                 .wait_for(&mut memory, inputs, config.memory_wait_timeout)
                 .await?;
-            // Registered before the state is read, so that the task learns of every later change.
+            // Register the space before reading its state, so that the task learns of every later
+            // change.
             let registration = self.open_spaces.register(space);
             let loaded = tokio::select! {
                 biased;
@@ -278,7 +282,7 @@ impl Waiters {
     fn handle(&mut self, input: Input) {
         match input {
             join @ (Input::Join(_) | Input::Restore { .. }) => self.joining.push_back(join),
-            // The hosting state is loaded when the space opens.
+            // Nothing needs disconnecting: the space reads its current hosting state when it opens.
             Input::Disconnect { done, .. } => {
                 let _ = done.send(());
             }
@@ -287,12 +291,14 @@ impl Waiters {
             Input::Leave { connection } => self.joining.retain(
                 |input| !matches!(input, Input::Join(authenticated) if authenticated.connection == connection),
             ),
-            // These come from connections that are already closed.
+            // No peer has been admitted yet, so these inputs come from connections that are already
+            // closed.
             Input::Message { .. } | Input::Barrier(..) | Input::Credit { .. } => {}
         }
     }
 
-    /// Waits for memory while there are waiters, for at most `limit`.
+    /// Waits until the space's memory is granted, and handles `inputs` meanwhile. Fails after
+    /// `limit`, or once nothing is waiting for the space any more.
     async fn wait_for(
         &mut self,
         share: &mut MemoryShare,
@@ -306,7 +312,8 @@ impl Waiters {
                 biased;
                 () = share.granted() => return Ok(()),
                 input = inputs.recv() => match input {
-                    // The space may have been marked as damaged since it was measured.
+                    // Start again, because the space may have been marked as damaged since its size
+                    // was read.
                     Some(Input::Disconnect { cause: DisconnectCause::RestoreNeeded, done }) => {
                         let _ = done.send(());
                         break;
@@ -320,7 +327,8 @@ impl Waiters {
         Err(NotOpened::Interrupted)
     }
 
-    /// Handles the inputs of a long load until one of them ends it. Cancel-safe.
+    /// Waits for [`LONG_LOAD_THRESHOLD`], and then handles inputs until one requires aborting the
+    /// space's load. Returns the reason to abort. Cancel-safe.
     async fn interruption(&mut self, inputs: &mut mpsc::Receiver<Input>) -> NotOpened {
         tokio::time::sleep(LONG_LOAD).await;
         while let Some(input) = inputs.recv().await {
@@ -329,7 +337,8 @@ impl Waiters {
                     let _ = done.send(());
                     return NotOpened::Interrupted;
                 }
-                // The load may have read the files already.
+                // Keep the request for the space's task, because the load may already have read the
+                // pending files.
                 Input::RescanFiles => self.joining.push_back(input),
                 input => self.handle(input),
             }

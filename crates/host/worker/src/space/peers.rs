@@ -16,7 +16,7 @@ use super::sockets::{Admission, Sockets};
 use crate::accounts::{PeerMeter, SpaceAccount};
 use crate::scheduling::PayerId;
 
-/// A connection and its peer in the engine have the same number.
+/// Converts a connection's id to the id of its peer in the engine. The two have the same number.
 pub(super) fn to_peer_id(connection: ConnectionId) -> PeerId {
     PeerId(connection.0)
 }
@@ -30,7 +30,8 @@ pub(super) struct Peers {
     to_front: LinkSender<ToFront>,
     sockets: Sockets,
     barriers: Vec<(PeerId, Barrier)>,
-    /// `None` for a space that is not hosted, and is open only for its restore.
+    /// The hosting state under which peers are admitted. `None` if the space is not hosted, and is
+    /// open only to be restored.
     state: Option<HostingState>,
     registration: Registration,
     payer: PayerId,
@@ -38,7 +39,7 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    /// Publishes `state` through `registration`.
+    /// Creates an empty set of peers, and publishes `state` through `registration`.
     pub(super) fn new(
         to_front: LinkSender<ToFront>,
         sockets: Sockets,
@@ -58,13 +59,14 @@ impl Peers {
         }
     }
 
-    /// Ignores a closed link, which the router detects.
+    /// Sends a message to the front-end. A closed link is ignored here, because the router detects
+    /// it.
     pub(super) async fn send(&mut self, message: ToFront) {
         let _ = self.to_front.send(message).await;
     }
 
     /// Sends one of the engine's messages, or holds it until the payers' minimum rate admits it.
-    /// Returns whether its peer has just become slowed.
+    /// Returns whether the receiving peer has just become slowed.
     pub(super) async fn send_metered(&mut self, message: ToFront, engine: &mut Engine) -> bool {
         let (ToFront::Send { connection, bytes } | ToFront::SendPriority { connection, bytes }) =
             &message
@@ -84,7 +86,7 @@ impl Peers {
         engine.set_slowed(peer, meter.was_slowed())
     }
 
-    /// The meter of a connected peer, with its membership brought up to date.
+    /// Returns the meter of a connected peer, after updating it with whether the peer is a member.
     pub(super) fn meter(&self, peer: PeerId, engine: &mut Engine) -> Option<Arc<PeerMeter>> {
         let meter = self.egress.meter(to_connection_id(peer))?;
         meter.set_member(engine.is_member(peer));
@@ -96,8 +98,11 @@ impl Peers {
         self.egress.released().await
     }
 
-    /// Releases a peer's welcome. The payer of a private space comes first, so that a full process can
-    /// still refuse the socket. In a public space, only the peer's `who` tells whose share it uses.
+    /// Tells the front-end that a peer is admitted, so that it sends the welcome message.
+    ///
+    /// For a private space the payer is sent first, so that a full front-end can still refuse the
+    /// socket. For a public space it is sent afterwards, because only the peer's `who` message shows
+    /// which share of sockets the peer uses.
     pub(super) async fn welcome(&mut self, connection: ConnectionId) {
         self.egress.add(connection);
         if !self.is_public() {
@@ -109,8 +114,8 @@ impl Peers {
         }
     }
 
-    /// Tells the front-end whose share a socket uses. The anonymous readers of a payer's public
-    /// spaces have one share, and all its other peers another.
+    /// Tells the front-end which share of its sockets a connection counts against. Each payer has two
+    /// shares: one for the anonymous readers of its public spaces, and one for all its other peers.
     pub(super) async fn send_payer(&mut self, connection: ConnectionId, is_member: bool) {
         let is_anonymous = !is_member && self.is_public();
         let payer = self.payer.0 ^ u64::from(is_anonymous);
@@ -138,7 +143,8 @@ impl Peers {
         }
     }
 
-    /// Decides on a joining peer. `None` if it may not read the space.
+    /// Decides whether a joining peer gets a socket in the space. Returns `None` if the peer may not
+    /// read the space.
     pub(super) fn admit(
         &mut self,
         peer: &AuthenticatedPeer,
@@ -176,8 +182,8 @@ impl Peers {
             .retain(|(peer, _)| engine.has_pending_messages(*peer));
     }
 
-    /// Peers admitted with the old key stay connected, because they learn the new key from the
-    /// space.
+    /// Records the space's new read key. Peers that were admitted with the old key stay connected,
+    /// because they learn the new key by syncing the space.
     pub(super) fn set_read_key(&mut self, read_key: Did) {
         if let Some(state) = &mut self.state {
             state.read_key = Some(read_key);
@@ -185,7 +191,8 @@ impl Peers {
         self.registration.set_state(self.state);
     }
 
-    /// The close code for all peers, or `None` if the space already reflects the change.
+    /// Returns the code with which to close all sockets after a change to the space's row, or `None`
+    /// if the space already reflects the change.
     pub(super) fn close_reason(&self, cause: DisconnectCause) -> Option<Close> {
         match cause {
             DisconnectCause::HostingState(None) => Some(Close::NotAReader),

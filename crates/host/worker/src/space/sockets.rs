@@ -9,14 +9,16 @@ use tokio::time::{Duration, Instant};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Slots above `max_peers` for peers on probation, so that anonymous readers cannot lock out a
-/// member that missed a key change.
+/// The number of extra sockets, above `max_peers`, for peers on probation, which proved an outdated
+/// read key. The extra sockets keep anonymous readers from locking out a member that missed a key
+/// change.
 const PROBATION_SLOTS: usize = 8;
 
 /// The sockets of one space.
 #[derive(Debug)]
 pub(super) struct Sockets {
-    /// Limits on concurrent peers, and on replacements per DID per minute (04 §7.2).
+    /// The most concurrent peers. `max_replacements` limits how often per minute one DID may replace
+    /// its socket (04 §7.2).
     max_peers: usize,
     max_replacements: usize,
     by_did: HashMap<Did, Socket>,
@@ -27,7 +29,7 @@ pub(super) struct Sockets {
 struct Socket {
     connection: ConnectionId,
     since: Instant,
-    /// When this DID replaced its older socket, within the last minute.
+    /// The times within the last minute at which this DID replaced its socket.
     replacements: VecDeque<Instant>,
 }
 
@@ -46,7 +48,7 @@ pub(super) enum Admission {
 }
 
 impl Admission {
-    /// The `limit` label in metrics, if a limit was enforced.
+    /// Returns the metric label of the limit that this decision enforced, if any.
     pub(super) fn exceeded_limit(self) -> Option<&'static str> {
         match self {
             Admission::Admitted | Admission::Replaces(_) => None,
@@ -117,7 +119,7 @@ impl Sockets {
         admission
     }
 
-    /// Removing a socket that was already replaced has no effect.
+    /// Forgets a closed socket. Does nothing if the socket was already replaced.
     pub(super) fn remove(&mut self, connection: ConnectionId) {
         if let Some(did) = self.dids.remove(&connection) {
             self.by_did.remove(&did);

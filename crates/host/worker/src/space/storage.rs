@@ -18,19 +18,22 @@ use crate::history::HistoryLoader;
 use crate::hosting::PassApplier;
 use crate::scheduling::{FairSemaphore, Submitter};
 
-/// A slowed peer gets this many bytes of versions at a time, which takes less than its timeout.
+/// The most bytes of versions that are read at a time for a slowed peer. The minimum rate admits this
+/// amount before the peer's request times out.
 const SLOWED_READ_BYTES: usize = 64 << 10;
 
-/// A smaller batch takes less time to pack than to hand to the CPU pool.
+/// The largest batch that is packed on the space's own task. Packing it takes less time than handing
+/// it to the CPU pool.
 const MAX_INLINE_PACK_BYTES: u64 = 16 << 10;
 const PACKED_BYTES_PER_MICRO: u64 = 100;
 
 /// Why a space was not opened.
 #[derive(Clone, Copy)]
 pub(super) enum Rejection {
-    /// The front-end holds the handshake and retries.
+    /// This worker does not own the space's shard, or cannot serve the space at the moment. The
+    /// front-end holds the handshake and retries.
     NotOwner,
-    /// It would need more memory than one space may have.
+    /// The space would need more memory than any one space may use.
     TooLarge,
     Refused(Close),
 }
@@ -101,12 +104,13 @@ impl SpaceStorage {
         }
     }
 
-    /// Has the repair job look at a space.
+    /// Reports suspected damage to the repair job.
     pub(super) fn report(&self, space: ContentId, damage: Damage) {
         self.damage.trigger((space, damage));
     }
 
-    /// Converts the error of a read, and reports corrupt rows.
+    /// Converts the error of a read for the engine. If the error is corrupt data, also reports it to
+    /// the repair job.
     pub(super) fn failure(&self, space: ContentId, error: StoreError) -> StoreFailure {
         if let StoreError::Corrupt(_) = error {
             self.report(space, Damage::CorruptRows);
@@ -114,13 +118,13 @@ impl SpaceStorage {
         to_store_failure(error)
     }
 
-    /// For small reads, which need no permit.
+    /// Returns the store, for small reads that need no bulk read permit.
     pub(super) fn store(&self) -> &Store {
         &self.store
     }
 
-    /// Finds a space's payers, and how much there is to load. `lease` predates the first read, so
-    /// what is read is current for as long as it lasts.
+    /// Reads a space's payers and the amount of data to load. The caller must have obtained `lease`
+    /// before this call, so that whatever is read stays current for as long as the lease lasts.
     pub(super) async fn measure(
         &self,
         space: ContentId,
@@ -151,8 +155,8 @@ impl SpaceStorage {
         let account = &measured.account;
         let size = &measured.size;
         let space = account.space();
-        // In the lane of `measure`, a load would wait for as long as further spaces begin to open, and
-        // after a mass reconnect none would finish.
+        // Use a different lane from `measure`. In the same lane, loads would wait behind every
+        // further space that begins to open, and after a mass reconnect none would finish.
         let submitter = Submitter {
             lane: Lane::Live,
             ..Submitter::host(space)
@@ -203,7 +207,8 @@ impl SpaceStorage {
         Ok(rows)
     }
 
-    /// Commits a batch. If it `has_passes`, they are applied before the engine can acknowledge it.
+    /// Commits a batch. If `has_passes` is set, the batch's passes are applied before this method
+    /// returns, and so before the engine acknowledges the batch.
     pub(super) async fn commit(
         &self,
         lease: Lease,
@@ -213,7 +218,8 @@ impl SpaceStorage {
         has_passes: bool,
         span: Span,
     ) -> Result<(), StoreFailure> {
-        // The store may queue every pass of the space.
+        // A batch that changes passes may be expensive, because the store may mark every pass of the
+        // space as pending.
         let cost = if has_passes { Cost::Unbounded } else { cost };
         let space = account.space();
         let bytes = batch.bytes();
@@ -228,18 +234,21 @@ impl SpaceStorage {
         };
         let outcome = self.batcher.commit(lease, batch, cost, span).await;
         if outcome == Err(StoreFailure::Conflict) {
-            // A damaged counter makes every new number collide.
+            // A conflict may mean that the space's version counter is damaged, which makes every new
+            // version number collide.
             self.report(space, Damage::MissingRows);
         }
-        // A commit that reported failure may have succeeded.
+        // Apply the passes even after an error, because a commit that reported failure may have
+        // succeeded.
         if has_passes && let Some(passes) = &self.passes {
             passes.apply_with_retry(lease, space).await;
         }
         outcome
     }
 
-    /// Reads versions to send to a peer. A slowed peer gets fewer, once its minimum rate has admitted
-    /// them. A peer without a `meter` has left, and gets none.
+    /// Reads versions to send to a peer. For a slowed peer, reads fewer versions and returns them
+    /// only once the minimum rate has admitted them. If `meter` is `None`, the peer has left and
+    /// nothing is read.
     pub(super) async fn versions_for_peer(
         self: Arc<Self>,
         from: Submitter,
@@ -254,7 +263,8 @@ impl SpaceStorage {
         let read = async |max_bytes| {
             let storage = Arc::clone(&self);
             let ids = Arc::clone(&ids);
-            // Spawned, so that a busy space cannot hold the bulk read permit idle.
+            // Read in a separate task, so that the bulk read permit is not held while a busy space's
+            // task fails to poll this future.
             let read = tokio::spawn(async move { storage.versions(from, &ids, max_bytes).await });
             read.await.unwrap_or(Err(StoreFailure::Unavailable))
         };
@@ -273,7 +283,8 @@ impl SpaceStorage {
         } else {
             Urgency::of_size(bytes as u64)
         };
-        // A large version does not wait in memory.
+        // Drop a large result while waiting for the minimum rate, and read it again afterwards, to
+        // save memory.
         versions.take_if(|_| bytes > 2 * SLOWED_READ_BYTES);
         match (meter.pay(bytes as u64, urgency).await, versions) {
             (false, _) => Ok(Vec::new()),
@@ -298,7 +309,8 @@ impl SpaceStorage {
         Ok(versions)
     }
 
-    /// The next versions whose files are withheld.
+    /// Reads the next page of versions whose files are not fetched because the versions did not
+    /// stand.
     pub(super) async fn withheld_versions(
         &self,
         space: ContentId,

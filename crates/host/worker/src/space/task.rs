@@ -1,6 +1,6 @@
 //! The event loop of one open space.
 //!
-//! It receives peers' input over a bounded channel, feeds the engine one event at a time, and
+//! The loop receives peers' input over a bounded channel, feeds the engine one event at a time, and
 //! dispatches the resulting effects.
 
 use std::collections::VecDeque;
@@ -26,7 +26,8 @@ use crate::accounts::Pressure;
 use crate::hosting::UserTracker;
 use crate::shards::ShardGuard;
 
-/// The minimum cost of an event for cooperative yielding, in bytes.
+/// The minimum cost that an event counts toward the task's budget for yielding to the runtime, in
+/// bytes.
 const MIN_EVENT_WEIGHT: usize = 4 << 10;
 
 /// How long a space may take to finish its work in flight before it closes.
@@ -35,8 +36,9 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 /// If restoring the access history takes longer, joining peers are told to redial (08 §15).
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a restore checks for shutdown. Peers also wait this long for the full restore, which
-/// usually suffices and saves them from resending versions that the bucket has.
+/// How often a restore checks for shutdown. Joining peers also wait this long for the restore to
+/// complete before they are admitted. That is usually enough, and saves them from resending versions
+/// that the bucket has.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the loop sleeps when no timer is set.
@@ -57,14 +59,16 @@ pub(super) struct SpaceTask {
     bucket_reader: BucketReader,
     activity: Activity,
     peers: Peers,
-    /// `None` if hosting is disabled.
+    /// Counts the space's writers and readers. `None` if the host does not offer subscriptions.
     users: Option<UserTracker>,
-    /// Dropped last, so that the space counts as open until it has released everything.
+    /// This field is last so that it is dropped last. The space then counts as open until it has
+    /// released everything else.
     metrics: SpaceMetrics,
 }
 
 impl SpaceTask {
-    /// Boxed, because each future that the task is moved through would otherwise reserve its size.
+    /// Assembles the task. It is boxed because each future that it is moved through would otherwise
+    /// reserve memory for the whole task.
     pub(super) fn new(
         engine: Engine,
         guard: ShardGuard,
@@ -174,7 +178,8 @@ impl SpaceTask {
                                 let _ = done.send(());
                                 continue;
                             };
-                            // `carry:closed` takes effect before it is acknowledged.
+                            // Finish a commit that changes passes first. If it contains
+                            // `carry:closed`, it causes this disconnect before it is acknowledged.
                             self.finish_work(|task| task.executor.is_committing_passes()).await;
                             self.peers.disconnect_all(close).await;
                             self.bucket_reader.notify_waiters(RestoreOutcome::Interrupted);
@@ -379,8 +384,9 @@ impl SpaceTask {
         })
     }
 
-    /// Drives the work in flight, without taking input, while `is_busy` holds and for at most
-    /// [`FINISH_TIMEOUT`], so that peers need not send it again.
+    /// Drives the effects in flight without taking new input, while `is_busy` holds and for at most
+    /// [`FINISH_TIMEOUT`]. Call this before closing, so that peers need not send their versions
+    /// again.
     async fn finish_work(&mut self, is_busy: fn(&SpaceTask) -> bool) {
         let end = Instant::now() + FINISH_TIMEOUT;
         while is_busy(self) && Instant::now() < end {
@@ -483,7 +489,7 @@ impl SpaceTask {
                         self.peers.send(ToFront::NotOwner { connection }).await
                     }
                 }
-                // Answered when the restore finishes.
+                // Keep the request, which is answered when the restore finishes.
                 request @ Input::Restore { .. } => joining.push_back(request),
                 Input::Disconnect { cause, done } => {
                     let _ = done.send(());
@@ -523,7 +529,7 @@ impl SpaceTask {
     }
 }
 
-/// The cost of an event for cooperative yielding, in bytes.
+/// Returns how much an event counts toward the task's budget for yielding to the runtime, in bytes.
 fn event_weight(event: &Event) -> usize {
     match event {
         Event::Message { bytes, .. } => MIN_EVENT_WEIGHT.max(*bytes),

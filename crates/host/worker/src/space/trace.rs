@@ -1,19 +1,20 @@
-//! Follows messages through a space's engine, which knows nothing of spans.
+//! Traces messages through a space's engine, which has no tracing spans of its own.
 //!
-//! A commit serves all messages verified since the previous one. Its span is a child of the first
-//! message's `receive` span, and links to the others.
+//! One commit covers all messages that were verified since the previous commit. The commit's span is
+//! a child of the first message's `receive` span, and links to the spans of the other messages.
 
 use engine::{Event, JobId};
 use instrumentation::span;
 use tracing::Span;
 
-/// Bounds the spans kept open by messages that lead to no commit, such as duplicates.
+/// The most spans of verified messages that are kept until the next commit. Some messages, such as
+/// duplicates, never lead to a commit.
 const MAX_VERIFIED: usize = 32;
 
 /// The `receive` spans of the messages in progress. Empty while tracing is off.
 #[derive(Default)]
 pub(super) struct WriteTrace {
-    /// The message that the engine is handling.
+    /// The span of the message that the engine is handling.
     current: Option<Span>,
     verifying: Vec<(JobId, Span)>,
     verified: Vec<Span>,
@@ -25,7 +26,8 @@ impl WriteTrace {
         self.current = Some(message);
     }
 
-    /// Call before the engine handles `event`. Keep the result until its effects are executed.
+    /// Updates the trace before the engine handles `event`. After a successful commit, returns an
+    /// `ack` span, which the caller must keep until the event's effects are executed.
     pub(super) fn before(&mut self, event: &Event) -> Option<Span> {
         match event {
             Event::Verified { job, .. } => {
@@ -44,7 +46,7 @@ impl WriteTrace {
         }
     }
 
-    /// Call after an event's effects are executed.
+    /// Drops the spans that are no longer needed. Call this after an event's effects are executed.
     pub(super) fn after(&mut self, is_ingesting: bool) {
         self.current = None;
         if !is_ingesting {
@@ -52,7 +54,8 @@ impl WriteTrace {
         }
     }
 
-    /// A throttled message or a restored segment starts a trace of its own.
+    /// Starts the span of a verification, as a child of the current message's span. If there is no
+    /// current message, as for a throttled message or a restored segment, a new trace begins.
     pub(super) fn verify(&mut self, job: JobId, versions: usize) -> Span {
         let message = self.current.take().unwrap_or_else(|| span!(None, "ingest"));
         let span = span!(&message, "verify", versions);

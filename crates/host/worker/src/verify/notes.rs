@@ -6,7 +6,8 @@ use minca_record::note::Note;
 use minca_sync::who::verify_who_note;
 use tokio::sync::Semaphore;
 
-/// Each connection waits for its own check, which bounds the queue.
+/// The most notes that are verified at once. The queue of waiting checks is bounded, because each
+/// connection waits for its own check.
 const MAX_CONCURRENT_CHECKS: usize = 2;
 
 #[derive(Debug)]

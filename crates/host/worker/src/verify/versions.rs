@@ -12,11 +12,13 @@ use prometheus::{Histogram, IntCounterVec};
 use crate::metrics::WorkerMetrics;
 use crate::scheduling::{CpuPool, Submitter};
 
-/// Target length of one pool task: about eight typical versions.
+/// The target duration of one task on the CPU pool, in microseconds. It is enough for about eight
+/// typical versions.
 const TASK_MICROS: u64 = 600;
 
 thread_local! {
-    /// Caches keys and notes. Taken out while in use, so that a panic discards it.
+    /// This thread's validator, which caches keys and notes. It is taken out of the cell while in
+    /// use, so that a panic discards it.
     static VALIDATOR: Cell<Option<Validator>> = const { Cell::new(None) };
 }
 
@@ -27,7 +29,7 @@ type Check = fn(&mut Validator, Value, ContentId) -> Outcome;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outcomes {
-    /// In the order of the input.
+    /// The result for each version, in the order of the input.
     pub(crate) results: Vec<Outcome>,
     /// The number of notes that missed the cache and had to be verified.
     pub(crate) notes: u64,
@@ -49,8 +51,8 @@ impl VersionVerifier {
         }
     }
 
-    /// Validates `versions`, estimated to take `micros` in total. There are no results if a check
-    /// panics.
+    /// Validates `versions`, which are estimated to take `micros` of CPU time in total. If any check
+    /// panics, the result is empty.
     pub(crate) async fn verify(
         &self,
         from: Submitter,
@@ -82,7 +84,8 @@ impl VersionVerifier {
     }
 }
 
-/// `None` if a check panics.
+/// Splits `versions` into short tasks and runs `check` on each version on the pool. Returns `None` if
+/// any check panics.
 async fn run_checks(
     pool: &CpuPool,
     check: Check,

@@ -1,8 +1,9 @@
 //! The eviction policy for open spaces, without I/O or a clock.
 //!
-//! Over the limit, idle spaces close first, then active spaces drop their caches, both in least
-//! recently used order. If that is not enough, the heaviest payer's largest space is closed in favour
-//! of much lighter payers. Otherwise new spaces wait, and open spaces ingest smaller batches.
+//! When usage exceeds the limit, idle spaces close first, then active spaces drop their caches, both
+//! in least recently used order. If memory is still short, the largest space of the payer that uses
+//! the most memory is closed in favour of payers that use much less. Otherwise new spaces wait, and
+//! open spaces ingest smaller batches.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
@@ -11,10 +12,10 @@ use engine::Millis;
 
 use crate::scheduling::PayerId;
 
-/// The smallest assumed size of a space until its first report.
+/// The minimum memory that a space is assumed to use until it first reports its usage.
 pub(crate) const INITIAL_BYTES: usize = 256 << 10;
 
-/// The smallest amount that an active space is asked to free.
+/// An active space is asked to shrink only if it can free at least this many bytes.
 const MIN_RECLAIM_BYTES: usize = 64 << 10;
 
 /// The memory that an open space last reported.
@@ -25,7 +26,7 @@ pub(crate) struct Usage {
     pub(crate) reclaimable: usize,
     /// The part of `bytes` that only closing the space frees.
     pub(crate) resident: usize,
-    /// The space has no peers and no work in flight, so it can close.
+    /// Whether the space has no peers and no work in flight, and can therefore close.
     pub(crate) is_idle: bool,
     /// When a peer last joined or sent a message.
     pub(crate) last_active: Millis,
@@ -41,7 +42,7 @@ pub(crate) enum Action<K> {
     Evict(K),
     /// The space should free its reclaimable memory.
     Shrink(K),
-    /// Backpressure on all spaces begins or ends.
+    /// Memory is exhausted, so all open spaces must ingest smaller batches.
     Exhausted(bool),
 }
 
@@ -49,22 +50,27 @@ pub(crate) enum Action<K> {
 pub(crate) struct Budget<K> {
     limit: usize,
     open: HashMap<K, Entry>,
-    /// Total bytes in use. `reclaiming` of them have been requested back but not yet freed.
+    /// The total bytes that open spaces use. Of that total, spaces have been asked to free
+    /// `reclaiming` bytes and have not yet done so.
     usage: usize,
     reclaiming: usize,
-    /// Eviction candidates by last activity. A space with an outstanding request is in neither set.
+    /// The spaces that can be asked to close (`idle`) or to shrink, ordered by last activity. A space
+    /// that has been asked and has not yet responded is in neither set.
     idle: BTreeSet<(Millis, K)>,
     shrinkable: BTreeSet<(Millis, K)>,
-    /// The total of `Usage::resident`, without the spaces that are being evicted.
+    /// The sum of [`MemoryUsage::resident`] over all open spaces that are not being evicted.
     resident: usize,
-    /// The bytes of each payer's spaces, likewise. It has no empty entries.
+    /// The bytes that each payer's open spaces use, excluding spaces that are being evicted. A payer
+    /// that uses no memory has no entry.
     payers: HashMap<PayerId, usize>,
-    /// The entries of `payers`, by bytes.
+    /// The entries of `payers`, ordered by bytes.
     payers_by_bytes: BTreeSet<(usize, PayerId)>,
-    /// The spaces that wait to open, indexed in both directions. There may be tens of thousands.
+    /// The request of each space that waits to open, and the reverse mapping in `waiters`. Both are
+    /// indexed because tens of thousands of spaces may be waiting.
     requests: HashMap<K, Request>,
     waiters: BTreeMap<Request, K>,
-    /// Each payer's smallest request, by the bytes that the payer would have with it, then by arrival.
+    /// Each payer's smallest waiting request. The payer that would then use the least memory goes
+    /// first; ties go to the oldest request.
     candidates: BTreeMap<(usize, u64), Request>,
     arrivals: u64,
     is_exhausted: bool,
@@ -86,7 +92,7 @@ struct Entry {
 }
 
 impl<K: Copy + Eq + Hash + Ord> Budget<K> {
-    /// `limit` is in bytes. A single space may exceed it.
+    /// Creates a budget of `limit` bytes. A space that is the only one open may exceed the limit.
     pub(crate) fn new(limit: usize) -> Budget<K> {
         Budget {
             limit,
@@ -115,13 +121,14 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         self.waiters.len()
     }
 
-    /// The bytes of each payer that has an open space.
+    /// Returns the bytes of memory in use by each payer that has an open space.
     pub(crate) fn payers(&self) -> &HashMap<PayerId, usize> {
         &self.payers
     }
 
-    /// The position of the payer that a space's memory should count against: the first, unless it
-    /// is heavy and another one is lighter.
+    /// Chooses which of a space's `payers` is charged for its memory, and returns that payer's index.
+    /// The first payer is chosen, unless it uses over a sixteenth of the budget and another payer
+    /// uses less.
     pub(crate) fn choose_payer(&self, payers: impl Iterator<Item = PayerId>) -> usize {
         let weights = payers.map(|payer| self.bytes_of(payer).max(self.limit / 16));
         weights
@@ -159,13 +166,14 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         }
     }
 
-    /// The next action. After each change, call this until it returns `None`.
+    /// Returns the next action that the caller must perform. After each change to the budget, call
+    /// this method until it returns `None`.
     pub(crate) fn next(&mut self) -> Option<Action<K>> {
-        // The waiter whose payer would be the lightest goes first.
+        // The next space to open is the one whose payer would then use the least memory.
         let first = self.candidates.first_key_value();
         let first = first.map(|((weight, _), request)| (*weight, *request));
         let needed = first.map_or(0, |(_, request)| request.bytes);
-        // A budget that is too small for any space still serves one.
+        // If no space is open, open one even if it exceeds the limit. Otherwise it could never open.
         if let Some((_, request @ Request { payer, bytes, .. })) = first
             && (self.open.is_empty() || self.usage + needed <= self.limit)
         {
@@ -187,14 +195,17 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
                 self.reclaim(&space, |usage| usage.bytes);
                 return Some(Action::Close(space));
             }
-            // A large waiter must not keep emptying everyone's caches.
+            // Count at most `INITIAL_BYTES` of the waiting request, so that a large request does not
+            // keep emptying every space's caches.
             if remaining + needed.min(INITIAL_BYTES) > self.limit
                 && let Some((_, space)) = self.shrinkable.pop_first()
             {
                 self.reclaim(&space, |usage| usage.reclaimable);
                 return Some(Action::Shrink(space));
             }
-            // With a factor of two, payers of similar weight do not evict each other in turn.
+            // Evict only from a payer that uses over twice as much as the waiting payer would, so
+            // that similar payers do not evict each other in turn. If resident memory alone exceeds
+            // the limit, evict regardless.
             let is_overfull = self.resident > self.limit
                 && self
                     .open
@@ -211,7 +222,8 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
                 return Some(Action::Evict(space));
             }
         }
-        // Hysteresis, so that backpressure does not flap.
+        // Backpressure ends at a lower usage than it begins, so that it does not switch on and off
+        // rapidly.
         let threshold = if self.is_exhausted {
             self.limit - self.limit / 16
         } else {
@@ -258,7 +270,8 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         (request.payer == payer).then_some((rank, request))
     }
 
-    /// Chooses the largest space of the heaviest payer, if that has more than `threshold` bytes.
+    /// Marks the largest space of the payer that uses the most memory as evicted, and returns that
+    /// space. Returns `None` if the payer uses no more than `threshold` bytes.
     fn evict(&mut self, threshold: usize) -> Option<K> {
         let heaviest = self.payers_by_bytes.last();
         let &(_, payer) = heaviest.filter(|(bytes, _)| *bytes > threshold)?;
@@ -303,7 +316,8 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         );
     }
 
-    /// Returns the space's payer, if the space was open.
+    /// Removes a space from the totals and indexes. Returns the space's payer, or `None` if the space
+    /// was not open.
     fn untrack(&mut self, space: &K) -> Option<PayerId> {
         let Entry {
             payer,

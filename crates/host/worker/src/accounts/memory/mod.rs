@@ -1,5 +1,5 @@
-//! The memory budget of open spaces. Their tasks report usage and are told to wait, shrink or
-//! close, as [`Budget`] decides.
+//! The memory budget of open spaces. Each space's task reports its usage here, and [`Budget`] decides
+//! which spaces must wait, shrink or close.
 
 mod budget;
 
@@ -46,18 +46,18 @@ enum Directive {
 /// A memory pressure signal for an open space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pressure {
-    /// Close if still idle.
+    /// The space should close if it is still idle.
     Close,
-    /// Close, even with peers.
+    /// The space must close, even if it has peers.
     Evict,
-    /// Free reclaimable memory.
+    /// The space should free its reclaimable memory.
     Shrink,
-    /// Backpressure begins or ends.
+    /// Memory is exhausted, so the space must ingest smaller batches.
     Exhausted(bool),
 }
 
 impl SpaceMemory {
-    /// `limit` is in bytes.
+    /// Creates the accounting for a budget of `limit` bytes.
     pub(crate) fn new(limit: usize, metrics: &WorkerMetrics) -> SpaceMemory {
         metrics.memory_limit.set(gauge_value(limit));
         SpaceMemory {
@@ -77,7 +77,8 @@ impl SpaceMemory {
         self.inner.lock().budget.payers().clone()
     }
 
-    /// See [`Budget::choose_payer`].
+    /// Returns the index of the payer that is charged for a space's memory. See
+    /// [`Budget::choose_payer`].
     pub(crate) fn choose_payer(&self, payers: impl Iterator<Item = PayerId>) -> usize {
         self.inner.lock().budget.choose_payer(payers)
     }
@@ -92,7 +93,7 @@ impl SpaceMemory {
     ) -> MemoryShare {
         let (sender, directive) = watch::channel(Directive::Wait);
         let mut is_exhausted = self.is_exhausted.subscribe();
-        // A space that opens under pressure needs the signal too.
+        // If memory is already exhausted, the new space must receive the backpressure signal too.
         if *is_exhausted.borrow() {
             is_exhausted.mark_changed();
         }
@@ -154,12 +155,12 @@ impl MemoryShare {
             .await;
     }
 
-    /// Waits until the space must close.
+    /// Waits until the budget evicts the space.
     pub(crate) async fn evicted(&mut self) {
         let _ = self.directive.wait_for(|it| *it == Directive::Evict).await;
     }
 
-    /// Waits for the next signal.
+    /// Waits for the next memory pressure signal.
     pub(crate) async fn pressure(&mut self) -> Pressure {
         loop {
             if *self.directive.borrow() == Directive::Evict {
@@ -198,7 +199,8 @@ impl MemoryShare {
         self.memory.dispatch(inner);
     }
 
-    /// Counts a response to memory pressure: `evict`, `disconnect` or `shrink`.
+    /// Increments the metric of responses to memory pressure. `action` is `evict`, `disconnect` or
+    /// `shrink`.
     pub(crate) fn count_reclaim(&self, action: &str) {
         self.memory.reclaims.with_label_values(&[action]).inc();
     }
@@ -213,7 +215,8 @@ impl Drop for MemoryShare {
     }
 }
 
-/// Filters out small changes, to limit contention on the budget's lock.
+/// Whether `usage` differs enough from the last report to be reported. Skipping small changes limits
+/// contention on the budget's lock.
 fn is_significant_change(reported: &Usage, usage: &Usage) -> bool {
     const MIN_BYTES: usize = 1 << 10;
     const MIN_MILLIS: u64 = 1_000;

@@ -1,6 +1,7 @@
-//! The account of one open space. It charges whichever of the space's payers has room.
+//! Resource accounting for one open space. Usage is charged to a payer of the space that is still
+//! within its limits.
 //!
-//! `storage` reserves room under their ceilings, and `traffic` applies their allowances.
+//! `storage` reserves storage under the payers' ceilings, and `traffic` applies their allowances.
 
 mod storage;
 mod traffic;
@@ -23,27 +24,30 @@ use super::{Accounts, FirstPartSlot, MemoryShare, Payer};
 use crate::scheduling::{IndexEntry, PayerId};
 use storage::{Reservations, Wanted};
 
-/// How long a space that is in use relies on its list of payers.
+/// How long a space that is in use caches its list of payers.
 const PAYERS_TTL: Duration = Duration::from_secs(60);
 
-/// How often a space that is at a limit checks whether that still applies.
+/// How often a space that has reached a limit checks whether the limit still applies.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// A space that has sent less than this many bytes is not in use.
+/// A space refreshes its payers in the background only after it has sent this many bytes since it
+/// last read them.
 const MIN_EGRESS: u64 = 64 << 10;
 
 /// Counts one space's use of resources.
 pub(crate) struct SpaceAccount {
     accounts: Arc<Accounts>,
     space: ContentId,
-    /// The payer of its memory, CPU time and sockets.
+    /// The payer that is charged for the space's memory, CPU time and sockets.
     primary: Arc<PayerUsage>,
     _indexed: IndexEntry,
     founders: OnceLock<Vec<Did>>,
     state: Mutex<State>,
-    /// Locked during a reservation, which replaces the space's previous one.
+    /// The space's storage reservations. The lock is held while reserving, because each reservation
+    /// replaces the previous one.
     storage: tokio::sync::Mutex<Reservations>,
-    /// The bytes of the messages that are being ingested, and of the file parts being uploaded.
+    /// The bytes of the messages that are being ingested. `uploading` counts the bytes of the file
+    /// parts that are being uploaded.
     ingesting: AtomicU64,
     uploading: AtomicU64,
 }
@@ -57,24 +61,27 @@ struct State {
     is_private: bool,
     /// Whether the access history names more than one account.
     is_shared: bool,
-    /// The smallest request that was refused.
+    /// The smallest storage request that was refused and has not fitted since.
     wanted: Option<Wanted>,
-    /// The account of the last member whose write was refused, while `wanted` is set.
+    /// The account of the last member whose write was refused. Cleared together with
+    /// `refused_request`.
     refused_account: Option<Did>,
-    /// The payer whose retained data left no room at the last reservation.
+    /// The payer at whose minimum rate writes must wait, because the last reservation did not fit at
+    /// full speed beside the payer's retained data.
     slowed_by_storage: Option<PayerId>,
     /// Whether traffic was slowed since the last poll.
     is_slowed: bool,
     is_polling: bool,
-    /// When the flush that was last charged for is due.
+    /// When the next flush of the space is expected. Its bucket writes have already been charged.
     flush_at: Option<Instant>,
     unflushed: u64,
-    /// An upper bound of the size of a space that is hosted only as a carry space.
+    /// An upper bound of the space's size, in bytes. `None` unless the space is hosted only as a
+    /// carry space.
     carry_bytes: Option<u64>,
 }
 
 impl SpaceAccount {
-    /// Finds a space's payers.
+    /// Reads the space's payers from the database and creates its account.
     pub(crate) async fn open(
         accounts: &Arc<Accounts>,
         space: ContentId,
@@ -112,7 +119,8 @@ impl SpaceAccount {
         }))
     }
 
-    /// Tells the account who founded the space.
+    /// Records the space's founders. A space that a payer did not found counts as a joined space for
+    /// that payer.
     pub(crate) fn set_founders(&self, constitution: &Constitution) {
         let founders = constitution
             .founders()
@@ -125,12 +133,13 @@ impl SpaceAccount {
         self.space
     }
 
-    /// The payer of its memory, CPU time and sockets.
+    /// The payer that is charged for the space's memory, CPU time and sockets.
     pub(crate) fn payer(&self) -> PayerId {
         self.primary.payer()
     }
 
-    /// Whether a limit may apply to the space, now or after any change of its payers.
+    /// Whether the host offers subscriptions, so that a limit may apply to the space now or after its
+    /// payers change.
     pub(crate) fn may_be_limited(&self) -> bool {
         self.accounts.policy.is_some()
     }
@@ -141,7 +150,8 @@ impl SpaceAccount {
         (state.is_private, state.is_shared) = (is_private, is_shared);
     }
 
-    /// The scope in which `payer` is charged for a peer.
+    /// Returns the scope in which `payer` is charged for the traffic of a peer with this
+    /// `membership`.
     fn scope(&self, state: &State, payer: &Payer, is_member: bool) -> Scope {
         let Some(carry) = payer.carry() else {
             return if is_member || state.is_private {
@@ -167,7 +177,8 @@ impl SpaceAccount {
         self.accounts.memory.share(self.space, self.payer(), bytes)
     }
 
-    /// The payer's right to the reserved half of the upload budget.
+    /// Returns the slot that lets one file part of the space's payer at a time use the reserved half
+    /// of the upload budget.
     pub(crate) fn first_part(&self) -> FirstPartSlot {
         self.primary.first_part()
     }
@@ -179,12 +190,13 @@ impl SpaceAccount {
         self.primary.change_sockets(before, sockets);
     }
 
-    /// Records work on the CPU pool that no peer's budget covers.
+    /// Charges CPU time to the space's payer, without checking whether to throttle anyone.
     pub(crate) fn record_cpu(&self, micros: u64) {
         self.primary.charge_cpu(micros);
     }
 
-    /// Records a peer's work. If `account` must be throttled, returns when it may continue.
+    /// Charges the CPU time of a peer's work. If `account` must be throttled, returns the time at
+    /// which it may continue.
     pub(crate) fn charge_cpu(
         &self,
         account: CpuAccount,
@@ -203,8 +215,9 @@ impl SpaceAccount {
             .charge(consumer, micros, payers, now)
     }
 
-    /// Starts to read the payers again, if the space is in use or at a limit. The future returns
-    /// whether a refused request now fits.
+    /// Returns a future that reads the space's payers again and resolves to whether a refused storage
+    /// request now fits. Returns `None` if a poll is already running, or if the space is neither at a
+    /// limit nor in use with an outdated list of payers.
     pub(crate) fn poll_for_storage(self: &Arc<Self>) -> Option<impl Future<Output = bool> + use<>> {
         let mut state = self.state.lock();
         let is_waiting = state.is_slowed || (state.wanted.is_some() && state.sockets > 0);

@@ -1,5 +1,5 @@
 //! Decides which versions and files fit under the ceiling of one of a space's payers, and reserves
-//! room for them before they are stored.
+//! storage for them before they are stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,17 +21,19 @@ use crate::scheduling::PayerId;
 /// The delay before a reservation is repeated during a database outage.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A refusal is checked against payers of at most this age, in case one has just paid.
+/// Before a write is refused, the payers are read again if they are older than this, in case a payer
+/// has just paid.
 const FRESH_PAYERS: Duration = Duration::from_secs(1);
 
-/// A non-member's versions wait no longer for the minimum rate, because they hold up members' too.
+/// The longest that a non-member's versions wait for the minimum rate. While they wait, they delay
+/// the versions of members too.
 const NON_MEMBER_PATIENCE: Duration = Duration::from_secs(5);
 
-/// At the minimum rate, a byte of records that is stored beyond the ceiling counts as this many bytes
-/// of egress, which cost as much as keeping it for two months. A byte of a file counts as one.
+/// The weight of record bytes that are stored at the minimum rate. Each counts as this many bytes of
+/// egress, which cost as much as storing the byte for two months. File bytes have a weight of one.
 const RECORD_BYTE_WEIGHT: u64 = 4;
 
-/// A part of a ceiling.
+/// A fraction of a payer's storage ceiling.
 #[derive(Clone, Copy)]
 struct Fraction {
     numerator: u64,
@@ -51,19 +53,21 @@ impl Fraction {
     }
 }
 
-/// The part of a payer's ceiling up to which its personal spaces may grow, or a space that pays for itself.
+/// The fraction of a payer's ceiling up to which personal spaces and self-funded spaces may grow.
 const PERSONAL_SPACE_STORAGE: Fraction = Fraction::new(30, 32);
-/// The part up to which its other spaces may grow, so that their members cannot block the personal ones.
+/// The fraction of a payer's ceiling up to which its shared and public spaces may grow. It is lower,
+/// so that their members cannot use up the storage of the payer's personal spaces.
 const SHARED_SPACE_STORAGE: Fraction = Fraction::new(26, 32);
-/// The part up to which spaces that other accounts founded may grow, so that an invite cannot be used to
-/// block the payer's own spaces.
+/// The fraction of a payer's ceiling up to which spaces that other accounts founded may grow. It is
+/// the lowest, so that nobody can block the payer's own spaces by inviting the payer to a space and
+/// filling it.
 const JOINED_SPACE_STORAGE: Fraction = Fraction::new(16, 32);
-/// The additional part that only deletes and access changes may use.
+/// An additional fraction of a payer's ceiling that only deletes and access changes may use.
 const CHANGE_HEADROOM: Fraction = Fraction::new(1, 32);
-/// The part that each space may add without a reservation.
+/// The fraction of a payer's ceiling that a space may add before it needs another reservation.
 const RESERVATION_SLACK: Fraction = Fraction::new(1, 4_096);
 
-/// What room is needed for.
+/// The kind of data for which storage is reserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Purpose {
     /// Deletes and small access changes.
@@ -76,39 +80,40 @@ enum Purpose {
     Parts,
 }
 
-/// A request for room.
+/// A request to reserve storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Wanted {
     purpose: Purpose,
     bytes: u64,
-    /// Non-members may reserve only half of the room, because what they send may never be stored.
+    /// Whether the data comes from a member. Non-members may reserve only half of the available
+    /// storage, because what they send may never be stored.
     is_from_member: bool,
 }
 
-/// What the space has been granted.
+/// The storage that one space has reserved.
 #[derive(Default)]
 pub(super) struct Reservations {
     /// The bytes that may be added without another reservation.
     slack: u64,
     /// Bytes of versions that were granted, and may not be committed yet.
     granted: u64,
-    /// The new files of those versions.
+    /// The files that the granted versions name and that do not count toward the space's size yet.
     granted_files: BTreeSet<FileRef>,
-    /// The payer without a ceiling that the space was last assigned to.
+    /// The payer without a ceiling to which the space's storage was last assigned in the database.
     taken_over_by: Option<PayerId>,
 }
 
-/// The versions of one record in a message.
+/// The storage that one record's versions in a message need.
 #[derive(Default)]
 struct Demand {
     bytes: u64,
-    /// The part of `bytes` in small changes.
+    /// The part of `bytes` that belongs to deletes and small access changes.
     change_bytes: u64,
     /// The files that do not count toward the space's size yet.
     files: BTreeSet<FileRef>,
 }
 
-/// Counts a file part as reserved but not stored, until dropped.
+/// A guard that counts a file part's bytes as reserved but not yet stored, until it is dropped.
 pub(crate) struct Uploading(Arc<SpaceAccount>, u64);
 
 impl Drop for Uploading {
@@ -118,8 +123,9 @@ impl Drop for Uploading {
 }
 
 impl SpaceAccount {
-    /// The highest ceiling among its payers, in bytes. If one of them has none, that of a carry space
-    /// applies once the space is half full.
+    /// Returns the highest ceiling among the space's payers, in bytes. If any payer is unlimited,
+    /// returns `None`, except that a space hosted only as a carry space gets
+    /// [`MAX_CARRY_SPACE_BYTES`] once it is half full.
     pub(crate) fn ceiling(&self) -> Option<u64> {
         let state = self.state.lock();
         let is_half_full = state.carry_bytes > Some(MAX_CARRY_SPACE_BYTES / 2);
@@ -129,16 +135,17 @@ impl SpaceAccount {
     }
 
     /// Measures a space that is hosted only as a carry space, and limits its records from now on
-    /// (08 §10.1). Returns the room for them.
+    /// (08 §10.1). Returns the bytes that are still available for records.
     pub(crate) async fn measure_carry_space(&self) -> Result<u64, StoreError> {
         let bytes = self.accounts.store.bytes_used(&self.space).await?;
         self.state.lock().carry_bytes = Some(bytes);
         Ok(MAX_CARRY_SPACE_BYTES.saturating_sub(bytes))
     }
 
-    /// Reserves storage for as much of a message as fits, `with_files` or without, and then waits for the
-    /// minimum rate if that applies. It waits out a database outage, which must not look like a full
-    /// account.
+    /// Reserves storage for as many of a message's versions as fit, and returns which ones do. The
+    /// versions' files must fit too if `with_files` is set. If the payer is slowed, also waits for
+    /// the minimum rate. During a database outage the reservation is retried, because an outage must
+    /// not look like a full account.
     pub(crate) async fn admit(
         &self,
         versions: &[&ValidatedVersion],
@@ -193,7 +200,8 @@ impl SpaceAccount {
         room
     }
 
-    /// Waits until a part of a file may be fetched, and counts its bucket writes.
+    /// Waits until the minimum rate allows fetching a file part of `bytes`, and charges the part's
+    /// bucket writes.
     pub(crate) async fn wait_for_part(&self, bytes: u64) {
         self.wait_for_rate(Cause::Storage(true), Urgency::Bulk, bytes)
             .await;
@@ -213,8 +221,9 @@ impl SpaceAccount {
         Some(Uploading(Arc::clone(self), bytes))
     }
 
-    /// Returns the storage left for files, or `None` if unlimited. If a file in `sizes` is too large,
-    /// [`Self::poll_for_storage`] signals when enough storage is free.
+    /// Returns the bytes of storage that are left for files, or `None` if storage is unlimited. If
+    /// one of the file `sizes` does not fit, [`Self::poll_for_storage`] later signals when enough
+    /// storage is free.
     pub(crate) async fn room_for_files(&self, sizes: &[u64]) -> Result<Option<u64>, StoreError> {
         let room = self.room(Purpose::Parts, true).await?;
         if let Some(size) = sizes.iter().filter(|size| **size > room).min() {
@@ -238,7 +247,7 @@ impl SpaceAccount {
         false
     }
 
-    /// Returns what fits, and the bytes of those versions.
+    /// Reserves storage for the versions that fit. Returns which versions fit, and their total bytes.
     async fn reserve_versions(
         &self,
         storage: &mut Reservations,
@@ -270,7 +279,7 @@ impl SpaceAccount {
         let mut records = BTreeSet::new();
         let mut bytes = 0;
         let mut new_files = BTreeSet::new();
-        // Records without files come first, because they may use room that files may not.
+        // Records without new files come first, because they may use storage that files may not.
         for purpose in [Purpose::Records, Purpose::Files] {
             let is_candidate =
                 |demand: &Demand| demand.files.is_empty() == (purpose == Purpose::Records);
@@ -293,7 +302,8 @@ impl SpaceAccount {
                 }
             }
             let version_bytes = fitting.iter().map(|(_, bytes)| bytes).sum();
-            // A stranger must not hold room by naming files.
+            // Reserve nothing for a non-member's files. Otherwise anyone could tie up storage by
+            // naming files.
             let size = if is_from_member { size } else { version_bytes };
             if size == 0 {
                 continue;
@@ -323,8 +333,8 @@ impl SpaceAccount {
         Ok((Room::Only { records, changes }, bytes))
     }
 
-    /// The files of `versions` that count neither toward the space's size nor as granted. Empty if
-    /// there is no ceiling.
+    /// Returns the files that `versions` name and that are neither counted in the space's size nor
+    /// already reserved. The result is empty if any payer has no ceiling.
     async fn new_files(
         &self,
         storage: &mut Reservations,
@@ -338,7 +348,8 @@ impl SpaceAccount {
         if files.is_empty() {
             return Ok(files);
         }
-        // A file is fetched after its version is confirmed, so an outdated plan must not admit it.
+        // Read the payers afresh. A file is fetched only after its version is acknowledged, so the
+        // version must not be admitted under an outdated plan.
         let payers = self.current_payers(Duration::ZERO).await?;
         if payers.iter().any(|payer| payer.ceiling().is_none()) {
             return Ok(BTreeSet::new());
@@ -352,14 +363,15 @@ impl SpaceAccount {
         Ok(&files - &storage.granted_files)
     }
 
-    /// Stops counting granted versions that the database counts by now: whatever exceeds the messages
-    /// that are being ingested, apart from the caller's own `bytes`.
+    /// Lowers `storage.granted` to the bytes of the other messages that are still being ingested,
+    /// because any excess has been committed and the database counts it. `bytes` is the size of the
+    /// caller's own message.
     fn forget_committed(&self, storage: &mut Reservations, bytes: u64) {
         let others = self.ingesting.load(Ordering::Relaxed).saturating_sub(bytes);
         storage.granted = storage.granted.min(others);
     }
 
-    /// Records that `bytes` of versions were reserved, and returns them.
+    /// Records that `bytes` of versions were reserved, and returns `bytes`.
     fn grant(&self, storage: &mut Reservations, bytes: u64) -> u64 {
         storage.granted += bytes;
         if let Some(used) = &mut self.state.lock().carry_bytes {
@@ -374,7 +386,8 @@ impl SpaceAccount {
             .saturating_add(storage.granted + self.uploading.load(Ordering::Relaxed))
     }
 
-    /// The bytes that fit, or `u64::MAX`. Files must also fit a fixed quota (08 §17.1).
+    /// Returns the bytes that can still be reserved for `purpose`, or `u64::MAX` if there is no
+    /// limit. For files, the result also respects the fixed quota (08 §17.1).
     async fn room(&self, purpose: Purpose, is_from_member: bool) -> Result<u64, StoreError> {
         let store = &self.accounts.store;
         let mut best = StorageRoom::default();
@@ -414,7 +427,8 @@ impl SpaceAccount {
         Ok(limit.map_or(room, |limit| limit.min(room)))
     }
 
-    /// Reserves room with a payer that has it at full speed, or else with one that has it at all.
+    /// Reserves storage with one of the space's payers, and returns whether the request fitted. A
+    /// payer that can take the data at full speed is preferred to one that would be slowed.
     async fn reserve(
         &self,
         storage: &mut Reservations,
@@ -475,7 +489,8 @@ impl SpaceAccount {
             if room.bytes >= unstored {
                 let is_slowed = room.at_full_speed < unstored;
                 self.state.lock().slowed_by_storage = is_slowed.then(|| payer.usage.payer());
-                // The room that is kept for changes must not be used for anything else.
+                // Keep no slack after a reservation for changes: other writes could use it to enter
+                // the headroom that is kept for changes.
                 let has_slack = !is_slowed && purpose != Purpose::Changes;
                 storage.slack = if has_slack { request.slack } else { 0 };
                 storage.taken_over_by = None;
@@ -519,9 +534,12 @@ impl SpaceAccount {
         })
     }
 
-    /// Has [`Self::poll_for_storage`] watch for room. `account` is the member that sent the versions.
-    /// A payer's status shows only its own refused writes, and the files of the spaces that it founded,
-    /// so that no stranger can make it look full.
+    /// Records a refused request, so that [`Self::poll_for_storage`] signals when it fits. `account`
+    /// is the member that sent the versions.
+    ///
+    /// The refusal appears in a payer's status only if it concerns the payer's own write, or a file
+    /// in a space that the payer founded. Other people therefore cannot make the payer's account look
+    /// full.
     fn record_refusal(&self, wanted: Wanted, account: Option<Did>) {
         let mut state = self.state.lock();
         state.wanted = Some(state.wanted.map_or(wanted, |other| other.min(wanted)));
@@ -545,7 +563,8 @@ impl Wanted {
     }
 }
 
-/// The demands of the records in a message, smallest first. `new_files` is the files that need room.
+/// Groups a message's versions by record key, and returns the size of each record, smallest first.
+/// Only files in `new_files` count.
 fn demands<'a>(
     versions: &[&'a ValidatedVersion],
     new_files: &BTreeSet<FileRef>,

@@ -1,5 +1,5 @@
-//! Counts a space's traffic against its payers' allowances. Beyond them, traffic waits for its turn
-//! at one payer's minimum rate.
+//! Counts a space's traffic against its payers' allowances. Once the allowances are used up, traffic
+//! waits for its turn at one payer's minimum rate.
 
 use minca_hosting::allowances::{Scope, Traffic};
 use tokio::sync::OwnedMutexGuard;
@@ -8,51 +8,55 @@ use tokio::time::{Duration, Instant, sleep};
 use super::{POLL_INTERVAL, Payer, SpaceAccount, State};
 use crate::accounts::rate::{MAX_TURN_BYTES, Priority, Urgency};
 
-/// Bucket writes for a segment or for a part of a file, including the checkpoint and metadata.
+/// The number of bucket writes that are charged for one segment or file part, including the
+/// checkpoint and metadata.
 const WRITES_PER_OBJECT: u64 = 3;
 
-/// At the minimum rate, a bucket write counts as the bytes of egress that cost the same.
+/// At the minimum rate, one bucket write counts as this many bytes of egress, which cost about the
+/// same.
 const BYTES_PER_WRITE: u64 = 56_000;
 
-/// Why work is slowed, and whom it is for.
+/// Why work must wait for the minimum rate, and whether the work is for a member.
 #[derive(Clone, Copy)]
 pub(super) enum Cause {
-    /// No payer has this allowance left for a member, or for a non-member.
+    /// Every payer has used up its allowance for this kind of traffic.
     Allowance(Traffic, bool),
-    /// The payer's retained data leaves no room. The flag is whether the work is for a member.
+    /// The data does not fit at full speed, because of the payer's retained data.
     Storage(bool),
 }
 
 impl SpaceAccount {
-    /// Whether every payer has allowances.
+    /// Whether the traffic of every payer of the space is limited by allowances.
     pub(crate) fn has_limits(&self) -> bool {
         (self.state.lock().payers.iter()).all(|payer| payer.plan.is_some())
     }
 
-    /// Counts `bytes` for a peer, unless no payer has any of the allowance left.
+    /// Charges `bytes` of egress for a peer. Returns false without charging if every payer has used
+    /// up its allowance.
     pub(crate) fn try_send(&self, bytes: u64, is_member: bool) -> bool {
         let mut state = self.state.lock();
         state.egress += bytes;
         self.try_charge(&mut state, Traffic::Egress, bytes, is_member)
     }
 
-    /// Waits until the minimum rate admits `bytes` for a peer, and counts them.
+    /// Waits until the minimum rate admits `bytes` of egress for a peer, and then charges them.
     pub(crate) async fn wait_to_send(&self, bytes: u64, is_member: bool, urgency: Urgency) {
         let cause = Cause::Allowance(Traffic::Egress, is_member);
         self.wait_for_rate(cause, urgency, bytes).await;
         self.charge(Traffic::Egress, bytes, is_member);
     }
 
-    /// The right to keep a slowed request for a file open. A payer has one for members, and one for
-    /// everyone else, because the keepalives of many would use up its minimum rate.
+    /// Tries to take the slot that lets a slowed file request stay open while it waits. A payer has
+    /// one slot for public traffic and one for all other traffic, because the keepalives of many
+    /// waiting requests would use up its minimum rate.
     pub(crate) fn try_file_slot(&self, is_member: bool) -> Option<OwnedMutexGuard<()>> {
         let cause = Cause::Allowance(Traffic::Egress, is_member);
         let (payer, scope) = self.slowing_payer(cause)?;
         payer.usage.rate().try_file_slot(scope)
     }
 
-    /// Counts the bucket writes for `objects` objects that cannot wait. Beyond the allowance, they
-    /// delay the payer's next writes.
+    /// Charges the bucket writes for `objects` objects without waiting. If the allowance is used up,
+    /// the charge delays the payer's later writes instead.
     pub(crate) fn charge_objects(&self, objects: u64) {
         let traffic = Traffic::BucketWrites;
         let writes = objects * WRITES_PER_OBJECT;
@@ -62,8 +66,8 @@ impl SpaceAccount {
         self.charge(traffic, writes, true);
     }
 
-    /// Counts the bucket writes for `objects` objects. Beyond the allowance, first waits for the
-    /// minimum rate, even if there are no objects.
+    /// Charges the bucket writes for `objects` objects. If the allowance is used up, first waits for
+    /// the minimum rate, even if `objects` is zero.
     pub(super) async fn wait_to_write(&self, objects: u64, is_member: bool, urgency: Urgency) {
         let traffic = Traffic::BucketWrites;
         let writes = objects * WRITES_PER_OBJECT;
@@ -75,7 +79,7 @@ impl SpaceAccount {
         }
     }
 
-    /// The segments that backing up `bytes` more of versions starts.
+    /// Estimates how many new segments the backup needs for a further `bytes` of versions.
     pub(super) fn segments_for(&self, bytes: u64) -> u64 {
         let state = self.state.lock();
         match state.flush_at.filter(|at| *at > Instant::now()) {
@@ -94,8 +98,8 @@ impl SpaceAccount {
         state.unflushed = (state.unflushed + bytes) % self.accounts.segment_bytes;
     }
 
-    /// Waits until a payer's minimum rate has admitted `bytes`, or `cause` has ended. Large work takes
-    /// many turns, so that it delays nothing else for long.
+    /// Waits until a payer's minimum rate has admitted `bytes`, or until `cause` no longer applies. A
+    /// large amount is admitted in several turns, so that other work can go in between.
     pub(super) async fn wait_for_rate(&self, cause: Cause, urgency: Urgency, mut bytes: u64) {
         while let Some((payer, scope)) = self.slowing_payer(cause) {
             let rate = payer.usage.rate();
@@ -107,7 +111,8 @@ impl SpaceAccount {
                     break;
                 }
                 sleep(delay.min(POLL_INTERVAL)).await;
-                // The store's middleware logs errors.
+                // A failure is ignored: the store's middleware logs it, and the next iteration tries
+                // again.
                 let _ = self.current_payers(POLL_INTERVAL).await;
                 if self.slowing_payer(cause).is_none() {
                     return;
@@ -121,7 +126,8 @@ impl SpaceAccount {
         }
     }
 
-    /// The payer at whose minimum rate work must wait, and its scope. `None` if `cause` does not apply.
+    /// Returns the payer at whose minimum rate the work must wait, and the scope of the work. Returns
+    /// `None` if `cause` does not apply, so the work need not wait.
     fn slowing_payer(&self, cause: Cause) -> Option<(Payer, Scope)> {
         let state = self.state.lock();
         let mut payers = state.payers.iter();
@@ -175,7 +181,7 @@ impl SpaceAccount {
         true
     }
 
-    /// Counts an amount even if no payer has any of the allowance left.
+    /// Charges `amount` to a payer, even if every payer has used up its allowance.
     fn charge(&self, traffic: Traffic, amount: u64, is_member: bool) {
         match self.slowing_payer(Cause::Allowance(traffic, is_member)) {
             Some((payer, scope)) => payer.usage.charge(traffic, scope, amount),

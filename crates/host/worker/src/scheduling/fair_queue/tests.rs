@@ -63,7 +63,7 @@ struct Model {
     waiting: Vec<(Submitter, usize, u64)>,
     /// The cost served to each node, and its position for breaking ties.
     service: HashMap<Node, (u64, usize)>,
-    /// By parent.
+    /// The current round among the children of each parent node.
     rounds: HashMap<Option<Node>, Round>,
     sequence: usize,
 }

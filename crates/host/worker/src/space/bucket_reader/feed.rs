@@ -1,5 +1,5 @@
-//! The subtask's side of the reader: passes a segment's versions to the space's task, then checks
-//! which of them were stored.
+//! The part of the bucket reader that runs in its subtask. It passes a segment's versions to the
+//! space's task, and then checks which of them were stored.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::jobs::Queues;
 use crate::metrics::WorkerMetrics;
 use crate::scheduling::CpuPool;
 
-/// Versions per batch.
+/// The most versions that are sent to the space's task at once.
 const BATCH_SIZE: usize = 1_000;
 
 /// The dependencies of restores and pulls.
@@ -29,7 +29,7 @@ pub(crate) struct BucketSource {
     pub(super) flush_queue: Arc<FlushQueue>,
     /// The queue of the job that copies other writers' files.
     pub(super) file_copies: Queue<ContentId>,
-    /// The queue of the scrub, which may be waiting to check the result of a restore.
+    /// The scrub job's queue. A scrub may be waiting to check the result of a restore.
     pub(super) scrubs: Queue<ContentId>,
     pub(super) segments_lost: IntCounter,
     pub(super) segments_pulled: IntCounterVec,
@@ -57,7 +57,7 @@ impl BucketSource {
     }
 }
 
-/// A message from the subtask to the space's task.
+/// A message from the bucket reader's subtask to the space's task.
 pub(super) enum TaskMessage {
     Versions {
         versions: Vec<Value>,
@@ -68,7 +68,7 @@ pub(super) enum TaskMessage {
     AccessRestored,
 }
 
-/// The subtask's handle to its space.
+/// The handle through which a restore or a pull feeds versions to the space's task.
 pub(super) struct Feed {
     pub(super) source: Arc<BucketSource>,
     pub(super) space: ContentId,
@@ -79,11 +79,11 @@ pub(super) struct Feed {
 /// The stored state of a segment's versions after ingestion.
 #[derive(Debug, Default)]
 pub(super) struct IngestOutcome {
-    /// Stored, and the segment's copy is a sufficient backup.
+    /// The versions that are stored, and for which the segment's copy is a sufficient backup.
     pub(super) stored: Vec<ContentId>,
-    /// Whole in the segment, but stored as a stub.
+    /// The versions that have a body in the segment, but are stored as stubs.
     pub(super) dropped: Vec<ContentId>,
-    /// A stub in both the segment and the store.
+    /// The versions that are stubs both in the segment and in the store.
     pub(super) stubs: Vec<ContentId>,
     pub(super) missing: Vec<ContentId>,
 }
@@ -104,9 +104,9 @@ impl Feed {
         (feed, messages)
     }
 
-    /// Ingests versions and returns their stored state, or `None` if the space's task has ended.
-    /// Refused copies are omitted: the store may have a genuine version with the same id, which
-    /// this segment does not back up.
+    /// Has the space ingest `versions`, and returns their stored state, or `None` if the space's task
+    /// has ended. Refused versions are left out of the result. The store may have a genuine version
+    /// with the same id, and a refused copy is no backup of it.
     pub(super) async fn ingest(
         &self,
         versions: Vec<Value>,
@@ -138,11 +138,12 @@ impl Feed {
     }
 
     pub(super) async fn report_access_restored(&self) {
-        // If the space's task has ended, the next batch detects it.
+        // Ignore a failure: if the space's task has ended, sending the next batch fails too.
         let _ = self.to_space.send(TaskMessage::AccessRestored).await;
     }
 
-    /// Looks up versions of a segment, by the ids they claim.
+    /// Reads the stored rows for the ids that a segment's entries claim, and adds each entry to the
+    /// matching lists of `ingested`.
     async fn look_up(
         &self,
         claimed: &[SegmentEntry],
@@ -212,7 +213,8 @@ impl Feed {
     }
 }
 
-/// Approximates write order, so that dependencies usually come first.
+/// Sorts segments approximately in the order in which they were written, so that a version's
+/// dependencies usually come before it.
 pub(super) fn sort_by_write_time(segments: &mut [ListedSegment]) {
     segments.sort_by_key(|segment| (segment.modified_at, segment.writer, segment.name.counter));
 }

@@ -1,7 +1,7 @@
 //! Feeds versions from the bucket to a space's engine.
 //!
-//! A subtask sends one batch at a time, so peers' versions wait for at most one batch. It first
-//! restores the space, if necessary, and then periodically pulls other writers' segments.
+//! A subtask sends one batch at a time, so peers' versions wait for at most one batch. The subtask
+//! first restores the space, if necessary, and then periodically pulls other writers' segments.
 
 mod feed;
 mod pull;
@@ -45,20 +45,22 @@ pub(super) struct BucketReader {
     lease: Lease,
     /// The scope at which the restore resumes; `None` if no restore is needed.
     unrestored: Option<RestoreScope>,
-    /// `None` if the host is the bucket's only writer.
+    /// The time between pulls of other writers' segments. `None` if the host is the bucket's only
+    /// writer.
     pull_interval: Option<Duration>,
     /// When the next subtask starts.
     due: Instant,
     task: Option<ReaderTask>,
     /// The ids of the batch being ingested, and its reply channel.
     pending_batch: Option<(Vec<ContentId>, oneshot::Sender<HashSet<ContentId>>)>,
-    /// Notified when the restore ends, and dropped if it fails.
+    /// The callers that wait for the restore. They are notified when it ends, and their senders are
+    /// dropped if it fails.
     restore_waiters: Vec<oneshot::Sender<RestoreOutcome>>,
 }
 
 struct ReaderTask {
-    /// One task, which returns whether it succeeded and is aborted on drop. It is spawned so that
-    /// its transactions never wait for the space to poll it.
+    /// The running subtask, which returns whether it succeeded. A `JoinSet` aborts it on drop. It is
+    /// a separate task so that its transactions never wait for the space's task to poll them.
     running: JoinSet<bool>,
     messages: mpsc::Receiver<TaskMessage>,
 }
@@ -104,7 +106,8 @@ impl BucketReader {
         }
     }
 
-    /// Call after [`BucketEvent::Restored`], and before a disconnect closes the space.
+    /// Sends `outcome` to the callers that wait for the restore. Call this after
+    /// [`BucketEvent::Restored`], and before a disconnect closes the space.
     pub(super) fn notify_waiters(&mut self, outcome: RestoreOutcome) {
         for done in self.restore_waiters.drain(..) {
             let _ = done.send(outcome);
@@ -157,7 +160,8 @@ impl BucketReader {
         }
     }
 
-    /// Resumes the subtask once each version of the batch is stored, waiting, dropped or refused.
+    /// Tells the subtask which versions of the current batch were refused, which lets it continue.
+    /// Call this once every version of the batch is stored, waiting, dropped or refused.
     pub(super) fn batch_ingested(&mut self, was_refused: impl Fn(&ContentId) -> bool) {
         if let Some((ids, done)) = self.pending_batch.take() {
             let _ = done.send(ids.into_iter().filter(was_refused).collect());

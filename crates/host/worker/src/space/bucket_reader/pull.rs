@@ -13,7 +13,8 @@ use store::SegmentKey;
 
 use super::feed::{Feed, sort_by_write_time};
 
-/// Larger segments are skipped. Equals the limit on a peer's message.
+/// The largest segment that is pulled; larger segments are skipped. It equals the size limit of a
+/// peer's message.
 const MAX_SEGMENT_BYTES: u64 = 16 << 20;
 
 /// The result of pulling one segment.
@@ -52,7 +53,8 @@ pub(super) async fn pull(feed: &Feed) -> bool {
 
 async fn pull_all(feed: &Feed) -> Result<(), BackupError> {
     let Feed { source, space, .. } = feed;
-    // List first: the host marks its own store writers before they write a segment.
+    // List the segments before reading the writer markers. The host writes a marker before a writer's
+    // first segment, so no own segment is then mistaken for another writer's.
     let mut listed = source.bucket.list_segments(space).await?;
     let writers = Writers::read(&source.store, &source.bucket, space).await?;
     let is_foreign = |writer| !writers.own.contains(&writer) && !writers.is_excluded(&writer);

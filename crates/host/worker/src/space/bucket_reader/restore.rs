@@ -28,13 +28,15 @@ use tokio::time::Duration;
 use super::feed::{Feed, IngestOutcome, sort_by_write_time};
 use crate::scheduling::{Submitter, estimate_micros};
 
-/// Limits how often the bucket is listed when listed segments turn out to be missing.
+/// The most times that the bucket is listed in one pass while listed segments keep turning out to be
+/// missing.
 const MAX_LISTINGS: usize = 5;
 const LISTING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Hides per-request latency while peers wait for the access history.
+/// The most segments that are read at once while the access history is restored. Peers are waiting
+/// then, and concurrent reads hide the latency of each request.
 const MAX_CONCURRENT_READS: usize = 8;
-/// Bounds memory: reads are concurrent only if no segment is larger.
+/// Segments are read concurrently only if none is larger than this, which bounds memory.
 const SMALL_SEGMENT_BYTES: u64 = 4 << 20;
 
 /// Which of a segment's versions to restore.
@@ -49,7 +51,7 @@ pub(super) enum RestoreScope {
 #[derive(Debug, Default)]
 struct Faults {
     missing: u64,
-    /// The content does not match the name, or cannot be parsed.
+    /// The number of segments whose content does not match their name or cannot be parsed.
     damaged: u64,
 }
 
@@ -72,8 +74,8 @@ impl From<BackupError> for RestoreError {
     }
 }
 
-/// Restores a space, beginning with the scope `unrestored`. Returns false on failure; a later call
-/// resumes.
+/// Restores a space, beginning with the scope `unrestored`. Returns false on failure, in which case a
+/// later call resumes the restore.
 pub(super) async fn restore(feed: &Feed, unrestored: RestoreScope) -> bool {
     match try_restore(feed, unrestored).await {
         Ok(()) => true,
@@ -91,8 +93,8 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
     let mut segments = Segments::list(feed).await?;
     if unrestored == RestoreScope::Access {
         let Faults { missing, damaged } = segments.read(RestoreScope::Access).await?;
-        // An unreadable segment may contain a member's removal, and a later attempt may be able to
-        // read it.
+        // Admit peers early only if every segment was read. An unreadable segment may contain a
+        // member's removal, and a later attempt may be able to read it.
         if missing + damaged == 0 {
             feed.report_access_restored().await;
         }
@@ -116,11 +118,13 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
             .await?
             .is_some_and(|it| it.schedule.started_at.is_none())
     {
-        // The reads may have been at fault, and the scrub restores what it can read.
+        // The failed reads may have been transient. Begin a scrub, which restores any of those
+        // segments that it can read.
         let started_at = store.database_clock().await? + 1;
         store.begin_scrub(space, started_at, None, u64::MAX).await?;
     }
-    // This is the last write, because no step is repeated if the task is cancelled after it.
+    // Marking the space as restored must be the last write. If the task is cancelled after it, the
+    // restore does not run again.
     store
         .mark_restored(&feed.lease, space, &segments.unrestorable)
         .await?;
@@ -134,7 +138,8 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
     Ok(())
 }
 
-/// Checks the shard `first` before the others, so that most calls take one query.
+/// Whether no space in any shard needs a restore. The shard `first` is checked first because it is
+/// the likeliest to have one, so most calls take one query.
 async fn are_all_restored(store: &Store, first: Shard) -> Result<bool, StoreError> {
     for offset in 0..store.shards() {
         let shard = Shard((first.0 + offset) % store.shards());
@@ -151,16 +156,18 @@ struct Segments<'a> {
     pending: Vec<ListedSegment>,
     /// The writer and counter of each recorded segment.
     known: HashSet<([u8; 16], u64)>,
-    /// Recorded but not listed, for example because they were compacted after a database backup.
+    /// The segments that the database records but the bucket does not list, for example because they
+    /// were compacted after the database was backed up.
     unlisted: HashSet<SegmentKey>,
-    /// Pruned versions, which segments keep until they are compacted.
+    /// The ids of versions that were pruned and must not be restored. Segments contain them until
+    /// they are compacted.
     removed: HashSet<ContentId>,
     /// The names of the segments that were read, but whose versions could not all be stored.
     unrestorable: Vec<String>,
 }
 
 impl<'a> Segments<'a> {
-    /// Lists the bucket's unrecorded segments.
+    /// Lists the space's segments in the bucket that the database does not record yet.
     async fn list(feed: &'a Feed) -> Result<Segments<'a>, RestoreError> {
         let mut pending = feed.source.bucket.list_segments(&feed.space).await?;
         let writers = Writers::read(&feed.source.store, &feed.source.bucket, &feed.space).await?;
@@ -184,8 +191,8 @@ impl<'a> Segments<'a> {
         })
     }
 
-    /// Ingests the versions in `scope`. Lists again if a segment is missing: compaction has moved
-    /// its versions to a segment that the listing may predate.
+    /// Ingests the versions in `scope`. If a listed segment is missing, lists the bucket again:
+    /// compaction may have moved its versions to a segment that is newer than the listing.
     async fn read(&mut self, scope: RestoreScope) -> Result<Faults, RestoreError> {
         let mut listings = 1;
         loop {
@@ -210,7 +217,8 @@ impl<'a> Segments<'a> {
             RestoreScope::Access if are_small => MAX_CONCURRENT_READS,
             RestoreScope::Access | RestoreScope::All => 1,
         };
-        // Each segment with the number of its versions stored after the previous round.
+        // Pair each segment with the number of its versions that were stored after the previous
+        // round, to detect progress.
         let pending = std::mem::take(&mut self.pending).into_iter();
         let mut incomplete: Vec<(ListedSegment, usize)> =
             pending.map(|segment| (segment, 0)).collect();
@@ -246,7 +254,8 @@ impl<'a> Segments<'a> {
                 let skipped = self.take_removed(&mut versions);
                 let ingested = feed.ingest(versions).await?;
                 let mut ingested = ingested.ok_or(RestoreError::Cancelled)?;
-                // Recorded with the segment, so that compaction rewrites it.
+                // Record the pruned versions as part of the segment, so that compaction rewrites the
+                // segment without them.
                 ingested.stored.extend(skipped);
                 made_progress |= ingested.stored.len() > before;
                 if ingested.stored.len() < count {
@@ -271,7 +280,7 @@ impl<'a> Segments<'a> {
     }
 
     /// Ingests the versions in `scope` that only the space's quarantined copies have. Returns whether
-    /// that stored any, and counts in `missing` those that it could not store.
+    /// any version was stored, and sets `missing` to the number of versions that could not be stored.
     async fn read_quarantined(
         &self,
         scope: RestoreScope,
@@ -295,7 +304,8 @@ impl<'a> Segments<'a> {
             let versions = source.pool.run(Submitter::host(*space), cost, parse).await;
             let ingested = self.feed.ingest(versions.unwrap_or_default()).await?;
             let ingested = ingested.ok_or(RestoreError::Cancelled)?;
-            // A body that is not accepted would count as progress in every round.
+            // Do not count a version whose body was dropped as progress. It would be ingested again
+            // in every round, and the rounds would never end.
             has_stored |= ingested.stored.len() > ingested.dropped.len();
             *missing += ingested.missing.len();
         }
@@ -316,9 +326,9 @@ impl<'a> Segments<'a> {
         skipped
     }
 
-    /// Records a fully ingested segment, unless another has the same writer and counter, as after a
-    /// flush that failed to record its upload. An unrecorded segment stays in the bucket unchanged,
-    /// and its stored versions are flushed again.
+    /// Records a fully ingested segment in the database, unless a recorded segment has the same
+    /// writer and counter. That happens after a flush that failed to record its upload. The duplicate
+    /// then stays in the bucket unchanged, and its stored versions are flushed again.
     async fn record_ingested(
         &mut self,
         segment: &ListedSegment,
