@@ -150,7 +150,10 @@ impl Worker {
                 index.clone(),
                 &metrics,
             )?);
-            let policy = stores.hosting.as_ref().map(|it| it.policy.clone());
+            let policy = stores
+                .hosting
+                .as_ref()
+                .map(|hosting| hosting.policy.clone());
             let accounts = Arc::new(Accounts::new(
                 store.clone(),
                 policy,

@@ -15,7 +15,10 @@ impl Engine {
         while self.ingest.replay(&mut self.judge, &mut self.cpu) {
             self.apply_access_changes(now);
             let on_deferred = &mut |id, missing| {
-                let sender = self.peers.get_mut(id).filter(|it| it.connection.is_open());
+                let sender = self
+                    .peers
+                    .get_mut(id)
+                    .filter(|peer| peer.connection.is_open());
                 sender
                     .map(|peer| peer.sync.note_dependencies(missing))
                     .is_some()

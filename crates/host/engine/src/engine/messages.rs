@@ -139,7 +139,11 @@ impl Engine {
         while let Some((message, bytes)) = self.next_message(id, now) {
             self.handle_message(id, message, bytes, now);
         }
-        let Some(peer) = self.peers.get_mut(id).filter(|it| it.connection.is_open()) else {
+        let Some(peer) = self
+            .peers
+            .get_mut(id)
+            .filter(|peer| peer.connection.is_open())
+        else {
             return;
         };
         self.fetcher.add_source(id, now);

@@ -360,7 +360,10 @@ mod tests {
         }
         let mut sent = bench.sent();
         assert!(matches!(sent.pop(), Some(Message::FileDone(_))));
-        assert!(sent.iter().all(|it| matches!(it, Message::File(_))));
+        assert!(
+            sent.iter()
+                .all(|message| matches!(message, Message::File(_)))
+        );
         assert_eq!(sent.len() as u64, REPLY_TIMEOUT / KEEPALIVE_AFTER - 1);
     }
 }

@@ -109,7 +109,7 @@ impl Fetcher {
     fn cancel_requests(&mut self, peer: PeerId) {
         self.fetches
             .iter_mut()
-            .for_each(|it| it.cancel_requests(peer));
+            .for_each(|fetch| fetch.cancel_requests(peer));
         self.is_dirty = true;
     }
 
@@ -125,7 +125,11 @@ impl Fetcher {
         let mut are_senders_connected = batch.released.is_empty();
         for entry in &batch.files {
             let mut is_connected = false;
-            for candidate in commit.stored().iter().filter(|it| it.id() == entry.version) {
+            for candidate in commit
+                .stored()
+                .iter()
+                .filter(|stored| stored.id() == entry.version)
+            {
                 is_connected |= self
                     .sources
                     .record_sender(candidate.sender.peer, &entry.files);
@@ -254,8 +258,8 @@ impl Fetcher {
             .fetches
             .iter()
             .enumerate()
-            .filter(|(_, it)| !it.is_busy());
-        idle.min_by_key(|(_, it)| it.has_chunks())
+            .filter(|(_, fetch)| !fetch.is_busy());
+        idle.min_by_key(|(_, fetch)| fetch.has_chunks())
             .map(|(index, _)| index)
     }
 
@@ -431,7 +435,7 @@ impl Fetcher {
         let job = self
             .fetches
             .iter_mut()
-            .find_map(|it| it.evict_spare_part(now));
+            .find_map(|fetch| fetch.evict_spare_part(now));
         if let Some(job) = job {
             out.push_file(FileEffect::ReleaseBudget { job });
         }
@@ -464,7 +468,11 @@ impl Fetcher {
     ) {
         let id = message.id;
         self.sources.record_activity(peer, now);
-        let Some(index) = self.fetches.iter().position(|it| it.has_request(peer, id)) else {
+        let Some(index) = self
+            .fetches
+            .iter()
+            .position(|fetch| fetch.has_request(peer, id))
+        else {
             return;
         };
         let had_progress = self.fetches[index].has_progress();
@@ -555,7 +563,7 @@ impl Fetcher {
         now: Millis,
         out: &mut Outbox,
     ) {
-        if let Some(index) = self.fetches.iter().position(|it| it.file() == file) {
+        if let Some(index) = self.fetches.iter().position(|fetch| fetch.file() == file) {
             self.fetches[index].end_completion();
             self.apply_outcome(index, outcome, true, now, out);
         }
@@ -656,7 +664,7 @@ mod tests {
         poll(&mut fetcher, &mut bench);
         let last = effects(&mut bench.out).pop();
         assert!(
-            matches!(last, Some(Effect::File(FileEffect::ReleaseBudget { job: it })) if it == job)
+            matches!(last, Some(Effect::File(FileEffect::ReleaseBudget { job: released })) if released == job)
         );
     }
 }

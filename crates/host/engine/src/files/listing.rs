@@ -75,7 +75,7 @@ impl Listing {
     }
 
     pub(super) fn is_reading(&self, job: JobId) -> bool {
-        matches!(self.state, State::Reading(it) | State::Stale(it) if it == job)
+        matches!(self.state, State::Reading(reading) | State::Stale(reading) if reading == job)
     }
 
     /// Applies the page being read, and returns the usage that it reports. If the read failed or

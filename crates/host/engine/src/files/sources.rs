@@ -139,7 +139,9 @@ impl Sources {
 
     /// Lets every source be asked again for the files it lacked.
     pub(super) fn start_round(&mut self) {
-        self.sources.values_mut().for_each(|it| it.start_round());
+        self.sources
+            .values_mut()
+            .for_each(|source| source.start_round());
     }
 
     /// Whether a source has fewer than `max` requests. A source that stayed idle for a whole scan
@@ -154,7 +156,9 @@ impl Sources {
 
     /// Whether any peer, busy or not, may have the file.
     pub(super) fn may_have(&self, fetch: &Fetch) -> bool {
-        self.sources.values().any(|it| it.may_have(&fetch.key()))
+        self.sources
+            .values()
+            .any(|source| source.may_have(&fetch.key()))
     }
 
     /// Picks a peer with fewer than `max` requests.
@@ -167,15 +171,19 @@ impl Sources {
             .senders
             .iter()
             .rev()
-            .filter(|it| it.0 == fetch.file().id);
+            .filter(|(file, _)| *file == fetch.file().id);
         let preferred = fetch.sources().chain(senders.map(|(_, peer)| *peer));
         let preferred = preferred.filter_map(|peer| self.sources.get_key_value(&peer));
-        let mut preferred = preferred.filter(|(_, it)| it.may_have(&file)).peekable();
+        let mut preferred = preferred
+            .filter(|(_, source)| source.may_have(&file))
+            .peekable();
         let selected = match preferred.peek() {
-            Some(_) => preferred.find(|(_, it)| it.has_free_slot(max, needs_budget)),
+            Some(_) => preferred.find(|(_, source)| source.has_free_slot(max, needs_budget)),
             None => {
                 let mut all = self.sources.iter();
-                all.find(|(_, it)| it.has_free_slot(max, needs_budget) && it.may_have(&file))
+                all.find(|(_, source)| {
+                    source.has_free_slot(max, needs_budget) && source.may_have(&file)
+                })
             }
         };
         selected.map(|(peer, _)| *peer)
@@ -201,7 +209,7 @@ impl Sources {
 
     fn is_idle_source(&self, peer: PeerId, fetch: &Fetch) -> bool {
         let source = self.sources.get(&peer);
-        source.is_some_and(|it| it.has_free_slot(1, true) && it.may_have(&fetch.key()))
+        source.is_some_and(|source| source.has_free_slot(1, true) && source.may_have(&fetch.key()))
     }
 
     pub(super) fn record_request(&mut self, peer: PeerId, id: RequestId, now: Millis) {
@@ -266,7 +274,7 @@ impl Sources {
 
     pub(super) fn next_wake(&self, config: &EngineConfig) -> Option<Millis> {
         let sources = self.sources.values();
-        let timers = sources.flat_map(|it| [it.deadline(config), it.cooldown_until]);
+        let timers = sources.flat_map(|source| [source.deadline(config), source.cooldown_until]);
         timers.flatten().min()
     }
 
@@ -297,7 +305,8 @@ impl Sources {
     /// Ends the cooldowns that have elapsed, and returns whether there were any.
     pub(super) fn end_cooldowns(&mut self, now: Millis) -> bool {
         let sources = self.sources.values_mut();
-        let ended = sources.filter_map(|it| it.cooldown_until.take_if(|until| *until <= now));
+        let ended =
+            sources.filter_map(|source| source.cooldown_until.take_if(|until| *until <= now));
         ended.count() > 0
     }
 }

@@ -77,7 +77,9 @@ impl InboundBatches {
         bytes: usize,
         received_at: Millis,
     ) {
-        let claimed = versions.iter().map(|it| claims::id(it.as_object()?));
+        let claimed = versions
+            .iter()
+            .map(|version| claims::id(version.as_object()?));
         let batch = InboundBatch {
             sender,
             bytes,

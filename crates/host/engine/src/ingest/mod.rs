@@ -149,7 +149,9 @@ impl Ingest {
 
     pub(crate) fn was_refused(&self, session: Did, id: ContentId) -> bool {
         let reason = self.refusals.peek(&(session, id));
-        reason.is_some_and(|it| *it != OVER_ALLOWANCE || !self.waiting.is_needed_by_member(&id))
+        reason.is_some_and(|reason| {
+            *reason != OVER_ALLOWANCE || !self.waiting.is_needed_by_member(&id)
+        })
     }
 
     pub(crate) fn load_outsider_bytes(&mut self, bytes: u64) {

@@ -52,8 +52,9 @@ impl Outsiders {
 
     /// Derives the allowance from the payers' ceiling, and returns it.
     pub(super) fn set_ceiling(&mut self, ceiling: Option<u64>) -> u64 {
-        self.allowance =
-            ceiling.map_or(MAX_ALLOWANCE, |it| MAX_ALLOWANCE.min(it / CEILING_DIVISOR));
+        self.allowance = ceiling.map_or(MAX_ALLOWANCE, |ceiling| {
+            MAX_ALLOWANCE.min(ceiling / CEILING_DIVISOR)
+        });
         self.allowance
     }
 

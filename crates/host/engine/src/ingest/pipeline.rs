@@ -291,8 +291,8 @@ impl Pipeline {
         let view = self.view(rows);
         let stored = view.version(&id).cloned();
         let record = view.record(version.key());
-        let old_current = record.map(|it| it.current);
-        let old_first = record.and_then(|it| it.first);
+        let old_current = record.map(|record| record.current);
+        let old_first = record.and_then(|record| record.first);
         let current = old_current.and_then(|id| view.version(&id)).cloned();
         let placed_record = current.as_ref().map(|current| PlacedRecord {
             current: current.placed(),

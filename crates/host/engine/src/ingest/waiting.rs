@@ -269,7 +269,11 @@ impl WaitingSet {
 
     /// Records the reason a copy of `dependency` was refused, on one entry that waits for it.
     pub(super) fn note_refusal(&mut self, dependency: ContentId, reason: &str) {
-        let is_named = |id: &ContentId| self.entries.get(id).is_some_and(|it| it.owner.is_named());
+        let is_named = |id: &ContentId| {
+            self.entries
+                .get(id)
+                .is_some_and(|entry| entry.owner.is_named())
+        };
         let dependent = self.dependents(dependency).find(is_named);
         if let Some(entry) = dependent.and_then(|id| self.entries.get_mut(&id))
             && entry.row.refused.is_none()
@@ -328,7 +332,7 @@ impl WaitingSet {
                 if self
                     .entries
                     .get(&dependent)
-                    .is_some_and(|it| it.unresolved == *count)
+                    .is_some_and(|entry| entry.unresolved == *count)
                 {
                     queue.push_back(dependent);
                 }

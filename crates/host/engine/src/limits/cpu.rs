@@ -131,7 +131,8 @@ impl CpuLimiter {
 
     /// Removes and returns the next queued peer that has budget again.
     pub(crate) fn dequeue(&mut self) -> Option<PeerId> {
-        let principal = *(self.queues.keys()).find(|it| self.free_at(it) <= self.now)?;
+        let principal =
+            *(self.queues.keys()).find(|principal| self.free_at(principal) <= self.now)?;
         let queue = self.queues.get_mut(&principal)?;
         let next = queue.pop_front();
         if queue.is_empty() {
@@ -142,7 +143,11 @@ impl CpuLimiter {
 
     /// When a queued peer can next be resumed.
     pub(crate) fn next_wake(&self) -> Option<Millis> {
-        let free_at = self.queues.keys().map(|it| self.free_at(it)).min()?;
+        let free_at = self
+            .queues
+            .keys()
+            .map(|principal| self.free_at(principal))
+            .min()?;
         Some(free_at.next_multiple_of(WAKE_GRANULARITY))
     }
 

@@ -129,7 +129,10 @@ impl Inbox {
     /// Lets access changes and deletes overtake throttled requests, on which they do not depend.
     /// They never overtake other versions. Returns an error if they are throttled too.
     fn take_change(&mut self, io: &mut PeerIo<'_>) -> Option<Result<Entry, Throttled>> {
-        let index = self.queue.iter().position(|it| has_versions(&it.0))?;
+        let index = self
+            .queue
+            .iter()
+            .position(|(message, ..)| has_versions(message))?;
         if !has_only_changes(&self.queue[index].0) {
             return None;
         }

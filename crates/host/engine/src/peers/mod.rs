@@ -157,7 +157,8 @@ impl Peers {
     /// Approximate memory use in bytes.
     pub(crate) fn memory(&self) -> usize {
         let peers = self.peers.values();
-        let heap = peers.map(|it| it.inbox.memory() + it.sync.memory() + it.downloads.memory());
+        let heap =
+            peers.map(|peer| peer.inbox.memory() + peer.sync.memory() + peer.downloads.memory());
         self.len() * memory::PEER + heap.sum::<usize>()
     }
 
@@ -185,7 +186,10 @@ impl Peers {
 
     /// Sends `stored` to the senders of committed versions (05 §4).
     pub(crate) fn acknowledge(&mut self, stored: &[Candidate], now: Millis, out: &mut Outbox) {
-        for change in stored.iter().filter(|it| it.is_access_change()) {
+        for change in stored
+            .iter()
+            .filter(|candidate| candidate.is_access_change())
+        {
             if let Some(peer) = self.get_mut(change.sender.peer) {
                 peer.last_access_change = change.batch;
             }
@@ -193,7 +197,10 @@ impl Peers {
         let mut by_peer: BTreeMap<PeerId, Vec<ContentId>> = BTreeMap::new();
         // One sample per message, so that a bulk upload does not outweigh everyone's live writes.
         let mut sampled = HashSet::new();
-        for candidate in stored.iter().filter(|it| it.sender.peer != PeerId::BUCKET) {
+        for candidate in stored
+            .iter()
+            .filter(|candidate| candidate.sender.peer != PeerId::BUCKET)
+        {
             if let Some(peer) = self.get(candidate.sender.peer)
                 && (peer.connection.is_open() || candidate.batch == peer.last_access_change)
             {

@@ -72,14 +72,18 @@ impl Collections {
         let fingerprints: Vec<_> = if self.sums.len() <= MAX_HELLO_COLLECTIONS {
             all.collect()
         } else {
-            let (mut page, mut others): (Vec<_>, Vec<_>) = all.partition(|it| is_system(it.0));
+            let (mut page, mut others): (Vec<_>, Vec<_>) =
+                all.partition(|(name, _)| is_system(name));
             others.extend(page.drain(page.len().min(MAX_PINNED)..));
             let count = (MAX_HELLO_COLLECTIONS - page.len()).min(others.len());
             let start = self.page_offset.checked_rem(others.len()).unwrap_or(0);
             page.extend(others.into_iter().cycle().skip(start).take(count));
             page
         };
-        let system = fingerprints.iter().filter(|it| is_system(it.0)).count();
+        let system = fingerprints
+            .iter()
+            .filter(|(name, _)| is_system(name))
+            .count();
         let rotating = fingerprints.len() - system.min(MAX_PINNED);
         self.page_offset = self.page_offset.wrapping_add(rotating);
         Page {

@@ -78,7 +78,7 @@ impl Hellos {
         let holds = self
             .holds
             .iter()
-            .chain(throttled.clone().map(|it| &it.holds));
+            .chain(throttled.clone().map(|hello| &hello.holds));
         let held = holds.filter_map(|holds| match holds {
             Holds::All => None,
             Holds::Only(names) => Some(names),
@@ -200,7 +200,7 @@ impl PeerSync {
                     let omitted = self
                         .sessions
                         .queued()
-                        .filter(|it| !hello.sums.contains_key(*it));
+                        .filter(|collection| !hello.sums.contains_key(*collection));
                     differing.extend(omitted.map(str::to_owned));
                 }
             } else {

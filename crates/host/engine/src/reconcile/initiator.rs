@@ -34,7 +34,9 @@ impl Sessions {
     }
 
     pub(super) fn is_active(&self, collection: &str) -> bool {
-        self.active.iter().any(|it| it.collection() == collection)
+        self.active
+            .iter()
+            .any(|session| session.collection() == collection)
     }
 
     pub(super) fn queued(&self) -> impl Iterator<Item = &str> {
@@ -91,7 +93,7 @@ impl PeerSync {
         let wanted = self.wants.ids();
         let offered = self.offers.ids();
         // Outbound `sys.*` versions are already stored here, so they block nothing.
-        let is_system_pending = active.iter().any(|it| is_system(it.collection()))
+        let is_system_pending = active.iter().any(|session| is_system(session.collection()))
             || queued
                 .iter()
                 .any(|(_, name)| is_system(name) && !offered.includes(name))
@@ -118,7 +120,7 @@ impl PeerSync {
         sets: &mut ItemSets,
         ingest: &Ingest,
     ) {
-        let Some(mut session) = self.sessions.take(|it| it.id() == reconciled.id) else {
+        let Some(mut session) = self.sessions.take(|session| session.id() == reconciled.id) else {
             return;
         };
         if let ReconcileReply::Message(message) = reconciled.reply {
@@ -141,8 +143,9 @@ impl PeerSync {
         ingest: &Ingest,
     ) {
         self.resume_response(collection, io, sets);
-        let is_blocked =
-            |it: &Session| it.awaited_since().is_none() && it.collection() == collection;
+        let is_blocked = |session: &Session| {
+            session.awaited_since().is_none() && session.collection() == collection
+        };
         if let Some(session) = self.sessions.take(is_blocked) {
             self.step_session(session, io, sets, ingest);
         }
@@ -240,7 +243,8 @@ impl PeerSync {
             return;
         }
         self.wants.expire(cutoff);
-        let is_expired = |it: &mut Session| it.awaited_since().is_some_and(|at| at <= cutoff);
+        let is_expired =
+            |session: &mut Session| session.awaited_since().is_some_and(|at| at <= cutoff);
         let expired: Vec<_> = self.sessions.active.extract_if(.., is_expired).collect();
         for session in expired {
             self.end_session(session, io, ingest);

@@ -223,7 +223,10 @@ impl ItemSets {
         }
         for (id, has_body) in commit.batch().body_changes() {
             // A batch's rows stay on the overlay until the next round is planned.
-            if let Some(version) = pipeline.placed(id).filter(|it| !it.is_always_shallow()) {
+            if let Some(version) = pipeline
+                .placed(id)
+                .filter(|version| !version.is_always_shallow())
+            {
                 let change = Sums::for_body_change(id.digest(), has_body);
                 self.collections.apply(&version.collection, &change);
                 added.entry(&version.collection).or_default();

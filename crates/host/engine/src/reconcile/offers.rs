@@ -127,7 +127,10 @@ impl Queue {
     /// Takes up to `max` ids. A record is split only if it has more than `max` versions.
     fn next_message(&mut self, max: usize) -> Vec<ContentId> {
         let mut ids = Vec::new();
-        while let Some(record) = self.grouped.pop_front_if(|it| ids.len() + it.len() <= max) {
+        while let Some(record) = self
+            .grouped
+            .pop_front_if(|record| ids.len() + record.len() <= max)
+        {
             ids.extend(record);
         }
         match self.grouped.front_mut() {

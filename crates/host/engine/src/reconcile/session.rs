@@ -138,7 +138,8 @@ impl Session {
             let step = match &mut self.state {
                 State::AwaitingReply(_) => return Step::Done,
                 State::Starting => {
-                    return initiate(items).map_or_else(|it| Step::Needs(it.ranges), Step::Send);
+                    return initiate(items)
+                        .map_or_else(|missing| Step::Needs(missing.ranges), Step::Send);
                 }
                 State::Processing(reply) => reply.step(items),
             };

@@ -102,7 +102,9 @@ fn unrequested_versions_in_a_response_are_ignored() {
     let edit = signer.write(&Draft::after(&first, Some("two")));
     let other = signer.write(&Draft::first("b", "one"));
     let answer = |id, versions: &[&Object]| {
-        let versions = versions.iter().map(|it| Value::Object((*it).clone()));
+        let versions = versions
+            .iter()
+            .map(|version| Value::Object((*version).clone()));
         Message::Versions(Versions {
             id: Some(id),
             versions: versions.collect(),
@@ -110,10 +112,13 @@ fn unrequested_versions_in_a_response_are_ignored() {
     };
     host.receive_versions(1, std::slice::from_ref(&edit));
     while host.step() {}
-    let request = host.take_sent(1).into_iter().find_map(|it| match it {
-        PeerMessage::Sync(Message::Want(Want { id, ids })) => Some((id, ids)),
-        _ => None,
-    });
+    let request = host
+        .take_sent(1)
+        .into_iter()
+        .find_map(|message| match message {
+            PeerMessage::Sync(Message::Want(Want { id, ids })) => Some((id, ids)),
+            _ => None,
+        });
     let (id, ids) = request.expect("the predecessor is requested");
     assert_eq!(ids, [version_id(&first)]);
     host.receive_sync(1, answer(9.into(), &[&other]));
@@ -152,7 +157,7 @@ fn omitted_ids_are_requested_again_until_a_response_is_empty() {
         let messages = host.take_sent(1);
         let wants: Vec<&Want> = messages
             .iter()
-            .filter_map(|it| match it {
+            .filter_map(|message| match message {
                 PeerMessage::Sync(Message::Want(want)) => Some(want),
                 _ => None,
             })
@@ -267,7 +272,7 @@ fn missing_versions_are_sent_newest_first_and_grouped_by_record() {
             let expected = if last.contains_key(*key) { 2 } else { 1 };
             assert_eq!(times.len(), expected, "a record's versions go together");
         }
-        let newest = by_key.values().filter_map(|it| it.iter().max()).max();
+        let newest = by_key.values().filter_map(|times| times.iter().max()).max();
         let newest = *newest.expect("not empty");
         assert!(newest <= previous, "newest first");
         previous = newest;

@@ -61,7 +61,7 @@ fn evaluate(case: &Value) -> Option<Value> {
         "relayListValid" => {
             let relays: Vec<Text> = list("relays")
                 .iter()
-                .map(|it| it.as_str().unwrap().into())
+                .map(|relay| relay.as_str().unwrap().into())
                 .collect();
             check_relays(&relays).is_ok().into()
         }

@@ -214,7 +214,7 @@ fn a_want_is_answered_with_a_prefix_of_one_mebibyte() {
     let answered: Vec<_> = answer
         .versions
         .iter()
-        .map(|it| version_id(it.as_object().unwrap()))
+        .map(|version| version_id(version.as_object().unwrap()))
         .collect();
     assert_eq!(answered, ids[..3]);
 }

@@ -127,7 +127,10 @@ impl Accounts {
         let mut payers = Vec::new();
         if let Some(policy) = &self.policy {
             let found = self.store.payers(&space).await?;
-            for found in found.into_iter().filter(|it| it.subscription.is_served()) {
+            for found in found
+                .into_iter()
+                .filter(|payer| payer.subscription.is_served())
+            {
                 let subscription = found.subscription;
                 let now = clock::unix_seconds();
                 let allowances = Allowances::of(&subscription, found.bytes, &policy.get(), now);
@@ -135,7 +138,7 @@ impl Accounts {
                 if allowances.is_some() && !usage.is_loaded() {
                     usage.load(self.store.recent_usage(&subscription.id).await?);
                 }
-                usage.record_paid_basis(allowances.map_or(0, |it| it.paid_basis));
+                usage.record_paid_basis(allowances.map_or(0, |allowances| allowances.paid_basis));
                 let plan = allowances.map(|allowances| (Arc::new(subscription), allowances));
                 payers.push(Payer { usage, plan });
             }

@@ -293,7 +293,7 @@ impl PassApplier {
                 self.damage.trigger((carry_space, Damage::CorruptRows));
                 versions.retain(|version| !version.is_damaged());
             }
-            let bytes = versions.iter().map(|it| it.stored_bytes()).sum();
+            let bytes = versions.iter().map(|version| version.stored_bytes()).sum();
             let micros = versions.len() as u64 * PASS_MICROS + estimate_micros(bytes);
             let decode = move || {
                 let records = versions
@@ -450,7 +450,7 @@ impl PassApplier {
     ) -> Option<Readers> {
         let attached: Arc<[Carry]> = subscriptions
             .iter()
-            .filter_map(|it| it.carry.clone())
+            .filter_map(|subscription| subscription.carry.clone())
             .collect();
         let cached = self.readers.lock().get(&account.space());
         if let Some((_, readers)) = cached.filter(|(cached, _)| *cached == attached) {

@@ -44,8 +44,8 @@ impl QuotaTracker {
             .usage
             .passed
             .iter()
-            .filter(|it| it.state == PassState::Hosted);
-        let total = hosted.map(|it| it.bytes).sum::<u64>() + self.added_bytes + bytes;
+            .filter(|passed| passed.state == PassState::Hosted);
+        let total = hosted.map(|passed| passed.bytes).sum::<u64>() + self.added_bytes + bytes;
         let exceeds = bytes > 0
             && self
                 .limits
@@ -89,8 +89,8 @@ impl QuotaTracker {
             .usage
             .passed
             .iter()
-            .filter(|it| Some(&it.space) == space);
-        passed.any(|it| matches!(it.state, PassState::Hosted | PassState::Waiting))
+            .filter(|passed| Some(&passed.space) == space);
+        passed.any(|passed| matches!(passed.state, PassState::Hosted | PassState::Waiting))
     }
 
     /// Forgets the pass at `key`, and returns whether there was one.

@@ -256,7 +256,7 @@ impl Scrubber {
                     .listings_after(times.requested_at)
                     .await?
                     .iter()
-                    .all(|it| it.0 != lease.shard);
+                    .all(|(shard, _)| *shard != lease.shard);
                 let due_since = Some(times.requested_at).filter(|at| is_open && *at > 0);
                 (self
                     .repairer

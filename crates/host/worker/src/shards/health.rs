@@ -57,11 +57,11 @@ impl Health {
         let current = fault.as_ref().map_or(Rank::Healthy, |(rank, _)| *rank);
         let others = || {
             let others = snapshot.workers.iter();
-            others.filter(|it| it.info.id != own.info.id && !it.is_draining)
+            others.filter(|worker| worker.info.id != own.info.id && !worker.is_draining)
         };
-        let is_outranked = |rank| others().any(|it| it.rank < rank);
+        let is_outranked = |rank| others().any(|worker| worker.rank < rank);
         let faults: Vec<_> = others()
-            .map(|it| (it.info.id, snapshot.worker_fault(it.info.id)))
+            .map(|worker| (worker.info.id, snapshot.worker_fault(worker.info.id)))
             .collect();
         // Only front-ends report whether a worker's link works. While there is none, a worker that is
         // out of service for that fault stays out.
@@ -172,7 +172,11 @@ mod tests {
                     self.snapshot.workers[index].rank = rank;
                 }
             }
-            self.snapshot.workers.iter().map(|it| it.rank).collect()
+            self.snapshot
+                .workers
+                .iter()
+                .map(|worker| worker.rank)
+                .collect()
         }
     }
 

@@ -54,7 +54,9 @@ impl Hysteresis {
         // Ignore a gap of `period` or more between observations, because it is unknown whether the
         // fault was present during the gap.
         let elapsed = self.observed_at.replace(now).map(|at| now - at);
-        let elapsed = elapsed.filter(|it| *it < self.period).unwrap_or_default();
+        let elapsed = elapsed
+            .filter(|elapsed| *elapsed < self.period)
+            .unwrap_or_default();
         match self.failed_at {
             Some(_) if has_fault => self.failed_at = Some(now),
             Some(at) if now - at >= self.wait => {

@@ -69,7 +69,8 @@ impl FileEffects {
                     // Read the quota even if a later page is empty: the engine needs it for the files
                     // from earlier pages.
                     Ok(page) if after.is_some() || !page.files.is_empty() => {
-                        let sizes: Vec<_> = page.files.iter().map(|it| it.file_ref.size).collect();
+                        let sizes: Vec<_> =
+                            page.files.iter().map(|file| file.file_ref.size).collect();
                         account.room_for_files(&sizes).await
                     }
                     _ => Ok(None),

@@ -100,7 +100,7 @@ impl Sockets {
         if self.by_did.len() >= limit {
             let sockets = self.by_did.values();
             let weakest = sockets
-                .map(|it| (rank_of(it.connection), it.since, it.connection))
+                .map(|socket| (rank_of(socket.connection), socket.since, socket.connection))
                 .min();
             let Some((.., evicted)) = weakest.filter(|(lowest, ..)| *lowest < PeerRank::Named)
             else {

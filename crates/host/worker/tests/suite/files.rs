@@ -552,7 +552,8 @@ async fn a_damaged_or_missing_file_is_fetched_again_from_a_connected_device() {
     for is_missing in [false, true] {
         fixture.wait_until_stored(&[file]).await;
         let mut objects = files(fixture.host.folder.path().join("bucket")).into_iter();
-        let object = objects.find(|path| std::fs::read(path).is_ok_and(|it| it == contents[0]));
+        let object =
+            objects.find(|path| std::fs::read(path).is_ok_and(|bytes| bytes == contents[0]));
         if is_missing {
             std::fs::remove_file(object.unwrap()).unwrap()
         } else {

@@ -167,7 +167,7 @@ async fn a_large_space_takes_turns_with_others_and_resumes_after_a_restart() {
     eventually!(
         cursor(&host.store.handle)
             .await
-            .is_some_and(|it| it.contains("Segments") && !it.contains("],0]"))
+            .is_some_and(|cursor| cursor.contains("Segments") && !cursor.contains("],0]"))
     );
     let (_, store, folder) = host.stop().await;
     store.close().await;

@@ -246,12 +246,14 @@ impl Client {
     fn ingest(&mut self, versions: Vec<Value>, now: u64) {
         let mut versions: Vec<_> = versions
             .into_iter()
-            .map(|it| Version::from_json(it).unwrap())
+            .map(|version| Version::from_json(version).unwrap())
             .collect();
-        versions.retain(|it| !self.versions.contains_key(&it.id()) && self.waiting.insert(it.id()));
+        versions.retain(|version| {
+            !self.versions.contains_key(&version.id()) && self.waiting.insert(version.id())
+        });
         let chains = versions
             .iter()
-            .flat_map(|it| [it.prev(), it.genesis()])
+            .flat_map(|version| [version.prev(), version.genesis()])
             .flatten()
             .collect();
         let stored = self.store(versions);

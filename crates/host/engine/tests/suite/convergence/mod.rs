@@ -43,7 +43,7 @@ fn sync(host: &mut Host, client: &mut Client, budget: usize) -> usize {
         while let Some(message) = client
             .connection
             .outbox
-            .pop_front_if(|it| it.len() <= up_credit)
+            .pop_front_if(|bytes| bytes.len() <= up_credit)
         {
             up_credit -= message.len();
             traffic += message.len();
@@ -76,7 +76,7 @@ fn sync(host: &mut Host, client: &mut Client, budget: usize) -> usize {
         while host
             .sent
             .first()
-            .is_some_and(|(_, it)| it.len() <= down_credit)
+            .is_some_and(|(_, bytes)| bytes.len() <= down_credit)
         {
             let (_, message) = host.sent.remove(0);
             let bytes = message.len();
@@ -97,10 +97,10 @@ fn sync(host: &mut Host, client: &mut Client, budget: usize) -> usize {
 
 fn generate(shape: Shape) -> (Constitution, Vec<Version>, usize) {
     let (space, objects) = shape.generate();
-    let bytes = objects.iter().map(|it| it.canonical().len()).sum();
+    let bytes = objects.iter().map(|object| object.canonical().len()).sum();
     let versions = objects
         .into_iter()
-        .map(|it| Version::from_json(it.into()).unwrap());
+        .map(|version| Version::from_json(version.into()).unwrap());
     (space, versions.collect(), bytes)
 }
 

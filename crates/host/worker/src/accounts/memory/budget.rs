@@ -210,7 +210,7 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
                 && self
                     .open
                     .values()
-                    .filter(|it| !it.is_evicted)
+                    .filter(|entry| !entry.is_evicted)
                     .nth(1)
                     .is_some();
             let threshold = if is_overfull {
@@ -278,9 +278,9 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         let spaces = self
             .open
             .iter()
-            .filter(|(_, it)| it.payer == payer && !it.is_evicted);
+            .filter(|(_, entry)| entry.payer == payer && !entry.is_evicted);
         let (&space, &Entry { usage, .. }) =
-            spaces.max_by_key(|(space, it)| (it.usage.bytes, **space))?;
+            spaces.max_by_key(|(space, entry)| (entry.usage.bytes, **space))?;
         self.untrack(&space);
         self.usage += usage.bytes;
         self.reclaiming += usage.bytes;

@@ -157,7 +157,10 @@ impl MemoryShare {
 
     /// Waits until the budget evicts the space.
     pub(crate) async fn evicted(&mut self) {
-        let _ = self.directive.wait_for(|it| *it == Directive::Evict).await;
+        let _ = self
+            .directive
+            .wait_for(|directive| *directive == Directive::Evict)
+            .await;
     }
 
     /// Waits for the next memory pressure signal.

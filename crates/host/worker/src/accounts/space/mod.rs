@@ -89,7 +89,7 @@ impl SpaceAccount {
         let payers = accounts.payers(space).await?;
         let primary = accounts
             .memory
-            .choose_payer(payers.iter().map(|it| it.usage.payer()));
+            .choose_payer(payers.iter().map(|payer| payer.usage.payer()));
         let primary = Arc::clone(&payers[primary].usage);
         Ok(Arc::new(SpaceAccount {
             accounts: Arc::clone(accounts),
@@ -125,7 +125,7 @@ impl SpaceAccount {
         let founders = constitution
             .founders()
             .iter()
-            .filter_map(|it| Did::parse(it.as_str()?).ok());
+            .filter_map(|founder| Did::parse(founder.as_str()?).ok());
         self.founders.get_or_init(|| founders.collect());
     }
 

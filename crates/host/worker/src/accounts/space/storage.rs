@@ -261,7 +261,7 @@ impl SpaceAccount {
             bytes,
             is_from_member,
         };
-        let total = versions.iter().map(|it| it.bytes() as u64).sum();
+        let total = versions.iter().map(|version| version.bytes() as u64).sum();
         self.forget_committed(storage, total);
         let files = self
             .new_files(storage, if with_files { versions } else { &[] })
@@ -343,7 +343,10 @@ impl SpaceAccount {
         if storage.granted == 0 {
             storage.granted_files.clear();
         }
-        let mut files: BTreeSet<_> = versions.iter().flat_map(|it| files_of(it)).collect();
+        let mut files: BTreeSet<_> = versions
+            .iter()
+            .flat_map(|version| files_of(version))
+            .collect();
         files.extend(&storage.granted_files);
         if files.is_empty() {
             return Ok(files);
@@ -448,7 +451,7 @@ impl SpaceAccount {
         }
         let store = &self.accounts.store;
         let payers = self.current_payers(PAYERS_TTL).await?;
-        if let Some(payer) = payers.iter().find(|it| it.ceiling().is_none()) {
+        if let Some(payer) = payers.iter().find(|payer| payer.ceiling().is_none()) {
             let id = Some(payer.usage.payer());
             if payers.len() > 1 && storage.taken_over_by != id {
                 store
@@ -580,7 +583,9 @@ fn demands<'a>(
         demand.files.extend(files);
     }
     let mut demands: Vec<_> = by_key.into_iter().collect();
-    demands.sort_by_cached_key(|(_, it)| size_of_files(it.files.iter()).saturating_add(it.bytes));
+    demands.sort_by_cached_key(|(_, size)| {
+        size_of_files(size.files.iter()).saturating_add(size.bytes)
+    });
     demands
 }
 

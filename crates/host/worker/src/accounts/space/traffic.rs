@@ -140,16 +140,16 @@ impl SpaceAccount {
                     return None;
                 }
                 (
-                    payers.min_by_key(|it| it.usage.rate().backlog())?,
+                    payers.min_by_key(|payer| payer.usage.rate().backlog())?,
                     is_member,
                 )
             }
             Cause::Storage(is_member) => {
-                if payers.clone().any(|it| it.ceiling().is_none()) {
+                if payers.clone().any(|payer| payer.ceiling().is_none()) {
                     return None;
                 }
                 let id = state.slowed_by_storage?;
-                (payers.find(|it| it.usage.payer() == id)?, is_member)
+                (payers.find(|payer| payer.usage.payer() == id)?, is_member)
             }
         };
         Some((payer.clone(), self.scope(&state, payer, is_member)))

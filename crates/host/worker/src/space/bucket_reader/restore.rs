@@ -116,7 +116,7 @@ async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), Restor
         && store
             .kept_space(space)
             .await?
-            .is_some_and(|it| it.schedule.started_at.is_none())
+            .is_some_and(|row| row.schedule.started_at.is_none())
     {
         // The failed reads may have been transient. Begin a scrub, which restores any of those
         // segments that it can read.
@@ -270,7 +270,7 @@ impl<'a> Segments<'a> {
             if (incomplete.is_empty() && unstored == 0) || !made_progress {
                 self.unrestorable = incomplete
                     .iter()
-                    .map(|(it, _)| it.name.to_string())
+                    .map(|(segment, _)| segment.name.to_string())
                     .collect();
                 self.pending
                     .extend(incomplete.into_iter().map(|(segment, _)| segment));
@@ -291,14 +291,15 @@ impl<'a> Segments<'a> {
         let mut has_stored = false;
         *missing = 0;
         while let Some(mut batch) = source.store.next_quarantined(space, &mut cursor).await? {
-            batch.retain(|it| !self.removed.contains(&it.id));
-            batch.retain(|it| {
-                scope == RestoreScope::All || ACCESS_COLLECTIONS.contains(&&*it.collection)
+            batch.retain(|version| !self.removed.contains(&version.id));
+            batch.retain(|version| {
+                scope == RestoreScope::All || ACCESS_COLLECTIONS.contains(&&*version.collection)
             });
             let cost = estimate_micros(batch.iter().map(StoredVersion::stored_bytes).sum());
             let parse = move || {
-                let parse =
-                    |it: &StoredVersion| json::from_slice(&it.encode(), json::MAX_PARSE_DEPTH).ok();
+                let parse = |version: &StoredVersion| {
+                    json::from_slice(&version.encode(), json::MAX_PARSE_DEPTH).ok()
+                };
                 batch.iter().filter_map(parse).collect()
             };
             let versions = source.pool.run(Submitter::host(*space), cost, parse).await;

@@ -80,7 +80,7 @@ impl Club {
                 .host
                 .front
                 .next_sync_within(self.connection, Duration::from_millis(5));
-            if matches!(next.await, Some(Message::Stored(it)) if it.ids.contains(&version_id(version)))
+            if matches!(next.await, Some(Message::Stored(stored)) if stored.ids.contains(&version_id(version)))
             {
                 return true;
             }
@@ -293,7 +293,9 @@ async fn a_quadratic_replay_runs_in_many_steps_and_is_charged_at_each_opening() 
     }
     // No step takes less than 100 µs.
     assert!(
-        charged.windows(2).all(|it| it[1] > it[0] + steps * 100),
+        charged
+            .windows(2)
+            .all(|pair| pair[1] > pair[0] + steps * 100),
         "{charged:?}"
     );
 }

@@ -194,7 +194,10 @@ async fn a_rebuild_that_loses_a_version_is_damage_and_keeps_what_depends_on_it()
     let exported = store::SpaceReader::quarantined_versions(&mut reader, &space);
     let exported: Vec<_> = futures::TryStreamExt::try_collect(exported).await.unwrap();
     assert_eq!(
-        exported.iter().map(|it| it.id).collect::<Vec<_>>(),
+        exported
+            .iter()
+            .map(|version| version.id)
+            .collect::<Vec<_>>(),
         [version_id(&edit)]
     );
 
@@ -410,7 +413,7 @@ async fn a_deliberate_deletion_removes_damaged_and_quarantined_copies() {
     assert_eq!(
         snapshot(&root)
             .into_iter()
-            .map(|it| it.0)
+            .map(|(path, _)| path)
             .collect::<Vec<_>>(),
         [] as [std::path::PathBuf; 0]
     );

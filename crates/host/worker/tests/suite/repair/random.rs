@@ -75,7 +75,9 @@ async fn has_both_copies_of_metadata(world: &World) -> bool {
     let objects = bucket::FolderStore::open(world.root().join("bucket"), "reader").await;
     let bucket = backup::HostBucket::new(std::sync::Arc::new(objects.unwrap()), "").unwrap();
     let backup = bucket.get_metadata(&world.space.id()).await;
-    backup.is_ok_and(|it| it.revision == row.revision && it.constitution == row.constitution)
+    backup.is_ok_and(|backup| {
+        backup.revision == row.revision && backup.constitution == row.constitution
+    })
 }
 
 fn stop_faults(world: &World) {
@@ -277,7 +279,7 @@ impl Model {
         assert!(self.versions.is_subset(&recoverable), "a version is lost");
         for (file, is_damaged) in &self.files {
             let is_good =
-                |path: &PathBuf| *is_damaged || fs::read(path).is_ok_and(|it| it == *file);
+                |path: &PathBuf| *is_damaged || fs::read(path).is_ok_and(|bytes| bytes == *file);
             assert!(world.copies_of(file).iter().any(is_good), "a file is lost");
         }
     }

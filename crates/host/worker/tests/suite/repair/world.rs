@@ -290,7 +290,7 @@ pub async fn run_sql(root: &Path, sql: &str) {
 /// The bucket's segments, in the order in which one store writer wrote them.
 pub fn segments(root: &Path) -> Vec<PathBuf> {
     let mut found = files(root.join("bucket"));
-    found.retain(|path| path.extension().is_some_and(|it| it == "seg"));
+    found.retain(|path| path.extension().is_some_and(|extension| extension == "seg"));
     found.sort();
     found
 }
@@ -300,14 +300,14 @@ pub fn segment_ids(path: &Path) -> Vec<ContentId> {
     let name = SegmentName::parse(path.file_name().unwrap().to_str().unwrap());
     let bytes = std::fs::read(path)
         .ok()
-        .filter(|bytes| name.is_some_and(|it| it.matches(bytes)));
+        .filter(|bytes| name.is_some_and(|name| name.matches(bytes)));
     let versions = bytes
         .and_then(|bytes| parse_segment(&bytes))
         .unwrap_or_default();
     versions
         .iter()
         .filter_map(SegmentEntry::from_json)
-        .map(|it| it.id)
+        .map(|entry| entry.id)
         .collect()
 }
 
@@ -344,7 +344,7 @@ pub fn copy_back(objects: &[(PathBuf, Vec<u8>)]) {
 /// The findings as `kind/source`.
 pub fn kinds(findings: &Findings) -> Vec<String> {
     let counts = findings.counts.iter();
-    let pairs =
-        counts.flat_map(|(kind, sources)| sources.keys().map(move |it| format!("{kind}/{it}")));
+    let pairs = counts
+        .flat_map(|(kind, sources)| sources.keys().map(move |source| format!("{kind}/{source}")));
     pairs.collect()
 }

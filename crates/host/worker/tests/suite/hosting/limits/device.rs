@@ -134,8 +134,8 @@ impl Device {
     ) -> bool {
         let discarded = fixture.host.limit_hits("ceiling");
         let id = self.push(fixture, bytes, file_bytes).await;
-        let is_decided = async |it: &Device, fixture: &Fixture| {
-            !it.pending.contains(&id) || fixture.host.limit_hits("ceiling") > discarded
+        let is_decided = async |device: &Device, fixture: &Fixture| {
+            !device.pending.contains(&id) || fixture.host.limit_hits("ceiling") > discarded
         };
         self.run_until(fixture, is_decided).await;
         self.run_until(fixture, Device::has_uploaded).await;
@@ -185,12 +185,14 @@ impl Device {
 
     /// Answers the host until it has stored or discarded every write, and has fetched the files.
     pub(super) async fn finish_upload(&mut self, fixture: &mut Fixture) {
-        self.run_until(fixture, async |it, _| it.pending.is_subset(&it.sent))
-            .await;
+        self.run_until(fixture, async |device, _| {
+            device.pending.is_subset(&device.sent)
+        })
+        .await;
         // The host answers a `want` only after it has handled the versions before it.
         self.is_barrier_open = true;
         self.want(fixture, &[]).await;
-        self.run_until(fixture, async |it, _| !it.is_barrier_open)
+        self.run_until(fixture, async |device, _| !device.is_barrier_open)
             .await;
         self.run_until(fixture, Device::has_uploaded).await;
     }
@@ -218,7 +220,7 @@ impl Device {
                 return message
                     .versions
                     .iter()
-                    .map(|it| version_id(it.as_object().unwrap()))
+                    .map(|version| version_id(version.as_object().unwrap()))
                     .collect();
             }
         }

@@ -105,7 +105,8 @@ impl Fixture {
     /// Makes the paid plan end this many days from now.
     async fn pay_for(&self, account: &Account, days: i64) {
         let until = clock::unix_seconds().saturating_add_signed(days * 86_400);
-        self.change(account, |it| it.paid_until = until).await;
+        self.change(account, |subscription| subscription.paid_until = until)
+            .await;
     }
 
     /// Uses up allowances, gives the minimum rate a backlog, and restarts so that the worker knows.

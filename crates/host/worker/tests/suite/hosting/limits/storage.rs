@@ -20,15 +20,17 @@ async fn offline_writes_are_not_confirmed_when_a_ceiling_appears_in_an_idle_spac
     device.connect(&mut fixture, 2).await;
     assert!(device.write(&mut fixture, 100, 6_000_000).await);
     // The operator revokes the plan, so nothing was paid for.
-    fixture.change(&account, |it| it.paid_until = 0).await;
+    fixture
+        .change(&account, |subscription| subscription.paid_until = 0)
+        .await;
     skip(61).await;
     for _ in 0..5 {
         device.write_offline(100, 0);
     }
     device.connect(&mut fixture, 3).await;
     device
-        .run_until(&mut fixture, async |_, it| {
-            it.host.limit_hits("ceiling") == 5
+        .run_until(&mut fixture, async |_, fixture| {
+            fixture.host.limit_hits("ceiling") == 5
         })
         .await;
     device.settle(&mut fixture).await;
@@ -55,7 +57,7 @@ async fn a_version_whose_file_does_not_fit_stays_pending_and_holds_back_no_other
     device.write_offline(100, 0);
     device.connect(&mut fixture, 2).await;
     device
-        .run_until(&mut fixture, async |it, _| it.pending.len() == 1)
+        .run_until(&mut fixture, async |device, _| device.pending.len() == 1)
         .await;
     device.run_until(&mut fixture, Device::has_uploaded).await;
     device.settle(&mut fixture).await;
@@ -65,7 +67,7 @@ async fn a_version_whose_file_does_not_fit_stays_pending_and_holds_back_no_other
     skip(4).await;
     device.connect(&mut fixture, 3).await;
     device
-        .run_until(&mut fixture, async |it, _| it.pending.is_empty())
+        .run_until(&mut fixture, async |device, _| device.pending.is_empty())
         .await;
     device.run_until(&mut fixture, Device::has_uploaded).await;
 }
@@ -76,7 +78,7 @@ async fn files_that_are_still_to_be_fetched_hold_their_room_in_every_space() {
     let mut account = Account::new(1);
     let (first, _) = fixture.personal_space(&mut account, 2).await;
     let (second, _) = fixture.personal_space(&mut account, 3).await;
-    let [mut silent, mut device] = [&first, &second].map(|it| Device::new(&account.key, it));
+    let [mut silent, mut device] = [&first, &second].map(|space| Device::new(&account.key, space));
     silent.connect(&mut fixture, 2).await;
     silent.push(&mut fixture, 100, 3_600_000).await;
     fixture.host.front.next_stored(2).await;
@@ -148,7 +150,7 @@ async fn retained_data_slows_uploads_but_does_not_stop_them() {
     assert_eq!(device.pending.len(), 1);
     fixture.pay_for(&account, 10).await;
     device
-        .run_until(&mut fixture, async |it, _| it.pending.is_empty())
+        .run_until(&mut fixture, async |device, _| device.pending.is_empty())
         .await;
 }
 

@@ -24,7 +24,7 @@ async fn upload(
     device.connect(fixture, connection).await;
     let id = device.push(fixture, 100, bytes).await;
     device
-        .run_until(fixture, async |it, _| it.pending.is_empty())
+        .run_until(fixture, async |device, _| device.pending.is_empty())
         .await;
     device.run_until(fixture, Device::has_uploaded).await;
     device.file(&id)
@@ -93,7 +93,9 @@ async fn a_waiting_download_holds_back_neither_writes_nor_joining() {
 
     // The operator raises the allowances, and the download resumes on the same socket.
     fixture
-        .change(&account, |it| it.lifecycle.allowance_size = Some(USED_UP))
+        .change(&account, |subscription| {
+            subscription.lifecycle.allowance_size = Some(USED_UP)
+        })
         .await;
     assert_eq!(writer.next_versions(&mut fixture).await, [record]);
 }
@@ -113,7 +115,7 @@ async fn small_messages_are_bounded_too_and_arrive_in_the_end() {
     assert_eq!(device.pending.len(), 1);
     fixture.pay_for(&account, 10).await;
     device
-        .run_until(&mut fixture, async |it, _| it.pending.is_empty())
+        .run_until(&mut fixture, async |device, _| device.pending.is_empty())
         .await;
 }
 
@@ -126,7 +128,8 @@ async fn live_editing_beyond_the_allowance_is_confirmed_and_announced_instead_of
     fixture = fixture
         .use_up(&account, Traffic::Egress, &[Scope::Shared], URGENT_ONLY)
         .await;
-    let [mut writer, mut watcher] = [&account.key, &key(7)].map(|it| Device::new(it, &shared));
+    let [mut writer, mut watcher] =
+        [&account.key, &key(7)].map(|signer| Device::new(signer, &shared));
     watcher.connect(&mut fixture, 3).await;
     watcher.settle(&mut fixture).await;
     writer.connect(&mut fixture, 2).await;
@@ -255,20 +258,22 @@ async fn files_beyond_the_allowance_for_bucket_writes_share_the_minimum_rate() {
             .len()
     };
     device
-        .run_until(&mut fixture, async |it, fixture| {
-            it.pending.is_empty() && waiting(fixture).await <= 16
+        .run_until(&mut fixture, async |device, fixture| {
+            device.pending.is_empty() && waiting(fixture).await <= 16
         })
         .await;
     let note = device.push(&mut fixture, 10, 0).await;
     device
-        .run_until(&mut fixture, async |it, _| !it.pending.contains(&note))
+        .run_until(&mut fixture, async |device, _| {
+            !device.pending.contains(&note)
+        })
         .await;
     device.settle(&mut fixture).await;
     assert!(waiting(&fixture).await >= 10);
 
     fixture
-        .change(&account, |it| {
-            it.lifecycle.allowance_size = Some(USED_UP << 20)
+        .change(&account, |subscription| {
+            subscription.lifecycle.allowance_size = Some(USED_UP << 20)
         })
         .await;
     device.run_until(&mut fixture, Device::has_uploaded).await;
