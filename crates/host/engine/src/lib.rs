@@ -92,7 +92,7 @@ pub use crate::costs::CpuCosts;
 pub use crate::engine::Engine;
 pub use crate::event::{
     CpuAccount, Effect, Event, FileEffect, FileEvent, FileFrame, FileRead, JobId, Lane, Metric,
-    Millis, PeerId, PeerMessage, Principal, Room, StoreFailure, UploadOutcome, Verdict,
+    Millis, PeerId, PeerMessage, Principal, StorageGrant, StoreFailure, UploadOutcome, Verdict,
 };
 pub use crate::files::file_frames;
 pub use crate::limits::PeerScheduler;

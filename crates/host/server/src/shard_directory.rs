@@ -16,7 +16,7 @@ use prometheus::IntGauge;
 use store::{ClusterSnapshot, ProcessReport, Shard, Store, StoreError, Topic, WorkerInfo};
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
-use worker::Hysteresis;
+use worker::{Fault, Hysteresis};
 
 use crate::roles::{Connector, Health};
 use crate::telemetry::metrics_server::NotReady;
@@ -176,7 +176,12 @@ impl ShardDirectory {
                 is_fitter && other.links.is_some() && expected.iter().all(|id| other.reaches(*id))
             })
         });
-        (freshness.isolation).observe(is_isolated || fault.is_some(), false);
+        let observed = if is_isolated || fault.is_some() {
+            Fault::Local
+        } else {
+            Fault::Absent
+        };
+        freshness.isolation.observe(observed);
         if let Some((_, cause)) = fault {
             (freshness.cause, freshness.has_substitute) = (cause, !freshness.is_new);
             if freshness.is_new {
@@ -195,7 +200,7 @@ impl ShardDirectory {
     pub(crate) fn readiness(&self) -> Result<(), NotReady> {
         let freshness = self.freshness.lock();
         if (freshness.loaded_at).is_some_and(|at| at.elapsed() < self.max_age) {
-            if freshness.isolation.is_out() {
+            if freshness.isolation.is_out_of_service() {
                 return Err(NotReady(freshness.cause.clone()));
             }
             return Ok(());

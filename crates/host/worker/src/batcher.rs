@@ -87,7 +87,7 @@ struct Commit {
     lease: Lease,
     batch: SpaceBatch,
     span: Span,
-    reply: Reply<Outcome>,
+    reply: Reply<CommitOutcome>,
     _queued: QueuedCommit,
 }
 
@@ -117,7 +117,7 @@ impl Drop for QueuedCommit {
 
 /// The result of a commit that did not fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Outcome {
+enum CommitOutcome {
     Committed,
     /// Nothing was written, because the express lane does not wait for a locked space.
     Busy,
@@ -158,10 +158,10 @@ impl Batcher {
         metrics: &WorkerMetrics,
     ) -> Batcher {
         let versions_committed = Arc::default();
-        let start = |is_express| {
+        let start = |kind| {
             let (commands, receiver) = mpsc::channel(QUEUE_CAPACITY);
             let lane = Lane {
-                is_express,
+                kind,
                 store: Arc::clone(store),
                 leases: leases.clone(),
                 flush_queue: Arc::clone(flush_queue),
@@ -174,8 +174,8 @@ impl Batcher {
         Batcher {
             store: Arc::clone(store),
             queued: Arc::default(),
-            express: start(true),
-            bulk: (1..lanes.max(2)).map(|_| start(false)).collect(),
+            express: start(LaneKind::Express),
+            bulk: (1..lanes.max(2)).map(|_| start(LaneKind::Bulk)).collect(),
             versions_committed,
             results: metrics.commits.clone(),
             duration: metrics.commit_duration.clone(),
@@ -265,11 +265,11 @@ impl Batcher {
                 _queued: QueuedCommit::new(&self.queued, batch.space),
             })
         };
-        let mut result = Ok(Outcome::Busy);
+        let mut result = Ok(CommitOutcome::Busy);
         if cost == Cost::Bounded && batch_weight(&batch.batch) <= MAX_EXPRESS_WEIGHT {
             result = submit(&self.express, command).await;
         }
-        if result == Ok(Outcome::Busy) {
+        if result == Ok(CommitOutcome::Busy) {
             result = submit(self.bulk_lane(lease.shard), command).await;
         }
         let result = result.map(drop);
@@ -294,12 +294,20 @@ async fn submit<T>(
     outcome.await.unwrap_or(Err(StoreFailure::NotOwner))
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LaneKind {
+    /// Runs the small commands of all shards, and never waits for a locked space.
+    Express,
+    /// Runs the commits that would delay the express lane.
+    Bulk,
+}
+
 /// A task that runs queued commands, one group at a time.
 ///
 /// A reply that cannot be delivered is dropped. Its space has closed, and reloads its state when it
 /// reopens.
 struct Lane {
-    is_express: bool,
+    kind: LaneKind,
     store: Arc<Store>,
     leases: LeaseWatch,
     flush_queue: Arc<FlushQueue>,
@@ -419,7 +427,7 @@ impl Lane {
             other.span.follows_from(&span);
         }
         let batches: Vec<_> = group.iter().map(|commit| commit.batch.clone()).collect();
-        let commit = if self.is_express {
+        let commit = if self.kind == LaneKind::Express {
             self.store.try_commit(leases, &batches)
         } else {
             self.store.commit(leases, &batches)
@@ -432,10 +440,10 @@ impl Lane {
     fn finish(
         &self,
         group: Vec<Commit>,
-        outcomes: impl Iterator<Item = Result<Outcome, StoreFailure>>,
+        outcomes: impl Iterator<Item = Result<CommitOutcome, StoreFailure>>,
     ) {
         for (Commit { batch, reply, .. }, outcome) in group.into_iter().zip(outcomes) {
-            if outcome == Ok(Outcome::Committed) {
+            if outcome == Ok(CommitOutcome::Committed) {
                 let count = batch.batch.inserts.len() as u64;
                 self.versions_committed.fetch_add(count, Ordering::Relaxed);
             }
@@ -443,7 +451,7 @@ impl Lane {
             // flush is cheap.
             if matches!(
                 outcome,
-                Ok(Outcome::Committed) | Err(StoreFailure::Unavailable)
+                Ok(CommitOutcome::Committed) | Err(StoreFailure::Unavailable)
             ) {
                 let bytes = backlog_bytes(&batch.batch);
                 self.flush_queue.record_commit(batch.space, bytes);
@@ -471,10 +479,10 @@ fn backlog_bytes(batch: &Batch) -> u64 {
     inserted + filled as u64
 }
 
-fn to_outcome(result: Result<(), BatchError>) -> Result<Outcome, StoreFailure> {
+fn to_outcome(result: Result<(), BatchError>) -> Result<CommitOutcome, StoreFailure> {
     match result {
-        Ok(()) => Ok(Outcome::Committed),
-        Err(BatchError::Busy) => Ok(Outcome::Busy),
+        Ok(()) => Ok(CommitOutcome::Committed),
+        Err(BatchError::Busy) => Ok(CommitOutcome::Busy),
         Err(BatchError::NotHosted) => Err(StoreFailure::NotOwner),
         Err(BatchError::Conflict(reason)) => {
             tracing::error!(cause = reason, "a batch conflicts with the stored state");

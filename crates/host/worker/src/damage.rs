@@ -26,6 +26,12 @@ pub(crate) enum Damage {
 /// The queue of the repair job.
 pub(crate) type DamageQueue = Queue<(ContentId, Damage)>;
 
+/// What a download needs to have the repair job check a file.
+pub(crate) struct RepairHandle {
+    pub(crate) queue: DamageQueue,
+    pub(crate) lookups: FileLookups,
+}
+
 /// How many unsuccessful searches for a lost file each space may cause per minute. A search counts
 /// once more for every [`LOOKUP_BYTES`] that it read.
 const LOOKUPS_PER_MINUTE: u64 = 30;
@@ -58,7 +64,9 @@ impl FileLookups {
 
     /// Records a lookup that read `bytes` and found no intact copy.
     pub(crate) fn charge(&self, space: ContentId, bytes: u64) {
-        (self.budgets.lock()).charge(space, 1 + bytes / LOOKUP_BYTES, self.now());
+        self.budgets
+            .lock()
+            .charge(space, 1 + bytes / LOOKUP_BYTES, self.now());
     }
 
     fn now(&self) -> u64 {

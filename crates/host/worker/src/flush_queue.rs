@@ -18,7 +18,7 @@ use tokio::time::{Duration, Instant};
 
 /// `flush_after` is divided into this many ticks, and each flush timer is rounded down to a tick. A
 /// flush is therefore early by at most one tick.
-const TICKS: u32 = 10;
+const TICKS_PER_FLUSH_DELAY: u32 = 10;
 
 /// Tracks the spaces with unflushed commits, and schedules the flush job's runs for them.
 pub(crate) struct FlushQueue {
@@ -32,25 +32,25 @@ pub(crate) struct FlushQueue {
 
 #[derive(Default)]
 struct State {
-    pending: HashMap<ContentId, Pending>,
+    pending: HashMap<ContentId, PendingFlush>,
     pulling: HashSet<ContentId>,
     /// Shards that have not been scanned since their lease was acquired or resumed.
     unscanned: HashSet<Shard>,
 }
 
 #[derive(Default)]
-struct Pending {
+struct PendingFlush {
     /// The age and size of the commits that were made since the last drain began.
     commits: FlushBacklog,
     is_drain_requested: bool,
     /// The drain in progress, if any. Only a successful run advances or ends it, so a failure or
     /// panic loses nothing.
-    drain: Option<Slice>,
+    drain: Option<FlushWork>,
 }
 
 /// What one run of the flush job must write for a space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Slice {
+pub(crate) enum FlushWork {
     /// Write one segment, because enough data is pending to fill it. The value is the pending bytes.
     Full(u64),
     /// Write the next segment of a drain that ends at this version number. The number is `None` until
@@ -145,20 +145,25 @@ impl FlushQueue {
 
     fn last_tick(&self) -> Instant {
         let now = Instant::now();
-        let period = self.policy.max_age / TICKS;
+        let period = self.policy.max_age / TICKS_PER_FLUSH_DELAY;
         let since = (now - self.epoch).as_nanos().checked_rem(period.as_nanos());
         now - Duration::from_nanos_u128(since.unwrap_or(0))
     }
 
-    fn policy(&self, ignores_size: bool) -> FlushPolicy {
-        let bytes = if ignores_size {
-            u64::MAX
-        } else {
-            self.policy.max_bytes
-        };
+    /// Returns the flush policy without its size trigger.
+    fn age_only_policy(&self) -> FlushPolicy {
         FlushPolicy {
-            max_bytes: bytes,
+            max_bytes: u64::MAX,
             ..self.policy
+        }
+    }
+
+    /// Returns the flush policy for a space. The size trigger is off while the space is pulling.
+    fn policy_for(&self, state: &State, space: ContentId) -> FlushPolicy {
+        if state.pulling.contains(&space) {
+            self.age_only_policy()
+        } else {
+            self.policy
         }
     }
 
@@ -167,7 +172,7 @@ impl FlushQueue {
         let Some(pending) = state.pending.get(&space) else {
             return;
         };
-        let policy = self.policy(state.pulling.contains(&space));
+        let policy = self.policy_for(state, space);
         let now = Instant::now().into_std();
         if let Some(due) = pending.commits.due_at(&policy, now) {
             self.spaces
@@ -179,20 +184,20 @@ impl FlushQueue {
 
     /// Returns what the flush run that starts now must write for the space, or `None` if nothing is
     /// due.
-    pub(crate) fn next_slice(&self, space: ContentId) -> Option<Slice> {
+    pub(crate) fn next_work(&self, space: ContentId) -> Option<FlushWork> {
         let mut state = self.state.lock();
-        let policy = self.policy(state.pulling.contains(&space));
+        let policy = self.policy_for(&state, space);
         let now = Instant::now().into_std();
         let pending = state.pending.get_mut(&space)?;
-        let is_old = pending.commits.is_due(&self.policy(true), now);
+        let is_old = pending.commits.is_due(&self.age_only_policy(), now);
         if pending.is_drain_requested || (is_old && pending.drain.is_none()) {
-            *pending = Pending::default();
-            pending.drain = Some(Slice::Drain(None));
+            *pending = PendingFlush::default();
+            pending.drain = Some(FlushWork::Drain(None));
         }
         let is_full = pending.commits.is_due(&policy, now);
         pending
             .drain
-            .or(is_full.then_some(Slice::Full(pending.commits.bytes())))
+            .or(is_full.then_some(FlushWork::Full(pending.commits.bytes())))
     }
 
     /// Records a successful flush run that wrote `bytes` of the pending data. `mark` is the last
@@ -201,7 +206,7 @@ impl FlushQueue {
         let mut state = self.state.lock();
         if let Some(pending) = state.pending.get_mut(&space) {
             pending.commits.record_flush(bytes);
-            pending.drain = mark.map(|_| Slice::Drain(mark));
+            pending.drain = mark.map(|_| FlushWork::Drain(mark));
         }
         self.reschedule(&mut state, space);
         mark.map_or(Next::Done, |_| Next::Continue)
@@ -227,12 +232,12 @@ mod tests {
         let (queue, space) = queue();
         let guard = queue.begin_pull(space);
         queue.record_commit(space, 100);
-        assert_eq!(queue.next_slice(space), None);
+        assert_eq!(queue.next_work(space), None);
         drop(guard);
-        assert_eq!(queue.next_slice(space), Some(Slice::Full(100)));
+        assert_eq!(queue.next_work(space), Some(FlushWork::Full(100)));
         let _guard = queue.begin_pull(space);
         tokio::time::advance(AFTER).await;
-        assert_eq!(queue.next_slice(space), Some(Slice::Drain(None)));
+        assert_eq!(queue.next_work(space), Some(FlushWork::Drain(None)));
     }
 
     #[tokio::test(start_paused = true)]
@@ -245,7 +250,7 @@ mod tests {
         }
         tokio::time::advance(AFTER - AFTER / 5).await;
         assert_eq!(
-            spaces.map(|space| queue.next_slice(space).is_some()),
+            spaces.map(|space| queue.next_work(space).is_some()),
             [true, true, false]
         );
     }
@@ -256,9 +261,9 @@ mod tests {
         queue.record_commit(space, 150);
         tokio::time::advance(AFTER / 2).await;
         queue.finish(space, 100, None);
-        assert_eq!(queue.next_slice(space), None);
+        assert_eq!(queue.next_work(space), None);
         tokio::time::advance(AFTER / 2).await;
-        assert_eq!(queue.next_slice(space), Some(Slice::Drain(None)));
+        assert_eq!(queue.next_work(space), Some(FlushWork::Drain(None)));
         queue.finish(space, 0, None);
         assert!(queue.state.lock().pending.is_empty());
     }

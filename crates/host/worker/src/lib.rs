@@ -38,5 +38,5 @@ mod worker;
 pub use crate::hosting::Hosting;
 pub use config::WorkerConfig;
 pub use metrics::WorkerMetrics;
-pub use shards::Hysteresis;
+pub use shards::{Fault, Hysteresis};
 pub use worker::{StartError, Stores, Worker};

@@ -18,6 +18,7 @@ use crate::accounts::{Accounts, UploadBudget};
 use crate::batcher::Batcher;
 use crate::config::WorkerConfig;
 use crate::connection::{Parser, Router, RouterHandle};
+use crate::damage::RepairHandle;
 use crate::database::{MonitorMiddleware, StoreMonitor};
 use crate::files::{Downloader, FileCache, Uploader};
 use crate::flush_queue::FlushQueue;
@@ -204,7 +205,10 @@ impl Worker {
                     bucket.clone(),
                     cache.clone(),
                     pool.clone(),
-                    &queues,
+                    RepairHandle {
+                        queue: queues.damage(),
+                        lookups: queues.file_lookups(),
+                    },
                     &metrics,
                 )),
                 uploader: Arc::new(Uploader::new(
@@ -224,7 +228,8 @@ impl Worker {
                 bucket.clone(),
                 pool.clone(),
                 flush_queue,
-                &queues,
+                queues.file_copies(),
+                queues.scrubs(),
                 &metrics,
             );
             let uploader = services.uploader.clone();

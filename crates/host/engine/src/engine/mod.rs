@@ -90,9 +90,9 @@ impl Engine {
         self.ingest.load_outsider_bytes(bytes);
     }
 
-    /// Tells the engine that a write may be discarded for lack of [`Room`](crate::Room), so that it
-    /// confirms none by accident. Call before the first event if a ceiling could ever apply: a request
-    /// that was answered normally has already confirmed the writes that follow it.
+    /// Tells the engine that a write may be discarded without a [`StorageGrant`](crate::StorageGrant),
+    /// so that it confirms none by accident. Call before the first event if a ceiling could ever apply:
+    /// a request that was answered normally has already confirmed the writes that follow it.
     pub fn expect_discards(&mut self) {
         self.ingest.expect_discards();
     }

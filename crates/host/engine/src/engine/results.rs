@@ -6,7 +6,7 @@ use minca_sync::run::Run;
 use minca_sync::shallow::Depth;
 
 use super::Engine;
-use crate::event::{Effect, FileEvent, JobId, Millis, Room, StoreFailure};
+use crate::event::{Effect, FileEvent, JobId, Millis, StorageGrant, StoreFailure};
 use crate::reads::{Lookup, Read};
 use crate::validator::ValidatedVersion;
 use rows::{RowSet, StoredVersion};
@@ -157,7 +157,7 @@ impl Engine {
         job: JobId,
         outcomes: Vec<Result<ValidatedVersion, VersionError>>,
         notes_checked: u64,
-        room: Room,
+        room: StorageGrant,
     ) {
         let history_memory = self.history_memory();
         let is_known = |collection: &str| self.sets.has_collection(collection);

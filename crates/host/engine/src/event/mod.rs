@@ -72,7 +72,7 @@ pub enum CpuAccount {
 
 /// Which versions of a message fit, with their files, under the ceiling of one of the space's payers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Room {
+pub enum StorageGrant {
     /// All of them.
     #[default]
     All,
@@ -86,14 +86,14 @@ pub enum Room {
     },
 }
 
-impl Room {
+impl StorageGrant {
     /// Only small changes fit.
-    pub const CHANGES: Room = Room::Only {
+    pub const CHANGES: StorageGrant = StorageGrant::Only {
         records: BTreeSet::new(),
         changes: true,
     };
     /// No version fits.
-    pub const NOTHING: Room = Room::Only {
+    pub const NOTHING: StorageGrant = StorageGrant::Only {
         records: BTreeSet::new(),
         changes: false,
     };
@@ -142,7 +142,7 @@ pub enum Event {
         outcomes: Vec<Result<ValidatedVersion, VersionError>>,
         notes_checked: u64,
         /// The others are discarded without confirmation.
-        room: Room,
+        room: StorageGrant,
     },
     /// There is more room than when something last did not fit.
     RoomFreed,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use minca_record::version::VersionError;
 
 use super::Ingest;
-use crate::event::{JobId, PeerId, Room};
+use crate::event::{JobId, PeerId, StorageGrant};
 use crate::memory;
 use crate::validator::ValidatedVersion;
 
@@ -17,7 +17,7 @@ impl Ingest {
         &mut self,
         job: JobId,
         outcomes: &[Result<ValidatedVersion, VersionError>],
-        room: &Room,
+        room: &StorageGrant,
         history_memory: usize,
         is_known: impl Fn(&str) -> bool,
     ) -> BTreeSet<usize> {
@@ -36,7 +36,7 @@ impl Ingest {
         }
         let deleted_keys: BTreeSet<_> = (outcomes.iter().flatten())
             .map(|validated| &validated.checked.version)
-            .filter(|version| *room != Room::All && version.deleted())
+            .filter(|version| *room != StorageGrant::All && version.deleted())
             .map(|version| version.key())
             .collect();
         let mut new_collections = BTreeSet::new();
@@ -50,8 +50,8 @@ impl Ingest {
                     || self.waiting.needs(&version.id())
             };
             let has_room = match room {
-                Room::All => true,
-                Room::Only { records, changes } => {
+                StorageGrant::All => true,
+                StorageGrant::Only { records, changes } => {
                     records.contains(version.key())
                         || (*changes && validated.is_small_change() && is_needed())
                 }

@@ -1,6 +1,6 @@
 //! Storage limits: the payers' ceiling, the size of a history, and the allowance for non-members.
 
-use engine::{EngineConfig, Event, Room};
+use engine::{EngineConfig, Event, StorageGrant};
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use testkit::signer::{Draft, VersionSigner, key, space, to_stub, version_id};
@@ -31,7 +31,7 @@ fn a_write_at_the_ceiling_stays_pending_until_there_is_room() {
         host.engine.expect_discards();
         let stored = signer.write(&Draft::first("stored", "one"));
         assert!(send(&mut host, 1, &stored));
-        host.room = Room::CHANGES;
+        host.room = StorageGrant::CHANGES;
         let mut client = Client::connect(&mut host, 2, initiates);
         client.write_offline(&signer.write(&Draft::first("offline", "one")));
         client.run(&mut host, 1_000);
@@ -52,7 +52,7 @@ fn a_write_at_the_ceiling_stays_pending_until_there_is_room() {
             client.versions_sent
         );
 
-        host.room = Room::All;
+        host.room = StorageGrant::All;
         host.event(Event::RoomFreed);
         client.run(&mut host, 60_000);
         assert_eq!(
@@ -71,7 +71,7 @@ fn deletes_and_small_access_changes_continue_at_the_ceiling() {
     let (mut host, mut signer) = host_and_signer(EngineConfig::default());
     let first = signer.write(&Draft::first("a", "one"));
     assert!(send(&mut host, 1, &first));
-    host.room = Room::CHANGES;
+    host.room = StorageGrant::CHANGES;
     let edit = signer.write(&Draft::after(&first, Some("two")));
     assert!(
         !send(&mut host, 1, &to_stub(&edit)),

@@ -1,6 +1,6 @@
 //! A client never treats a write as stored if the host discarded it (05 §9).
 
-use engine::{EngineConfig, Room};
+use engine::{EngineConfig, StorageGrant};
 use minca_record::json::Object;
 use minca_sync::message::Holds;
 use rows::{IngestMode, IngestPolicy};
@@ -18,7 +18,7 @@ fn record(signer: &mut VersionSigner, collection: &str, name: &str) -> Object {
 }
 
 /// A host that stored two records before its ingest was restricted.
-fn restricted_host(room: Room, collection: &str) -> (Host, VersionSigner, [Object; 2]) {
+fn restricted_host(room: StorageGrant, collection: &str) -> (Host, VersionSigner, [Object; 2]) {
     let (mut host, mut signer) = host_and_signer(EngineConfig::default());
     let stored = ["a", "b"].map(|name| record(&mut signer, collection, name));
     host.receive_versions(1, &stored);
@@ -32,8 +32,8 @@ fn restricted_host(room: Room, collection: &str) -> (Host, VersionSigner, [Objec
         EngineConfig::default(),
     );
     host.engine
-        .set_ceiling((room != Room::All).then_some(1 << 20));
-    if room != Room::All {
+        .set_ceiling((room != StorageGrant::All).then_some(1 << 20));
+    if room != StorageGrant::All {
         host.engine.expect_discards();
     }
     host.room = room;
@@ -44,7 +44,7 @@ fn restricted_host(room: Room, collection: &str) -> (Host, VersionSigner, [Objec
 fn a_discarded_write_stays_pending_and_is_not_resent() {
     let collection = "sys.pass";
     for initiates in [true, false] {
-        let (mut host, mut signer, stored) = restricted_host(Room::CHANGES, collection);
+        let (mut host, mut signer, stored) = restricted_host(StorageGrant::CHANGES, collection);
         let mut client = Client::connect(&mut host, 2, initiates);
         client.write_offline(&record(&mut signer, collection, "offline"));
         client.run(&mut host, 1_000);
@@ -65,7 +65,7 @@ fn a_discarded_write_stays_pending_and_is_not_resent() {
 #[test]
 fn a_carry_space_confirms_only_system_collections() {
     for initiates in [true, false] {
-        let (mut host, mut signer, _) = restricted_host(Room::All, "app.note");
+        let (mut host, mut signer, _) = restricted_host(StorageGrant::All, "app.note");
         let mut client = Client::connect(&mut host, 2, initiates);
         let note = record(&mut signer, "app.note", "note");
         client.write(&note);
@@ -81,7 +81,7 @@ fn a_carry_space_confirms_only_system_collections() {
 #[test]
 fn a_reader_of_a_full_carry_space_becomes_synced() {
     for (initiates, known) in [(true, 0), (true, 1), (false, 0), (false, 1)] {
-        let (mut host, _, stored) = restricted_host(Room::CHANGES, "sys.pass");
+        let (mut host, _, stored) = restricted_host(StorageGrant::CHANGES, "sys.pass");
         let mut client = Client::connect(&mut host, 2, initiates);
         client.holds = Holds::Only(["sys.pass".into()].into());
         stored[..known]
@@ -97,7 +97,7 @@ fn a_reader_of_a_full_carry_space_becomes_synced() {
 #[test]
 fn serving_a_want_does_not_confirm_the_discarded_write_of_a_cache() {
     for initiates in [true, false] {
-        let (mut host, mut signer, stored) = restricted_host(Room::CHANGES, "sys.pass");
+        let (mut host, mut signer, stored) = restricted_host(StorageGrant::CHANGES, "sys.pass");
         let mut client = Client::connect(&mut host, 2, initiates);
         client.holds = Holds::Only(["sys.pass".into()].into());
         client.run(&mut host, 1_000);
@@ -110,7 +110,7 @@ fn serving_a_want_does_not_confirm_the_discarded_write_of_a_cache() {
 
 #[test]
 fn a_full_carry_space_keeps_a_body_whose_successor_it_discards() {
-    let (mut host, mut signer, stored) = restricted_host(Room::CHANGES, "sys.pass");
+    let (mut host, mut signer, stored) = restricted_host(StorageGrant::CHANGES, "sys.pass");
     host.join(1, signer.did);
     let edit = signer.write(&Draft::after(&stored[0], Some("two")));
     let last = signer.write(&Draft::after(&edit, Some("three")));
@@ -122,7 +122,7 @@ fn a_full_carry_space_keeps_a_body_whose_successor_it_discards() {
 #[test]
 fn a_record_can_be_deleted_after_its_edit_was_discarded() {
     for initiates in [true, false] {
-        let (mut host, mut signer, stored) = restricted_host(Room::CHANGES, "sys.pass");
+        let (mut host, mut signer, stored) = restricted_host(StorageGrant::CHANGES, "sys.pass");
         let mut client = Client::connect(&mut host, 2, initiates);
         let edit = signer.write(&Draft::after(&stored[0], Some("two")));
         client.write(&edit);

@@ -1,6 +1,6 @@
 //! A first download sends each version once, and confirms no write that the host discarded.
 
-use engine::{EngineConfig, Event, Millis, PeerId, PeerMessage, Room};
+use engine::{EngineConfig, Event, Millis, PeerId, PeerMessage, StorageGrant};
 use minca_record::json::Object;
 use minca_sync::message::{Holds, Message, Reconcile, ReconcileReply, Want};
 use minca_sync::negentropy::{SortedItems, initiate};
@@ -184,7 +184,7 @@ fn a_write_during_a_first_download_is_confirmed_only_if_it_was_stored() {
     // The write follows the first round, the last round, or the first `want`s.
     for steps in [2, 3, 5] {
         for holds in [Holds::All, Holds::Only(["app.note".into()].into())] {
-            for room in [Room::CHANGES, Room::All] {
+            for room in [StorageGrant::CHANGES, StorageGrant::All] {
                 let case = format!("after {steps} steps, {holds:?}, {room:?}");
                 fixture.host.room = room.clone();
                 let write = fixture.sign("app.note", &format!("w{}", fixture.host.now));
@@ -194,7 +194,7 @@ fn a_write_during_a_first_download_is_confirmed_only_if_it_was_stored() {
                 client.write(&write);
                 client.run(&mut fixture.host, 2 * HEARTBEAT);
                 let is_stored = fixture.host.rows.versions.contains_key(&version_id(&write));
-                assert_eq!(is_stored, room == Room::All, "{case}");
+                assert_eq!(is_stored, room == StorageGrant::All, "{case}");
                 assert_eq!(client.pending.is_empty(), is_stored, "{case}");
                 assert!(notes.iter().all(|note| client.has(note)), "{case}");
             }

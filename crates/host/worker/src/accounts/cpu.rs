@@ -11,7 +11,7 @@ use crate::scheduling::PayerId;
 
 /// Recorded usage is halved once per period. The total of a steady consumer therefore stays below
 /// what it uses in two periods.
-const PERIOD: Millis = 1_000;
+const DECAY_PERIOD: Millis = 1_000;
 
 /// Whom CPU time is charged to: a space's payer, or the client address of peers that are not members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -25,7 +25,7 @@ pub(super) enum Consumer {
 pub(super) struct CpuMeter {
     /// The worker counts as busy when `total` exceeds this value, which corresponds to about three
     /// quarters of its threads being in use.
-    busy: u64,
+    busy_threshold: u64,
     period: u64,
     total: u64,
     used: HashMap<Consumer, u64>,
@@ -34,7 +34,7 @@ pub(super) struct CpuMeter {
 impl CpuMeter {
     pub(super) fn new(threads: usize) -> CpuMeter {
         CpuMeter {
-            busy: threads.max(1) as u64 * PERIOD * 1_500,
+            busy_threshold: threads.max(1) as u64 * DECAY_PERIOD * 1_500,
             period: 0,
             total: 0,
             used: HashMap::new(),
@@ -51,7 +51,7 @@ impl CpuMeter {
         payers: usize,
         now: Millis,
     ) -> Option<Millis> {
-        let periods = (now / PERIOD).saturating_sub(self.period);
+        let periods = (now / DECAY_PERIOD).saturating_sub(self.period);
         if periods > 0 {
             self.period += periods;
             self.used.retain(|_, used| {
@@ -67,7 +67,7 @@ impl CpuMeter {
             .and_modify(|used| *used += micros)
             .or_insert(micros);
         let average = self.total / payers.max(self.used.len()) as u64;
-        (self.total > self.busy && own > 2 * average).then_some(now + PERIOD)
+        (self.total > self.busy_threshold && own > 2 * average).then_some(now + DECAY_PERIOD)
     }
 }
 
@@ -81,9 +81,13 @@ mod tests {
         let [heavy, light] = [1, 2].map(Consumer::Address);
         assert_eq!(meter.charge(heavy, 1_000_000, 10, 0), None, "not busy");
         assert_eq!(meter.charge(heavy, 9_000_000, 1, 0), None, "alone");
-        assert_eq!(meter.charge(heavy, 1, 10, 0), Some(PERIOD));
+        assert_eq!(meter.charge(heavy, 1, 10, 0), Some(DECAY_PERIOD));
         assert_eq!(meter.charge(light, 100_000, 10, 0), None);
-        assert_eq!(meter.charge(heavy, 1, 10, 3 * PERIOD), None, "decayed");
+        assert_eq!(
+            meter.charge(heavy, 1, 10, 3 * DECAY_PERIOD),
+            None,
+            "decayed"
+        );
     }
 
     #[test]

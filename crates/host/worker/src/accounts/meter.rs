@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::watch;
 use tokio::time::{Duration, timeout};
 
-use super::{SpaceAccount, Urgency};
+use super::{Membership, SpaceAccount, Urgency};
 
 /// Each request for a file is charged as this many bytes of egress, which cost about as much as the
 /// request's reads from the bucket.
@@ -15,19 +15,28 @@ const FILE_REQUEST_BYTES: u64 = 10_000;
 
 /// How long a slowed file request waits for the minimum rate to admit its first part. It must be
 /// below the 20 s after which the engine ends a reply.
-const FILE_PATIENCE: Duration = Duration::from_secs(15);
+const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The timeout for file data that must not queue for the minimum rate. It is not zero, so that other
 /// work that the rate admits at once can pass first.
-const BRIEF_PATIENCE: Duration = Duration::from_millis(50);
+const SHORT_WAIT_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Whether a metered peer is still connected, and whether it is a member of the space.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum PeerState {
     /// The peer is not a member, or has not yet proved that it is.
-    Other,
+    NonMember,
     Member,
-    Gone,
+    Disconnected,
+}
+
+impl PeerState {
+    fn membership(self) -> Membership {
+        match self {
+            PeerState::Member => Membership::Member,
+            PeerState::NonMember | PeerState::Disconnected => Membership::NonMember,
+        }
+    }
 }
 
 /// Meters the bytes that are sent to one peer.
@@ -36,7 +45,7 @@ enum Standing {
 /// in memory. Paying in advance gives the peer *credit*, which later sends use up.
 pub(crate) struct PeerMeter {
     account: Arc<SpaceAccount>,
-    standing: watch::Sender<Standing>,
+    state: watch::Sender<PeerState>,
     credit: AtomicU64,
     is_slowed: AtomicBool,
 }
@@ -45,7 +54,7 @@ impl PeerMeter {
     pub(crate) fn new(account: Arc<SpaceAccount>) -> PeerMeter {
         PeerMeter {
             account,
-            standing: watch::Sender::new(Standing::Other),
+            state: watch::Sender::new(PeerState::NonMember),
             credit: AtomicU64::new(0),
             is_slowed: AtomicBool::new(false),
         }
@@ -53,17 +62,17 @@ impl PeerMeter {
 
     pub(crate) fn set_member(&self, is_member: bool) {
         let new = if is_member {
-            Standing::Member
+            PeerState::Member
         } else {
-            Standing::Other
+            PeerState::NonMember
         };
-        self.standing
+        self.state
             .send_if_modified(|old| std::mem::replace(old, new) != new);
     }
 
     /// Ends all waits, because the peer has disconnected.
     pub(crate) fn close(&self) {
-        self.standing.send_replace(Standing::Gone);
+        self.state.send_replace(PeerState::Disconnected);
     }
 
     /// Whether the traffic of every payer of the space is limited by allowances.
@@ -110,10 +119,12 @@ impl PeerMeter {
         if self.try_charge(FILE_REQUEST_BYTES) {
             return true;
         }
-        let slot = self.account.try_file_slot(self.is_member());
-        let patience = slot.as_ref().map_or(BRIEF_PATIENCE, |_| FILE_PATIENCE);
+        let slot = self.account.try_file_slot(self.membership());
+        let limit = slot
+            .as_ref()
+            .map_or(SHORT_WAIT_TIMEOUT, |_| FIRST_PART_TIMEOUT);
         let wait = self.wait(FILE_REQUEST_BYTES + bytes, Urgency::of_size(bytes));
-        let is_paid = timeout(patience, wait).await == Ok(true);
+        let is_paid = timeout(limit, wait).await == Ok(true);
         self.credit
             .fetch_add(if is_paid { bytes } else { 0 }, Ordering::Relaxed);
         is_paid
@@ -123,15 +134,15 @@ impl PeerMeter {
     /// If the peer is slowed, the part is paid for first.
     pub(crate) async fn continue_file(&self, bytes: u64) -> bool {
         !self.is_slowed()
-            || timeout(BRIEF_PATIENCE, self.pay(bytes, Urgency::Bulk)).await == Ok(true)
+            || timeout(SHORT_WAIT_TIMEOUT, self.pay(bytes, Urgency::Bulk)).await == Ok(true)
     }
 
-    fn is_member(&self) -> bool {
-        *self.standing.borrow() == Standing::Member
+    fn membership(&self) -> Membership {
+        self.state.borrow().membership()
     }
 
     fn try_charge(&self, bytes: u64) -> bool {
-        let is_charged = self.account.try_send(bytes, self.is_member());
+        let is_charged = self.account.try_send(bytes, self.membership());
         self.is_slowed.store(!is_charged, Ordering::Relaxed);
         is_charged
     }
@@ -139,15 +150,15 @@ impl PeerMeter {
     /// Waits until the minimum rate admits `bytes`. Returns false if the peer disconnects first. The
     /// wait restarts if the peer's membership changes, because members have a higher priority.
     async fn wait(&self, bytes: u64, urgency: Urgency) -> bool {
-        let mut changes = self.standing.subscribe();
+        let mut changes = self.state.subscribe();
         loop {
-            let standing = *changes.borrow_and_update();
-            if standing == Standing::Gone {
+            let state = *changes.borrow_and_update();
+            if state == PeerState::Disconnected {
                 return false;
             }
-            let is_member = standing == Standing::Member;
+            let membership = state.membership();
             tokio::select! {
-                () = self.account.wait_to_send(bytes, is_member, urgency) => return true,
+                () = self.account.wait_to_send(bytes, membership, urgency) => return true,
                 _ = changes.changed() => {}
             }
         }

@@ -32,12 +32,13 @@ use crate::metrics::WorkerMetrics;
 use crate::scheduling::{PayerId, PayerIndex};
 use cpu::CpuMeter;
 use memory::SpaceMemory;
-pub(crate) use memory::{MemoryShare, Pressure, Usage};
+pub(crate) use memory::{MemoryShare, MemoryUsage, Pressure};
 pub(crate) use meter::PeerMeter;
 pub(crate) use rate::Urgency;
 pub(crate) use space::SpaceAccount;
 pub(crate) use uploads::{FirstPartSlot, Reservation, UploadBudget};
 use usage::PayerUsage;
+pub(crate) use usage::UsageThreshold;
 
 /// How often usage is written to the database. Other workers learn of the usage from there.
 const RECORD_INTERVAL: Duration = Duration::from_secs(5);
@@ -57,6 +58,20 @@ pub(crate) struct Accounts {
     flush_after: Duration,
     segment_bytes: u64,
     reported: Mutex<Vec<PayerLoad>>,
+}
+
+/// Whether the peer that causes some work is a member of the space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Membership {
+    /// The peer is not a member, or has not yet proved that it is.
+    NonMember,
+    Member,
+}
+
+impl Membership {
+    fn is_member(self) -> bool {
+        self == Membership::Member
+    }
 }
 
 /// One of a space's payers.
@@ -164,7 +179,7 @@ impl Accounts {
             RECORD_INTERVAL,
             Arc::clone(self),
             move |accounts| async move {
-                accounts.record_usage(false).await?;
+                accounts.record_usage(UsageThreshold::Significant).await?;
                 Ok(accounts.report_loads(worker).await?)
             },
         );
@@ -172,11 +187,15 @@ impl Accounts {
 
     /// Adds the payers' pending usage to the database, and forgets the payers without an open space.
     /// Usage below `threshold` stays pending, unless its payer has no open space.
-    pub(crate) async fn record_usage(&self, is_final: bool) -> Result<(), StoreError> {
+    pub(crate) async fn record_usage(&self, threshold: UsageThreshold) -> Result<(), StoreError> {
         let mut due = Vec::new();
         self.usage.lock().retain(|_, usage| {
             let is_unused = Arc::strong_count(usage) == 1;
-            let pending = usage.pending(is_final || is_unused);
+            let pending = usage.pending(if is_unused {
+                UsageThreshold::Any
+            } else {
+                threshold
+            });
             due.extend(pending.map(|pending| (Arc::clone(usage), pending)));
             !is_unused || pending.is_some()
         });

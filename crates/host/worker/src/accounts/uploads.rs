@@ -7,7 +7,7 @@ use futures::FutureExt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// Bytes per semaphore permit.
-const UNIT: usize = 1 << 10;
+const BYTES_PER_UNIT: usize = 1 << 10;
 
 /// Limits the memory of the file parts that are being uploaded. A part waits for memory, in FIFO
 /// order, before it is requested from a peer. Half of the budget is reserved for the first part of
@@ -57,7 +57,9 @@ impl Drop for WaiterGuard<'_> {
 
 impl UploadBudget {
     pub(crate) fn new(bytes: usize) -> UploadBudget {
-        let total_units = u32::try_from(bytes / UNIT).unwrap_or(u32::MAX).max(1);
+        let total_units = u32::try_from(bytes / BYTES_PER_UNIT)
+            .unwrap_or(u32::MAX)
+            .max(1);
         UploadBudget {
             units: Arc::new(Semaphore::new(total_units as usize)),
             total_units,
@@ -68,7 +70,7 @@ impl UploadBudget {
 
     /// Waits for `bytes` of memory, capped at the whole budget.
     pub(crate) async fn reserve(&self, bytes: usize, first: FirstPartSlot) -> Option<Reservation> {
-        let units = u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX);
+        let units = u32::try_from(bytes.div_ceil(BYTES_PER_UNIT)).unwrap_or(u32::MAX);
         let units = units.min(self.total_units);
         let acquire = async {
             let extra_units = Arc::clone(&self.extra_units);
@@ -107,12 +109,14 @@ mod tests {
 
     /// Reserves memory for the first part of a new payer.
     async fn reserve(budget: &UploadBudget, units: usize) -> Option<Reservation> {
-        budget.reserve(units * UNIT, FirstPartSlot::default()).await
+        budget
+            .reserve(units * BYTES_PER_UNIT, FirstPartSlot::default())
+            .await
     }
 
     #[tokio::test]
     async fn reservations_wait_for_memory_and_are_capped_at_the_budget() {
-        let budget = UploadBudget::new(10 * UNIT);
+        let budget = UploadBudget::new(10 * BYTES_PER_UNIT);
         let first = reserve(&budget, 6).await;
         let _second = reserve(&budget, 4).await;
         let mut third = Box::pin(reserve(&budget, 1));
@@ -126,7 +130,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_budget_is_contended_while_a_reservation_waits() {
-        let budget = UploadBudget::new(10 * UNIT);
+        let budget = UploadBudget::new(10 * BYTES_PER_UNIT);
         let _all = reserve(&budget, 10).await;
         assert!(budget.contended().now_or_never().is_none());
         let mut waiter = Box::pin(reserve(&budget, 1));
@@ -138,9 +142,9 @@ mod tests {
 
     #[tokio::test]
     async fn one_payer_cannot_exhaust_the_budget() {
-        let budget = UploadBudget::new(10 * UNIT);
+        let budget = UploadBudget::new(10 * BYTES_PER_UNIT);
         let payer = FirstPartSlot::default();
-        let reserve_more = || Box::pin(budget.reserve(2 * UNIT, payer.clone()));
+        let reserve_more = || Box::pin(budget.reserve(2 * BYTES_PER_UNIT, payer.clone()));
         let first = reserve_more().await;
         let _others = (reserve_more().await, reserve_more().await);
         let mut one_more = reserve_more();

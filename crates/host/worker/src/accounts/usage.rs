@@ -20,6 +20,15 @@ const MIN_RECORDED_BACKLOG_MS: u64 = 5_000;
 /// While a payer keeps hitting a limit, the hit is written to the database once in this many seconds.
 const HIT_INTERVAL_SECONDS: u64 = 60;
 
+/// How much pending usage a payer must have before it is written to the database.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UsageThreshold {
+    /// Only an amount that is worth a database write.
+    Significant,
+    /// Any amount, because there may be no later write.
+    Any,
+}
+
 /// One payer's counters on this worker.
 pub(super) struct PayerUsage {
     id: SubscriptionId,
@@ -27,11 +36,11 @@ pub(super) struct PayerUsage {
     sockets: AtomicUsize,
     first_part: FirstPartSlot,
     rate: MinimumRate,
-    usage: Mutex<Usage>,
+    usage: Mutex<Counters>,
 }
 
 #[derive(Default)]
-struct Usage {
+struct Counters {
     recorded: Option<RecentUsage>,
     pending: RecentUsage,
 }
@@ -128,8 +137,8 @@ impl PayerUsage {
 
     /// Returns the usage that is not yet in the database, or `None` if that usage is below
     /// `threshold`.
-    pub(super) fn pending(&self, includes_small: bool) -> Option<RecentUsage> {
-        let Usage { recorded, pending } = *self.usage.lock();
+    pub(super) fn pending(&self, threshold: UsageThreshold) -> Option<RecentUsage> {
+        let Counters { recorded, pending } = *self.usage.lock();
         let hits = pending.hits;
         let known = recorded.unwrap_or_default().hits;
         let totals = pending.traffic.map(|scopes| scopes.iter().sum::<u64>());
@@ -141,12 +150,13 @@ impl PayerUsage {
                 .into_iter()
                 .zip(MIN_RECORDED_TRAFFIC)
                 .any(|(amount, min)| amount >= min);
+        let includes_small = threshold == UsageThreshold::Any;
         (is_large || (includes_small && pending != RecentUsage::default())).then_some(pending)
     }
 
     /// Records a successful write: `added` is no longer pending, and the database now holds `total`.
     pub(super) fn mark_recorded(&self, added: &RecentUsage, total: RecentUsage) {
-        let Usage { recorded, pending } = &mut *self.usage.lock();
+        let Counters { recorded, pending } = &mut *self.usage.lock();
         let amounts = pending.traffic.as_flattened_mut().iter_mut();
         for (amount, added) in amounts.zip(added.traffic.as_flattened()) {
             *amount = amount.saturating_sub(*added);
@@ -158,7 +168,8 @@ impl PayerUsage {
         if pending.paid_basis == added.paid_basis {
             pending.paid_basis = 0;
         }
-        (self.rate).set_backlog(Duration::from_millis(total.backlog_ms + pending.backlog_ms));
+        self.rate
+            .set_backlog(Duration::from_millis(total.backlog_ms + pending.backlog_ms));
         pending.cpu = pending.cpu.saturating_sub(added.cpu);
         *recorded = Some(total);
     }

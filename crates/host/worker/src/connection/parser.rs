@@ -52,7 +52,7 @@ pub(crate) struct Parser {
     version_logged_at: parking_lot::Mutex<Option<Instant>>,
 }
 
-pub(crate) struct Parsed {
+pub(crate) struct ParsedMessage {
     pub(crate) message: PeerMessage,
     /// The bytes of memory that the parsed message uses beyond an ordinary message of the same
     /// length.
@@ -98,7 +98,7 @@ impl Parser {
         from: Submitter,
         bytes: Bytes,
         disconnected: &CancellationToken,
-    ) -> Result<Parsed, ParseError> {
+    ) -> Result<ParsedMessage, ParseError> {
         let length = bytes.len();
         let cost = estimate_micros(length);
         let is_large = length > MAX_POOLED_BYTES;
@@ -139,7 +139,7 @@ impl Parser {
         if let PeerMessage::UnknownVersion(version) = message {
             self.warn_about_version(version);
         }
-        Ok(Parsed {
+        Ok(ParsedMessage {
             message,
             excess,
             reservation,

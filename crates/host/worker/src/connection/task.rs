@@ -34,13 +34,13 @@ const QUEUE_CAPACITY: usize = link::INBOUND_WINDOW / 64;
 pub(super) struct Connection {
     /// The queue to the connection's task. A tokio channel would keep 1.5 KB allocated even while
     /// empty.
-    messages: queue::Sender<Inbound>,
+    messages: queue::Sender<InboundMessage>,
     credit: Arc<PendingCredit>,
     _connected: DropGuard,
 }
 
 #[derive(Debug)]
-enum Inbound {
+enum InboundMessage {
     Message(Bytes),
     Oversized,
 }
@@ -94,13 +94,13 @@ impl Connection {
     /// front-end exceeded the link window.
     pub(super) fn try_enqueue(&mut self, bytes: Bytes) -> bool {
         // Ignore a closed queue: the task has ended, and has closed the connection itself.
-        let result = self.messages.try_send(Inbound::Message(bytes));
+        let result = self.messages.try_send(InboundMessage::Message(bytes));
         !result.is_err_and(|error| error.is_full())
     }
 
     /// Reports a message that the front-end dropped for its size.
     pub(super) fn report_oversized(&mut self) {
-        let _ = self.messages.try_send(Inbound::Oversized);
+        let _ = self.messages.try_send(InboundMessage::Oversized);
     }
 
     /// Records that `bytes` were written to the socket.
@@ -125,7 +125,7 @@ impl Task {
     async fn run(
         &self,
         authenticated: AuthenticatedPeer,
-        inbound: queue::Receiver<Inbound>,
+        inbound: queue::Receiver<InboundMessage>,
     ) -> Result<(), Close> {
         let connection = self.connection;
         self.send(Input::Join(authenticated)).await?;
@@ -151,7 +151,10 @@ impl Task {
         }
     }
 
-    async fn forward_messages(&self, mut inbound: queue::Receiver<Inbound>) -> Result<(), Close> {
+    async fn forward_messages(
+        &self,
+        mut inbound: queue::Receiver<InboundMessage>,
+    ) -> Result<(), Close> {
         let connection = self.connection;
         let forward = |message, bytes, span| {
             self.send(Input::Message {
@@ -165,7 +168,7 @@ impl Task {
         // bytes.
         let mut excess = 0;
         while let Some(next) = inbound.next().await {
-            let Inbound::Message(bytes) = next else {
+            let InboundMessage::Message(bytes) = next else {
                 forward(PeerMessage::Oversized, 0, Span::none()).await?;
                 continue;
             };

@@ -16,9 +16,9 @@ use tokio::time::{Duration, Instant, timeout};
 const RECOVERY_PERIOD: Duration = Duration::from_secs(1);
 /// Failures further apart than this do not count as consecutive. The engine retries a failed commit
 /// at least every 5 s.
-const MAX_GAP: Duration = Duration::from_secs(15);
+const MAX_FAILURE_GAP: Duration = Duration::from_secs(15);
 /// A failed operation that is not retried within this time no longer keeps an outage open.
-const ABANDONED_AFTER: Duration = Duration::from_secs(60);
+const FAILURE_EXPIRY: Duration = Duration::from_secs(60);
 /// The timeout of a write probe. Together with the probe interval it must stay below
 /// [`MAX_FAILURE_GAP`], so that failed probes count as consecutive.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +54,7 @@ impl StoreMonitor {
             outage: Mutex::new(None),
             probe_due: AtomicBool::new(false),
             // A lease that cannot be renewed is also paused after two thirds of its duration.
-            grace: lease.min(MAX_GAP) * 2 / 3,
+            grace: lease.min(MAX_FAILURE_GAP) * 2 / 3,
         }
     }
 
@@ -106,7 +106,7 @@ impl StoreMonitor {
     pub(crate) fn persistent_failure(&self) -> Option<String> {
         let outage = self.outage.lock();
         let streak = outage.as_ref()?.streaks.values().rfind(|streak| {
-            streak.last - streak.since >= self.grace && streak.last.elapsed() < MAX_GAP
+            streak.last - streak.since >= self.grace && streak.last.elapsed() < MAX_FAILURE_GAP
         })?;
         Some(streak.cause.clone())
     }
@@ -134,19 +134,21 @@ impl StoreMonitor {
                 healthy_since: None,
             }
         });
-        outage.recent_causes.retain(|_, seen| now - *seen < MAX_GAP);
+        outage
+            .recent_causes
+            .retain(|_, seen| now - *seen < MAX_FAILURE_GAP);
         if outage.recent_causes.insert(cause.clone(), now).is_none() && outage.logged_cause != cause
         {
             tracing::error!(%error, "the database outage has a new cause");
             outage.logged_cause.clone_from(&cause);
         }
         let since = match outage.streaks.get(&operation) {
-            Some(streak) if !is_isolated && now - streak.last < MAX_GAP => streak.since,
+            Some(streak) if !is_isolated && now - streak.last < MAX_FAILURE_GAP => streak.since,
             _ => now,
         };
         outage.streaks.insert(
             operation,
-            Streak {
+            FailureStreak {
                 since,
                 last: now,
                 cause,
@@ -164,7 +166,7 @@ impl StoreMonitor {
             return;
         }
         outage.streaks.retain(|failing, streak| {
-            *failing > operation && streak.last.elapsed() < ABANDONED_AFTER
+            *failing > operation && streak.last.elapsed() < FAILURE_EXPIRY
         });
         if outage.streaks.is_empty() {
             let since = *outage.healthy_since.get_or_insert_with(Instant::now);
@@ -184,13 +186,13 @@ struct Outage {
     logged_cause: String,
     /// When each cause was last seen, so that alternating causes are logged once each.
     recent_causes: BTreeMap<String, Instant>,
-    streaks: BTreeMap<Operation, Streak>,
+    streaks: BTreeMap<Operation, FailureStreak>,
     healthy_since: Option<Instant>,
 }
 
 /// Consecutive failures of one kind of operation.
 #[derive(Debug)]
-struct Streak {
+struct FailureStreak {
     since: Instant,
     last: Instant,
     cause: String,
@@ -242,9 +244,9 @@ mod tests {
     async fn a_failure_that_is_not_retried_expires() {
         let monitor = monitor();
         fail_for(&monitor, 11, COMMIT, timed_out()).await;
-        advance(MAX_GAP).await;
+        advance(MAX_FAILURE_GAP).await;
         assert_eq!(monitor.persistent_failure(), None);
-        for wait in [ABANDONED_AFTER, RECOVERY_PERIOD] {
+        for wait in [FAILURE_EXPIRY, RECOVERY_PERIOD] {
             advance(wait).await;
             monitor.record(OperationKind::Lease, &Ok(()));
         }

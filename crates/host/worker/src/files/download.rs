@@ -21,8 +21,7 @@ use tokio::time::{Duration, timeout};
 
 use super::cache::{FileCache, read_cached, read_list_cached};
 use crate::accounts::PeerMeter;
-use crate::damage::{Damage, DamageQueue, FileLookups};
-use crate::jobs::Queues;
+use crate::damage::{Damage, DamageQueue, FileLookups, RepairHandle};
 use crate::metrics::WorkerMetrics;
 use crate::scheduling::{CpuPool, Submitter, estimate_micros};
 
@@ -57,7 +56,7 @@ impl Downloader {
         bucket: HostBucket,
         cache: Arc<FileCache>,
         pool: Arc<CpuPool>,
-        queues: &Queues,
+        repair: RepairHandle,
         metrics: &WorkerMetrics,
     ) -> Downloader {
         Downloader {
@@ -66,8 +65,8 @@ impl Downloader {
             bucket,
             cache,
             pool,
-            damage: queues.damage(),
-            lookups: queues.file_lookups(),
+            damage: repair.queue,
+            lookups: repair.lookups,
             bytes_served: metrics.file_bytes.with_label_values(&["out"]),
         }
     }
@@ -331,10 +330,16 @@ impl ChunkReader {
         for _ in 0..MAX_ATTEMPTS {
             self.fill_buffer(bucket, length).await?;
             let chunk = &self.buffer[..length];
-            if (self.file.list.as_ref()).is_none_or(|list| list.matches_chunk(index, chunk)) {
+            if self
+                .file
+                .list
+                .as_ref()
+                .is_none_or(|list| list.matches_chunk(index, chunk))
+            {
                 return Some(());
             }
-            (self.body, self.buffer) = (None, BytesMut::new());
+            self.body = None;
+            self.buffer = BytesMut::new();
         }
         None
     }

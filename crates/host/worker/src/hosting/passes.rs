@@ -95,7 +95,9 @@ struct PageContext<'a> {
     /// pass that was never recorded must be written, because it may retain such a space.
     has_unclaimed_spaces: bool,
     /// The passes that are recorded in the store and whose effect has not changed.
-    unchanged: [Vec<ChangedPass>; 2],
+    unchanged_recorded: Vec<ChangedPass>,
+    /// The passes that are not recorded in the store and still have no effect.
+    unchanged_unrecorded: Vec<ChangedPass>,
 }
 
 impl PassApplier {
@@ -250,15 +252,20 @@ impl PassApplier {
                 .read(store.reader_keys(&carry_space))
                 .await?
                 .into_iter()
-                .collect::<HashMap<_, _>>(),
+                .collect(),
             subscriptions,
             account,
             has_unclaimed_spaces: self.hosting.read(store.has_unclaimed_spaces()).await?,
-            unchanged: Default::default(),
+            unchanged_recorded: Vec::new(),
+            unchanged_unrecorded: Vec::new(),
         };
         let opened = OpenedCarrySpace::new(judge, readers);
         let mut result = self.apply_all(&mut context, opened, &changed).await;
-        for (passes, are_recorded) in context.unchanged.iter().zip([true, false]) {
+        let unchanged = [
+            (&context.unchanged_recorded, true),
+            (&context.unchanged_unrecorded, false),
+        ];
+        for (passes, are_recorded) in unchanged {
             if result.is_ok() && !passes.is_empty() {
                 let dequeued = store.dequeue_passes(lease, &carry_space, passes, are_recorded);
                 result = self.hosting.write(dequeued).await.and(result);
@@ -344,8 +351,12 @@ impl PassApplier {
         pass: &ChangedPass,
         record: PassRecord,
     ) -> Result<(), StoreError> {
-        let is_undone =
-            |at| (context.subscriptions.iter()).any(|each| each.lifecycle.is_undone(at));
+        let is_undone = |at| {
+            context
+                .subscriptions
+                .iter()
+                .any(|subscription| subscription.lifecycle.is_undone(at))
+        };
         let record = match record {
             PassRecord::Deleted(at) if is_undone(at) => PassRecord::Unreadable,
             record => record,
@@ -363,7 +374,7 @@ impl PassApplier {
         let is_in_effect = context.tracker.is_in_effect(&pass.key) && !has_new_key;
         let (result, space) = match record {
             PassRecord::Pass(_) if is_in_effect => {
-                context.unchanged[0].push(pass.clone());
+                context.unchanged_recorded.push(pass.clone());
                 self.results.with_label_values(&["valid"]).inc();
                 return Ok(());
             }
@@ -403,9 +414,9 @@ impl PassApplier {
             })
         });
         if requested.is_some() && is_in_effect {
-            context.unchanged[0].push(pass.clone());
+            context.unchanged_recorded.push(pass.clone());
         } else if requested.is_none() && !is_removed && !context.has_unclaimed_spaces {
-            context.unchanged[1].push(pass.clone());
+            context.unchanged_unrecorded.push(pass.clone());
         } else {
             // Changing a pass causes another backup of the space's metadata, so charge one bucket
             // object.

@@ -77,7 +77,7 @@ impl OpenedCarrySpace {
             let link = self
                 .readers
                 .iter()
-                .find_map(|each| each.read_link(&current));
+                .find_map(|reader| reader.read_link(&current));
             return PassRecord::Link(link.filter(|_| stands));
         }
         if !stands || current.version.collection() != PASSES {

@@ -292,7 +292,10 @@ impl UserTracker {
                 }
             }
             if self.is_shared || !replaced.is_empty() {
-                (self.recorder.removed.lock()).insert(self.space, Arc::new(readers));
+                self.recorder
+                    .removed
+                    .lock()
+                    .insert(self.space, Arc::new(readers));
                 self.recorder.removals.schedule(self.space, BATCH_DELAY);
             }
         }

@@ -6,7 +6,7 @@
 use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 
 /// The number of semaphore permits that represent the memory of one full segment.
-const UNITS: u32 = 64;
+const UNITS_PER_SEGMENT: u32 = 64;
 
 /// A memory budget whose size is a number of full segments.
 pub(super) struct SegmentBudget {
@@ -18,8 +18,8 @@ pub(super) struct SegmentBudget {
 impl SegmentBudget {
     pub(super) fn new(segments: u32, segment_bytes: u64) -> SegmentBudget {
         SegmentBudget {
-            semaphore: Semaphore::new((segments * UNITS) as usize),
-            capacity: segments * UNITS,
+            semaphore: Semaphore::new((segments * UNITS_PER_SEGMENT) as usize),
+            capacity: segments * UNITS_PER_SEGMENT,
             segment_bytes: segment_bytes.max(1),
         }
     }
@@ -43,7 +43,7 @@ impl SegmentBudget {
 
     fn units(&self, bytes: u64) -> u32 {
         let units = bytes
-            .saturating_mul(UNITS.into())
+            .saturating_mul(UNITS_PER_SEGMENT.into())
             .div_ceil(self.segment_bytes);
         u32::try_from(units).unwrap_or(u32::MAX).min(self.capacity)
     }

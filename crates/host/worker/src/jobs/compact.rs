@@ -12,8 +12,8 @@ use store::{Lease, RetentionClock, Store};
 
 use super::budget::SegmentBudget;
 use super::flush::SegmentCounter;
-use super::gathering::Gathering;
 use super::pause::Pause;
+use super::read_barrier::ReadBarrier;
 use super::scan::{ScanResult, SpaceJob, scan_interval};
 use crate::damage::{Damage, DamageQueue};
 use crate::random::random_writer_id;
@@ -41,7 +41,7 @@ pub(super) struct Compactor {
     pub(super) retention: Arc<RetentionClock>,
     pub(super) compact_after: Duration,
     pub(super) segment_bytes: usize,
-    pub(super) gathering: Gathering,
+    pub(super) read_barrier: ReadBarrier,
     pub(super) budget: SegmentBudget,
     pub(super) segments: SegmentCounter,
     pub(super) results: IntCounterVec,
@@ -92,7 +92,7 @@ impl Compactor {
                 .await?;
             let _permit = self.pause.permit().await?;
             let _lock = self.locks.lock(space).await;
-            let reading = self.gathering.begin();
+            let reading = self.read_barrier.begin();
             if store.needs_restore(&space).await? {
                 return Ok(());
             }
@@ -100,7 +100,7 @@ impl Compactor {
             let plan = Compaction::plan(store, bucket, lease, &space, now, self.segment_bytes);
             (plan.await?, reading)
         };
-        reading.gather().await;
+        reading.finish_and_wait().await;
         if compaction.skipped_segments > 0 {
             tracing::warn!(
                 segments = compaction.skipped_segments,

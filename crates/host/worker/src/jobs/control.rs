@@ -28,7 +28,7 @@ const MAINTENANCE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The number of outbox rows that one run reads, in addition to the rows of spaces that are already
 /// queued for a disconnect.
-const PAGE: usize = 512;
+const PAGE_SIZE: usize = 512;
 
 /// The settings of a control job.
 fn control_job(name: &'static str) -> Job {
@@ -81,7 +81,7 @@ impl Outbox {
     /// Reads a page of the outbox. Changes that affect no open space are completed in one batch. For
     /// each other change, the space is queued for a disconnect.
     pub(super) async fn read(&self) -> Result<Next, StoreError> {
-        let limit = PAGE + self.disconnects.scan_limit();
+        let limit = PAGE_SIZE + self.disconnects.scan_limit();
         let changes = self.store.pending_changes(self.worker, None, limit);
         let changes = changes.await?;
         let has_more = changes.len() == limit;
@@ -103,7 +103,7 @@ impl Outbox {
     async fn disconnect(self: Arc<Self>, space: ContentId) -> Result<Next, Error> {
         let store = &self.store;
         let changes = store
-            .pending_changes(self.worker, Some(space), PAGE)
+            .pending_changes(self.worker, Some(space), PAGE_SIZE)
             .await?;
         // All of a space's changes carry the same current state, so apply each kind once. The
         // operator's changes go first, because the first disconnect determines the close code.
@@ -164,7 +164,9 @@ impl MaintenanceRequests {
         let requests = Arc::new(self);
         let pauses = Queue::default();
         for queue in [flushes, &pauses] {
-            let listener = (requests.store).listen(Topic::Maintenance, MAINTENANCE_POLL_INTERVAL);
+            let listener = requests
+                .store
+                .listen(Topic::Maintenance, MAINTENANCE_POLL_INTERVAL);
             spawn_listener(runner, listener, queue);
         }
         let job = control_job("flush_request");

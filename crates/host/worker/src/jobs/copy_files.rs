@@ -216,7 +216,7 @@ impl FileCopier {
             Some(IngestMode::All) if is_started => true,
             Some(IngestMode::All) => {
                 let account = SpaceAccount::open(&self.accounts, *space).await?;
-                let room = account.room_for_files(&[]).await?;
+                let room = account.available_file_storage(&[]).await?;
                 room.is_none_or(|room| bytes <= room)
             }
         };

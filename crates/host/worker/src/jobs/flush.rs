@@ -18,10 +18,10 @@ use tracing::Instrument;
 
 use super::breaker::CircuitBreaker;
 use super::budget::SegmentBudget;
-use super::gathering::Gathering;
+use super::read_barrier::ReadBarrier;
 use super::scan::MIN_INTERVAL;
 use crate::damage::{Damage, DamageQueue};
-use crate::flush_queue::{FlushQueue, Slice};
+use crate::flush_queue::{FlushQueue, FlushWork};
 use crate::random::random_writer_id;
 use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
@@ -78,8 +78,8 @@ impl SegmentCounter {
 }
 
 /// The resources that concurrent runs of the flush job share.
-struct Shared {
-    gathering: Gathering,
+struct FlushResources {
+    read_barrier: ReadBarrier,
     budget: SegmentBudget,
     oversized: Semaphore,
 }
@@ -103,8 +103,8 @@ impl Flusher {
         let job = backup_job("flush", self.policy.max_age).concurrency(CONCURRENCY);
         let context = (
             Arc::clone(self),
-            Arc::new(Shared {
-                gathering: Gathering::default(),
+            Arc::new(FlushResources {
+                read_barrier: ReadBarrier::default(),
                 budget: SegmentBudget::new(MEMORY_SEGMENTS, self.policy.max_bytes),
                 oversized: Semaphore::new(OVERSIZED_CONCURRENCY),
             }),
@@ -113,7 +113,7 @@ impl Flusher {
             job,
             self.queue.spaces(),
             context,
-            |(flusher, shared), space| async move { flusher.flush(space, &shared).await },
+            |(flusher, resources), space| async move { flusher.flush(space, &resources).await },
         );
         let job = Job::new("flush_scan");
         runner.spawn(job, self.queue.shards(), Arc::clone(self), Flusher::scan);
@@ -140,22 +140,22 @@ impl Flusher {
         ))
     }
 
-    async fn flush(&self, space: ContentId, shared: &Shared) -> Result<Next, Error> {
+    async fn flush(&self, space: ContentId, resources: &FlushResources) -> Result<Next, Error> {
         let queue = &self.queue;
         let _lock = self.locks.lock(space).await;
         let Some(lease) = self.leases.for_space(&space) else {
             queue.forget(space);
             return Ok(Next::Done);
         };
-        let slice = queue.next_slice(space);
-        let mut reserved = shared.budget.reserve(self.policy.max_bytes).await?;
-        let mut reading = shared.gathering.begin();
+        let work = queue.next_work(space);
+        let mut reserved = resources.budget.reserve(self.policy.max_bytes).await?;
+        let mut reading = resources.read_barrier.begin();
         let backlog = self.store.flush_backlog(&space).await?;
         // A commit may have changed the read key, which makes the metadata backup outdated.
         if backlog.is_none_or(|backlog| backlog.is_metadata_pending) {
             self.metadata_backups.trigger(space);
         }
-        let Some(slice) = slice else {
+        let Some(work) = work else {
             return Ok(queue.finish(space, 0, None));
         };
         let is_oversized =
@@ -164,26 +164,26 @@ impl Flusher {
             // Leave the read barrier and release the memory while waiting for a permit, so that
             // ordinary flushes are not held up.
             drop(reading);
-            shared.budget.shrink(&mut reserved, 0);
-            let permit = shared.oversized.acquire().await?;
-            reading = shared.gathering.begin();
+            resources.budget.shrink(&mut reserved, 0);
+            let permit = resources.oversized.acquire().await?;
+            reading = resources.read_barrier.begin();
             Some(permit)
         } else {
             None
         };
         let on_packed = |bytes| {
-            shared.budget.shrink(&mut reserved, bytes);
-            reading.gather()
+            resources.budget.shrink(&mut reserved, bytes);
+            reading.finish_and_wait()
         };
         let write = Box::pin(self.write_segment(&lease, space, on_packed));
         let Some(flushed) = self.leases.while_valid(lease, write).await.transpose()? else {
             // The next run checks the lease again.
             return Ok(Next::Continue);
         };
-        Ok(match slice {
-            Slice::Full(_) if flushed.has_more => queue.finish(space, flushed.bytes, None),
-            Slice::Full(bytes) => queue.finish(space, bytes, None),
-            Slice::Drain(mark) => {
+        Ok(match work {
+            FlushWork::Full(_) if flushed.has_more => queue.finish(space, flushed.bytes, None),
+            FlushWork::Full(bytes) => queue.finish(space, bytes, None),
+            FlushWork::Drain(mark) => {
                 let mark = mark.or(backlog.map(|backlog| backlog.last));
                 let is_unreached = |mark: &u64| flushed.next.is_some_and(|next| next <= *mark);
                 queue.finish(space, 0, mark.filter(is_unreached))

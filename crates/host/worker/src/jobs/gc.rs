@@ -123,9 +123,9 @@ impl SpaceJob for SpaceDeletion {
     async fn run(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
         let gc = &self.0;
         // Close the space first. Although it is not served, it may be open for a restore.
-        (gc.router
-            .disconnect(space, DisconnectCause::HostingState(None)))
-        .await;
+        gc.router
+            .disconnect(space, DisconnectCause::HostingState(None))
+            .await;
         let _lock = gc.locks.lock(space).await;
         let Some(_permit) = gc.pause.try_permit().await? else {
             return Ok(Next::Continue);

@@ -13,7 +13,6 @@ mod compact;
 mod control;
 mod copy_files;
 mod flush;
-mod gathering;
 mod gc;
 mod lag;
 mod metadata;
@@ -21,6 +20,7 @@ mod orphans;
 mod passes;
 mod pause;
 mod queues;
+mod read_barrier;
 mod repair;
 mod restore;
 mod scan;
@@ -33,7 +33,7 @@ use jobs::{Job, Queue, Runner};
 use store::{Holder, RetentionClock, Store};
 use tokio::time::{Duration, timeout};
 
-use crate::accounts::{Accounts, UploadBudget};
+use crate::accounts::{Accounts, UploadBudget, UsageThreshold};
 use crate::batcher::Batcher;
 use crate::config::WorkerConfig;
 use crate::connection::RouterHandle;
@@ -214,7 +214,7 @@ impl Jobs {
             retention: retention.clone(),
             compact_after: config.compact_after,
             segment_bytes: config.segment_bytes,
-            gathering: gathering::Gathering::default(),
+            read_barrier: read_barrier::ReadBarrier::default(),
             budget: budget::SegmentBudget::new(
                 compact::MEMORY_SEGMENTS,
                 config.segment_bytes as u64,
@@ -321,7 +321,11 @@ impl Jobs {
     pub(crate) async fn stop_maintenance(&self) {
         let _ = timeout(SHUTDOWN_GRACE, self.pause.shut_down()).await;
         self.maintenance.stop().await;
-        let _ = timeout(SHUTDOWN_GRACE, self.accounts.record_usage(true)).await;
+        let _ = timeout(
+            SHUTDOWN_GRACE,
+            self.accounts.record_usage(UsageThreshold::Any),
+        )
+        .await;
     }
 
     /// Backs up everything committed so far, and returns whether that succeeded.

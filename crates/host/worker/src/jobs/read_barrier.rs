@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 /// A barrier at which a job's concurrent runs wait until none of them is reading from the database.
 #[derive(Default)]
-pub(super) struct Gathering(watch::Sender<Readers>);
+pub(super) struct ReadBarrier(watch::Sender<Readers>);
 
 #[derive(Default)]
 struct Readers {
@@ -18,24 +18,24 @@ struct Readers {
 }
 
 /// Marks a run as reading. Dropping the guard ends the read without waiting for the other runs.
-pub(super) struct Reading<'a>(&'a Gathering);
+pub(super) struct ReadGuard<'a>(&'a ReadBarrier);
 
-impl Gathering {
+impl ReadBarrier {
     /// Marks a run as reading. Acquire every lock and permit that the read needs first, because other
     /// runs wait until the read ends.
-    pub(super) fn begin(&self) -> Reading<'_> {
+    pub(super) fn begin(&self) -> ReadGuard<'_> {
         self.0.send_if_modified(|readers| {
             readers.active += 1;
             false
         });
-        Reading(self)
+        ReadGuard(self)
     }
 }
 
-impl Reading<'_> {
+impl ReadGuard<'_> {
     /// Ends this run's read, and waits until no run is reading. The wait is bounded: no new read can
     /// begin once the waiting runs use up the job's concurrency or memory.
-    pub(super) async fn gather(self) {
+    pub(super) async fn finish_and_wait(self) {
         let mut readers = self.0.0.subscribe();
         let generation = readers.borrow().generation;
         // Yield first, so that a run that was waiting for the memory that this run released can begin
@@ -49,7 +49,7 @@ impl Reading<'_> {
     }
 }
 
-impl Drop for Reading<'_> {
+impl Drop for ReadGuard<'_> {
     fn drop(&mut self) {
         self.0.0.send_if_modified(|readers| {
             readers.active -= 1;
@@ -69,16 +69,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_run_waits_until_the_last_read_ends_or_is_abandoned() {
-        let gathering = Gathering::default();
-        let [first, second] = [gathering.begin(), gathering.begin()];
-        let mut gathered = pin!(first.gather());
-        assert!(
-            timeout(Duration::from_secs(1), &mut gathered)
-                .await
-                .is_err()
-        );
+        let read_barrier = ReadBarrier::default();
+        let [first, second] = [read_barrier.begin(), read_barrier.begin()];
+        let mut waiting = pin!(first.finish_and_wait());
+        assert!(timeout(Duration::from_secs(1), &mut waiting).await.is_err());
         drop(second);
-        let _later = gathering.begin();
-        assert!(timeout(Duration::from_secs(1), gathered).await.is_ok());
+        let _later = read_barrier.begin();
+        assert!(timeout(Duration::from_secs(1), waiting).await.is_ok());
     }
 }

@@ -40,7 +40,7 @@ const THROTTLE: ScrubThrottle = ScrubThrottle {
 
 /// The result of checking a space against its backup. It determines the label of the scrub metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum CheckOutcome {
     Intact,
     /// The space was not read, because it is unchanged.
     Skipped,
@@ -73,13 +73,13 @@ impl Repairer {
         runner.spawn(job, &self.queues.damage, Arc::clone(self), Self::run);
     }
 
-    pub(super) fn count(&self, outcome: Outcome) {
+    pub(super) fn count(&self, outcome: CheckOutcome) {
         let label = match outcome {
-            Outcome::Intact => "ok",
-            Outcome::Skipped => "skipped",
-            Outcome::Repaired => "repaired",
-            Outcome::Damaged => "damaged",
-            Outcome::Failed => "error",
+            CheckOutcome::Intact => "ok",
+            CheckOutcome::Skipped => "skipped",
+            CheckOutcome::Repaired => "repaired",
+            CheckOutcome::Damaged => "damaged",
+            CheckOutcome::Failed => "error",
         };
         self.results.with_label_values(&[label]).inc();
     }
@@ -120,7 +120,7 @@ impl Repairer {
             return Ok(());
         }
         if !self.may_rebuild(&space).await? {
-            self.count(Outcome::Damaged);
+            self.count(CheckOutcome::Damaged);
             return Err(
                 "a space is damaged again after several rebuilds; run `holdfast verify`".into(),
             );
@@ -133,13 +133,14 @@ impl Repairer {
         }
         let outcome = self.repair(lease, space, &report).await?;
         if outcome == RepairOutcome::default() && !report.inconsistencies.is_empty() {
-            self.count(Outcome::Damaged);
+            self.count(CheckOutcome::Damaged);
             return Err(
                 "no intact copy of a space's constitution can be read; run `holdfast verify`"
                     .into(),
             );
         }
-        self.follow_up(space, &report, u64::MAX).await?;
+        self.begin_confirming_scrub(space, &report, u64::MAX)
+            .await?;
         self.replace_rows(lease, space, outcome).await
     }
 
@@ -155,7 +156,9 @@ impl Repairer {
         }
         self.queues.file_lookups.charge(space, cost);
         if is_changed {
-            (self.queues.damage).schedule((space, Damage::LostFile(id)), LOST_FILE_DELAY);
+            self.queues
+                .damage
+                .schedule((space, Damage::LostFile(id)), LOST_FILE_DELAY);
         } else if report.inconsistencies.is_empty() {
             // Run the job that copies other writers' files: an intact copy may exist under one of the
             // host's own store writers whose marker is lost.
@@ -171,19 +174,19 @@ impl Repairer {
             (report, _) = self.scrubber(&space).scrub_file(id).await?;
         }
         if report.inconsistencies.is_empty() {
-            self.count(Outcome::Repaired);
+            self.count(CheckOutcome::Repaired);
         } else {
             tracing::error!(
                 "a file is missing or damaged in the bucket, and no device has sent it yet"
             );
-            self.count(Outcome::Damaged);
+            self.count(CheckOutcome::Damaged);
         }
         Ok(())
     }
 
     /// Begins a scrub that checks whether the findings in `report` were repaired. See
     /// [`Store::begin_scrub`] for `due_since`.
-    pub(super) async fn follow_up(
+    pub(super) async fn begin_confirming_scrub(
         &self,
         space: ContentId,
         report: &ScrubReport,

@@ -22,7 +22,7 @@ use tokio::time::Duration;
 
 use super::control::spawn_listener;
 use super::pause::Pause;
-use super::repair::{Outcome, Repairer};
+use super::repair::{CheckOutcome, Repairer};
 use super::scan::{ScanResult, SpaceJob, scan_interval};
 
 /// One run of the job (a *slice*) reads about as many bytes as the scrub rate allows in this many
@@ -33,7 +33,7 @@ const MAX_SLICE_BYTES: u64 = 256 << 20;
 /// The most consecutive scrubs that an unchanged space skips. Skipping delays only the discovery of
 /// damage that changes no count, size or entity tag. Data is lost only if such damage hits both the
 /// database and the bucket.
-const MAX_SKIPPED: i32 = 7;
+const MAX_SKIPPED_SCRUBS: i32 = 7;
 
 /// A space that references no file is searched for orphaned files once in this many intervals.
 const ORPHAN_SEARCH_INTERVALS: u64 = 8;
@@ -66,7 +66,7 @@ pub(super) struct Scrubber {
 /// The current time by the database's clock, and the time of the last request to scrub everything (0
 /// if there was none), both in Unix seconds.
 #[derive(Clone, Copy)]
-struct Times {
+struct ScrubTimes {
     now: u64,
     requested_at: u64,
 }
@@ -106,7 +106,7 @@ impl SpaceJob for Scrubber {
 
     async fn run(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
         let next = Box::pin(self.run_slice(lease, space)).await;
-        next.inspect_err(|_| self.repairer.count(Outcome::Failed))
+        next.inspect_err(|_| self.repairer.count(CheckOutcome::Failed))
     }
 }
 
@@ -130,22 +130,24 @@ impl Scrubber {
         let job = Job::new("scrub_listing");
         let context = Arc::clone(&scrubber);
         runner.spawn(job, &scrubber.listings, context, Self::scrub_listing);
-        (scrubber.listings).schedule((), scrubber.interval.min(FIRST_LISTING_DELAY));
+        scrubber
+            .listings
+            .schedule((), scrubber.interval.min(FIRST_LISTING_DELAY));
         let interval = scrubber.scan_interval().min(Duration::from_secs(300));
         runner.spawn_periodic(Job::new("scrub_age"), interval, scrubber, Self::report_age);
     }
 
-    async fn times(&self) -> Result<Times, StoreError> {
+    async fn times(&self) -> Result<ScrubTimes, StoreError> {
         let store = &self.repairer.store;
         let requested_at = store.milestone(Milestone::ScrubRequest).await?;
         let now = store.database_clock().await?;
         // Ignore a request that lies in the future because the clock was set back. No scrub could
         // satisfy it.
         let requested_at = requested_at.filter(|at| *at <= now).unwrap_or(0);
-        Ok(Times { now, requested_at })
+        Ok(ScrubTimes { now, requested_at })
     }
 
-    fn is_due(&self, scrubbed_at: u64, times: Times) -> bool {
+    fn is_due(&self, scrubbed_at: u64, times: ScrubTimes) -> bool {
         scrubbed_at <= times.requested_at
             || Duration::from_secs(times.now.saturating_sub(scrubbed_at)) >= self.interval
     }
@@ -209,9 +211,9 @@ impl Scrubber {
             page.sort_unstable();
             page.dedup();
             for space in store.unknown_spaces(&page).await? {
-                if let Err(error) = self.settle(space, times).await {
+                if let Err(error) = self.restore_or_delete(space, times).await {
                     tracing::error!(%error, "the bucket has a space that the database lacks, and it cannot be restored");
-                    self.repairer.count(Outcome::Damaged);
+                    self.repairer.count(CheckOutcome::Damaged);
                     *unknown.entry(store.shard_of(&space)).or_default() += 1;
                 }
             }
@@ -226,7 +228,7 @@ impl Scrubber {
 
     /// Handles a space that is in the bucket but not in the database: restores the space, or deletes
     /// its objects if it had been deleted.
-    async fn settle(&self, space: ContentId, times: Times) -> Result<(), Error> {
+    async fn restore_or_delete(&self, space: ContentId, times: ScrubTimes) -> Result<(), Error> {
         let Repairer {
             store,
             bucket,
@@ -258,10 +260,9 @@ impl Scrubber {
                     .iter()
                     .all(|(shard, _)| *shard != lease.shard);
                 let due_since = Some(times.requested_at).filter(|at| is_open && *at > 0);
-                (self
-                    .repairer
-                    .follow_up(space, &report, due_since.unwrap_or(u64::MAX)))
-                .await?;
+                self.repairer
+                    .begin_confirming_scrub(space, &report, due_since.unwrap_or(u64::MAX))
+                    .await?;
                 queues.restore.scan(lease.shard);
             }
         }
@@ -309,7 +310,7 @@ impl Scrubber {
             None => match self.survey(lease, &space, &row, times).await? {
                 Some(checked) => cursor.restart(checked),
                 None => {
-                    self.repairer.count(Outcome::Skipped);
+                    self.repairer.count(CheckOutcome::Skipped);
                     return Ok(Next::Done);
                 }
             },
@@ -329,7 +330,7 @@ impl Scrubber {
         lease: &Lease,
         space: &ContentId,
         row: &KeptSpace,
-        times: Times,
+        times: ScrubTimes,
     ) -> Result<Option<Checked>, StoreError> {
         let Repairer { store, bucket, .. } = &*self.repairer;
         let turn = times.now / self.interval.as_secs().max(1) + u64::from(space.digest()[0]);
@@ -343,7 +344,8 @@ impl Scrubber {
         let Some(Ok(survey)) = self.pause.unless_paused(survey).await else {
             return Ok(Some(Checked::default()));
         };
-        let is_skipped = store.skip_scrub(lease, space, survey.digest, MAX_SKIPPED, times.now);
+        let is_skipped =
+            store.skip_scrub(lease, space, survey.digest, MAX_SKIPPED_SCRUBS, times.now);
         Ok((!is_skipped.await?).then_some(survey.checked))
     }
 
@@ -372,7 +374,10 @@ impl Scrubber {
         let throttle = ScrubThrottle {
             threads: 1,
             bytes_per_second: self.bytes_per_second,
-            slice_bytes: (self.bytes_per_second.saturating_mul(SLICE_SECONDS)).min(MAX_SLICE_BYTES),
+            slice_bytes: self
+                .bytes_per_second
+                .saturating_mul(SLICE_SECONDS)
+                .min(MAX_SLICE_BYTES),
         };
         let scrubber = backup::Scrubber::new(store, bucket, &space, throttle);
         let slice = scrubber
@@ -390,7 +395,8 @@ impl Scrubber {
         let mut outcome = repairer.repair(lease, space, &report).await?;
         drop(permit);
         if cursor.is_last_pass() {
-            (outcome.needs_rebuild, outcome.needs_restore) = (false, false);
+            outcome.needs_rebuild = false;
+            outcome.needs_restore = false;
         }
         if cursor.advance(&report, outcome) {
             let cursor = serde_json::to_string(&cursor)?;
@@ -401,10 +407,10 @@ impl Scrubber {
             return Ok(Next::Continue);
         }
         if cursor.is_clean() {
-            (repairer
+            repairer
                 .repair_of(lease, &space)?
-                .drop_orphans(&report.orphaned_files))
-            .await?;
+                .drop_orphans(&report.orphaned_files)
+                .await?;
         }
         let end = cursor.finish();
         if !store.finish_scrub(lease, &space, started_at, &end).await? {
@@ -415,13 +421,13 @@ impl Scrubber {
                 "a space has damage that neither the database nor the bucket can repair; devices resend \
                  what they have. Run `holdfast verify` for details"
             );
-            repairer.count(Outcome::Damaged);
+            repairer.count(CheckOutcome::Damaged);
         } else if end.result.is_some() {
             tracing::warn!("a space was repaired, and a second check found nothing");
-            repairer.count(Outcome::Repaired);
+            repairer.count(CheckOutcome::Repaired);
             queues.delete_space.scan(lease.shard);
         } else {
-            repairer.count(Outcome::Intact);
+            repairer.count(CheckOutcome::Intact);
         }
         // Scrub again if a request to scrub everything arrived during the last slice.
         let is_superseded = started_at <= self.times().await?.requested_at;

@@ -9,7 +9,7 @@ use store::{ClusterSnapshot, Rank, WorkerStatus};
 use tokio::sync::watch;
 use tokio::time::Duration;
 
-use super::hysteresis::Hysteresis;
+use super::hysteresis::{Fault, Hysteresis};
 
 /// The longest time for which a worker with a recurring fault stays out of service after the fault
 /// ends, in lease periods.
@@ -67,12 +67,18 @@ impl Health {
         // out of service for that fault stays out.
         let is_unobserved = !snapshot.processes.is_empty() && snapshot.fronts().next().is_none();
         for (rank, state) in &mut self.faults {
-            let is_pending = is_unobserved && *rank == Rank::NoSync && state.is_out();
+            let is_pending = is_unobserved && *rank == Rank::NoSync && state.is_out_of_service();
             let has_fault = current == *rank;
             let is_shared = faults
                 .iter()
                 .all(|(id, fault)| snapshot.proven_rank(*id, fault.clone()) >= *rank);
-            state.observe(has_fault || is_pending, is_shared);
+            state.observe(if !has_fault && !is_pending {
+                Fault::Absent
+            } else if is_shared {
+                Fault::Shared
+            } else {
+                Fault::Local
+            });
             // If every other worker has a fault too, the bucket is probably down, and a new worker
             // without the bucket is no worse than they are.
             let is_outage =
@@ -84,7 +90,10 @@ impl Health {
                 state.end_wait();
             }
         }
-        let worst = self.faults.iter().rfind(|(_, state)| state.is_out());
+        let worst = self
+            .faults
+            .iter()
+            .rfind(|(_, state)| state.is_out_of_service());
         let rank = worst.map_or(Rank::Healthy, |(rank, _)| *rank);
         let cause = is_outranked(rank).then(|| match fault {
             Some((_, cause)) => cause,
@@ -128,7 +137,10 @@ mod tests {
                 workers: Vec::new(),
             };
             for index in 0..workers + fronts {
-                (cluster.snapshot.processes).push((Holder([index; 16]), ProcessReport::default()));
+                cluster
+                    .snapshot
+                    .processes
+                    .push((Holder([index; 16]), ProcessReport::default()));
             }
             for index in 0..workers {
                 let gauge = IntGauge::new("unhealthy", "unhealthy").unwrap();
@@ -202,7 +214,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_unreachable_worker_yields_to_one_that_only_lacks_the_bucket() {
         let mut cluster = Cluster::start(2, 1).await;
-        (cluster.report(0).bucket, cluster.report(1).bucket) = (failing(), BucketHealth::Working);
+        cluster.report(0).bucket = failing();
+        cluster.report(1).bucket = BucketHealth::Working;
         assert_eq!(cluster.run(15).await, [NoBucket, Healthy]);
         cluster.link(2, &[0]);
         assert_eq!(cluster.run(15).await, [NoBucket, NoSync]);
@@ -228,7 +241,8 @@ mod tests {
         assert_eq!(cluster.run(60).await, [NoSync, Healthy]);
         cluster.link(2, &[]);
         assert_eq!(cluster.run(60).await, [NoSync, Healthy]);
-        (cluster.report(1).fault, cluster.report(2).links) = (None, None);
+        cluster.report(1).fault = None;
+        cluster.report(2).links = None;
         assert_eq!(cluster.run(60).await, [NoSync, Healthy]);
     }
 

@@ -20,10 +20,10 @@ pub(super) struct Heartbeat {
     table: Arc<LeaseTable>,
     worker: WorkerInfo,
     load: Box<dyn Fn() -> WorkerLoad + Send + Sync>,
-    history: Mutex<History>,
+    state: Mutex<HeartbeatState>,
 }
 
-struct History {
+struct HeartbeatState {
     /// When the last successful heartbeat was sent.
     last_success: Instant,
     /// The time by which every other worker should have reconnected after a database outage.
@@ -40,7 +40,7 @@ impl Heartbeat {
         load: impl Fn() -> WorkerLoad + Send + Sync + 'static,
     ) -> Heartbeat {
         let now = Instant::now();
-        let history = Mutex::new(History {
+        let state = Mutex::new(HeartbeatState {
             last_success: now,
             grace_until: now,
             has_lost_leases: false,
@@ -51,13 +51,13 @@ impl Heartbeat {
             table,
             worker,
             load: Box::new(load),
-            history,
+            state,
         }
     }
 
     pub(super) async fn run(&self) -> Infallible {
         let interval = self.table.ttl() / 3;
-        let mut next = self.history.lock().last_success + interval;
+        let mut next = self.state.lock().last_success + interval;
         loop {
             sleep_until(next).await;
             next = Instant::now();
@@ -89,38 +89,37 @@ impl Heartbeat {
         let lost = missing
             .filter(|lease| self.table.remove(lease, "lost"))
             .count();
-        let mut history = self.history.lock();
+        let mut state = self.state.lock();
         if lost > 0 {
-            history.has_lost_leases = true;
+            state.has_lost_leases = true;
             // Start no grace period: the workers that took over the leases could reach the database,
             // so there was no outage.
             tracing::warn!(
                 leases = lost,
                 "leases expired and were taken over by another process"
             );
-        } else if sent > history.last_success + ttl / 2 {
-            history.grace_until = Instant::now() + ttl / 3 + RETRY_INTERVAL;
+        } else if sent > state.last_success + ttl / 2 {
+            state.grace_until = Instant::now() + ttl / 3 + RETRY_INTERVAL;
         }
-        history.last_success = sent;
+        state.last_success = sent;
         Ok(())
     }
 
     /// Whether another process has taken over a lease since the previous call.
     pub(super) fn take_has_lost_leases(&self) -> bool {
-        std::mem::take(&mut self.history.lock().has_lost_leases)
+        std::mem::take(&mut self.state.lock().has_lost_leases)
     }
 
     /// Whether the database was recently unreachable. If so, other workers' registrations may have
     /// expired because of the outage and not because they crashed.
     pub(super) fn suspects_outage(&self) -> bool {
-        let history = self.history.lock();
-        history.last_success.elapsed() > self.table.ttl() / 2
-            || Instant::now() < history.grace_until
+        let state = self.state.lock();
+        state.last_success.elapsed() > self.table.ttl() / 2 || Instant::now() < state.grace_until
     }
 
     /// Whether the registration is unexpired by this process's clock.
     pub(super) fn is_registered(&self) -> bool {
-        self.history.lock().last_success.elapsed() < self.table.ttl()
+        self.state.lock().last_success.elapsed() < self.table.ttl()
     }
 
     /// Releases all leases and removes the registration, waiting for at most `limit`.

@@ -10,6 +10,18 @@ const DECAY_DIVISOR: u32 = 4;
 /// after returning to service.
 const RELAPSE_WAITS: u32 = 4;
 
+/// Whether a process has a fault, and whether the other processes have it too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// The process does not have the fault.
+    Absent,
+    /// The process has the fault, and another process may not have it.
+    Local,
+    /// All processes have the fault. It takes no process out of service, but a process that is
+    /// already out of service stays out.
+    Shared,
+}
+
 /// Decides whether a process is out of service because of one kind of fault, and keeps that decision
 /// stable when the fault comes and goes.
 #[derive(Debug)]
@@ -43,13 +55,13 @@ impl Hysteresis {
     }
 
     /// Whether the process is out of service.
-    pub fn is_out(&self) -> bool {
+    pub fn is_out_of_service(&self) -> bool {
         self.failed_at.is_some()
     }
 
     /// Records whether the process has had the fault since the previous call, and updates the
     /// decision.
-    pub fn observe(&mut self, has_fault: bool, is_shared: bool) {
+    pub fn observe(&mut self, fault: Fault) {
         let now = Instant::now();
         // Ignore a gap of `period` or more between observations, because it is unknown whether the
         // fault was present during the gap.
@@ -58,12 +70,13 @@ impl Hysteresis {
             .filter(|elapsed| *elapsed < self.period)
             .unwrap_or_default();
         match self.failed_at {
-            Some(_) if has_fault => self.failed_at = Some(now),
+            Some(_) if fault != Fault::Absent => self.failed_at = Some(now),
             Some(at) if now - at >= self.wait => {
-                (self.failed_at, self.returned_at) = (None, Some(now))
+                self.failed_at = None;
+                self.returned_at = Some(now);
             }
             Some(_) => {}
-            None if has_fault && !is_shared => self.total += elapsed,
+            None if fault == Fault::Local => self.total += elapsed,
             None => self.total = self.total.saturating_sub(elapsed / DECAY_DIVISOR),
         }
         if self.total >= self.period {
@@ -75,8 +88,9 @@ impl Hysteresis {
     pub fn leave(&mut self) {
         let now = Instant::now();
         if self.failed_at.replace(now).is_none() {
-            let is_relapse =
-                (self.returned_at).is_some_and(|at| now - at < self.wait * RELAPSE_WAITS);
+            let is_relapse = self
+                .returned_at
+                .is_some_and(|at| now - at < self.wait * RELAPSE_WAITS);
             self.wait = if is_relapse {
                 self.max_wait.min(self.wait * 2)
             } else {
@@ -99,33 +113,43 @@ mod tests {
     const PERIOD: Duration = Duration::from_secs(15);
 
     /// Observes once a second, and returns whether the process is out afterwards.
-    async fn run(state: &mut Hysteresis, seconds: u32, has_fault: bool) -> bool {
+    async fn run(state: &mut Hysteresis, seconds: u32, fault: Fault) -> bool {
         for _ in 0..seconds {
             tokio::time::advance(Duration::from_secs(1)).await;
-            state.observe(has_fault, false);
+            state.observe(fault);
         }
-        state.is_out()
+        state.is_out_of_service()
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_intermittent_fault_adds_up_and_a_rare_one_does_not() {
         let mut state = Hysteresis::new(PERIOD, PERIOD);
         for _ in 0..20 {
-            assert!(!run(&mut state, 10, true).await && !run(&mut state, 50, false).await);
+            assert!(
+                !run(&mut state, 10, Fault::Local).await
+                    && !run(&mut state, 50, Fault::Absent).await
+            );
         }
-        assert!(!run(&mut state, 12, true).await && !run(&mut state, 10, false).await);
+        assert!(
+            !run(&mut state, 12, Fault::Local).await && !run(&mut state, 10, Fault::Absent).await
+        );
         for _ in 0..20 {
-            assert!(run(&mut state, 12, true).await && run(&mut state, 10, false).await);
+            assert!(
+                run(&mut state, 12, Fault::Local).await && run(&mut state, 10, Fault::Absent).await
+            );
         }
-        assert!(!run(&mut state, 5, false).await);
+        assert!(!run(&mut state, 5, Fault::Absent).await);
     }
 
     #[tokio::test(start_paused = true)]
     async fn each_relapse_doubles_the_wait_until_the_process_has_served_for_long() {
         let mut state = Hysteresis::new(PERIOD, 4 * PERIOD);
         for (wait, in_service) in [(15, 1), (30, 1), (60, 1), (60, 240), (15, 1)] {
-            assert!(run(&mut state, 16, true).await && run(&mut state, wait - 1, false).await);
-            assert!(!run(&mut state, in_service, false).await);
+            assert!(
+                run(&mut state, 16, Fault::Local).await
+                    && run(&mut state, wait - 1, Fault::Absent).await
+            );
+            assert!(!run(&mut state, in_service, Fault::Absent).await);
         }
     }
 }

@@ -15,7 +15,7 @@ mod leases;
 mod manager;
 mod table;
 
-pub use hysteresis::Hysteresis;
+pub use hysteresis::{Fault, Hysteresis};
 pub(crate) use leases::{LeaseWatch, ShardGuard};
 pub(crate) use manager::{LeaseManager, ShutdownSteps};
 pub(crate) use table::LeaseTable;

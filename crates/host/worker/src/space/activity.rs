@@ -3,7 +3,7 @@
 use engine::{Engine, MemoryEstimate, Millis};
 use tokio::time::{Duration, Instant};
 
-use crate::accounts::{MemoryShare, Pressure, Usage};
+use crate::accounts::{MemoryShare, MemoryUsage, Pressure};
 
 /// The estimated memory overhead of a space's task, in bytes. [`CONNECTION_BYTES`] is added for each
 /// connection.
@@ -90,7 +90,7 @@ impl Activity {
         self.reported_at = self.clock.now();
         self.is_report_stale = false;
         let MemoryEstimate { bytes, reclaimable } = engine.memory();
-        self.memory.report(Usage {
+        self.memory.report(MemoryUsage {
             bytes: bytes + TASK_BYTES + engine.peer_count() * CONNECTION_BYTES,
             reclaimable,
             resident: engine.resident_memory(),

@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use engine::{Effect, Event, Metric, Millis, PeerId, Room};
+use engine::{Effect, Event, Metric, Millis, PeerId, StorageGrant};
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use link::ToFront;
@@ -72,14 +72,14 @@ pub(super) struct Executor {
     /// The peers that consider a file kept only after they have asked the host about it. Their
     /// versions may be stored even if the files do not fit.
     file_checkers: HashSet<PeerId>,
-    passes: Passes,
+    passes: PassCommitState,
     cost: Cost,
     trace: WriteTrace,
 }
 
 /// Whether the space can contain passes, and whether a commit is changing them.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Passes {
+enum PassCommitState {
     NotACarrySpace,
     Unchanged,
     /// The commit in flight may change passes.
@@ -116,9 +116,9 @@ impl Executor {
             in_flight: FuturesUnordered::new(),
             file_checkers: HashSet::new(),
             passes: if stored.policy.is_carry_space {
-                Passes::Unchanged
+                PassCommitState::Unchanged
             } else {
-                Passes::NotACarrySpace
+                PassCommitState::NotACarrySpace
             },
             trace: WriteTrace::default(),
         }
@@ -150,6 +150,11 @@ impl Executor {
         }
     }
 
+    /// Forgets a peer that has left.
+    pub(super) fn forget_peer(&mut self, peer: PeerId) {
+        self.file_checkers.remove(&peer);
+    }
+
     /// Notes that a device has connected to the space.
     pub(super) fn record_connection(&self) {
         self.connections.record(self.space);
@@ -160,7 +165,7 @@ impl Executor {
     }
 
     pub(super) fn is_committing_passes(&self) -> bool {
-        self.passes == Passes::Committing
+        self.passes == PassCommitState::Committing
     }
 
     /// The result of the next effect to finish. Pending while none is in flight. Cancel-safe.
@@ -169,7 +174,7 @@ impl Executor {
             return std::future::pending().await;
         };
         if self.is_committing_passes() && matches!(event, Event::Committed { .. }) {
-            self.passes = Passes::Unchanged;
+            self.passes = PassCommitState::Unchanged;
         }
         event
     }
@@ -220,7 +225,7 @@ impl Executor {
                         // of every verification.
                         Box::pin(account.admit(&valid, with_files, principal)).await
                     } else {
-                        Room::All
+                        StorageGrant::All
                     };
                     Event::Verified {
                         room,
@@ -276,9 +281,10 @@ impl Executor {
                 Event::VersionsRead { job, versions }
             }),
             Effect::Commit { job, batch } => {
-                let has_passes = self.passes != Passes::NotACarrySpace && may_change_passes(&batch);
+                let has_passes =
+                    self.passes != PassCommitState::NotACarrySpace && may_change_passes(&batch);
                 if has_passes {
-                    self.passes = Passes::Committing;
+                    self.passes = PassCommitState::Committing;
                 }
                 if cost == Cost::Bounded {
                     self.cost = cost_of(batch.inserts.iter().map(|row| &row.collection));

@@ -71,7 +71,7 @@ impl FileEffects {
                     Ok(page) if after.is_some() || !page.files.is_empty() => {
                         let sizes: Vec<_> =
                             page.files.iter().map(|file| file.file_ref.size).collect();
-                        account.room_for_files(&sizes).await
+                        account.available_file_storage(&sizes).await
                     }
                     _ => Ok(None),
                 };

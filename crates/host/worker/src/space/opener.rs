@@ -34,7 +34,7 @@ use crate::shards::{LeaseWatch, ShardGuard};
 
 /// Once loading a space has taken this long, a change to the space's row restarts the load. A
 /// suspension therefore need not wait for a long load to finish.
-const LONG_LOAD: Duration = Duration::from_secs(1);
+const LONG_LOAD_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Opens and runs the spaces of a worker.
 pub(crate) struct SpaceOpener {
@@ -116,12 +116,12 @@ impl SpaceOpener {
                     self.metrics.space_open_duration.observe(seconds);
                     return Some((task, waiters.joining));
                 }
-                Err(NotOpened::Rejected(rejection)) => {
+                Err(OpenError::Rejected(rejection)) => {
                     self.count_open(&span, result_label(rejection));
                     waiters.reject(rejection, &to_front).await;
                 }
-                Err(NotOpened::Interrupted) => {}
-                Err(NotOpened::LinkDown) => return None,
+                Err(OpenError::Interrupted) => {}
+                Err(OpenError::LinkDown) => return None,
             }
         }
     }
@@ -133,7 +133,7 @@ impl SpaceOpener {
         waiters: &mut Waiters,
         inputs: &mut mpsc::Receiver<Input>,
         to_front: &LinkSender<ToFront>,
-    ) -> Result<Box<SpaceTask>, NotOpened> {
+    ) -> Result<Box<SpaceTask>, OpenError> {
         let config = &self.config;
         let lease = guard.lease();
         let storage = &self.services.storage;
@@ -149,7 +149,7 @@ impl SpaceOpener {
             let reserved = with_peak.min(config.space_memory / 2).max(bytes);
             let mut memory = measured.account.request_memory(reserved);
             waiters
-                .wait_for(&mut memory, inputs, config.memory_wait_timeout)
+                .wait_for_memory(&mut memory, inputs, config.memory_wait_timeout)
                 .await?;
             // Register the space before reading its state, so that the task learns of every later
             // change.
@@ -160,7 +160,7 @@ impl SpaceOpener {
                 () = memory.evicted() => return Err(Rejection::from(Close::TryAgainLater).into()),
                 interruption = waiters.interruption(inputs) => return Err(interruption),
             };
-            Ok::<_, NotOpened>((measured, memory, registration, loaded))
+            Ok::<_, OpenError>((measured, memory, registration, loaded))
         };
         let (MeasuredSpace { account, .. }, memory, registration, LoadedSpace { stored, judge }) = tokio::select! {
             loaded = load => loaded?,
@@ -200,6 +200,7 @@ impl SpaceOpener {
         }
         let recorder = self.services.users.clone();
         let users = recorder.map(|recorder| UserTracker::new(recorder, space, lease, &mut engine));
+        let is_idle = !needs_restore;
         let task = SpaceTask::new(
             engine,
             guard,
@@ -212,7 +213,7 @@ impl SpaceOpener {
                 needs_restore,
                 config.pull_interval,
             ),
-            Activity::new(self.clock, config.idle_timeout, memory, !needs_restore),
+            Activity::new(self.clock, config.idle_timeout, memory, is_idle),
             SpaceMetrics::new(Arc::clone(&self.metrics)),
         );
         Ok(task.with_users(users))
@@ -241,16 +242,16 @@ struct Waiters {
 }
 
 /// Why an attempt to open a space ended.
-enum NotOpened {
+enum OpenError {
     Rejected(Rejection),
     /// All waiting peers have disconnected, or the space's row has changed.
     Interrupted,
     LinkDown,
 }
 
-impl From<Rejection> for NotOpened {
-    fn from(rejection: Rejection) -> NotOpened {
-        NotOpened::Rejected(rejection)
+impl From<Rejection> for OpenError {
+    fn from(rejection: Rejection) -> OpenError {
+        OpenError::Rejected(rejection)
     }
 }
 
@@ -299,12 +300,12 @@ impl Waiters {
 
     /// Waits until the space's memory is granted, and handles `inputs` meanwhile. Fails after
     /// `limit`, or once nothing is waiting for the space any more.
-    async fn wait_for(
+    async fn wait_for_memory(
         &mut self,
         share: &mut MemoryShare,
         inputs: &mut mpsc::Receiver<Input>,
         limit: Duration,
-    ) -> Result<(), NotOpened> {
+    ) -> Result<(), OpenError> {
         let deadline = tokio::time::sleep(limit);
         tokio::pin!(deadline);
         while !self.is_empty() {
@@ -319,23 +320,23 @@ impl Waiters {
                         break;
                     }
                     Some(input) => self.handle(input),
-                    None => return Err(NotOpened::LinkDown),
+                    None => return Err(OpenError::LinkDown),
                 },
                 () = &mut deadline => return Err(Rejection::from(Close::TryAgainLater).into()),
             }
         }
-        Err(NotOpened::Interrupted)
+        Err(OpenError::Interrupted)
     }
 
     /// Waits for [`LONG_LOAD_THRESHOLD`], and then handles inputs until one requires aborting the
     /// space's load. Returns the reason to abort. Cancel-safe.
-    async fn interruption(&mut self, inputs: &mut mpsc::Receiver<Input>) -> NotOpened {
-        tokio::time::sleep(LONG_LOAD).await;
+    async fn interruption(&mut self, inputs: &mut mpsc::Receiver<Input>) -> OpenError {
+        tokio::time::sleep(LONG_LOAD_THRESHOLD).await;
         while let Some(input) = inputs.recv().await {
             match input {
                 Input::Disconnect { done, .. } => {
                     let _ = done.send(());
-                    return NotOpened::Interrupted;
+                    return OpenError::Interrupted;
                 }
                 // Keep the request for the space's task, because the load may already have read the
                 // pending files.
@@ -343,6 +344,6 @@ impl Waiters {
                 input => self.handle(input),
             }
         }
-        NotOpened::LinkDown
+        OpenError::LinkDown
     }
 }

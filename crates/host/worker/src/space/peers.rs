@@ -13,7 +13,7 @@ use super::egress::Egress;
 use super::input::{AuthenticatedPeer, Barrier, DisconnectCause};
 use super::open_spaces::Registration;
 use super::sockets::{Admission, Sockets};
-use crate::accounts::{PeerMeter, SpaceAccount};
+use crate::accounts::{Membership, PeerMeter, SpaceAccount};
 use crate::scheduling::PayerId;
 
 /// Converts a connection's id to the id of its peer in the engine. The two have the same number.
@@ -106,18 +106,18 @@ impl Peers {
     pub(super) async fn welcome(&mut self, connection: ConnectionId) {
         self.egress.add(connection);
         if !self.is_public() {
-            self.send_payer(connection, false).await;
+            self.send_payer(connection, Membership::NonMember).await;
         }
         self.send(ToFront::Admitted { connection }).await;
         if self.is_public() {
-            self.send_payer(connection, false).await;
+            self.send_payer(connection, Membership::NonMember).await;
         }
     }
 
     /// Tells the front-end which share of its sockets a connection counts against. Each payer has two
     /// shares: one for the anonymous readers of its public spaces, and one for all its other peers.
-    pub(super) async fn send_payer(&mut self, connection: ConnectionId, is_member: bool) {
-        let is_anonymous = !is_member && self.is_public();
+    pub(super) async fn send_payer(&mut self, connection: ConnectionId, membership: Membership) {
+        let is_anonymous = membership == Membership::NonMember && self.is_public();
         let payer = self.payer.0 ^ u64::from(is_anonymous);
         self.send(ToFront::Payer { connection, payer }).await;
     }
@@ -197,10 +197,10 @@ impl Peers {
         match cause {
             DisconnectCause::HostingState(None) => Some(Close::NotAReader),
             DisconnectCause::RestoreNeeded => Some(Close::TryAgainLater),
-            DisconnectCause::ReadKey(read_key) => {
-                (self.state.is_none_or(|state| state.read_key != read_key))
-                    .then_some(Close::NotAReader)
-            }
+            DisconnectCause::ReadKey(read_key) => self
+                .state
+                .is_none_or(|state| state.read_key != read_key)
+                .then_some(Close::NotAReader),
             DisconnectCause::HostingState(Some(state)) => {
                 (self.state != Some(state)).then_some(Close::TryAgainLater)
             }

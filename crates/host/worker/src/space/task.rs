@@ -22,7 +22,7 @@ use super::input::{AuthenticatedPeer, Input};
 use super::metrics::SpaceMetrics;
 use super::peers::{Peers, to_connection_id, to_peer_id};
 use super::sockets::Admission;
-use crate::accounts::Pressure;
+use crate::accounts::{Membership, Pressure};
 use crate::hosting::UserTracker;
 use crate::shards::ShardGuard;
 
@@ -150,7 +150,8 @@ impl SpaceTask {
                             self.activity.count_reclaim("shrink");
                             Some(Event::ReleaseMemory)
                         }
-                        Pressure::Exhausted(is_exhausted) => Some(Event::MemoryPressure(is_exhausted)),
+                        Pressure::BackpressureStarted => Some(Event::MemoryPressure(true)),
+                        Pressure::BackpressureEnded => Some(Event::MemoryPressure(false)),
                     },
                     event = self.executor.next() => Some(event),
                     released = self.peers.released() => {
@@ -213,7 +214,8 @@ impl SpaceTask {
         let clock = self.activity.clock();
         let mut effects = Vec::new();
         if let (Some(users), Event::Committed { outcome, .. }) = (&mut self.users, &event) {
-            users.on_commit_finished(outcome.is_ok() && !self.bucket_reader.needs_restore());
+            let is_counted = outcome.is_ok() && !self.bucket_reader.needs_restore();
+            users.on_commit_finished(is_counted);
         }
         match &event {
             Event::Message {
@@ -223,7 +225,7 @@ impl SpaceTask {
             } => {
                 self.executor.set_checks_files(*peer, hello.checks_files);
             }
-            Event::PeerLeft { peer } => self.executor.set_checks_files(*peer, false),
+            Event::PeerLeft { peer } => self.executor.forget_peer(*peer),
             _ => {}
         }
         let identified = match &event {
@@ -242,7 +244,9 @@ impl SpaceTask {
                 self.engine.set_slowed(peer, meter.is_slowed());
             }
             if self.peers.is_public() && self.engine.is_member(peer) {
-                self.peers.send_payer(to_connection_id(peer), true).await;
+                self.peers
+                    .send_payer(to_connection_id(peer), Membership::Member)
+                    .await;
             }
         }
         if let Some(users) = &mut self.users {
@@ -374,7 +378,8 @@ impl SpaceTask {
         if let Some(users) = &self.users
             && self.peers.has_current_key(&authenticated)
         {
-            users.on_admitted(&authenticated.did, authenticated.read_key.is_none());
+            let is_public = authenticated.read_key.is_none();
+            users.on_admitted(&authenticated.did, is_public);
         }
         Some(Event::PeerJoined {
             peer: to_peer_id(connection),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use engine::{
     CpuAccount, Effect, Engine, EngineConfig, Event, FileEffect, FileEvent, JobId, Lane, Metric,
-    Millis, PeerId, PeerMessage, Room, StoreFailure, Validator,
+    Millis, PeerId, PeerMessage, StorageGrant, StoreFailure, Validator,
 };
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -84,7 +84,7 @@ pub struct Host {
     /// Set when a commit was applied but reported as failed.
     pub in_doubt: bool,
     /// What fits under the ceiling.
-    pub room: Room,
+    pub room: StorageGrant,
     rng: Option<StdRng>,
     validator: Validator,
 }
@@ -133,7 +133,7 @@ impl Host {
             fail_one_in: None,
             conflicting: None,
             in_doubt: false,
-            room: Room::All,
+            room: StorageGrant::All,
             rng: None,
             validator: Validator::default(),
         }

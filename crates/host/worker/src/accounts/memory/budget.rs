@@ -20,7 +20,7 @@ const MIN_RECLAIM_BYTES: usize = 64 << 10;
 
 /// The memory that an open space last reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Usage {
+pub(crate) struct MemoryUsage {
     pub(crate) bytes: usize,
     /// The part of `bytes` that can be dropped and reloaded.
     pub(crate) reclaimable: usize,
@@ -43,7 +43,9 @@ pub(crate) enum Action<K> {
     /// The space should free its reclaimable memory.
     Shrink(K),
     /// Memory is exhausted, so all open spaces must ingest smaller batches.
-    Exhausted(bool),
+    BackpressureStarted,
+    /// Memory is available again, so backpressure ends.
+    BackpressureEnded,
 }
 
 #[derive(Debug)]
@@ -86,7 +88,7 @@ struct Request {
 #[derive(Debug)]
 struct Entry {
     payer: PayerId,
-    usage: Usage,
+    usage: MemoryUsage,
     reclaiming: usize,
     is_evicted: bool,
 }
@@ -150,7 +152,7 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
     }
 
     /// Updates a space's usage, which also answers any outstanding request to close or shrink.
-    pub(crate) fn report(&mut self, space: K, usage: Usage) {
+    pub(crate) fn report(&mut self, space: K, usage: MemoryUsage) {
         if self.open.get(&space).is_some_and(|entry| !entry.is_evicted)
             && let Some(payer) = self.untrack(&space)
         {
@@ -182,9 +184,9 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
             self.track(
                 space,
                 payer,
-                Usage {
+                MemoryUsage {
                     bytes,
-                    ..Usage::default()
+                    ..MemoryUsage::default()
                 },
             );
             return Some(Action::Open(space));
@@ -232,7 +234,11 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         let is_exhausted = remaining > threshold;
         (is_exhausted != self.is_exhausted).then(|| {
             self.is_exhausted = is_exhausted;
-            Action::Exhausted(is_exhausted)
+            if is_exhausted {
+                Action::BackpressureStarted
+            } else {
+                Action::BackpressureEnded
+            }
         })
     }
 
@@ -296,7 +302,7 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         Some(space)
     }
 
-    fn track(&mut self, space: K, payer: PayerId, usage: Usage) {
+    fn track(&mut self, space: K, payer: PayerId, usage: MemoryUsage) {
         self.usage += usage.bytes;
         self.resident += usage.resident;
         self.set_bytes(payer, self.bytes_of(payer) + usage.bytes);
@@ -336,7 +342,7 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         Some(payer)
     }
 
-    fn reclaim(&mut self, space: &K, amount: impl Fn(&Usage) -> usize) {
+    fn reclaim(&mut self, space: &K, amount: impl Fn(&MemoryUsage) -> usize) {
         if let Some(open) = self.open.get_mut(space) {
             open.reclaiming = amount(&open.usage).min(open.usage.bytes);
             self.reclaiming += open.reclaiming;

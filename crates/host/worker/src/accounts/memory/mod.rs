@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::metrics::WorkerMetrics;
 use crate::scheduling::PayerId;
-pub(crate) use budget::Usage;
+pub(crate) use budget::MemoryUsage;
 use budget::{Action, Budget};
 
 /// Memory accounting for all open spaces of a worker.
@@ -53,7 +53,9 @@ pub(crate) enum Pressure {
     /// The space should free its reclaimable memory.
     Shrink,
     /// Memory is exhausted, so the space must ingest smaller batches.
-    Exhausted(bool),
+    BackpressureStarted,
+    /// Memory is available again, so backpressure ends.
+    BackpressureEnded,
 }
 
 impl SpaceMemory {
@@ -102,7 +104,7 @@ impl SpaceMemory {
             space,
             directive,
             is_exhausted,
-            reported: Usage::default(),
+            reported: MemoryUsage::default(),
             is_report_due: false,
         };
         let mut inner = self.inner.lock();
@@ -120,8 +122,9 @@ impl SpaceMemory {
                 Action::Close(space) => (space, Directive::Close),
                 Action::Evict(space) => (space, Directive::Evict),
                 Action::Shrink(space) => (space, Directive::Shrink),
-                Action::Exhausted(is_exhausted) => {
-                    self.is_exhausted.send_replace(is_exhausted);
+                Action::BackpressureStarted | Action::BackpressureEnded => {
+                    self.is_exhausted
+                        .send_replace(action == Action::BackpressureStarted);
                     continue;
                 }
             };
@@ -141,7 +144,7 @@ pub(crate) struct MemoryShare {
     space: ContentId,
     directive: watch::Receiver<Directive>,
     is_exhausted: watch::Receiver<bool>,
-    reported: Usage,
+    reported: MemoryUsage,
     is_report_due: bool,
 }
 
@@ -172,7 +175,11 @@ impl MemoryShare {
             tokio::select! {
                 _ = self.directive.changed() => {}
                 _ = self.is_exhausted.changed() => {
-                    return Pressure::Exhausted(*self.is_exhausted.borrow_and_update());
+                    return if *self.is_exhausted.borrow_and_update() {
+                        Pressure::BackpressureStarted
+                    } else {
+                        Pressure::BackpressureEnded
+                    };
                 }
             }
             let directive = *self.directive.borrow_and_update();
@@ -191,7 +198,7 @@ impl MemoryShare {
     }
 
     /// Reports usage if a report is due or the usage has changed significantly.
-    pub(crate) fn report(&mut self, usage: Usage) {
+    pub(crate) fn report(&mut self, usage: MemoryUsage) {
         if !self.is_report_due && !is_significant_change(&self.reported, &usage) {
             return;
         }
@@ -220,7 +227,7 @@ impl Drop for MemoryShare {
 
 /// Whether `usage` differs enough from the last report to be reported. Skipping small changes limits
 /// contention on the budget's lock.
-fn is_significant_change(reported: &Usage, usage: &Usage) -> bool {
+fn is_significant_change(reported: &MemoryUsage, usage: &MemoryUsage) -> bool {
     const MIN_BYTES: usize = 1 << 10;
     const MIN_MILLIS: u64 = 1_000;
     let differs = |old: usize, new: usize| old.abs_diff(new) > MIN_BYTES + old / 16;
@@ -243,6 +250,6 @@ mod tests {
         memory.is_exhausted.send_replace(true);
         let mut share = memory.share(ContentId::of(b"space"), PayerId(0), 0);
         let signal = share.pressure().now_or_never();
-        assert!(matches!(signal, Some(Pressure::Exhausted(true))));
+        assert!(matches!(signal, Some(Pressure::BackpressureStarted)));
     }
 }

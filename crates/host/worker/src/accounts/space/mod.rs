@@ -20,9 +20,9 @@ use tokio::time::{Duration, Instant};
 
 use super::cpu::Consumer;
 use super::usage::PayerUsage;
-use super::{Accounts, FirstPartSlot, MemoryShare, Payer};
+use super::{Accounts, FirstPartSlot, Membership, MemoryShare, Payer};
 use crate::scheduling::{IndexEntry, PayerId};
-use storage::{Reservations, Wanted};
+use storage::{ReservationRequest, Reservations};
 
 /// How long a space that is in use caches its list of payers.
 const PAYERS_TTL: Duration = Duration::from_secs(60);
@@ -62,7 +62,7 @@ struct State {
     /// Whether the access history names more than one account.
     is_shared: bool,
     /// The smallest storage request that was refused and has not fitted since.
-    wanted: Option<Wanted>,
+    refused_request: Option<ReservationRequest>,
     /// The account of the last member whose write was refused. Cleared together with
     /// `refused_request`.
     refused_account: Option<Did>,
@@ -104,7 +104,7 @@ impl SpaceAccount {
                 sockets: 0,
                 is_private: true,
                 is_shared: false,
-                wanted: None,
+                refused_request: None,
                 refused_account: None,
                 slowed_by_storage: None,
                 is_slowed: false,
@@ -147,12 +147,14 @@ impl SpaceAccount {
     /// Records who can use the space, which decides the [`Scope`] of its traffic.
     pub(crate) fn set_audience(&self, is_private: bool, is_shared: bool) {
         let mut state = self.state.lock();
-        (state.is_private, state.is_shared) = (is_private, is_shared);
+        state.is_private = is_private;
+        state.is_shared = is_shared;
     }
 
     /// Returns the scope in which `payer` is charged for the traffic of a peer with this
     /// `membership`.
-    fn scope(&self, state: &State, payer: &Payer, is_member: bool) -> Scope {
+    fn scope(&self, state: &State, payer: &Payer, membership: Membership) -> Scope {
+        let is_member = membership.is_member();
         let Some(carry) = payer.carry() else {
             return if is_member || state.is_private {
                 Scope::Shared
@@ -160,7 +162,11 @@ impl SpaceAccount {
                 Scope::Public
             };
         };
-        let is_founder = || (self.founders.get()).is_some_and(|all| all.contains(&carry.account));
+        let is_founder = || {
+            self.founders
+                .get()
+                .is_some_and(|founders| founders.contains(&carry.account))
+        };
         if !is_member && !state.is_private {
             Scope::Public
         } else if carry.space != self.space && !is_founder() {
@@ -220,12 +226,13 @@ impl SpaceAccount {
     /// limit nor in use with an outdated list of payers.
     pub(crate) fn poll_for_storage(self: &Arc<Self>) -> Option<impl Future<Output = bool> + use<>> {
         let mut state = self.state.lock();
-        let is_waiting = state.is_slowed || (state.wanted.is_some() && state.sockets > 0);
+        let is_waiting = state.is_slowed || (state.refused_request.is_some() && state.sockets > 0);
         let is_stale = state.egress >= MIN_EGRESS && state.read_at.elapsed() >= PAYERS_TTL;
         if state.is_polling || !(is_waiting || is_stale) {
             return None;
         }
-        (state.is_polling, state.is_slowed) = (true, false);
+        state.is_polling = true;
+        state.is_slowed = false;
         let this = Arc::clone(self);
         Some(async move {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -241,7 +248,9 @@ impl SpaceAccount {
         if self.state.lock().read_at.elapsed() >= max_age {
             let payers = self.accounts.payers(self.space).await?;
             let mut state = self.state.lock();
-            (state.payers, state.read_at, state.egress) = (payers.into(), Instant::now(), 0);
+            state.payers = payers.into();
+            state.read_at = Instant::now();
+            state.egress = 0;
         }
         Ok(Arc::clone(&self.state.lock().payers))
     }

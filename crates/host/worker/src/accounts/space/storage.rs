@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use engine::{Principal, Room, ValidatedVersion};
+use engine::{Principal, StorageGrant, ValidatedVersion};
 use minca_hosting::allowances::{CEILING_FACTOR, Scope};
 use minca_hosting::references::MAX_CARRY_SPACE_BYTES;
 use minca_record::did::Did;
@@ -13,9 +13,9 @@ use minca_record::files::{FileRef, file_refs};
 use store::{StorageRequest, StorageRoom, StoreError, remaining_quota};
 use tokio::time::{Duration, sleep, timeout};
 
-use super::traffic::Cause;
+use super::traffic::SlowdownCause;
 use super::{PAYERS_TTL, Payer, SpaceAccount};
-use crate::accounts::Urgency;
+use crate::accounts::{Membership, Urgency};
 use crate::scheduling::PayerId;
 
 /// The delay before a reservation is repeated during a database outage.
@@ -23,11 +23,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Before a write is refused, the payers are read again if they are older than this, in case a payer
 /// has just paid.
-const FRESH_PAYERS: Duration = Duration::from_secs(1);
+const PAYERS_TTL_BEFORE_REFUSAL: Duration = Duration::from_secs(1);
 
 /// The longest that a non-member's versions wait for the minimum rate. While they wait, they delay
 /// the versions of members too.
-const NON_MEMBER_PATIENCE: Duration = Duration::from_secs(5);
+const NON_MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The weight of record bytes that are stored at the minimum rate. Each counts as this many bytes of
 /// egress, which cost as much as storing the byte for two months. File bytes have a weight of one.
@@ -69,7 +69,7 @@ const RESERVATION_SLACK: Fraction = Fraction::new(1, 4_096);
 
 /// The kind of data for which storage is reserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Purpose {
+enum ReservationPurpose {
     /// Deletes and small access changes.
     Changes,
     /// Versions that name no new file.
@@ -82,12 +82,12 @@ enum Purpose {
 
 /// A request to reserve storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Wanted {
-    purpose: Purpose,
+pub(super) struct ReservationRequest {
+    purpose: ReservationPurpose,
     bytes: u64,
     /// Whether the data comes from a member. Non-members may reserve only half of the available
     /// storage, because what they send may never be stored.
-    is_from_member: bool,
+    membership: Membership,
 }
 
 /// The storage that one space has reserved.
@@ -105,7 +105,7 @@ pub(super) struct Reservations {
 
 /// The storage that one record's versions in a message need.
 #[derive(Default)]
-struct Demand {
+struct RecordSize {
     bytes: u64,
     /// The part of `bytes` that belongs to deletes and small access changes.
     change_bytes: u64,
@@ -114,9 +114,9 @@ struct Demand {
 }
 
 /// A guard that counts a file part's bytes as reserved but not yet stored, until it is dropped.
-pub(crate) struct Uploading(Arc<SpaceAccount>, u64);
+pub(crate) struct UploadGuard(Arc<SpaceAccount>, u64);
 
-impl Drop for Uploading {
+impl Drop for UploadGuard {
     fn drop(&mut self) {
         self.0.uploading.fetch_sub(self.1, Ordering::Relaxed);
     }
@@ -129,7 +129,9 @@ impl SpaceAccount {
     pub(crate) fn ceiling(&self) -> Option<u64> {
         let state = self.state.lock();
         let is_half_full = state.carry_bytes > Some(MAX_CARRY_SPACE_BYTES / 2);
-        (state.payers.iter())
+        state
+            .payers
+            .iter()
             .try_fold(0, |max: u64, payer| Some(max.max(payer.ceiling()?)))
             .or(is_half_full.then_some(MAX_CARRY_SPACE_BYTES))
     }
@@ -151,14 +153,14 @@ impl SpaceAccount {
         versions: &[&ValidatedVersion],
         with_files: bool,
         sender: Principal,
-    ) -> Room {
+    ) -> StorageGrant {
         let account = match sender {
             Principal::Account(account) => Some(account),
             Principal::Address(_) => None,
         };
-        let is_from_member = account.is_some();
+        let membership = membership_of(account);
         let mut storage = self.storage.lock().await;
-        let (room, bytes) = loop {
+        let (grant, bytes) = loop {
             match self
                 .reserve_versions(&mut storage, versions, with_files, account)
                 .await
@@ -167,83 +169,96 @@ impl SpaceAccount {
                 Err(StoreError::Unavailable(_) | StoreError::Aborted(_)) => {
                     sleep(RETRY_INTERVAL).await
                 }
-                Err(_) => break (Room::NOTHING, 0),
+                Err(_) => break (StorageGrant::NOTHING, 0),
             }
         };
         drop(storage);
         if bytes == 0 {
-            return room;
+            return grant;
         }
         let wait = async {
             let urgency = Urgency::of_size(bytes);
-            let cause = Cause::Storage(is_from_member);
+            let cause = SlowdownCause::Storage(membership);
             let weight = bytes * RECORD_BYTE_WEIGHT;
             self.wait_for_rate(cause, urgency, weight).await;
-            self.wait_to_write(self.segments_for(bytes), is_from_member, urgency)
+            self.wait_to_write(self.segments_for(bytes), membership, urgency)
                 .await;
             self.add_unflushed(bytes);
         };
-        if is_from_member {
+        if membership.is_member() {
             wait.await;
-        } else if timeout(NON_MEMBER_PATIENCE, wait).await.is_err() {
-            let purpose = Purpose::Changes;
+        } else if timeout(NON_MEMBER_TIMEOUT, wait).await.is_err() {
+            let purpose = ReservationPurpose::Changes;
             self.record_refusal(
-                Wanted {
+                ReservationRequest {
                     purpose,
                     bytes,
-                    is_from_member,
+                    membership,
                 },
                 None,
             );
-            return Room::NOTHING;
+            return StorageGrant::NOTHING;
         }
-        room
+        grant
     }
 
     /// Waits until the minimum rate allows fetching a file part of `bytes`, and charges the part's
     /// bucket writes.
     pub(crate) async fn wait_for_part(&self, bytes: u64) {
-        self.wait_for_rate(Cause::Storage(true), Urgency::Bulk, bytes)
+        self.wait_for_rate(
+            SlowdownCause::Storage(Membership::Member),
+            Urgency::Bulk,
+            bytes,
+        )
+        .await;
+        self.wait_to_write(1, Membership::Member, Urgency::Bulk)
             .await;
-        self.wait_to_write(1, true, Urgency::Bulk).await;
     }
 
     /// Reserves storage for a part of a file. `None` if it does not fit, or the database fails.
-    pub(crate) async fn reserve_part(self: &Arc<Self>, bytes: u64) -> Option<Uploading> {
+    pub(crate) async fn reserve_part(self: &Arc<Self>, bytes: u64) -> Option<UploadGuard> {
         let mut storage = self.storage.lock().await;
-        let wanted = Wanted::part(bytes);
+        let request = ReservationRequest::part(bytes);
         self.forget_committed(&mut storage, 0);
-        if !self.reserve(&mut storage, wanted).await.ok()? {
-            self.record_refusal(wanted, None);
+        if !self.reserve(&mut storage, request).await.ok()? {
+            self.record_refusal(request, None);
             return None;
         }
         self.uploading.fetch_add(bytes, Ordering::Relaxed);
-        Some(Uploading(Arc::clone(self), bytes))
+        Some(UploadGuard(Arc::clone(self), bytes))
     }
 
     /// Returns the bytes of storage that are left for files, or `None` if storage is unlimited. If
     /// one of the file `sizes` does not fit, [`Self::poll_for_storage`] later signals when enough
     /// storage is free.
-    pub(crate) async fn room_for_files(&self, sizes: &[u64]) -> Result<Option<u64>, StoreError> {
-        let room = self.room(Purpose::Parts, true).await?;
+    pub(crate) async fn available_file_storage(
+        &self,
+        sizes: &[u64],
+    ) -> Result<Option<u64>, StoreError> {
+        let room = self
+            .available_bytes(ReservationPurpose::Parts, Membership::Member)
+            .await?;
         if let Some(size) = sizes.iter().filter(|size| **size > room).min() {
-            self.record_refusal(Wanted::part(*size), None);
+            self.record_refusal(ReservationRequest::part(*size), None);
         }
         Ok(Some(room).filter(|room| *room < u64::MAX))
     }
 
     /// Whether the smallest refused request now fits.
     pub(super) async fn retry_refusal(&self) -> bool {
-        let Some(wanted) = self.state.lock().wanted else {
+        let Some(request) = self.state.lock().refused_request else {
             return false;
         };
-        let room = self.room(wanted.purpose, wanted.is_from_member).await;
-        if room.is_ok_and(|room| room >= wanted.bytes) {
+        let room = self
+            .available_bytes(request.purpose, request.membership)
+            .await;
+        if room.is_ok_and(|room| room >= request.bytes) {
             let mut state = self.state.lock();
-            (state.wanted, state.refused_account) = (None, None);
+            state.refused_request = None;
+            state.refused_account = None;
             return true;
         }
-        self.record_refusal(wanted, None);
+        self.record_refusal(request, None);
         false
     }
 
@@ -254,12 +269,12 @@ impl SpaceAccount {
         versions: &[&ValidatedVersion],
         with_files: bool,
         account: Option<Did>,
-    ) -> Result<(Room, u64), StoreError> {
-        let is_from_member = account.is_some();
-        let wanted = |purpose, bytes| Wanted {
+    ) -> Result<(StorageGrant, u64), StoreError> {
+        let membership = membership_of(account);
+        let request_for = |purpose, bytes| ReservationRequest {
             purpose,
             bytes,
-            is_from_member,
+            membership,
         };
         let total = versions.iter().map(|version| version.bytes() as u64).sum();
         self.forget_committed(storage, total);
@@ -268,69 +283,86 @@ impl SpaceAccount {
             .await?;
         if files.is_empty()
             && self
-                .reserve(storage, wanted(Purpose::Records, total))
+                .reserve(storage, request_for(ReservationPurpose::Records, total))
                 .await?
         {
-            return Ok((Room::All, self.grant(storage, total)));
+            return Ok((StorageGrant::All, self.grant(storage, total)));
         }
 
-        self.current_payers(FRESH_PAYERS).await?;
-        let mut demands = demands(versions, &files);
+        self.current_payers(PAYERS_TTL_BEFORE_REFUSAL).await?;
+        let mut record_sizes = record_sizes(versions, &files);
         let mut records = BTreeSet::new();
         let mut bytes = 0;
         let mut new_files = BTreeSet::new();
         // Records without new files come first, because they may use storage that files may not.
-        for purpose in [Purpose::Records, Purpose::Files] {
-            let is_candidate =
-                |demand: &Demand| demand.files.is_empty() == (purpose == Purpose::Records);
-            if !demands.iter().any(|(_, demand)| is_candidate(demand)) {
+        for purpose in [ReservationPurpose::Records, ReservationPurpose::Files] {
+            let is_candidate = |record_size: &RecordSize| {
+                record_size.files.is_empty() == (purpose == ReservationPurpose::Records)
+            };
+            if !record_sizes
+                .iter()
+                .any(|(_, record_size)| is_candidate(record_size))
+            {
                 continue;
             }
-            let room = self.room(purpose, is_from_member).await?;
+            let room = self.available_bytes(purpose, membership).await?;
             let room = room.saturating_sub(self.unstored(storage));
             let mut fitting = Vec::new();
             let mut size = 0_u64;
-            for (key, demand) in demands.iter().filter(|(_, demand)| is_candidate(demand)) {
-                let needed =
-                    size_of_files(demand.files.difference(&new_files)).saturating_add(demand.bytes);
+            for (key, record_size) in record_sizes
+                .iter()
+                .filter(|(_, record_size)| is_candidate(record_size))
+            {
+                let needed = size_of_files(record_size.files.difference(&new_files))
+                    .saturating_add(record_size.bytes);
                 if size.saturating_add(needed) <= room {
                     size = size.saturating_add(needed);
-                    new_files.extend(&demand.files);
-                    fitting.push((*key, demand.bytes));
+                    new_files.extend(&record_size.files);
+                    fitting.push((*key, record_size.bytes));
                 } else {
-                    self.record_refusal(wanted(purpose, needed), account);
+                    self.record_refusal(request_for(purpose, needed), account);
                 }
             }
             let version_bytes = fitting.iter().map(|(_, bytes)| bytes).sum();
             // Reserve nothing for a non-member's files. Otherwise anyone could tie up storage by
             // naming files.
-            let size = if is_from_member { size } else { version_bytes };
+            let size = if membership.is_member() {
+                size
+            } else {
+                version_bytes
+            };
             if size == 0 {
                 continue;
             }
-            if self.reserve(storage, wanted(purpose, size)).await? {
+            if self.reserve(storage, request_for(purpose, size)).await? {
                 bytes += self.grant(storage, version_bytes);
                 records.extend(fitting.iter().map(|(key, _)| (*key).to_owned()));
                 storage
                     .granted_files
-                    .extend(new_files.iter().filter(|_| is_from_member));
+                    .extend(new_files.iter().filter(|_| membership.is_member()));
             } else {
-                self.record_refusal(wanted(purpose, size), account);
+                self.record_refusal(request_for(purpose, size), account);
             }
         }
-        demands.retain(|(key, _)| !records.contains(*key));
-        if demands.is_empty() {
-            return Ok((Room::All, bytes));
+        record_sizes.retain(|(key, _)| !records.contains(*key));
+        if record_sizes.is_empty() {
+            return Ok((StorageGrant::All, bytes));
         }
-        let change_bytes = demands.iter().map(|(_, demand)| demand.change_bytes).sum();
+        let change_bytes = record_sizes
+            .iter()
+            .map(|(_, record_size)| record_size.change_bytes)
+            .sum();
         let changes = change_bytes > 0
             && self
-                .reserve(storage, wanted(Purpose::Changes, change_bytes))
+                .reserve(
+                    storage,
+                    request_for(ReservationPurpose::Changes, change_bytes),
+                )
                 .await?;
         if changes {
             bytes += self.grant(storage, change_bytes);
         }
-        Ok((Room::Only { records, changes }, bytes))
+        Ok((StorageGrant::Only { records, changes }, bytes))
     }
 
     /// Returns the files that `versions` name and that are neither counted in the space's size nor
@@ -391,11 +423,15 @@ impl SpaceAccount {
 
     /// Returns the bytes that can still be reserved for `purpose`, or `u64::MAX` if there is no
     /// limit. For files, the result also respects the fixed quota (08 §17.1).
-    async fn room(&self, purpose: Purpose, is_from_member: bool) -> Result<u64, StoreError> {
+    async fn available_bytes(
+        &self,
+        purpose: ReservationPurpose,
+        membership: Membership,
+    ) -> Result<u64, StoreError> {
         let store = &self.accounts.store;
         let mut best = StorageRoom::default();
         for payer in &*self.current_payers(PAYERS_TTL).await? {
-            let Some(request) = self.request(payer, purpose, 0) else {
+            let Some(request) = self.storage_request(payer, purpose, 0) else {
                 best = StorageRoom {
                     bytes: u64::MAX,
                     ..StorageRoom::default()
@@ -407,13 +443,13 @@ impl SpaceAccount {
         }
         let is_carry_space = self.state.lock().carry_bytes.is_some();
         let limit = match (purpose, &self.accounts.policy) {
-            (Purpose::Records | Purpose::Files, _) if is_carry_space => {
+            (ReservationPurpose::Records | ReservationPurpose::Files, _) if is_carry_space => {
                 Some(self.measure_carry_space().await?)
             }
-            (Purpose::Files | Purpose::Parts, Some(policy)) => {
+            (ReservationPurpose::Files | ReservationPurpose::Parts, Some(policy)) => {
                 let now = clock::unix_seconds();
                 let quota = remaining_quota(store, &policy.get(), &self.space, now).await?;
-                let pending = if purpose == Purpose::Files {
+                let pending = if purpose == ReservationPurpose::Files {
                     best.pending_files
                 } else {
                     0
@@ -422,7 +458,7 @@ impl SpaceAccount {
             }
             _ => None,
         };
-        let room = if is_from_member {
+        let room = if membership.is_member() {
             best.bytes
         } else {
             best.bytes / 2
@@ -435,15 +471,15 @@ impl SpaceAccount {
     async fn reserve(
         &self,
         storage: &mut Reservations,
-        wanted: Wanted,
+        request: ReservationRequest,
     ) -> Result<bool, StoreError> {
-        let Wanted {
+        let ReservationRequest {
             purpose,
             bytes,
-            is_from_member,
-        } = wanted;
+            membership,
+        } = request;
         let carry_bytes = self.state.lock().carry_bytes;
-        if purpose == Purpose::Records
+        if purpose == ReservationPurpose::Records
             && carry_bytes.is_some_and(|used| used + bytes > MAX_CARRY_SPACE_BYTES)
             && bytes > self.measure_carry_space().await?
         {
@@ -466,7 +502,7 @@ impl SpaceAccount {
             return Ok(true);
         }
         let unstored = match purpose {
-            Purpose::Files => self.unstored(storage),
+            ReservationPurpose::Files => self.unstored(storage),
             _ => storage.granted + self.uploading.load(Ordering::Relaxed),
         };
         let unstored = unstored.saturating_add(bytes);
@@ -478,13 +514,15 @@ impl SpaceAccount {
             .chain(payers.iter().map(|payer| (payer, true)))
             .collect();
         for (payer, may_slow) in attempts {
-            let Some(request) = self.request(payer, purpose, unstored) else {
+            let Some(request) = self.storage_request(payer, purpose, unstored) else {
                 continue;
             };
-            let spare = if is_from_member { 0 } else { unstored };
+            let spare = if membership.is_member() { 0 } else { unstored };
             let request = StorageRequest {
                 limit: request.limit.saturating_sub(spare),
-                may_overdraw: may_slow && is_from_member && purpose == Purpose::Changes,
+                may_overdraw: may_slow
+                    && membership.is_member()
+                    && purpose == ReservationPurpose::Changes,
                 may_slow,
                 ..request
             };
@@ -494,7 +532,7 @@ impl SpaceAccount {
                 self.state.lock().slowed_by_storage = is_slowed.then(|| payer.usage.payer());
                 // Keep no slack after a reservation for changes: other writes could use it to enter
                 // the headroom that is kept for changes.
-                let has_slack = !is_slowed && purpose != Purpose::Changes;
+                let has_slack = !is_slowed && purpose != ReservationPurpose::Changes;
                 storage.slack = if has_slack { request.slack } else { 0 };
                 storage.taken_over_by = None;
                 return Ok(true);
@@ -504,25 +542,25 @@ impl SpaceAccount {
     }
 
     /// A request for `bytes` under the payer's ceiling. `None` if the payer has no ceiling.
-    fn request<'a>(
+    fn storage_request<'a>(
         &self,
         payer: &'a Payer,
-        purpose: Purpose,
+        purpose: ReservationPurpose,
         bytes: u64,
     ) -> Option<StorageRequest<'a>> {
         let (subscription, allowances) = payer.plan.as_ref()?;
         let ceiling = allowances.ceiling?;
-        let share = match self.scope(&self.state.lock(), payer, true) {
+        let share = match self.scope(&self.state.lock(), payer, Membership::Member) {
             Scope::Joined => JOINED_SPACE_STORAGE,
             Scope::Shared | Scope::Public if payer.carry().is_some() => SHARED_SPACE_STORAGE,
             _ => PERSONAL_SPACE_STORAGE,
         };
         let (headroom, ignores_pending_files_below) = match purpose {
-            Purpose::Changes => (CHANGE_HEADROOM.of(ceiling), u64::MAX),
+            ReservationPurpose::Changes => (CHANGE_HEADROOM.of(ceiling), u64::MAX),
             // An account within its quota can always write.
-            Purpose::Records => (0, ceiling / CEILING_FACTOR * 5 / 4),
-            Purpose::Files => (0, 0),
-            Purpose::Parts => (0, u64::MAX),
+            ReservationPurpose::Records => (0, ceiling / CEILING_FACTOR * 5 / 4),
+            ReservationPurpose::Files => (0, 0),
+            ReservationPurpose::Parts => (0, u64::MAX),
         };
         Some(StorageRequest {
             payer: subscription,
@@ -543,50 +581,66 @@ impl SpaceAccount {
     /// The refusal appears in a payer's status only if it concerns the payer's own write, or a file
     /// in a space that the payer founded. Other people therefore cannot make the payer's account look
     /// full.
-    fn record_refusal(&self, wanted: Wanted, account: Option<Did>) {
+    fn record_refusal(&self, request: ReservationRequest, account: Option<Did>) {
         let mut state = self.state.lock();
-        state.wanted = Some(state.wanted.map_or(wanted, |other| other.min(wanted)));
+        state.refused_request = Some(
+            state
+                .refused_request
+                .map_or(request, |other| other.min(request)),
+        );
         state.refused_account = account.or(state.refused_account);
-        let is_own = |payer: &&Payer| match (wanted.purpose, state.refused_account) {
-            (Purpose::Parts, _) => self.scope(&state, payer, true) != Scope::Joined,
+        let is_own = |payer: &&Payer| match (request.purpose, state.refused_account) {
+            (ReservationPurpose::Parts, _) => {
+                self.scope(&state, payer, Membership::Member) != Scope::Joined
+            }
             (_, Some(account)) => payer.carry().is_none_or(|carry| carry.account == account),
             (_, None) => false,
         };
-        (state.payers.iter().filter(is_own)).for_each(|payer| payer.usage.record_refusal());
+        for payer in state.payers.iter().filter(is_own) {
+            payer.usage.record_refusal();
+        }
     }
 }
 
-impl Wanted {
-    fn part(bytes: u64) -> Wanted {
-        Wanted {
-            purpose: Purpose::Parts,
+impl ReservationRequest {
+    fn part(bytes: u64) -> ReservationRequest {
+        ReservationRequest {
+            purpose: ReservationPurpose::Parts,
             bytes,
-            is_from_member: true,
+            membership: Membership::Member,
         }
     }
 }
 
 /// Groups a message's versions by record key, and returns the size of each record, smallest first.
 /// Only files in `new_files` count.
-fn demands<'a>(
+fn record_sizes<'a>(
     versions: &[&'a ValidatedVersion],
     new_files: &BTreeSet<FileRef>,
-) -> Vec<(&'a str, Demand)> {
-    let mut by_key = BTreeMap::<_, Demand>::new();
+) -> Vec<(&'a str, RecordSize)> {
+    let mut by_key = BTreeMap::<_, RecordSize>::new();
     for version in versions {
-        let demand = by_key.entry(version.checked.version.key()).or_default();
+        let record_size = by_key.entry(version.checked.version.key()).or_default();
         let bytes = version.bytes() as u64;
         let mut files = files_of(version);
         files.retain(|file| new_files.contains(file));
-        demand.bytes += bytes;
-        demand.change_bytes += if version.is_small_change() { bytes } else { 0 };
-        demand.files.extend(files);
+        record_size.bytes += bytes;
+        record_size.change_bytes += if version.is_small_change() { bytes } else { 0 };
+        record_size.files.extend(files);
     }
-    let mut demands: Vec<_> = by_key.into_iter().collect();
-    demands.sort_by_cached_key(|(_, size)| {
+    let mut record_sizes: Vec<_> = by_key.into_iter().collect();
+    record_sizes.sort_by_cached_key(|(_, size)| {
         size_of_files(size.files.iter()).saturating_add(size.bytes)
     });
-    demands
+    record_sizes
+}
+
+/// Returns the membership of a message's sender. `account` is known only if the sender is a member.
+fn membership_of(account: Option<Did>) -> Membership {
+    match account {
+        Some(_) => Membership::Member,
+        None => Membership::NonMember,
+    }
 }
 
 /// The files that the host fetches for a version. A stub has none.

@@ -6,6 +6,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Duration, Instant, sleep};
 
 use super::{POLL_INTERVAL, Payer, SpaceAccount, State};
+use crate::accounts::Membership;
 use crate::accounts::rate::{MAX_TURN_BYTES, Priority, Urgency};
 
 /// The number of bucket writes that are charged for one segment or file part, including the
@@ -18,39 +19,43 @@ const BYTES_PER_WRITE: u64 = 56_000;
 
 /// Why work must wait for the minimum rate, and whether the work is for a member.
 #[derive(Clone, Copy)]
-pub(super) enum Cause {
+pub(super) enum SlowdownCause {
     /// Every payer has used up its allowance for this kind of traffic.
-    Allowance(Traffic, bool),
+    Allowance(Traffic, Membership),
     /// The data does not fit at full speed, because of the payer's retained data.
-    Storage(bool),
+    Storage(Membership),
 }
 
 impl SpaceAccount {
     /// Whether the traffic of every payer of the space is limited by allowances.
     pub(crate) fn has_limits(&self) -> bool {
-        (self.state.lock().payers.iter()).all(|payer| payer.plan.is_some())
+        self.state
+            .lock()
+            .payers
+            .iter()
+            .all(|payer| payer.plan.is_some())
     }
 
     /// Charges `bytes` of egress for a peer. Returns false without charging if every payer has used
     /// up its allowance.
-    pub(crate) fn try_send(&self, bytes: u64, is_member: bool) -> bool {
+    pub(crate) fn try_send(&self, bytes: u64, membership: Membership) -> bool {
         let mut state = self.state.lock();
         state.egress += bytes;
-        self.try_charge(&mut state, Traffic::Egress, bytes, is_member)
+        self.try_charge(&mut state, Traffic::Egress, bytes, membership)
     }
 
     /// Waits until the minimum rate admits `bytes` of egress for a peer, and then charges them.
-    pub(crate) async fn wait_to_send(&self, bytes: u64, is_member: bool, urgency: Urgency) {
-        let cause = Cause::Allowance(Traffic::Egress, is_member);
+    pub(crate) async fn wait_to_send(&self, bytes: u64, membership: Membership, urgency: Urgency) {
+        let cause = SlowdownCause::Allowance(Traffic::Egress, membership);
         self.wait_for_rate(cause, urgency, bytes).await;
-        self.charge(Traffic::Egress, bytes, is_member);
+        self.charge(Traffic::Egress, bytes, membership);
     }
 
     /// Tries to take the slot that lets a slowed file request stay open while it waits. A payer has
     /// one slot for public traffic and one for all other traffic, because the keepalives of many
     /// waiting requests would use up its minimum rate.
-    pub(crate) fn try_file_slot(&self, is_member: bool) -> Option<OwnedMutexGuard<()>> {
-        let cause = Cause::Allowance(Traffic::Egress, is_member);
+    pub(crate) fn try_file_slot(&self, membership: Membership) -> Option<OwnedMutexGuard<()>> {
+        let cause = SlowdownCause::Allowance(Traffic::Egress, membership);
         let (payer, scope) = self.slowing_payer(cause)?;
         payer.usage.rate().try_file_slot(scope)
     }
@@ -60,22 +65,29 @@ impl SpaceAccount {
     pub(crate) fn charge_objects(&self, objects: u64) {
         let traffic = Traffic::BucketWrites;
         let writes = objects * WRITES_PER_OBJECT;
-        if let Some((payer, _)) = self.slowing_payer(Cause::Allowance(traffic, true)) {
+        if let Some((payer, _)) =
+            self.slowing_payer(SlowdownCause::Allowance(traffic, Membership::Member))
+        {
             payer.charge_rate(writes * BYTES_PER_WRITE);
         }
-        self.charge(traffic, writes, true);
+        self.charge(traffic, writes, Membership::Member);
     }
 
     /// Charges the bucket writes for `objects` objects. If the allowance is used up, first waits for
     /// the minimum rate, even if `objects` is zero.
-    pub(super) async fn wait_to_write(&self, objects: u64, is_member: bool, urgency: Urgency) {
+    pub(super) async fn wait_to_write(
+        &self,
+        objects: u64,
+        membership: Membership,
+        urgency: Urgency,
+    ) {
         let traffic = Traffic::BucketWrites;
         let writes = objects * WRITES_PER_OBJECT;
-        if !self.try_charge(&mut self.state.lock(), traffic, writes, is_member) {
-            let cause = Cause::Allowance(traffic, is_member);
+        if !self.try_charge(&mut self.state.lock(), traffic, writes, membership) {
+            let cause = SlowdownCause::Allowance(traffic, membership);
             self.wait_for_rate(cause, urgency, writes * BYTES_PER_WRITE)
                 .await;
-            self.charge(traffic, writes, is_member);
+            self.charge(traffic, writes, membership);
         }
     }
 
@@ -93,14 +105,20 @@ impl SpaceAccount {
         let mut state = self.state.lock();
         let now = Instant::now();
         if state.flush_at.is_none_or(|at| at <= now) {
-            (state.flush_at, state.unflushed) = (Some(now + self.accounts.flush_after), 0);
+            state.flush_at = Some(now + self.accounts.flush_after);
+            state.unflushed = 0;
         }
         state.unflushed = (state.unflushed + bytes) % self.accounts.segment_bytes;
     }
 
     /// Waits until a payer's minimum rate has admitted `bytes`, or until `cause` no longer applies. A
     /// large amount is admitted in several turns, so that other work can go in between.
-    pub(super) async fn wait_for_rate(&self, cause: Cause, urgency: Urgency, mut bytes: u64) {
+    pub(super) async fn wait_for_rate(
+        &self,
+        cause: SlowdownCause,
+        urgency: Urgency,
+        mut bytes: u64,
+    ) {
         while let Some((payer, scope)) = self.slowing_payer(cause) {
             let rate = payer.usage.rate();
             let priority = Priority::new(scope, urgency);
@@ -128,41 +146,41 @@ impl SpaceAccount {
 
     /// Returns the payer at whose minimum rate the work must wait, and the scope of the work. Returns
     /// `None` if `cause` does not apply, so the work need not wait.
-    fn slowing_payer(&self, cause: Cause) -> Option<(Payer, Scope)> {
+    fn slowing_payer(&self, cause: SlowdownCause) -> Option<(Payer, Scope)> {
         let state = self.state.lock();
         let mut payers = state.payers.iter();
-        let (payer, is_member) = match cause {
-            Cause::Allowance(traffic, is_member) => {
+        let (payer, membership) = match cause {
+            SlowdownCause::Allowance(traffic, membership) => {
                 if self
-                    .payer_with_allowance(&state, traffic, is_member)
+                    .payer_with_allowance(&state, traffic, membership)
                     .is_some()
                 {
                     return None;
                 }
                 (
                     payers.min_by_key(|payer| payer.usage.rate().backlog())?,
-                    is_member,
+                    membership,
                 )
             }
-            Cause::Storage(is_member) => {
+            SlowdownCause::Storage(membership) => {
                 if payers.clone().any(|payer| payer.ceiling().is_none()) {
                     return None;
                 }
                 let id = state.slowed_by_storage?;
-                (payers.find(|payer| payer.usage.payer() == id)?, is_member)
+                (payers.find(|payer| payer.usage.payer() == id)?, membership)
             }
         };
-        Some((payer.clone(), self.scope(&state, payer, is_member)))
+        Some((payer.clone(), self.scope(&state, payer, membership)))
     }
 
     fn payer_with_allowance<'a>(
         &self,
         state: &'a State,
         traffic: Traffic,
-        is_member: bool,
+        membership: Membership,
     ) -> Option<&'a Payer> {
         let mut payers = state.payers.iter();
-        payers.find(|payer| payer.has_allowance(traffic, self.scope(state, payer, is_member)))
+        payers.find(|payer| payer.has_allowance(traffic, self.scope(state, payer, membership)))
     }
 
     fn try_charge(
@@ -170,22 +188,22 @@ impl SpaceAccount {
         state: &mut State,
         traffic: Traffic,
         amount: u64,
-        is_member: bool,
+        membership: Membership,
     ) -> bool {
-        let Some(payer) = self.payer_with_allowance(state, traffic, is_member) else {
+        let Some(payer) = self.payer_with_allowance(state, traffic, membership) else {
             state.is_slowed = true;
             return false;
         };
-        let scope = self.scope(state, payer, is_member);
+        let scope = self.scope(state, payer, membership);
         payer.usage.charge(traffic, scope, amount);
         true
     }
 
     /// Charges `amount` to a payer, even if every payer has used up its allowance.
-    fn charge(&self, traffic: Traffic, amount: u64, is_member: bool) {
-        match self.slowing_payer(Cause::Allowance(traffic, is_member)) {
+    fn charge(&self, traffic: Traffic, amount: u64, membership: Membership) {
+        match self.slowing_payer(SlowdownCause::Allowance(traffic, membership)) {
             Some((payer, scope)) => payer.usage.charge(traffic, scope, amount),
-            None => _ = self.try_charge(&mut self.state.lock(), traffic, amount, is_member),
+            None => _ = self.try_charge(&mut self.state.lock(), traffic, amount, membership),
         }
     }
 }

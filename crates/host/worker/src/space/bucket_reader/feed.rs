@@ -14,7 +14,6 @@ use store::{Lease, SegmentRow, Store, StoreError};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::flush_queue::FlushQueue;
-use crate::jobs::Queues;
 use crate::metrics::WorkerMetrics;
 use crate::scheduling::CpuPool;
 
@@ -41,7 +40,8 @@ impl BucketSource {
         bucket: HostBucket,
         pool: Arc<CpuPool>,
         flush_queue: Arc<FlushQueue>,
-        queues: &Queues,
+        file_copies: Queue<ContentId>,
+        scrubs: Queue<ContentId>,
         metrics: &WorkerMetrics,
     ) -> BucketSource {
         BucketSource {
@@ -49,8 +49,8 @@ impl BucketSource {
             bucket,
             pool,
             flush_queue,
-            file_copies: queues.file_copies(),
-            scrubs: queues.scrubs(),
+            file_copies,
+            scrubs,
             segments_lost: metrics.segments_lost.clone(),
             segments_pulled: metrics.segments_pulled.clone(),
         }
@@ -69,7 +69,7 @@ pub(super) enum TaskMessage {
 }
 
 /// The handle through which a restore or a pull feeds versions to the space's task.
-pub(super) struct Feed {
+pub(super) struct SegmentFeed {
     pub(super) source: Arc<BucketSource>,
     pub(super) space: ContentId,
     pub(super) lease: Lease,
@@ -88,14 +88,14 @@ pub(super) struct IngestOutcome {
     pub(super) missing: Vec<ContentId>,
 }
 
-impl Feed {
+impl SegmentFeed {
     pub(super) fn new(
         source: Arc<BucketSource>,
         space: ContentId,
         lease: Lease,
-    ) -> (Feed, mpsc::Receiver<TaskMessage>) {
+    ) -> (SegmentFeed, mpsc::Receiver<TaskMessage>) {
         let (to_space, messages) = mpsc::channel(1);
-        let feed = Feed {
+        let feed = SegmentFeed {
             source,
             space,
             lease,
@@ -178,7 +178,7 @@ impl Feed {
         segment: &ListedSegment,
         ingested: IngestOutcome,
     ) -> Result<(), StoreError> {
-        let Feed {
+        let SegmentFeed {
             source,
             space,
             lease,

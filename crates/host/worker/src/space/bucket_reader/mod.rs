@@ -20,7 +20,7 @@ use tokio::time::{Duration, Instant};
 use super::RestoreOutcome;
 
 pub(crate) use feed::BucketSource;
-use feed::{Feed, TaskMessage};
+use feed::{SegmentFeed, TaskMessage};
 use pull::pull;
 use restore::{RestoreScope, restore};
 
@@ -44,7 +44,7 @@ pub(super) struct BucketReader {
     space: ContentId,
     lease: Lease,
     /// The scope at which the restore resumes; `None` if no restore is needed.
-    unrestored: Option<RestoreScope>,
+    restore_scope: Option<RestoreScope>,
     /// The time between pulls of other writers' segments. `None` if the host is the bucket's only
     /// writer.
     pull_interval: Option<Duration>,
@@ -77,7 +77,7 @@ impl BucketReader {
             source,
             space,
             lease,
-            unrestored: needs_restore.then_some(RestoreScope::Access),
+            restore_scope: needs_restore.then_some(RestoreScope::Access),
             pull_interval,
             due: Instant::now(),
             task: None,
@@ -87,7 +87,7 @@ impl BucketReader {
     }
 
     pub(super) fn needs_restore(&self) -> bool {
-        self.unrestored.is_some()
+        self.restore_scope.is_some()
     }
 
     /// Skips the retry delay of a failed restore.
@@ -116,7 +116,7 @@ impl BucketReader {
 
     /// Starts the subtask when it is due, and waits for its next event. Cancel-safe.
     pub(super) async fn next(&mut self) -> BucketEvent {
-        if self.unrestored.is_none() && self.pull_interval.is_none() {
+        if self.restore_scope.is_none() && self.pull_interval.is_none() {
             return std::future::pending().await;
         }
         loop {
@@ -133,16 +133,16 @@ impl BucketReader {
                         return BucketEvent::Versions(versions);
                     }
                     TaskMessage::AccessRestored => {
-                        self.unrestored = Some(RestoreScope::All);
+                        self.restore_scope = Some(RestoreScope::All);
                         return BucketEvent::AccessRestored;
                     }
                 },
                 ended = task.running.join_next() => {
                     self.task = None;
                     let succeeded = matches!(ended, Some(Ok(true)));
-                    match (self.unrestored, succeeded) {
+                    match (self.restore_scope, succeeded) {
                         (Some(_), true) => {
-                            self.unrestored = None;
+                            self.restore_scope = None;
                             self.due = Instant::now();
                             return BucketEvent::Restored;
                         }
@@ -169,9 +169,9 @@ impl BucketReader {
     }
 
     fn start_task(&self) -> ReaderTask {
-        let (feed, messages) = Feed::new(Arc::clone(&self.source), self.space, self.lease);
+        let (feed, messages) = SegmentFeed::new(Arc::clone(&self.source), self.space, self.lease);
         let mut running = JoinSet::new();
-        match self.unrestored {
+        match self.restore_scope {
             Some(scope) => running.spawn(async move { restore(&feed, scope).await }),
             None => running.spawn(async move { pull(&feed).await }),
         };

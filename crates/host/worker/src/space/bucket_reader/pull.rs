@@ -11,7 +11,7 @@ use bucket::BucketError;
 use minca_record::segment::segment_versions;
 use store::SegmentKey;
 
-use super::feed::{Feed, sort_by_write_time};
+use super::feed::{SegmentFeed, sort_by_write_time};
 
 /// The largest segment that is pulled; larger segments are skipped. It equals the size limit of a
 /// peer's message.
@@ -39,7 +39,7 @@ impl PullOutcome {
 }
 
 /// Ingests all new segments of other writers. Returns false after a store or bucket error.
-pub(super) async fn pull(feed: &Feed) -> bool {
+pub(super) async fn pull(feed: &SegmentFeed) -> bool {
     match pull_all(feed).await {
         Ok(()) => true,
         // The monitor logs store errors, and the next pull retries.
@@ -51,8 +51,8 @@ pub(super) async fn pull(feed: &Feed) -> bool {
     }
 }
 
-async fn pull_all(feed: &Feed) -> Result<(), BackupError> {
-    let Feed { source, space, .. } = feed;
+async fn pull_all(feed: &SegmentFeed) -> Result<(), BackupError> {
+    let SegmentFeed { source, space, .. } = feed;
     // List the segments before reading the writer markers. The host writes a marker before a writer's
     // first segment, so no own segment is then mistaken for another writer's.
     let mut listed = source.bucket.list_segments(space).await?;
@@ -86,8 +86,11 @@ async fn pull_all(feed: &Feed) -> Result<(), BackupError> {
     Ok(())
 }
 
-async fn pull_segment(feed: &Feed, segment: &ListedSegment) -> Result<PullOutcome, BackupError> {
-    let Feed { source, space, .. } = feed;
+async fn pull_segment(
+    feed: &SegmentFeed,
+    segment: &ListedSegment,
+) -> Result<PullOutcome, BackupError> {
+    let SegmentFeed { source, space, .. } = feed;
     if segment.bytes > MAX_SEGMENT_BYTES {
         return Ok(PullOutcome::TooLarge);
     }

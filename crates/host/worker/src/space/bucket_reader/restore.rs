@@ -25,7 +25,7 @@ use rows::StoredVersion;
 use store::{QuarantineCursor, SegmentKey, Shard, Store, StoreError};
 use tokio::time::Duration;
 
-use super::feed::{Feed, IngestOutcome, sort_by_write_time};
+use super::feed::{IngestOutcome, SegmentFeed, sort_by_write_time};
 use crate::scheduling::{Submitter, estimate_micros};
 
 /// The most times that the bucket is listed in one pass while listed segments keep turning out to be
@@ -49,7 +49,7 @@ pub(super) enum RestoreScope {
 
 /// Counts of listed segments that could not be read.
 #[derive(Debug, Default)]
-struct Faults {
+struct UnreadableSegments {
     missing: u64,
     /// The number of segments whose content does not match their name or cannot be parsed.
     damaged: u64,
@@ -74,10 +74,10 @@ impl From<BackupError> for RestoreError {
     }
 }
 
-/// Restores a space, beginning with the scope `unrestored`. Returns false on failure, in which case a
+/// Restores a space, beginning with the scope `restore_scope`. Returns false on failure, in which case a
 /// later call resumes the restore.
-pub(super) async fn restore(feed: &Feed, unrestored: RestoreScope) -> bool {
-    match try_restore(feed, unrestored).await {
+pub(super) async fn restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> bool {
+    match try_restore(feed, restore_scope).await {
         Ok(()) => true,
         Err(error) => {
             // The monitor logs store errors.
@@ -89,18 +89,18 @@ pub(super) async fn restore(feed: &Feed, unrestored: RestoreScope) -> bool {
     }
 }
 
-async fn try_restore(feed: &Feed, unrestored: RestoreScope) -> Result<(), RestoreError> {
+async fn try_restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> Result<(), RestoreError> {
     let mut segments = Segments::list(feed).await?;
-    if unrestored == RestoreScope::Access {
-        let Faults { missing, damaged } = segments.read(RestoreScope::Access).await?;
+    if restore_scope == RestoreScope::Access {
+        let UnreadableSegments { missing, damaged } = segments.read(RestoreScope::Access).await?;
         // Admit peers early only if every segment was read. An unreadable segment may contain a
         // member's removal, and a later attempt may be able to read it.
         if missing + damaged == 0 {
             feed.report_access_restored().await;
         }
     }
-    let Faults { missing, damaged } = segments.read(RestoreScope::All).await?;
-    let Feed { source, space, .. } = feed;
+    let UnreadableSegments { missing, damaged } = segments.read(RestoreScope::All).await?;
+    let SegmentFeed { source, space, .. } = feed;
     let lost = missing + damaged;
     if lost > 0 {
         tracing::error!(
@@ -152,7 +152,7 @@ async fn are_all_restored(store: &Store, first: Shard) -> Result<bool, StoreErro
 
 /// The segments that remain to be restored.
 struct Segments<'a> {
-    feed: &'a Feed,
+    feed: &'a SegmentFeed,
     pending: Vec<ListedSegment>,
     /// The writer and counter of each recorded segment.
     known: HashSet<([u8; 16], u64)>,
@@ -168,7 +168,7 @@ struct Segments<'a> {
 
 impl<'a> Segments<'a> {
     /// Lists the space's segments in the bucket that the database does not record yet.
-    async fn list(feed: &'a Feed) -> Result<Segments<'a>, RestoreError> {
+    async fn list(feed: &'a SegmentFeed) -> Result<Segments<'a>, RestoreError> {
         let mut pending = feed.source.bucket.list_segments(&feed.space).await?;
         let writers = Writers::read(&feed.source.store, &feed.source.bucket, &feed.space).await?;
         pending.retain(|segment| !writers.is_excluded(&segment.writer));
@@ -193,7 +193,7 @@ impl<'a> Segments<'a> {
 
     /// Ingests the versions in `scope`. If a listed segment is missing, lists the bucket again:
     /// compaction may have moved its versions to a segment that is newer than the listing.
-    async fn read(&mut self, scope: RestoreScope) -> Result<Faults, RestoreError> {
+    async fn read(&mut self, scope: RestoreScope) -> Result<UnreadableSegments, RestoreError> {
         let mut listings = 1;
         loop {
             let faults = self.read_listed(scope).await?;
@@ -206,7 +206,10 @@ impl<'a> Segments<'a> {
         }
     }
 
-    async fn read_listed(&mut self, scope: RestoreScope) -> Result<Faults, RestoreError> {
+    async fn read_listed(
+        &mut self,
+        scope: RestoreScope,
+    ) -> Result<UnreadableSegments, RestoreError> {
         let feed = self.feed;
         sort_by_write_time(&mut self.pending);
         let are_small = self
@@ -222,7 +225,7 @@ impl<'a> Segments<'a> {
         let pending = std::mem::take(&mut self.pending).into_iter();
         let mut incomplete: Vec<(ListedSegment, usize)> =
             pending.map(|segment| (segment, 0)).collect();
-        let mut faults = Faults::default();
+        let mut faults = UnreadableSegments::default();
         let mut unstored = 0;
         loop {
             let mut made_progress = false;
@@ -286,7 +289,7 @@ impl<'a> Segments<'a> {
         scope: RestoreScope,
         missing: &mut usize,
     ) -> Result<bool, RestoreError> {
-        let Feed { source, space, .. } = self.feed;
+        let SegmentFeed { source, space, .. } = self.feed;
         let mut cursor = QuarantineCursor::default();
         let mut has_stored = false;
         *missing = 0;
@@ -338,7 +341,7 @@ impl<'a> Segments<'a> {
         if !self.known.insert((segment.writer, segment.name.counter)) {
             return Ok(());
         }
-        let Feed { space, lease, .. } = self.feed;
+        let SegmentFeed { space, lease, .. } = self.feed;
         let store = &self.feed.source.store;
         if !ingested.dropped.is_empty() {
             let recorded = store.record_dropped_bodies(lease, space, &ingested.dropped);
@@ -356,11 +359,11 @@ struct SegmentContents {
 }
 
 async fn fetch_segment(
-    feed: &Feed,
+    feed: &SegmentFeed,
     segment: &ListedSegment,
     scope: RestoreScope,
 ) -> Result<SegmentContents, BucketError> {
-    let Feed { source, space, .. } = feed;
+    let SegmentFeed { source, space, .. } = feed;
     let read = source
         .bucket
         .get_segment_or_fault(space, &segment.writer, &segment.name);

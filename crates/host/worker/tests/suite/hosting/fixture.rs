@@ -160,7 +160,8 @@ impl Fixture {
         let id = SubscriptionId::Account(account.did());
         let mut subscription = self.store.subscription(&id).await.unwrap().unwrap();
         let revision = subscription.revision;
-        (subscription.quota, subscription.revision) = (quota, revision + 1);
+        subscription.quota = quota;
+        subscription.revision = revision + 1;
         let change = SubscriptionChange::new(&subscription, Some(revision));
         let written = self.store.write_subscription(&change).await;
         assert_eq!(written.unwrap(), WriteOutcome::Written);

@@ -30,7 +30,7 @@ const STEPS: usize = 16;
 const CONCURRENT_SEEDS: usize = 40;
 
 /// How long a device waits for an answer while faults are injected.
-const PATIENCE: Duration = Duration::from_millis(500);
+const OPERATION_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 struct Model {
@@ -98,14 +98,14 @@ impl Model {
                 };
                 let file = file_contents(size, rng.random());
                 let version = world.record(&file);
-                if world.try_write(&version, &file, PATIENCE).await {
+                if world.try_write(&version, &file, OPERATION_TIMEOUT).await {
                     self.versions.insert(version_id(&version));
                     self.files.extend((size > 0).then_some((file, false)));
                 }
                 "write"
             }
             3 => {
-                let _ = tokio::time::timeout(PATIENCE, world.host.control.flush()).await;
+                let _ = tokio::time::timeout(OPERATION_TIMEOUT, world.host.control.flush()).await;
                 "flush"
             }
             4 | 5 => self.damage_object(world, rng).await,

@@ -15,7 +15,7 @@ fn request<K: Copy + Hash + Ord>(budget: &mut Budget<K>, space: K) {
 #[derive(Default)]
 struct Model {
     /// Each space, its usage, and the bytes requested back from it.
-    open: Vec<(u8, Usage, usize)>,
+    open: Vec<(u8, MemoryUsage, usize)>,
     waiters: Vec<u8>,
     is_exhausted: bool,
 }
@@ -25,7 +25,7 @@ impl Model {
         self.open.iter().map(|(_, usage, _)| usage.bytes).sum()
     }
 
-    fn report(&mut self, space: u8, usage: Usage) {
+    fn report(&mut self, space: u8, usage: MemoryUsage) {
         for open in self.open.iter_mut().filter(|open| open.0 == space) {
             *open = (space, usage, 0);
         }
@@ -37,7 +37,7 @@ impl Model {
     }
 
     /// Requests `amount` from the least recently active space that has no outstanding request.
-    fn least_recent(&mut self, amount: impl Fn(&Usage) -> usize) -> Option<u8> {
+    fn least_recent(&mut self, amount: impl Fn(&MemoryUsage) -> usize) -> Option<u8> {
         let open = self.open.iter_mut();
         let candidates =
             open.filter(|(_, usage, reclaiming)| *reclaiming == 0 && amount(usage) > 0);
@@ -51,9 +51,9 @@ impl Model {
         let has_waiters = !self.waiters.is_empty();
         if has_waiters && (self.open.is_empty() || self.usage() + INITIAL_BYTES <= LIMIT) {
             let space = self.waiters.remove(0);
-            let usage = Usage {
+            let usage = MemoryUsage {
                 bytes: INITIAL_BYTES,
-                ..Usage::default()
+                ..MemoryUsage::default()
             };
             self.open.push((space, usage, 0));
             return Some(Action::Open(space));
@@ -63,13 +63,13 @@ impl Model {
             model.usage() - reclaiming
         };
         if remaining(self) + usize::from(has_waiters) * INITIAL_BYTES > LIMIT {
-            let idle = |usage: &Usage| if usage.is_idle { usage.bytes } else { 0 };
+            let idle = |usage: &MemoryUsage| if usage.is_idle { usage.bytes } else { 0 };
             if let Some(space) = self.least_recent(idle) {
                 return Some(Action::Close(space));
             }
             let is_shrinkable =
-                |usage: &Usage| !usage.is_idle && usage.reclaimable >= MIN_RECLAIM_BYTES;
-            let reclaimable = |usage: &Usage| {
+                |usage: &MemoryUsage| !usage.is_idle && usage.reclaimable >= MIN_RECLAIM_BYTES;
+            let reclaimable = |usage: &MemoryUsage| {
                 if is_shrinkable(usage) {
                     usage.reclaimable
                 } else {
@@ -87,20 +87,24 @@ impl Model {
         };
         let changed = is_exhausted != self.is_exhausted;
         self.is_exhausted = is_exhausted;
-        changed.then_some(Action::Exhausted(is_exhausted))
+        changed.then_some(if is_exhausted {
+            Action::BackpressureStarted
+        } else {
+            Action::BackpressureEnded
+        })
     }
 }
 
 #[derive(Clone, Debug)]
 enum Operation {
     Request(u8),
-    Report(u8, Usage),
+    Report(u8, MemoryUsage),
     Release(u8),
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
     let usage = (1..600_000_usize, 0..=100_usize, any::<bool>(), 0..5_u64);
-    let usage = usage.prop_map(|(bytes, percent, is_idle, last_active)| Usage {
+    let usage = usage.prop_map(|(bytes, percent, is_idle, last_active)| MemoryUsage {
         bytes,
         reclaimable: bytes * percent / 100,
         resident: 0,
@@ -164,11 +168,11 @@ proptest! {
                 Action::Open(space) => {
                     opened.push(space);
                     prop_assert!(budget.usage() <= LIMIT);
-                    let usage = Usage {
+                    let usage = MemoryUsage {
                         bytes: sizes[space],
                         is_idle: true,
                         last_active: space as u64,
-                        ..Usage::default()
+                        ..MemoryUsage::default()
                     };
                     budget.report(space, usage);
                 }
@@ -180,8 +184,8 @@ proptest! {
     }
 }
 
-fn usage(bytes: usize, is_idle: bool, last_active: Millis) -> Usage {
-    Usage {
+fn usage(bytes: usize, is_idle: bool, last_active: Millis) -> MemoryUsage {
+    MemoryUsage {
         bytes,
         reclaimable: bytes / 2,
         resident: 0,
@@ -190,7 +194,7 @@ fn usage(bytes: usize, is_idle: bool, last_active: Millis) -> Usage {
     }
 }
 
-fn open(budget: &mut Budget<u8>, space: u8, usage: Usage) {
+fn open(budget: &mut Budget<u8>, space: u8, usage: MemoryUsage) {
     request(budget, space);
     assert_eq!(budget.next(), Some(Action::Open(space)));
     budget.report(space, usage);
@@ -216,7 +220,7 @@ fn idle_spaces_close_in_lru_order_and_active_ones_only_shrink() {
     assert_eq!(budget.next(), Some(Action::Shrink(4)));
     budget.report(
         1,
-        Usage {
+        MemoryUsage {
             reclaimable: 0,
             ..usage(each / 2, false, 1)
         },
@@ -224,7 +228,7 @@ fn idle_spaces_close_in_lru_order_and_active_ones_only_shrink() {
     assert_eq!(budget.next(), None);
     budget.report(
         4,
-        Usage {
+        MemoryUsage {
             reclaimable: 0,
             ..usage(each / 2, false, 1)
         },
@@ -238,15 +242,15 @@ fn backpressure_begins_only_when_nothing_is_reclaimable() {
     open(&mut budget, 1, usage(LIMIT + 1, false, 1));
     assert_eq!(budget.next(), Some(Action::Shrink(1)));
     assert_eq!(budget.next(), None);
-    let all_in_use = Usage {
+    let all_in_use = MemoryUsage {
         reclaimable: 0,
         ..usage(LIMIT + 1, false, 1)
     };
     budget.report(1, all_in_use);
-    assert_eq!(budget.next(), Some(Action::Exhausted(true)));
+    assert_eq!(budget.next(), Some(Action::BackpressureStarted));
     budget.report(
         1,
-        Usage {
+        MemoryUsage {
             bytes: LIMIT,
             ..all_in_use
         },
@@ -254,12 +258,12 @@ fn backpressure_begins_only_when_nothing_is_reclaimable() {
     assert_eq!(budget.next(), None, "within the hysteresis band");
     budget.report(
         1,
-        Usage {
+        MemoryUsage {
             bytes: LIMIT / 2,
             ..all_in_use
         },
     );
-    assert_eq!(budget.next(), Some(Action::Exhausted(false)));
+    assert_eq!(budget.next(), Some(Action::BackpressureEnded));
 }
 
 /// Opens a space with peers, all of whose memory is resident.
@@ -268,10 +272,10 @@ fn open_for(budget: &mut Budget<u8>, payer: u64, space: u8, bytes: usize) {
     assert_eq!(budget.next(), Some(Action::Open(space)));
     budget.report(
         space,
-        Usage {
+        MemoryUsage {
             bytes,
             resident: bytes,
-            ..Usage::default()
+            ..MemoryUsage::default()
         },
     );
 }
@@ -304,14 +308,14 @@ fn spaces_that_outgrow_the_budget_are_evicted_until_one_is_left() {
     open_for(&mut budget, 2, 2, 3 * LIMIT);
     budget.report(
         1,
-        Usage {
+        MemoryUsage {
             bytes: 2 * LIMIT,
             resident: 2 * LIMIT,
-            ..Usage::default()
+            ..MemoryUsage::default()
         },
     );
     assert_eq!(budget.next(), Some(Action::Evict(2)));
-    assert_eq!(budget.next(), Some(Action::Exhausted(true)));
+    assert_eq!(budget.next(), Some(Action::BackpressureStarted));
     assert_eq!(budget.next(), None);
 }
 

@@ -111,7 +111,8 @@ async fn run_all(seeds: Range<u64>) {
     let mut pending = 0;
     for seed in seeds {
         let counts = Box::pin(run(seed)).await;
-        (kept, pending) = (kept + counts.0, pending + counts.1);
+        kept += counts.0;
+        pending += counts.1;
     }
     assert!(kept > 0 && pending > 0, "{kept} kept, {pending} pending");
 }
