@@ -23,7 +23,7 @@ use super::{sequences, warnings};
 use crate::error::{StoreError, StoreResult, unavailable};
 use crate::metrics::PoolMetrics;
 use crate::model::RollbackDetector;
-use crate::sql::operations::recovery::COUNTERS;
+use crate::sql::operations::backup::recovery::COUNTERS;
 use crate::sql::row::Row;
 
 /// How long a caller waits for a free connection.

@@ -15,7 +15,8 @@ use crate::error::{StoreError, StoreResult, unavailable};
 use crate::model::SpaceStatus;
 use crate::reader::SpaceReader;
 use crate::sql::dialect::Sql;
-use crate::sql::operations::{quarantine, spaces};
+use crate::sql::operations::backup::quarantine;
+use crate::sql::operations::spaces::lifecycle;
 use crate::sql::row::{FromRow, Row};
 use crate::version_codec::decode_version;
 
@@ -49,7 +50,8 @@ impl PostgresReader {
 #[async_trait]
 impl SpaceReader for PostgresReader {
     async fn space_status(&mut self, space: &ContentId) -> StoreResult<Option<SpaceStatus>> {
-        let mut rows = query::fetch(&mut self.connection, spaces::STATUS.into(), &[space]).await?;
+        let mut rows =
+            query::fetch(&mut self.connection, lifecycle::STATUS.into(), &[space]).await?;
         rows.pop().map(SpaceStatus::from_row).transpose()
     }
 

@@ -7,12 +7,15 @@ use super::{SqliteBackend, list, read, transaction};
 use crate::sql::commit;
 use crate::sql::dialect::Sql;
 use crate::sql::list::{Binding, ListStatement};
-use crate::sql::operations::{
-    attachments, audit, backup, compaction, decisions, erasure, files, hosting_state, ledger,
-    mailbox, offline, passes, prune, quarantine, quota, recipients, records, references, restore,
-    reviews, scrub, scrub_schedule, search, shared_space_limit, spaces, subscriptions, tombstones,
-    versions,
+use crate::sql::operations::backup::{
+    compaction, flush, quarantine, records, restore, scrub, scrub_schedule,
 };
+use crate::sql::operations::hosting::{
+    attachments, hosting_state, ledger, mailbox, offline, passes, quota, recipients, references,
+    reviews, shared_space_limit, subscriptions,
+};
+use crate::sql::operations::operators::{audit, decisions, erasure, search};
+use crate::sql::operations::spaces::{files, lifecycle, prune, tombstones, versions};
 
 /// The plan steps of every statement in `sql`.
 async fn plan(pool: &SqlitePool, sql: impl Into<Sql>) -> Vec<String> {
@@ -89,8 +92,8 @@ async fn statements_read_only_the_requested_rows() {
     let single_text = [
         audit::FINISH,
         audit::PAGE,
-        backup::PENDING_METADATA_OF_SHARD,
-        backup::TO_FLUSH,
+        flush::PENDING_METADATA_OF_SHARD,
+        flush::TO_FLUSH,
         compaction::DROPPED_BODIES,
         compaction::REMOVED_VERSIONS,
         files::SPACES_WITH_DROPPED_FILES,
@@ -161,8 +164,8 @@ async fn statements_read_only_the_requested_rows() {
         scrub::REQUEUE,
         search::ALL_OR_ACTIVE,
         search::RELATED,
-        spaces::PAGE,
-        spaces::TO_DELETE,
+        lifecycle::PAGE,
+        lifecycle::TO_DELETE,
         subscriptions::BY_CARRY_SPACE,
         subscriptions::BY_ID,
         subscriptions::BY_ACCOUNT,
@@ -189,7 +192,7 @@ async fn statements_read_only_the_requested_rows() {
     let per_database = [
         attachments::DETACH,
         audit::DELETE_EXPIRED,
-        backup::LAG,
+        flush::LAG,
         compaction::TO_COMPACT,
         files::BEGIN_DELETING_DROPPED,
         files::FINISH_DELETING,

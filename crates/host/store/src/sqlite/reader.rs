@@ -20,7 +20,8 @@ use crate::model::SpaceStatus;
 use crate::reader::SpaceReader;
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
-use crate::sql::operations::{quarantine, spaces};
+use crate::sql::operations::backup::quarantine;
+use crate::sql::operations::spaces::lifecycle;
 use crate::sql::row::{FromRow, Row};
 use crate::version_codec::decode_version;
 
@@ -100,7 +101,7 @@ impl SqliteReader {
 #[async_trait]
 impl SpaceReader for SqliteReader {
     async fn space_status(&mut self, space: &ContentId) -> StoreResult<Option<SpaceStatus>> {
-        let mut rows = query::fetch(&self.pool, spaces::STATUS.into(), &[space]).await?;
+        let mut rows = query::fetch(&self.pool, lifecycle::STATUS.into(), &[space]).await?;
         rows.pop().map(SpaceStatus::from_row).transpose()
     }
 

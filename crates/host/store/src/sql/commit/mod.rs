@@ -22,7 +22,7 @@ use rows::Batch;
 
 use super::Store;
 use super::backend::{Fence, LockPolicy, LockedSpace, LockedSpaces, TransactionKind, WriteError};
-use super::operations::passes::queue_all;
+use super::operations::hosting::passes::queue_all;
 use super::param::column;
 use super::transaction::Transaction;
 use crate::error::{BatchError, StoreError, StoreResult};

@@ -1,0 +1,409 @@
+//! Metadata backups (08 §14.1), the flush queue and segments (05 §16.2–16.4).
+
+use std::time::Duration;
+
+use minca_record::content_id::ContentId;
+use rows::StoredVersion;
+
+use super::scrub::REFRESH_UNFLUSHED_SINCE;
+use crate::codec;
+use crate::error::{StoreError, StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::{Backup, Read, Space};
+use crate::model::{
+    BackupLag, FlushBacklog, HostedSpace, Lease, PendingMetadata, SegmentKey, SegmentRow, Shard,
+    StoreWriter,
+};
+use crate::sql::Store;
+use crate::sql::backup_writes::BackupChange;
+use crate::sql::dialect::Sql;
+use crate::sql::operations::spaces::lifecycle::select_spaces;
+use crate::sql::row::{FromRow, Row, required};
+
+/// Whether the space `s` must have a metadata backup.
+macro_rules! is_referenced {
+    () => {
+        "s.is_hosted OR s.deleting_since IS NULL AND (s.by_operator OR s.is_carry_space
+            OR (SELECT true FROM decisions WHERE suspended_space = s.id) IS NOT NULL
+            OR EXISTS (SELECT 1 FROM passes p
+                WHERE p.space = s.id AND (NOT p.is_waiting OR p.ended_at IS NOT NULL)))"
+    };
+}
+pub(super) use is_referenced;
+
+/// Selects the [`PendingMetadata`] of the spaces that match `$filter`.
+macro_rules! select_pending_metadata {
+    ($filter:literal) => {
+        select_spaces!(where $filter, is_referenced!())
+    };
+}
+
+pub(crate) const PENDING_METADATA_OF_SHARD: &str = select_pending_metadata!(
+    "s.shard = $1 AND s.backup_revision <> s.revision ORDER BY s.space LIMIT $2"
+);
+
+const PENDING_METADATA_OF_SPACE: &str =
+    select_pending_metadata!("s.id = $1 AND s.backup_revision <> s.revision");
+
+/// A former owner may just have overwritten a newer backup, so the current owner must rewrite it.
+/// SQLite has no other owner.
+const INVALIDATE_METADATA: Sql = Sql::PerDatabase {
+    postgres: "WITH outdated AS (
+            UPDATE spaces SET revision = revision + 1 WHERE id = $1 AND revision > $2
+            RETURNING shard, id
+        )
+        INSERT INTO outbox (shard, space, kind) SELECT shard, id, 0 FROM outdated",
+    sqlite: "",
+};
+
+/// Includes spaces that are only retained, because their data must survive a restore too.
+pub(crate) const TO_FLUSH: &str = "SELECT id FROM spaces
+    WHERE shard = $1 AND deleting_since IS NULL AND unflushed_since IS NOT NULL
+    ORDER BY unflushed_since, space LIMIT $2";
+
+/// Reads the first entry of three indexes in each shard, and counts up to `$2` files to fetch. The
+/// inner limits make Postgres use an index for each space's files. SQLite has only shard 0.
+pub(crate) const LAG: Sql = Sql::PerDatabase {
+    postgres: "WITH requested AS MATERIALIZED (SELECT unnest($1::integer[]) AS shard)
+        SELECT
+            greatest(extract(epoch FROM clock_timestamp() - min(flush.since)) * 1000, 0)::bigint,
+            greatest(extract(epoch FROM clock_timestamp() - min(compaction.since)) * 1000, 0)::bigint,
+            greatest(extract(epoch FROM clock_timestamp())::bigint - min(file_fetch.since), 0),
+            (SELECT count(*) FROM (
+                SELECT FROM requested
+                CROSS JOIN LATERAL (
+                    SELECT space FROM spaces
+                    WHERE shard = requested.shard AND is_hosted AND files_to_fetch_since IS NOT NULL
+                    ORDER BY files_to_fetch_since, space LIMIT $2
+                ) s
+                CROSS JOIN LATERAL (
+                    SELECT FROM files WHERE space = s.space AND stage = 0
+                    ORDER BY since, id, size LIMIT $2
+                ) file
+                LIMIT $2
+            ) counted)
+        FROM requested
+        LEFT JOIN LATERAL (
+            SELECT unflushed_since AS since FROM spaces
+            WHERE shard = requested.shard AND deleting_since IS NULL AND unflushed_since IS NOT NULL
+            ORDER BY unflushed_since, space LIMIT 1
+        ) flush ON true
+        LEFT JOIN LATERAL (
+            SELECT needs_compaction_since AS since FROM spaces
+            WHERE shard = requested.shard AND is_hosted AND needs_compaction_since IS NOT NULL
+                AND restore_priority IS NULL
+            ORDER BY needs_compaction_since, space LIMIT 1
+        ) compaction ON true
+        LEFT JOIN LATERAL (
+            SELECT files_to_fetch_since AS since FROM spaces
+            WHERE shard = requested.shard AND is_hosted AND files_to_fetch_since IS NOT NULL
+            ORDER BY files_to_fetch_since, space LIMIT 1
+        ) file_fetch ON true",
+    sqlite: "SELECT
+            coalesce(max(CAST(unixepoch('subsec') * 1000 AS INTEGER) - (
+                SELECT unflushed_since FROM spaces
+                WHERE shard = 0 AND deleting_since IS NULL AND unflushed_since IS NOT NULL
+                ORDER BY unflushed_since, space LIMIT 1
+            ), 0), 0),
+            coalesce(max(CAST(unixepoch('subsec') * 1000 AS INTEGER) - (
+                SELECT needs_compaction_since FROM spaces
+                WHERE shard = 0 AND is_hosted AND needs_compaction_since IS NOT NULL
+                    AND restore_priority IS NULL
+                ORDER BY needs_compaction_since, space LIMIT 1
+            ), 0), 0),
+            coalesce(max(unixepoch() - (
+                SELECT files_to_fetch_since FROM spaces
+                WHERE shard = 0 AND is_hosted AND files_to_fetch_since IS NOT NULL
+                ORDER BY files_to_fetch_since, space LIMIT 1
+            ), 0), 0),
+            (SELECT count(*) FROM (
+                SELECT 1 FROM spaces s INDEXED BY spaces_with_files_to_fetch
+                CROSS JOIN files f INDEXED BY files_to_fetch ON f.space = s.space AND f.stage = 0
+                WHERE s.shard = 0 AND s.is_hosted AND s.files_to_fetch_since IS NOT NULL
+                LIMIT $2
+            ) AS counted)
+        WHERE 0 IN (SELECT value FROM json_each($1))",
+};
+
+/// During a restore, versions that were read from the bucket are not part of the backlog.
+const BACKLOG: Sql = Sql::PerDatabase {
+    postgres: "SELECT v.no,
+            (SELECT version FROM flush_queue WHERE space = s.space
+                AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version DESC LIMIT 1),
+            v.stub_bytes + v.body_bytes, s.backup_revision <> s.revision
+        FROM spaces s CROSS JOIN LATERAL
+            (SELECT version FROM flush_queue WHERE space = s.space
+                AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version LIMIT 1) q
+        JOIN versions v ON v.space = s.space AND v.no = q.version
+        WHERE s.id = $1",
+    sqlite: "SELECT v.no,
+            (SELECT version FROM flush_queue WHERE space = s.space
+                AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version DESC LIMIT 1),
+            v.stub_bytes + v.body_bytes, s.backup_revision <> s.revision
+        FROM spaces s CROSS JOIN versions v ON v.no =
+            (SELECT version FROM flush_queue WHERE space = s.space
+                AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version LIMIT 1)
+        WHERE s.id = $1",
+};
+
+const DEQUEUE: Sql = Sql::PerDatabase {
+    postgres: "DELETE FROM flush_queue WHERE space = $1 AND version = ANY ($2)",
+    sqlite: "DELETE FROM flush_queue
+        WHERE space = $1 AND version IN (SELECT value FROM json_each($2))",
+};
+
+const WRITERS: &str =
+    "SELECT w.writer FROM spaces s INNER JOIN store_writers w ON w.space = s.space
+    WHERE s.id = $1 ORDER BY w.term";
+
+const SEGMENTS: &str = "SELECT g.writer, g.counter, g.name, g.bytes, g.versions
+    FROM spaces s INNER JOIN segments g ON g.space = s.space
+    WHERE s.id = $1 ORDER BY g.writer, g.counter";
+
+const SEGMENT_KEYS: &str = "SELECT g.writer, g.counter, g.name
+    FROM spaces s INNER JOIN segments g ON g.space = s.space
+    WHERE s.id = $1 ORDER BY g.writer, g.counter";
+
+/// Metadata backups, and flushing versions to segments.
+impl Store {
+    /// At most `limit` spaces whose metadata backups must be written or deleted.
+    pub fn pending_metadata_backups(
+        &self,
+        shard: Shard,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<PendingMetadata>> {
+        let op = Operation::new("pending_metadata_backups", "backup").with_kind(Read);
+        self.run(op, async move {
+            self.read_all(PENDING_METADATA_OF_SHARD, &[&shard, &limit])
+                .await
+        })
+    }
+
+    /// The space's row, if its metadata backup must be written or deleted.
+    pub fn pending_metadata_backup<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Option<PendingMetadata>> {
+        let op = Operation::new("pending_metadata_backup", "backup").with_kind(Read);
+        self.run(op, async move {
+            self.read_optional(PENDING_METADATA_OF_SPACE, &[space])
+                .await
+        })
+    }
+
+    /// Records the revision at which a space's metadata backup was written or deleted.
+    pub fn mark_metadata_backed_up<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        revision: u64,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("mark_metadata_backed_up", "backup").with_kind(Space);
+        self.run(op, async move {
+            let begun = self.begin_for_space(lease, space).await;
+            if matches!(begun, Err(StoreError::Fenced)) {
+                self.write(INVALIDATE_METADATA, &[space, &revision]).await?;
+            }
+            let (mut tx, number) = begun?;
+            let sql = "UPDATE spaces SET backup_revision = $2 WHERE space = $1";
+            tx.execute(sql, &[&number, &revision]).await?;
+            tx.commit().await
+        })
+    }
+
+    /// At most `limit` spaces with unflushed versions or bodies, oldest first.
+    pub fn spaces_to_flush(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
+        let op = Operation::new("spaces_to_flush", "backup").with_kind(Read);
+        self.run(op, async move {
+            self.read_all(TO_FLUSH, &[&shard, &limit]).await
+        })
+    }
+
+    /// The backup lag of these shards. The cost does not depend on the backlog, except that it
+    /// counts up to `max_files` files to fetch.
+    pub fn backup_lag<'a>(
+        &'a self,
+        shards: &'a [Shard],
+        max_files: usize,
+    ) -> StoreFuture<'a, BackupLag> {
+        let op = Operation::new("backup_lag", "backup").with_kind(Read);
+        self.run(op, async move {
+            let lag = self.read_optional(LAG, &[&shards, &max_files]).await?;
+            Ok(lag.unwrap_or_default())
+        })
+    }
+
+    /// Unflushed versions in commit order: at least one, and otherwise up to `max_bytes`. Some may be
+    /// [damaged](StoredVersion::is_damaged), so a flush uses [`Store::versions_to_flush`].
+    pub fn unflushed_versions<'a>(
+        &'a self,
+        space: &'a ContentId,
+        max_bytes: usize,
+    ) -> StoreFuture<'a, Vec<StoredVersion>> {
+        let op = Operation::new("unflushed_versions", "backup").with_kind(Read);
+        self.run(op, async move {
+            let numbered = self.backend.unflushed_versions(space, max_bytes).await?;
+            Ok(numbered.into_iter().map(|(_, version)| version).collect())
+        })
+    }
+
+    /// Like [`Store::unflushed_versions`], but takes damaged versions out of the flush queue, so that
+    /// they block no others. Calls `on_damage` before it does so.
+    pub fn versions_to_flush<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        max_bytes: usize,
+        on_damage: &'a (dyn Fn() + Sync),
+    ) -> StoreFuture<'a, Vec<StoredVersion>> {
+        let op = Operation::new("unflushed_versions", "backup").with_kind(Read);
+        self.run(op, async move {
+            loop {
+                let numbered = self.backend.unflushed_versions(space, max_bytes).await?;
+                // By number, because the id may be the damaged column.
+                let damaged = numbered.iter().filter(|(_, version)| version.is_damaged());
+                let damaged: Vec<i64> = damaged.map(|(no, _)| *no).collect();
+                if damaged.is_empty() {
+                    return Ok(numbered.into_iter().map(|(_, version)| version).collect());
+                }
+                on_damage();
+                let (mut tx, number) = self.begin_for_space(lease, space).await?;
+                tx.execute(DEQUEUE, &[&number, &damaged]).await?;
+                tx.execute(REFRESH_UNFLUSHED_SINCE, &[&number]).await?;
+                tx.commit().await?;
+            }
+        })
+    }
+
+    /// The extent of [`Self::unflushed_versions`], without reading them. `None` if there are none.
+    pub fn flush_backlog<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Option<FlushBacklog>> {
+        let op = Operation::new("flush_backlog", "backup").with_kind(Read);
+        self.run(
+            op,
+            async move { self.read_optional(BACKLOG, &[space]).await },
+        )
+    }
+
+    /// The space's store writer for this lease's term. After a [handover](Self::hand_over_leases), that
+    /// is the previous term's, unless one of its requests may still take effect. Otherwise a new one is
+    /// created with `new_id`.
+    pub fn store_writer<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        new_id: [u8; 16],
+    ) -> StoreFuture<'a, StoreWriter> {
+        let op = Operation::new("store_writer", "backup").with_kind(Backup);
+        self.run(op, async move {
+            let writer = self.change_backup(lease, space, BackupChange::Writer(new_id));
+            required(writer.await?)
+        })
+    }
+
+    /// The ids of the space's store writers, for all terms known to this database.
+    pub fn store_writers<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<[u8; 16]>> {
+        let op = Operation::new("store_writers", "backup").with_kind(Read);
+        self.run(op, async move { self.read_all(WRITERS, &[space]).await })
+    }
+
+    /// Records that `host/writers/…` in the bucket lists the store writer.
+    pub fn mark_writer_announced<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        writer: [u8; 16],
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("mark_writer_announced", "backup").with_kind(Backup);
+        self.run(op, async move {
+            self.change_backup(lease, space, BackupChange::Announced(writer))
+                .await
+                .map(drop)
+        })
+    }
+
+    /// Records an uploaded segment and marks its versions as flushed.
+    pub fn record_segment<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        segment: &'a SegmentRow,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("record_segment", "backup").with_kind(Backup);
+        self.run(op, async move {
+            let change = BackupChange::Flushed(segment.clone());
+            self.change_backup(lease, space, change).await.map(drop)
+        })
+    }
+
+    /// A space's recorded segments, ordered by store writer and counter.
+    pub fn segments<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<SegmentRow>> {
+        let op = Operation::new("segments", "backup").with_kind(Read);
+        self.run(op, async move { self.read_all(SEGMENTS, &[space]).await })
+    }
+
+    /// Like [`Self::segments`], but returns only the keys.
+    pub fn segment_keys<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<SegmentKey>> {
+        let op = Operation::new("segment_keys", "backup").with_kind(Read);
+        self.run(
+            op,
+            async move { self.read_all(SEGMENT_KEYS, &[space]).await },
+        )
+    }
+}
+
+impl FromRow for PendingMetadata {
+    fn from_row(row: Row) -> StoreResult<PendingMetadata> {
+        Ok(PendingMetadata {
+            is_referenced: row.get(8)?,
+            row: HostedSpace::from_row(row)?,
+        })
+    }
+}
+
+impl FromRow for BackupLag {
+    fn from_row(row: Row) -> StoreResult<BackupLag> {
+        Ok(BackupLag {
+            flush: Duration::from_millis(row.get(0)?),
+            compaction: Duration::from_millis(row.get(1)?),
+            file_fetch: Duration::from_secs(row.get(2)?),
+            files_to_fetch: row.get(3)?,
+        })
+    }
+}
+
+impl FromRow for FlushBacklog {
+    fn from_row(row: Row) -> StoreResult<FlushBacklog> {
+        Ok(FlushBacklog {
+            first: row.get(0)?,
+            last: row.get(1)?,
+            first_bytes: row.get(2)?,
+            is_metadata_pending: row.get(3)?,
+        })
+    }
+}
+
+impl FromRow for SegmentKey {
+    fn from_row(row: Row) -> StoreResult<SegmentKey> {
+        Ok(SegmentKey {
+            writer: row.get(0)?,
+            counter: row.get(1)?,
+            name: row.get(2)?,
+        })
+    }
+}
+
+impl FromRow for SegmentRow {
+    fn from_row(row: Row) -> StoreResult<SegmentRow> {
+        let ids = row.get::<&[u8]>(4)?.chunks(32).map(codec::id);
+        Ok(SegmentRow {
+            writer: row.get(0)?,
+            counter: row.get(1)?,
+            name: row.get(2)?,
+            bytes: row.get(3)?,
+            versions: ids.collect::<Result<_, _>>()?,
+        })
+    }
+}

@@ -1,0 +1,325 @@
+//! Quarantined copies: the former rows of a space that is rebuilt. The restore that replaces them also
+//! reads them, so a rebuild loses no version that is intact in the database or in the bucket.
+
+use minca_record::content_id::ContentId;
+use minca_record::hash::sha256;
+use rows::StoredVersion;
+
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::{Read, Space};
+use crate::model::{ChangeKind, Lease, QuarantineCursor, SegmentKey, SegmentRow};
+use crate::sql::Store;
+use crate::sql::dialect::Sql;
+use crate::sql::operations::cluster::outbox;
+use crate::sql::operations::hosting::hosting_state;
+use crate::sql::operations::spaces::tombstones;
+use crate::sql::param::Params;
+use crate::sql::row::Row;
+use crate::sql::transaction::Transaction;
+use crate::version_codec::decode_version;
+
+/// The length of the id prefix that determines a space's shard.
+const SHARD_PREFIX_BYTES: usize = 8;
+
+/// The quarantined versions that one query compares with the space.
+const PAGE_VERSIONS: usize = 20_000;
+
+/// One batch of versions has at most this many versions and bytes, or else one version.
+const BATCH_VERSIONS: usize = 1_000;
+const BATCH_BYTES: u64 = 4 << 20;
+
+/// Other tables refer to the space by number, so changing its id moves all of its rows at once.
+const MOVE_TO_QUARANTINE: &str = "UPDATE spaces
+    SET id = $2, quarantine_of = id, is_hosted = false, backup_revision = revision,
+        unflushed_since = NULL
+    WHERE space = $1";
+
+/// The restore must not bring these back from segments that have yet to be compacted.
+const KEEP_REMOVED: &str = "UPDATE removed_versions SET space = (SELECT space FROM spaces WHERE id = $2)
+    WHERE space = $1
+        AND (SELECT true FROM versions v WHERE v.space = $1 AND same_id(v.id, removed_versions.id)) IS NULL";
+
+const REMOVED_BEFORE_REBUILD: &str = "SELECT r.id
+    FROM spaces s INNER JOIN removed_versions r ON r.space = s.space
+    WHERE s.id = $1 AND EXISTS (SELECT 1 FROM spaces WHERE quarantine_of = $1)";
+
+/// Creates an empty space with id `$2` from row `$1`, and schedules it for restore.
+const RECREATE: Sql = Sql::PerDatabase {
+    postgres: "WITH created AS (
+            INSERT INTO spaces (id, shard, is_hosted, by_operator, is_unclaimed, is_carry_space,
+                ingest_mode, retain_until, read_key, pass_key, last_payer, revision, restore_priority,
+                scrubbed_at, scrub_started_at, scrub_cursor)
+            SELECT $2, shard, true, by_operator, is_unclaimed, is_carry_space,
+                ingest_mode, retain_until, read_key, pass_key, last_payer, revision, extract(epoch FROM now())::bigint,
+                scrubbed_at, scrub_started_at, scrub_cursor
+            FROM spaces WHERE space = $1
+            RETURNING space
+        )
+        INSERT INTO constitutions (space, constitution)
+        SELECT created.space, c.constitution FROM created CROSS JOIN constitutions c WHERE c.space = $1",
+    sqlite: "INSERT INTO spaces (id, shard, is_hosted, by_operator, is_unclaimed, is_carry_space,
+            ingest_mode, retain_until, read_key, pass_key, last_payer, revision, restore_priority,
+            scrubbed_at, scrub_started_at, scrub_cursor, constitution)
+        SELECT $2, shard, true, by_operator, is_unclaimed, is_carry_space,
+            ingest_mode, retain_until, read_key, pass_key, last_payer, revision, unixepoch(),
+            scrubbed_at, scrub_started_at, scrub_cursor, constitution
+        FROM spaces WHERE space = $1",
+};
+
+/// `$2` is the tombstone's digest. The restored space is unclaimed until a subscription references it.
+const RAISE_TO_TOMBSTONE: &str = "UPDATE spaces
+    SET revision = (SELECT t.revision FROM tombstones t WHERE t.digest = $2), is_unclaimed = true
+    WHERE space = $1 AND revision < (SELECT t.revision FROM tombstones t WHERE t.digest = $2)";
+
+const CLEAR_REFERENCES: &str = "UPDATE spaces
+    SET by_operator = false, is_unclaimed = false, is_carry_space = false, delete_at = NULL,
+        last_payer = NULL
+    WHERE space = $1";
+
+/// They identify the host's own objects, even if their markers are lost.
+const KEEP_WRITERS: &str =
+    "UPDATE store_writers SET space = (SELECT space FROM spaces WHERE id = $2)
+    WHERE space = $1";
+
+pub(crate) const DELETE_COPIES: &str = "UPDATE spaces
+    SET deleting_since = clock_timestamp(), is_deletion_confirmed = true
+    WHERE quarantine_of = $1 AND deleting_since IS NULL";
+
+const NEXT_COPY: &str = "SELECT space FROM spaces
+    WHERE quarantine_of = $1 AND deleting_since IS NULL AND space > $2 ORDER BY space LIMIT 1";
+
+/// Whether a copy counted more versions than the space has. A damaged counter may be too high, so the
+/// lower of two counts applies.
+const HAS_FEWER_VERSIONS: &str = "SELECT true FROM spaces s INNER JOIN spaces q ON q.quarantine_of = s.id
+    WHERE s.id = $1 AND q.deleting_since IS NULL
+        AND least(q.versions, (SELECT coalesce(sum(items), 0) FROM collections WHERE space = q.space))
+            > s.versions + (SELECT count(*) FROM removed_versions WHERE space = s.space)
+    LIMIT 1";
+
+/// The number and size of the versions after `$3` in the copy `$2`, and whether the space `$1` has
+/// each of them. It may have a version as a stub only if it needs no body.
+const COMPARE: &str = "SELECT q.no, q.stub_bytes + q.body_bytes, coalesce((
+        SELECT q.body IS NULL OR v.body IS NOT NULL OR v.deleted OR NOT v.retain AND coalesce(
+            (SELECT r.current <> v.no FROM records r WHERE r.space = v.space AND r.key = v.key), true)
+        FROM versions v WHERE v.space = s.space AND same_id(v.id, q.id)
+    ), false)
+    FROM spaces s CROSS JOIN (
+        SELECT no FROM versions /*sqlite INDEXED BY versions_by_item*/
+        WHERE space = $2 AND no > $3 ORDER BY no LIMIT $4
+    ) AS page INNER JOIN versions q ON q.space = $2 AND q.no = page.no
+    WHERE s.id = $1 ORDER BY q.no";
+
+macro_rules! select_versions {
+    ($numbers:literal) => {
+        concat!(
+            "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes FROM versions v
+            LEFT JOIN collections c ON c.space = v.space AND c.collection = v.collection
+            LEFT JOIN notes n ON n.space = v.space AND n.note = v.note WHERE ",
+            $numbers,
+            " ORDER BY v.no"
+        )
+    };
+}
+
+const VERSIONS: Sql = Sql::PerDatabase {
+    postgres: select_versions!("v.space = $1 AND v.no = ANY ($2)"),
+    sqlite: select_versions!("+v.space = $1 AND v.no IN (SELECT value FROM json_each($2))"),
+};
+
+/// The versions that only the quarantined copies of the space `$1` have, for an export.
+pub(crate) const UNRESTORED: &str =
+    "SELECT q.id, c.name, q.key, q.envelope, n.bytes, q.body, q.body_bytes
+    FROM spaces s INNER JOIN spaces former ON former.quarantine_of = s.id
+    INNER JOIN versions q ON q.space = former.space
+    LEFT JOIN collections c ON c.space = q.space AND c.collection = q.collection
+    LEFT JOIN notes n ON n.space = q.space AND n.note = q.note
+    WHERE s.id = $1 AND former.deleting_since IS NULL
+        AND (SELECT true FROM versions v WHERE v.space = s.space AND same_id(v.id, q.id)) IS NULL";
+
+const SEGMENT: &str = "SELECT g.writer, g.counter, g.name, g.bytes, g.versions
+    FROM spaces q INNER JOIN segments g ON g.space = q.space AND g.writer = $2 AND g.counter = $3
+    WHERE (q.id = $1 OR q.quarantine_of = $1) AND g.name = $4 LIMIT 1";
+
+/// Rebuilding a space.
+impl Store {
+    /// Sets the mark that keeps a space from being opened until it is quarantined; see [`rows::LoadSize::is_damaged`].
+    pub fn set_damaged<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("set_damaged", "maintenance").with_kind(Space);
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let sql = "UPDATE spaces SET is_damaged = true WHERE space = $1";
+            tx.execute(sql, &[&number]).await?;
+            tx.commit().await
+        })
+    }
+
+    /// Schedules a full restore of a kept space. Its current rows move to a synthetic id that is
+    /// not hosted, and stay there until a scrub finds that the restored space has them all.
+    pub fn quarantine<'a>(&'a self, lease: &'a Lease, space: &'a ContentId) -> StoreFuture<'a, ()> {
+        let op = Operation::new("quarantine", "maintenance").with_kind(Space);
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            move_to_quarantine(&mut tx, space, number).await?;
+            tx.commit().await
+        })
+    }
+
+    /// Limits the deletion of a space to its rows, if those are older than its tombstone, and schedules
+    /// a restore of the space that was hosted after that tombstone. Returns whether it did.
+    pub fn restore_after_erasure<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("restore_after_erasure", "recovery").with_kind(Space);
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let digest = tombstones::digest(space);
+            let is_erased = tx.execute(RAISE_TO_TOMBSTONE, &[&number, &digest]).await? == 1;
+            if is_erased {
+                move_to_quarantine(&mut tx, space, number).await?;
+                outbox::enqueue(&mut tx, &[*space], ChangeKind::Reset).await?;
+            }
+            tx.commit().await?;
+            Ok(is_erased)
+        })
+    }
+
+    /// The number of a space's quarantined copies that are not being deleted.
+    pub fn quarantined_copies<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
+        let op = Operation::new("quarantined_copies", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            let sql =
+                "SELECT count(*) FROM spaces WHERE quarantine_of = $1 AND deleting_since IS NULL";
+            self.read_one(sql, &[space]).await
+        })
+    }
+
+    /// The pruned versions that the restore after [`Store::quarantine`] must skip. After a rollback
+    /// there are none, because a device may have sent such a version again since.
+    pub fn removed_before_rebuild<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Vec<ContentId>> {
+        let op = Operation::new("removed_before_rebuild", "recovery").with_kind(Read);
+        self.run(op, async move {
+            self.read_all(REMOVED_BEFORE_REBUILD, &[space]).await
+        })
+    }
+
+    /// The next versions, in commit order, that a quarantined copy has and the space lacks. Damaged rows
+    /// are left out, so a batch may be empty. `None` at the end.
+    pub fn next_quarantined<'a>(
+        &'a self,
+        space: &'a ContentId,
+        cursor: &'a mut QuarantineCursor,
+    ) -> StoreFuture<'a, Option<Vec<StoredVersion>>> {
+        let op = Operation::new("next_quarantined", "recovery").with_kind(Read);
+        self.run(op, async move {
+            if cursor.pending.is_empty() && !self.compare_page(space, cursor).await? {
+                return Ok(None);
+            }
+            let mut numbers = Vec::new();
+            let mut bytes = 0;
+            while numbers.len() < BATCH_VERSIONS
+                && bytes < BATCH_BYTES
+                && let Some((number, size)) = cursor.pending.pop_front()
+            {
+                numbers.push(number);
+                bytes += size;
+            }
+            let rows: Vec<Row> = self.read_all(VERSIONS, &[&cursor.copy, &numbers]).await?;
+            let versions = rows.iter().map(|row| decode_version(space, row, 0));
+            Ok(Some(
+                versions.filter(|version| !version.is_damaged()).collect(),
+            ))
+        })
+    }
+
+    /// Queues the next page's missing versions in `cursor`. False after the last copy.
+    async fn compare_page(
+        &self,
+        space: &ContentId,
+        cursor: &mut QuarantineCursor,
+    ) -> StoreResult<bool> {
+        if cursor.after.is_none() {
+            let Some(copy) = self
+                .read_optional(NEXT_COPY, &[space, &cursor.copy])
+                .await?
+            else {
+                return Ok(false);
+            };
+            cursor.copy = copy;
+        }
+        let params: Params = &[
+            space,
+            &cursor.copy,
+            &cursor.after.unwrap_or(0),
+            &PAGE_VERSIONS,
+        ];
+        let page: Vec<Row> = self.read_all(COMPARE, params).await?;
+        let last = page.last().filter(|_| page.len() == PAGE_VERSIONS);
+        cursor.after = last.map(|row| row.get(0)).transpose()?;
+        for row in &page {
+            if !row.get::<bool>(2)? {
+                cursor
+                    .pending
+                    .push_back((row.get(0)?, row.get(1).unwrap_or(0)));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether a rebuilt space has fewer versions than one of its quarantined copies counted.
+    pub fn has_fewer_versions_than_before<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("has_fewer_versions_than_before", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            Ok(self.read_optional(HAS_FEWER_VERSIONS, &[space]).await? == Some(true))
+        })
+    }
+
+    /// A segment's row in the space or in one of its quarantined copies.
+    pub fn segment_row<'a>(
+        &'a self,
+        space: &'a ContentId,
+        key: &'a SegmentKey,
+    ) -> StoreFuture<'a, Option<SegmentRow>> {
+        let op = Operation::new("segment_row", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            self.read_optional(SEGMENT, &[space, &key.writer, &key.counter, &key.name])
+                .await
+        })
+    }
+}
+
+async fn move_to_quarantine(
+    tx: &mut Transaction<'_>,
+    space: &ContentId,
+    number: i64,
+) -> StoreResult<()> {
+    let copy = quarantine_id(space, number);
+    tx.execute(MOVE_TO_QUARANTINE, &[&number, &copy]).await?;
+    tx.execute(RECREATE, &[&number, space]).await?;
+    tx.execute(KEEP_REMOVED, &[&number, space]).await?;
+    tx.execute(KEEP_WRITERS, &[&number, space]).await?;
+    tx.execute(CLEAR_REFERENCES, &[&number]).await?;
+    // The space may have lost its last reference just before.
+    hosting_state::recompute_locked(tx, &[*space]).await
+}
+
+/// The synthetic id of a quarantined row. It is in the space's shard and is not the hash of any
+/// constitution.
+fn quarantine_id(space: &ContentId, number: i64) -> ContentId {
+    let input = [&space.digest()[..], &number.to_be_bytes(), b"quarantine"].concat();
+    let mut digest = sha256(&input);
+    digest[..SHARD_PREFIX_BYTES].copy_from_slice(&space.digest()[..SHARD_PREFIX_BYTES]);
+    ContentId::from_digest(digest)
+}

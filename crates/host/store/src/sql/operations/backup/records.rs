@@ -1,0 +1,213 @@
+//! What all kinds of host record share: pending backups, tombstones and the result of their scrub.
+//!
+//! A transaction that changes a record calls [`queue_backup`] or [`queue_deletion`].
+
+use minca_record::content_id::ContentId;
+use minca_record::hash::sha256;
+
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::model::{PendingBackup, RecordKey, RecordKind, RecordScrub};
+use crate::sql::Store;
+use crate::sql::param::{Params, id_cursor};
+use crate::sql::row::Row;
+use crate::sql::transaction::Transaction;
+
+const SCRUB_PROPERTY: &str = "record_scrub";
+
+/// If a backup is already pending, the bucket still has the revision that is recorded there.
+const QUEUE: &str = "INSERT INTO pending_backups (key, revision, backup_revision, is_deletion)
+    VALUES ($1, $2, $3, $4)
+    ON CONFLICT (key) DO UPDATE SET revision = excluded.revision, is_deletion = excluded.is_deletion,
+        backup_revision = CASE WHEN excluded.backup_revision IS NOT NULL
+            THEN pending_backups.backup_revision END";
+
+pub(crate) const PENDING: &str = "SELECT key, revision, is_deletion FROM pending_backups
+    WHERE key > $1 AND ($3 OR NOT is_deletion) ORDER BY key LIMIT $2";
+
+const FINISH: &str =
+    "DELETE FROM pending_backups WHERE key = $1 AND revision = $2 AND is_deletion = $3";
+
+const ADVANCE: &str = "UPDATE pending_backups SET backup_revision = $2
+    WHERE key = $1 AND NOT is_deletion AND coalesce(backup_revision, -1) < $2";
+
+const TOMBSTONE: &str = "SELECT revision FROM tombstones WHERE digest = $1";
+
+const LEAVE_TOMBSTONE: &str = "INSERT INTO tombstones (digest, revision, deleted_at) VALUES ($1, $2, $3)
+    ON CONFLICT (digest) DO UPDATE SET revision = excluded.revision, deleted_at = excluded.deleted_at";
+
+pub(crate) const LEDGER_ENTRY_IDS: &str = "SELECT id || '/' || name FROM ledger_entries
+    WHERE (id, name) > ($1, $2) ORDER BY id, name LIMIT $3";
+
+/// The backups of host records.
+impl Store {
+    /// At most `limit` pending backups after `after`, ordered by the text of their keys. Deletions are
+    /// included only if `with_deletions` is set.
+    pub fn pending_backups<'a>(
+        &'a self,
+        after: Option<&'a RecordKey>,
+        limit: usize,
+        with_deletions: bool,
+    ) -> StoreFuture<'a, Vec<PendingBackup>> {
+        self.run(operation("pending_backups"), async move {
+            let after = after.map(ToString::to_string).unwrap_or_default();
+            let params: Params = &[&after, &limit, &with_deletions];
+            parse_pending(self.read_all(PENDING, params).await?)
+        })
+    }
+
+    /// The pending backup of one record, if there is one.
+    pub fn pending_backup<'a>(
+        &'a self,
+        key: &'a RecordKey,
+    ) -> StoreFuture<'a, Option<PendingBackup>> {
+        self.run(operation("pending_backup"), async move {
+            let sql = "SELECT key, revision, is_deletion FROM pending_backups WHERE key = $1";
+            Ok(parse_pending(self.read_all(sql, &[&key.to_string()]).await?)?.pop())
+        })
+    }
+
+    /// Records that the bucket has a record's `revision`, or its tombstone if `is_deletion` is set.
+    /// Any other change of the record stays pending.
+    pub fn mark_backed_up<'a>(
+        &'a self,
+        key: &'a RecordKey,
+        revision: u64,
+        is_deletion: bool,
+    ) -> StoreFuture<'a, ()> {
+        self.run(operation("mark_backed_up"), async move {
+            let mut tx = self.begin_hosting().await?;
+            let key = key.to_string();
+            if tx.execute(FINISH, &[&key, &revision, &is_deletion]).await? == 0 && !is_deletion {
+                tx.execute(ADVANCE, &[&key, &revision]).await?;
+            }
+            tx.commit().await
+        })
+    }
+
+    /// The revision at which this host last deleted a record. The record may exist again, at a higher
+    /// revision.
+    pub fn deleted_revision<'a>(&'a self, key: &'a RecordKey) -> StoreFuture<'a, Option<u64>> {
+        self.run(operation("deleted_revision"), async move {
+            self.read_optional(TOMBSTONE, &[&digest(key)]).await
+        })
+    }
+
+    /// The ids of at most `limit` records of one kind that follow the id `after`. No record is
+    /// decoded, so a damaged row cannot fail the page.
+    pub fn record_ids<'a>(
+        &'a self,
+        kind: RecordKind,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<String>> {
+        self.run(operation("record_ids"), async move {
+            let after = after.unwrap_or_default();
+            match kind {
+                RecordKind::LedgerEntry => {
+                    let (id, name) = after.split_once('/').unwrap_or((after, ""));
+                    let params: Params = &[&id.to_owned(), &name.to_owned(), &limit];
+                    self.read_all(LEDGER_ENTRY_IDS, params).await
+                }
+                RecordKind::Subscription => {
+                    let sql = "SELECT id FROM subscriptions WHERE id > $1 ORDER BY id LIMIT $2";
+                    self.read_all(sql, &[&after.to_owned(), &limit]).await
+                }
+                RecordKind::AuditEntry => {
+                    let sql =
+                        "SELECT number FROM audit_log WHERE number > $1 ORDER BY number LIMIT $2";
+                    let after = after.parse::<u64>().unwrap_or(0);
+                    let numbers: Vec<u64> = self.read_all(sql, &[&after, &limit]).await?;
+                    Ok(numbers.iter().map(ToString::to_string).collect())
+                }
+                RecordKind::Recipient | RecordKind::Decision => {
+                    let sql = match kind {
+                        RecordKind::Decision => {
+                            "SELECT id FROM decisions WHERE id > $1 ORDER BY id LIMIT $2"
+                        }
+                        _ => "SELECT id FROM recipients WHERE id > $1 ORDER BY id LIMIT $2",
+                    };
+                    let after = ContentId::parse(after).ok();
+                    let after = id_cursor(after.as_ref());
+                    let ids: Vec<ContentId> = self.read_all(sql, &[&after, &limit]).await?;
+                    Ok(ids.iter().map(ToString::to_string).collect())
+                }
+            }
+        })
+    }
+
+    /// The result of the last finished scrub of the host records, if there was one.
+    pub async fn record_scrub(&self) -> StoreResult<Option<RecordScrub>> {
+        let text = self.host_property(SCRUB_PROPERTY).await?;
+        let numbers = text.and_then(|text| serde_json::from_str::<[u64; 3]>(&text).ok());
+        Ok(numbers.map(|[started_at, repaired, damaged]| RecordScrub {
+            started_at,
+            repaired,
+            damaged,
+        }))
+    }
+
+    /// Replaces the result that [`Store::record_scrub`] returns.
+    pub async fn set_record_scrub(&self, scrub: RecordScrub) -> StoreResult<()> {
+        let text = format!(
+            "[{},{},{}]",
+            scrub.started_at, scrub.repaired, scrub.damaged
+        );
+        self.set_host_property(SCRUB_PROPERTY, Some(&text)).await
+    }
+}
+
+/// Queues the backup of a record's new `revision`. `replaces` is `None` for a new record.
+pub(in crate::sql) async fn queue_backup(
+    tx: &mut Transaction<'_>,
+    key: &RecordKey,
+    revision: u64,
+    replaces: Option<u64>,
+) -> StoreResult<()> {
+    let params: Params = &[&key.to_string(), &revision, &replaces, &false];
+    tx.execute(QUEUE, params).await.map(drop)
+}
+
+/// Leaves a tombstone for a record that was deleted at `revision`, and queues its backup's deletion.
+pub(in crate::sql) async fn queue_deletion(
+    tx: &mut Transaction<'_>,
+    key: &RecordKey,
+    revision: u64,
+) -> StoreResult<()> {
+    let now = tx.now().await?;
+    tx.execute(LEAVE_TOMBSTONE, &[&digest(key), &revision, &now])
+        .await?;
+    let params: Params = &[&key.to_string(), &revision, &None::<u64>, &true];
+    tx.execute(QUEUE, params).await.map(drop)
+}
+
+/// [`Store::deleted_revision`] within a transaction.
+pub(in crate::sql) async fn deleted_revision(
+    tx: &mut Transaction<'_>,
+    key: &RecordKey,
+) -> StoreResult<Option<u64>> {
+    tx.fetch_optional(TOMBSTONE, &[&digest(key)]).await
+}
+
+pub(in crate::sql) fn digest(key: &RecordKey) -> [u8; 32] {
+    sha256(key.to_string().as_bytes())
+}
+
+/// Skips the kinds that only a newer release knows.
+fn parse_pending(rows: Vec<Row>) -> StoreResult<Vec<PendingBackup>> {
+    let mut pending = Vec::new();
+    for row in rows {
+        if let Some(key) = RecordKey::parse(&row.get::<String>(0)?) {
+            pending.push(PendingBackup {
+                key,
+                revision: row.get(1)?,
+                is_deletion: row.get(2)?,
+            });
+        }
+    }
+    Ok(pending)
+}
+
+fn operation(name: &'static str) -> Operation {
+    Operation::new(name, "subscriptions")
+}

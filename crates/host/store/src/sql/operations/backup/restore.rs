@@ -1,0 +1,196 @@
+//! Spaces that must be restored from the bucket.
+
+use minca_hosting::pass::pass_key;
+use minca_record::content_id::ContentId;
+
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::{Backup, Read, Space};
+use crate::model::{BackedUpSpace, Lease, Shard};
+use crate::sql::Store;
+use crate::sql::backend::TransactionKind;
+use crate::sql::dialect::Sql;
+use crate::sql::operations::hosting::hosting_state;
+use crate::sql::operations::spaces::tombstones;
+use crate::sql::param::{Params, Repeated, column};
+use crate::sql::transaction::Transaction;
+
+/// Inserts the rows of unknown spaces, and with `$2` also schedules kept ones. Affects one row
+/// per scheduled space.
+const SCHEDULE: Sql = Sql::PerDatabase {
+    postgres: "WITH written AS (
+            INSERT INTO spaces AS s (id, shard, is_hosted, by_operator, is_unclaimed, pass_key,
+                read_key, revision, backup_revision, restore_priority)
+            SELECT id, $1, true, by_operator, NOT by_operator, pass_key,
+                read_key, revision, revision, restore_priority
+            FROM unnest($3::bytea[], $4::boolean[], $5::text[], $6::text[], $7::bigint[], $8::bigint[])
+                AS backup (id, by_operator, pass_key, read_key, revision, restore_priority)
+            ORDER BY id
+            ON CONFLICT (id) DO UPDATE SET restore_priority = excluded.restore_priority
+            WHERE $2 AND s.is_kept
+            RETURNING s.space, s.id
+        ), inserted AS (
+            INSERT INTO constitutions (space, constitution)
+            SELECT written.space, backup.constitution
+            FROM unnest($3::bytea[], $9::bytea[]) AS backup (id, constitution) JOIN written USING (id)
+            ON CONFLICT (space) DO NOTHING
+        )
+        SELECT FROM written",
+    sqlite: "INSERT INTO spaces (id, shard, is_hosted, by_operator, is_unclaimed, pass_key,
+            read_key, revision, backup_revision, restore_priority, constitution)
+        VALUES ($3, $1, true, $4, NOT $4, $5, $6, $7, $7, $8, $9)
+        ON CONFLICT (id) DO UPDATE SET restore_priority = excluded.restore_priority
+        WHERE $2 AND is_kept",
+};
+
+const RESET_IN_BUCKET: Sql = Sql::PerDatabase {
+    postgres: "UPDATE flush_queue q SET in_bucket = false
+        FROM unnest($1::bytea[]) AS requested (id) JOIN spaces s USING (id)
+        WHERE q.space = s.space AND q.in_bucket",
+    sqlite: "UPDATE flush_queue SET in_bucket = false
+        WHERE in_bucket AND space = (SELECT space FROM spaces WHERE id = $1)",
+};
+
+pub(crate) const TO_RESTORE: &str = "SELECT id FROM spaces
+    WHERE shard = $1 AND is_kept AND restore_priority IS NOT NULL
+    ORDER BY restore_priority DESC, space DESC LIMIT $2";
+
+pub(crate) const RECORD_DROPPED_BODIES: &str = "WITH selected AS MATERIALIZED (
+        SELECT v.space, v.no FROM unnest($1::bigint[], $2::bytea[]) AS requested (space, id)
+        INNER JOIN versions v ON v.space = requested.space AND same_id(v.id, requested.id)
+    )
+    INSERT INTO dropped_bodies (space, version, since)
+    SELECT space, no, clock_timestamp() FROM selected WHERE true
+    ON CONFLICT (space, version) DO NOTHING";
+
+/// Queues a compaction, to clean up after earlier terms. The contents of restored files are still
+/// unverified, so their space's last scrub is backdated by a week, which makes the next one due.
+const MARK_RESTORED: &str = "UPDATE spaces SET restore_priority = NULL, needs_listing = true,
+        skipped_scrubs = NULL, needs_compaction_since = clock_timestamp(),
+        restored_at = extract(epoch FROM now())::bigint, restored_versions = versions,
+        unrestorable_segments = $2,
+        unflushed_since = (SELECT since FROM flush_queue WHERE space = $1 ORDER BY version LIMIT 1),
+        scrubbed_at = CASE WHEN file_bytes > 0
+            THEN least(scrubbed_at, extract(epoch FROM now())::bigint - 604800) ELSE scrubbed_at END
+    WHERE space = $1";
+
+/// Restoring spaces from the bucket.
+impl Store {
+    /// Whether a space is scheduled for restore, so that its rows may be incomplete.
+    pub fn needs_restore<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
+        let op = Operation::new("needs_restore", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            let sql = "SELECT restore_priority IS NOT NULL FROM spaces WHERE id = $1";
+            Ok(self.read_optional(sql, &[space]).await? == Some(true))
+        })
+    }
+
+    /// Hosts spaces of the lease's shard that were found in the bucket, and schedules them for
+    /// restore, atomically. Until a space is restored, versions read from the bucket
+    /// ([`in_bucket`](rows::Batch::in_bucket)) are not flushed. A space that already has a
+    /// row is left unchanged, unless it is kept and `include_known` is set. Returns the number
+    /// of spaces scheduled.
+    pub fn schedule_restores<'a>(
+        &'a self,
+        lease: &'a Lease,
+        spaces: &'a [BackedUpSpace],
+        include_known: bool,
+    ) -> StoreFuture<'a, u64> {
+        let op = Operation::new("schedule_restores", "recovery").with_kind(Space);
+        self.run(op, async move {
+            let ids = column(spaces, |backup| backup.space.space);
+            let kind = TransactionKind::ChangeReferences;
+            let mut tx = self.begin_fenced(kind, lease, &ids).await?;
+            let params: Params = &[
+                &lease.shard,
+                &include_known,
+                &ids,
+                &column(spaces, |backup| backup.by_operator),
+                &column(&ids, pass_key),
+                &column(spaces, |backup| backup.space.read_key),
+                &column(spaces, |backup| backup.revision),
+                &column(spaces, |backup| backup.last_written_at),
+                &column(spaces, |backup| &backup.space.constitution),
+            ];
+            let scheduled = tx.execute_batch(SCHEDULE, params).await?;
+            tombstones::continue_revisions(&mut tx, &ids).await?;
+            if include_known {
+                reset_in_bucket(&mut tx, &ids).await?;
+            }
+            // Some of the spaces may already be referenced or suspended.
+            hosting_state::recompute_locked(&mut tx, &ids).await?;
+            tx.commit().await?;
+            Ok(scheduled)
+        })
+    }
+
+    /// Schedules a kept space for restore over its existing rows. None of its data is deleted until
+    /// the restore has finished.
+    pub fn schedule_restore<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("schedule_restore", "recovery").with_kind(Space);
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let sql = "UPDATE spaces SET restore_priority = 0 WHERE space = $1 AND is_kept";
+            tx.execute(sql, &[&number]).await?;
+            reset_in_bucket(&mut tx, &[*space]).await?;
+            tx.commit().await
+        })
+    }
+
+    /// At most `limit` spaces that need a restore, most recently written first.
+    pub fn spaces_to_restore(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
+        let op = Operation::new("spaces_to_restore", "recovery").with_kind(Read);
+        self.run(op, async move {
+            self.read_all(TO_RESTORE, &[&shard, &limit]).await
+        })
+    }
+
+    /// Records versions whose dropped bodies a segment still contains. Call it before recording
+    /// that segment, so that compaction rewrites it.
+    pub fn record_dropped_bodies<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        versions: &'a [ContentId],
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("record_dropped_bodies", "recovery").with_kind(Backup);
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let params: Params = &[&Repeated::new(number, versions), &versions];
+            tx.execute(RECORD_DROPPED_BODIES, params).await?;
+            tx.commit().await
+        })
+    }
+
+    /// Records that a restore is complete. Restored versions that are in no recorded segment now
+    /// need a flush. `unrestorable` has the names of the segments that were read, but whose versions
+    /// could not all be stored.
+    pub fn mark_restored<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        unrestorable: &'a [String],
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("mark_restored", "recovery").with_kind(Space);
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            tx.execute(MARK_RESTORED, &[&number, &unrestorable.join(" ")])
+                .await?;
+            tx.commit().await
+        })
+    }
+}
+
+/// Clears the `in_bucket` flags before another restore: the segments that an earlier restore read
+/// may be gone by now.
+pub(in crate::sql) async fn reset_in_bucket(
+    tx: &mut Transaction<'_>,
+    spaces: &[ContentId],
+) -> StoreResult<()> {
+    tx.execute_batch(RESET_IN_BUCKET, &[&spaces]).await?;
+    Ok(())
+}

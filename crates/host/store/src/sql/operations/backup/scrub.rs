@@ -1,0 +1,369 @@
+//! The paged reads of a scrub, and the repairs that change rows in place.
+
+use minca_record::content_id::ContentId;
+use minca_record::files::FileId;
+use minca_sync::item::Item;
+use minca_sync::shallow::Sums;
+
+use super::flush::is_referenced;
+use crate::codec;
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::{Backup, Read, Space};
+use crate::model::{
+    ChangeKind, CollectionRow, KeptSpace, Lease, NewSpace, ScrubSchedule, SegmentRow, SpaceCounters,
+};
+use crate::sql::Store;
+use crate::sql::dialect::Sql;
+use crate::sql::operations::cluster::outbox;
+use crate::sql::operations::spaces::versions::lacks_sampled_rows;
+use crate::sql::param::{Params, Repeated, id_cursor};
+use crate::sql::row::{FromRow, Row};
+
+pub(crate) const KEPT_SPACE: &str = concat!(
+    "SELECT (SELECT constitution FROM spaces own JOIN constitutions USING (space) WHERE own.space = s.space),
+        read_key, revision, backup_revision, by_operator, ",
+    is_referenced!(),
+    ", restore_priority IS NOT NULL, is_damaged, bytes + file_bytes, file_refs,
+        CASE WHEN restored_versions = versions THEN unrestorable_segments END,
+        scrubbed_at, scrub_started_at, scrub_cursor
+    FROM spaces s WHERE s.id = $1 AND s.is_kept"
+);
+
+pub(crate) const KEPT_SPACES: &str =
+    "SELECT id FROM spaces WHERE id > $1 AND is_kept ORDER BY id LIMIT $2";
+
+/// One row with the space's counters, and one per unflushed version.
+pub(crate) const COUNTERS: &str =
+    "SELECT bytes, versions, NULL FROM spaces WHERE id = $1 AND is_hosted
+    UNION ALL
+    SELECT NULL, NULL, v.id FROM spaces s
+    INNER JOIN flush_queue q ON q.space = s.space
+    INNER JOIN versions v ON v.space = q.space AND v.no = q.version
+    WHERE s.id = $1 AND s.is_hosted";
+
+/// Counts in one snapshot, so concurrent commits cause no difference. A version whose item cannot be
+/// decoded counts as missing. The bytes of a large space are not summed, because no index has them.
+const LACKS_ROWS: &str = concat!(
+    "SELECT ",
+    lacks_sampled_rows!(),
+    " OR target.versions <> (SELECT count(*) FROM versions
+            WHERE space = target.space AND length(id) = 32 AND timestamp >= 0)
+        OR CASE WHEN target.versions > 100000 THEN false ELSE target.bytes <> (
+            SELECT coalesce(sum(stub_bytes + body_bytes), 0) FROM versions WHERE space = target.space
+        ) END
+        OR target.file_refs <> (SELECT count(*) FROM file_refs WHERE space = target.space)
+        OR target.file_refs <> (SELECT coalesce(sum(ref_count), 0) FROM files WHERE space = target.space)
+        OR target.last_collection < (SELECT max(collection) FROM collections WHERE space = target.space)
+        OR target.last_account < (SELECT max(account) FROM accounts WHERE space = target.space)
+        OR target.last_note < (SELECT max(note) FROM notes WHERE space = target.space)
+        OR (SELECT true FROM files WHERE space = target.space AND ref_count > 0 AND (stage = 3
+            OR (stage = 2 AND is_complete) OR (stage = 4 AND target.files_to_delete_since IS NULL)) LIMIT 1
+        ) IS NOT NULL
+        OR (NOT target.is_hosted AND (SELECT true FROM decisions WHERE suspended_space = target.id) IS NULL AND (
+            target.by_operator
+            OR (SELECT NOT is_paused FROM carry_spaces WHERE carry_space = target.id)
+            OR (SELECT true FROM passes p INNER JOIN carry_spaces c ON c.carry_space = p.carry_space
+                WHERE p.space = target.id AND p.is_waiting = false AND NOT c.is_paused LIMIT 1)
+        ))
+    FROM spaces target WHERE target.id = $1 AND target.is_kept"
+);
+
+pub(crate) const NEXT_COLLECTION: &str =
+    "SELECT collection, name, items, sum, shallow FROM collections
+    WHERE space = (SELECT space FROM spaces WHERE id = $1) AND collection >= $2
+    ORDER BY collection LIMIT 1";
+
+pub(crate) const RUN_PAGE: &str = "SELECT first, items, sum, shallow FROM runs
+    WHERE space = (SELECT space FROM spaces WHERE id = $1) AND collection = $2 AND first >= $3
+    ORDER BY first LIMIT $4";
+
+/// Postgres indexes only the first bytes of an id.
+pub(crate) const VERSION_IDS: Sql = Sql::PerDatabase {
+    postgres: "SELECT id FROM versions WHERE space = (SELECT space FROM spaces WHERE id = $1)
+            AND substr(id, 1, 7) >= substr($2, 1, 7) AND id > $2
+        ORDER BY substr(id, 1, 7), id LIMIT $3",
+    sqlite:
+        "SELECT id FROM versions WHERE space = (SELECT space FROM spaces WHERE id = $1) AND id > $2
+        ORDER BY id LIMIT $3",
+};
+
+pub(crate) const UNFLUSHED_AMONG: &str = "WITH ids AS MATERIALIZED (
+        SELECT s.space, requested.id
+        FROM spaces s CROSS JOIN unnest($2::bytea[]) AS requested (id) WHERE s.id = $1
+    )
+    SELECT v.id FROM ids INNER JOIN versions v ON v.space = ids.space AND same_id(v.id, ids.id)
+    INNER JOIN flush_queue q ON q.space = v.space AND q.version = v.no";
+
+const NEXT_SEGMENT: &str = "SELECT writer, counter, name, bytes, versions FROM segments
+    WHERE space = (SELECT space FROM spaces WHERE id = $1) AND (writer, counter) >= ($2, $3)
+    ORDER BY writer, counter LIMIT 1";
+
+/// The constitutions that subscriptions have supplied for a space.
+const CONSTITUTION_COPIES: &str = "SELECT constitution FROM carry_spaces WHERE carry_space = $1
+    UNION SELECT constitution FROM passes WHERE space = $1";
+
+pub(in crate::sql) const SET_CONSTITUTION: Sql = Sql::PerDatabase {
+    postgres:
+        "INSERT INTO constitutions (space, constitution) SELECT space, $2 FROM spaces WHERE id = $1
+        ON CONFLICT (space) DO UPDATE SET constitution = $2 WHERE constitutions.constitution <> $2",
+    sqlite: "UPDATE spaces SET constitution = $2 WHERE id = $1 AND constitution <> $2",
+};
+
+pub(crate) const REQUEUE: &str = "WITH selected AS MATERIALIZED (
+        SELECT v.space, v.no FROM unnest($1::bigint[], $2::bytea[]) AS requested (space, id)
+        INNER JOIN versions v ON v.space = requested.space AND same_id(v.id, requested.id)
+    )
+    INSERT INTO flush_queue (space, version, since)
+    SELECT space, no, clock_timestamp() FROM selected WHERE true
+    ON CONFLICT (space, version) DO NOTHING";
+
+pub(super) const REFRESH_UNFLUSHED_SINCE: &str = "UPDATE spaces
+    SET unflushed_since = (SELECT since FROM flush_queue WHERE space = $1 ORDER BY version LIMIT 1)
+    WHERE space = $1";
+
+/// Verifying spaces against the bucket, and repairing them.
+impl Store {
+    /// The row of a hosted, suspended or retained space. `None` if it is unknown or being deleted.
+    pub fn kept_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<KeptSpace>> {
+        let op = Operation::new("kept_space", "maintenance").with_kind(Read);
+        self.run(
+            op,
+            async move { self.read_optional(KEPT_SPACE, &[space]).await },
+        )
+    }
+
+    /// At most `limit` kept spaces with ids after `after`, ordered by digest.
+    pub fn kept_spaces(
+        &self,
+        after: Option<ContentId>,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<ContentId>> {
+        let op = Operation::new("kept_spaces", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            self.read_all(KEPT_SPACES, &[&id_cursor(after.as_ref()), &limit])
+                .await
+        })
+    }
+
+    /// A space's counters and unflushed versions, or `None` if the space is not hosted.
+    pub fn space_counters<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Option<SpaceCounters>> {
+        let op = Operation::new("space_counters", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            let rows: Vec<Row> = self.read_all(COUNTERS, &[space]).await?;
+            let mut counters = SpaceCounters::default();
+            for row in &rows {
+                match row.get(2)? {
+                    Some(version) => counters.unflushed.push(version),
+                    None => (counters.bytes, counters.versions) = (row.get(0)?, row.get(1)?),
+                }
+            }
+            Ok((!rows.is_empty()).then_some(counters))
+        })
+    }
+
+    /// Whether a kept space has rows that contradict its counters, its references or each other.
+    /// The cost grows with the number of its versions.
+    pub fn lacks_rows<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
+        let op = Operation::new("lacks_rows", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            Ok(self.read_optional(LACKS_ROWS, &[space]).await? == Some(Some(true)))
+        })
+    }
+
+    /// Whether the reference counts of a space's files add up to its references. If not, a file that
+    /// looks unreferenced may be in use.
+    pub fn has_consistent_file_counts<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
+        let op = Operation::new("has_consistent_file_counts", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            let sql = "SELECT s.file_refs = (SELECT coalesce(sum(ref_count), 0) FROM files WHERE space = s.space)
+                FROM spaces s WHERE s.id = $1 AND s.is_kept";
+            Ok(self.read_optional(sql, &[space]).await?.unwrap_or(true))
+        })
+    }
+
+    /// The first collection whose number is at least `number`.
+    pub fn next_collection<'a>(
+        &'a self,
+        space: &'a ContentId,
+        number: i64,
+    ) -> StoreFuture<'a, Option<CollectionRow>> {
+        let op = Operation::new("next_collection", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            self.read_optional(NEXT_COLLECTION, &[space, &number]).await
+        })
+    }
+
+    /// The first item and the sums of at most `limit` runs of a collection, beginning at `from`.
+    pub fn run_page<'a>(
+        &'a self,
+        space: &'a ContentId,
+        collection: i64,
+        from: Option<Item>,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<(Item, Sums)>> {
+        let op = Operation::new("run_page", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            let from = from.map_or(Vec::new(), |item| codec::item_key(&item).to_vec());
+            let rows: Vec<Row> = self
+                .read_all(RUN_PAGE, &[space, &collection, &from, &limit])
+                .await?;
+            let decode = |row: &Row| Ok((codec::decode_item_key(row.get(0)?)?, row.sums(1)?));
+            rows.iter().map(decode).collect()
+        })
+    }
+
+    /// At most `limit` ids of a space's versions after `after`, ordered by digest.
+    pub fn version_ids<'a>(
+        &'a self,
+        space: &'a ContentId,
+        after: Option<ContentId>,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<ContentId>> {
+        let op = Operation::new("version_ids", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            self.read_all(VERSION_IDS, &[space, &id_cursor(after.as_ref()), &limit])
+                .await
+        })
+    }
+
+    /// Those of `versions` that are queued for a flush.
+    pub fn unflushed_among<'a>(
+        &'a self,
+        space: &'a ContentId,
+        versions: &'a [ContentId],
+    ) -> StoreFuture<'a, Vec<ContentId>> {
+        let op = Operation::new("unflushed_among", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            self.read_all(UNFLUSHED_AMONG, &[space, &versions]).await
+        })
+    }
+
+    /// The first recorded segment whose store writer and counter are at least these.
+    pub fn next_segment<'a>(
+        &'a self,
+        space: &'a ContentId,
+        (writer, counter): ([u8; 16], u64),
+    ) -> StoreFuture<'a, Option<SegmentRow>> {
+        let op = Operation::new("next_segment", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            (self.read_optional(NEXT_SEGMENT, &[space, &writer, &counter])).await
+        })
+    }
+
+    /// Whether the space has a row for this file, in any stage.
+    pub fn knows_file<'a>(&'a self, space: &'a ContentId, id: &'a FileId) -> StoreFuture<'a, bool> {
+        let op = Operation::new("knows_file", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            let sql = "SELECT true FROM files
+                WHERE space = (SELECT space FROM spaces WHERE id = $1) AND id = $2 LIMIT 1";
+            Ok(self.read_optional(sql, &[space, id]).await? == Some(true))
+        })
+    }
+
+    /// Queues a space for compaction, which lists the bucket and deletes redundant segments.
+    pub fn request_compaction<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("request_compaction", "maintenance").with_kind(Space);
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let sql = "UPDATE spaces SET needs_listing = true,
+                    needs_compaction_since = coalesce(needs_compaction_since, clock_timestamp())
+                WHERE space = $1";
+            tx.execute(sql, &[&number]).await?;
+            tx.commit().await
+        })
+    }
+
+    /// The constitutions of a space that its passes and its attachment as a carry space contain.
+    pub fn constitution_copies<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Vec<Vec<u8>>> {
+        let op = Operation::new("constitution_copies", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            let copies: Vec<Option<Vec<u8>>> = self.read_all(CONSTITUTION_COPIES, &[space]).await?;
+            Ok(copies.into_iter().flatten().collect())
+        })
+    }
+
+    /// Replaces a space's damaged constitution, which the caller must have verified against the id. Also
+    /// replaces its read key, if the space is still at `revision`.
+    pub fn restore_metadata<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a NewSpace,
+        revision: u64,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("restore_metadata", "maintenance").with_kind(Space);
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, &space.space).await?;
+            tx.execute(SET_CONSTITUTION, &[&space.space, &space.constitution])
+                .await?;
+            let sql = "UPDATE spaces SET read_key = $2 WHERE space = $1 AND revision = $3";
+            let params: Params = &[&number, &space.read_key, &revision];
+            tx.execute(sql, params).await?;
+            outbox::enqueue(&mut tx, &[space.space], ChangeKind::ReadKey).await?;
+            tx.commit().await
+        })
+    }
+
+    /// Queues versions for another flush because no segment in the bucket contains them.
+    pub fn requeue_for_flush<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        versions: &'a [ContentId],
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("requeue_for_flush", "maintenance").with_kind(Backup);
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            tx.execute(REQUEUE, &[&Repeated::new(number, versions), &versions])
+                .await?;
+            tx.execute(REFRESH_UNFLUSHED_SINCE, &[&number]).await?;
+            tx.commit().await
+        })
+    }
+}
+
+impl FromRow for KeptSpace {
+    fn from_row(row: Row) -> StoreResult<KeptSpace> {
+        let split = |names: &str| names.split_whitespace().map(str::to_owned).collect();
+        // A negative counter is damage, which the scrub must get far enough to find.
+        let counter = |index| row.get::<i64>(index).map(i64::unsigned_abs);
+        Ok(KeptSpace {
+            constitution: row.get::<Option<_>>(0)?.unwrap_or_default(),
+            read_key: row.get(1).unwrap_or(Some(String::new())),
+            revision: row.get(2)?,
+            backup_revision: row.get(3)?,
+            by_operator: row.get(4)?,
+            is_referenced: row.get(5)?,
+            needs_restore: row.get(6)?,
+            is_damaged: row.get(7)?,
+            bytes: counter(8)?,
+            file_refs: counter(9)?,
+            unrestorable_segments: row.get::<Option<&str>>(10)?.map(split),
+            schedule: ScrubSchedule {
+                scrubbed_at: row.get(11)?,
+                started_at: row.get(12)?,
+                cursor: row.get(13)?,
+            },
+        })
+    }
+}
+
+impl FromRow for CollectionRow {
+    fn from_row(row: Row) -> StoreResult<CollectionRow> {
+        Ok(CollectionRow {
+            number: row.get(0)?,
+            name: row.collection_name(1)?,
+            sums: row.sums(2)?,
+        })
+    }
+}

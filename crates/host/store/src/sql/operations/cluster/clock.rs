@@ -1,0 +1,125 @@
+//! The state of the retention clock.
+
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::model::ClockState;
+use crate::sql::Store;
+use crate::sql::dialect::Sql;
+use crate::sql::param::Params;
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+
+/// The database's time, in seconds since 1970.
+const NOW: Sql = Sql::PerDatabase {
+    postgres: "SELECT extract(epoch FROM clock_timestamp())::bigint",
+    sqlite: "SELECT unixepoch()",
+};
+
+const SELECT: &str = "SELECT version, uptime, period_end, trusted, candidate, high_water, observed
+    FROM retention_clock WHERE id = 1";
+
+const SWAP: &str = "INSERT INTO retention_clock
+        (id, version, uptime, period_end, trusted, candidate, high_water, observed)
+    VALUES (1, $1, $2, $3, $4, $5, $6, $7)
+    ON CONFLICT (id) DO UPDATE SET version = $1, uptime = $2, period_end = $3, trusted = $4,
+        candidate = $5, high_water = $6, observed = $7
+    WHERE retention_clock.version = $1 - 1";
+
+const CLAMP_PAST_TIMES: [&str; 4] = [
+    "UPDATE spaces SET scrubbed_at = $1 WHERE scrubbed_at > $1",
+    "UPDATE files SET since = $1 WHERE stage >= 3 AND since > $1",
+    "UPDATE spaces SET files_to_delete_since = $1 WHERE files_to_delete_since > $1",
+    "UPDATE host_properties SET value = CAST(CAST($1 AS bigint) AS text)
+     WHERE CASE WHEN name IN ('billing_mode', 'free_tier') AND value <> 'free'
+        THEN CAST(value AS bigint) > $1 END",
+];
+
+const CLAMP_COMPACTIONS: Sql = Sql::PerDatabase {
+    postgres: "UPDATE spaces SET needs_compaction_since = to_timestamp($1)
+        WHERE needs_compaction_since > to_timestamp($1)",
+    sqlite: "UPDATE spaces SET needs_compaction_since = $1 * 1000
+        WHERE needs_compaction_since > $1 * 1000",
+};
+
+impl Transaction<'_> {
+    /// The database's time, in seconds since 1970.
+    pub(in crate::sql) async fn now(&mut self) -> StoreResult<u64> {
+        match self.clock {
+            Some(clock) => Ok(clock()),
+            None => self.fetch_one(NOW, &[]).await,
+        }
+    }
+}
+
+/// Storage for the retention clock. Every method fails only if the database does.
+impl Store {
+    /// The database's time, in seconds since 1970.
+    pub(in crate::sql) async fn now(&self) -> StoreResult<u64> {
+        match self.clock {
+            Some(clock) => Ok(clock()),
+            None => self.read_one(NOW, &[]).await,
+        }
+    }
+
+    /// The clock's state, and the database's time in seconds since 1970.
+    pub fn read_clock(&self) -> StoreFuture<'_, (ClockState, u64)> {
+        let op = Operation::new("read_clock", "maintenance");
+        self.run(op, async move {
+            let now = self.now().await?;
+            if let Some(state) = self.read_optional(SELECT, &[]).await? {
+                return Ok((state, now));
+            }
+            let newest = "SELECT max(created_at) FROM subscriptions";
+            let newest = self.read_one(newest, &[]).await?;
+            Ok((ClockState::initial(now, newest), now))
+        })
+    }
+
+    /// Stores the successor of the state last read. False if another process stored one first.
+    pub fn swap_clock<'a>(&'a self, next: &'a ClockState) -> StoreFuture<'a, bool> {
+        let op = Operation::new("swap_clock", "maintenance");
+        self.run(op, async move {
+            let version = next.version + 1;
+            let params: Params = &[
+                &version,
+                &next.uptime,
+                &next.period_end,
+                &next.trusted,
+                &next.candidate,
+                &next.high_water,
+                &next.observed,
+            ];
+            Ok(self.write(SWAP, params).await? == 1)
+        })
+    }
+
+    /// Clamps the timestamps written by a clock that was ahead of `now` (seconds since 1970).
+    /// Deletion dates stay, because subscribers may have been given them.
+    pub fn clamp_timestamps(&self, now: i64) -> StoreFuture<'_, ()> {
+        let op = Operation::new("clamp_timestamps", "maintenance");
+        self.run(op, async move {
+            for sql in CLAMP_PAST_TIMES
+                .map(Sql::from)
+                .into_iter()
+                .chain([CLAMP_COMPACTIONS])
+            {
+                self.write(sql, &[&now]).await?;
+            }
+            Ok(())
+        })
+    }
+}
+
+impl FromRow for ClockState {
+    fn from_row(row: Row) -> StoreResult<ClockState> {
+        Ok(ClockState {
+            version: row.get(0)?,
+            uptime: row.get(1)?,
+            period_end: row.get(2)?,
+            trusted: row.get(3)?,
+            candidate: row.get(4)?,
+            high_water: row.get(5)?,
+            observed: row.get(6)?,
+        })
+    }
+}

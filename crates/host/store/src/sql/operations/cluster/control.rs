@@ -1,0 +1,295 @@
+//! Operator changes without a lease, the outbox, flush requests and the pause.
+
+use minca_record::content_id::ContentId;
+use tokio::sync::RwLock;
+
+use super::outbox;
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::model::{
+    ChangeKind, FlushStatus, Holder, HostedSpace, NewSpace, PauseState, Scope, SpaceChange,
+};
+use crate::sql::Store;
+use crate::sql::backend::TransactionKind;
+use crate::sql::dialect::Sql;
+use crate::sql::operations::backup::restore;
+use crate::sql::operations::hosting::hosting_state;
+use crate::sql::operations::spaces::lifecycle;
+use crate::sql::param::Params;
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+
+/// `$1` is the owner and `$2` the limit. With `is_for_one_space`, `$3` is the space.
+fn pending_changes_sql(is_for_one_space: bool) -> Sql {
+    let filter = if is_for_one_space {
+        "AND o.space = $3"
+    } else {
+        ""
+    };
+    let text = format!(
+        "SELECT o.id, s.read_key, s.is_carry_space, s.ingest_mode, s.bytes, o.space, o.kind
+        FROM outbox o LEFT JOIN spaces s ON s.id = o.space AND s.is_hosted
+        WHERE o.shard IN (SELECT shard FROM leases WHERE shard >= 0 AND holder = $1) {filter}
+        LIMIT $2"
+    );
+    Sql::generated(text)
+}
+
+const COMPLETE_CHANGES: Sql = Sql::PerDatabase {
+    postgres: "DELETE FROM outbox WHERE id = ANY ($1)",
+    sqlite: "DELETE FROM outbox WHERE id IN (SELECT value FROM json_each($1))",
+};
+
+/// Exactly one parameter is set: a space, an account or a subscription.
+const HAS_PENDING: &str = "WITH attached AS (
+        SELECT carry_space FROM carry_spaces WHERE account = $2
+        UNION ALL SELECT carry_space FROM subscriptions WHERE id = $3
+    ), scope (space) AS (
+        SELECT $1
+        UNION ALL SELECT carry_space FROM attached
+        UNION ALL SELECT space FROM passes WHERE carry_space IN (SELECT carry_space FROM attached)
+        UNION ALL SELECT space FROM outbox WHERE detached_by = $3
+    )
+    SELECT EXISTS (
+        SELECT 1 FROM scope CROSS JOIN outbox o CROSS JOIN leases l
+        WHERE o.space = scope.space AND l.shard = o.shard AND l.holder IS NOT NULL
+    )";
+
+const REQUEST_FLUSH: &str = "INSERT INTO flush_requests AS f (shard)
+    SELECT DISTINCT shard FROM (
+        SELECT shard FROM spaces WHERE deleting_since IS NULL AND unflushed_since IS NOT NULL
+        UNION ALL SELECT shard FROM spaces WHERE backup_revision <> revision
+    ) dirty ORDER BY shard
+    ON CONFLICT (shard) DO UPDATE SET requested = f.requested + 1
+    RETURNING shard, requested, attempted, succeeded";
+
+const FINISH_FLUSH: &str = "UPDATE flush_requests
+    SET attempted = $2, succeeded = CASE WHEN $3 THEN $2 ELSE succeeded END
+    WHERE shard = $1 AND attempted <= $2 AND requested >= $2";
+
+const SET_PAUSED: &str =
+    "UPDATE bucket_pause SET is_paused = $1, version = version + 1 WHERE one RETURNING version";
+
+impl Store {
+    /// Begins a transaction with the locks needed to change the operator's reference to `space`.
+    async fn begin_operator_change(&self, space: &ContentId) -> StoreResult<Transaction<'_>> {
+        let mut tx = self.begin(TransactionKind::ChangeReferences).await?;
+        tx.lock_spaces(&[*space]).await?;
+        Ok(tx)
+    }
+}
+
+/// Atomic operations that need no lease, send no notification and wait for no worker. Request
+/// handlers use [`Control`](crate::Control) instead.
+impl Store {
+    /// [`Store::host_space`](crate::Store::host_space) without a lease.
+    pub fn add_space<'a>(&'a self, space: &'a NewSpace) -> StoreFuture<'a, HostedSpace> {
+        let op = Operation::new("add_space", "control");
+        self.run(op, async move {
+            let mut tx = self.begin_operator_change(&space.space).await?;
+            let hosted = lifecycle::add_operator_reference(&mut tx, space).await?;
+            tx.commit().await?;
+            Ok(hosted)
+        })
+    }
+
+    /// [`Store::unhost_space`](crate::Store::unhost_space) without a lease.
+    pub fn remove_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
+        let op = Operation::new("remove_space", "control");
+        self.run(op, async move {
+            let mut tx = self.begin_operator_change(space).await?;
+            let is_removed = lifecycle::remove_operator_reference(&mut tx, space).await?;
+            tx.commit().await?;
+            Ok(is_removed)
+        })
+    }
+
+    /// Removes a space and marks it for deletion. False if it is unknown or still hosted.
+    pub fn delete_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
+        let op = Operation::new("delete_space", "control");
+        self.run(op, async move {
+            let mut tx = self.begin_operator_change(space).await?;
+            lifecycle::remove_operator_reference(&mut tx, space).await?;
+            let is_marked = tx.execute(lifecycle::MARK_FOR_DELETION, &[space]).await? == 1;
+            if is_marked {
+                outbox::enqueue(&mut tx, &[*space], ChangeKind::Reset).await?;
+            }
+            tx.commit().await?;
+            Ok(is_marked)
+        })
+    }
+
+    /// Adds a space unless it is hosted, and schedules it for restore. False if it already was
+    /// scheduled. `now` is in seconds since 1970.
+    pub fn import_space<'a>(&'a self, space: &'a NewSpace, now: u64) -> StoreFuture<'a, bool> {
+        let op = Operation::new("import_space", "control");
+        self.run(op, async move {
+            let id = space.space;
+            let mut tx = self.begin_operator_change(&id).await?;
+            let sql = "SELECT restore_priority IS NOT NULL FROM spaces WHERE id = $1 AND is_hosted";
+            let is_restoring: Option<bool> = tx.fetch_optional(sql, &[&id]).await?;
+            // Leave a hosted space as it is, because it may have a later read key.
+            if is_restoring.is_none() {
+                lifecycle::add_operator_reference(&mut tx, space).await?;
+            }
+            let is_scheduled = is_restoring != Some(true);
+            if is_scheduled {
+                let sql = "UPDATE spaces SET restore_priority = $2 WHERE id = $1";
+                tx.execute(sql, &[&id, &now]).await?;
+                restore::reset_in_bucket(&mut tx, &[id]).await?;
+                outbox::enqueue(&mut tx, &[id], ChangeKind::Reset).await?;
+            }
+            tx.commit().await?;
+            Ok(is_scheduled)
+        })
+    }
+
+    /// At most `limit` outbox rows of the shards that `owner` has leased, optionally of one space
+    /// only.
+    pub fn pending_changes(
+        &self,
+        owner: Holder,
+        space: Option<ContentId>,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<SpaceChange>> {
+        let op = Operation::new("pending_changes", "control");
+        self.run(op, async move {
+            let sql = pending_changes_sql(space.is_some());
+            self.read_all(sql, &[&owner, &limit, &space]).await
+        })
+    }
+
+    /// Deletes outbox rows. This needs no fence: the caller owned the shard when it read them, so
+    /// any later owner opens the spaces in their changed state.
+    pub fn complete_changes<'a>(&'a self, ids: &'a [i64]) -> StoreFuture<'a, ()> {
+        let op = Operation::new("complete_changes", "control");
+        self.run(op, async move {
+            self.write(COMPLETE_CHANGES, &[&ids]).await?;
+            Ok(())
+        })
+    }
+
+    /// Whether `scope` has outbox rows. Ignores released shards, which have no peers.
+    pub fn has_pending(&self, scope: Scope) -> StoreFuture<'_, bool> {
+        let op = Operation::new("has_pending", "control");
+        self.run(op, async move {
+            let (space, account, subscription) = match scope {
+                Scope::Space(space) => (Some(space), None, None),
+                Scope::Account(account) => (None, Some(account), None),
+                Scope::Subscription(id) => (None, None, Some(id)),
+            };
+            let params: Params = &[&space, &account, &subscription];
+            self.read_one(HAS_PENDING, params).await
+        })
+    }
+
+    /// Requests a flush of every shard that has data to back up, and returns those shards.
+    pub fn request_flush(&self) -> StoreFuture<'_, Vec<FlushStatus>> {
+        let op = Operation::new("request_flush", "control");
+        self.run(
+            op,
+            async move { self.write_returning(REQUEST_FLUSH, &[]).await },
+        )
+    }
+
+    /// The status of every shard for which a flush was ever requested.
+    pub fn flush_status(&self) -> StoreFuture<'_, Vec<FlushStatus>> {
+        let op = Operation::new("flush_status", "control");
+        self.run(op, async move {
+            let sql = "SELECT shard, requested, attempted, succeeded FROM flush_requests";
+            self.read_all(sql, &[]).await
+        })
+    }
+
+    /// Records the outcome of a flush that began after `request` was read.
+    pub fn finish_flush<'a>(
+        &'a self,
+        request: &'a FlushStatus,
+        is_flushed: bool,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("finish_flush", "control");
+        self.run(op, async move {
+            let params: Params = &[&request.shard, &request.requested, &is_flushed];
+            self.write(FINISH_FLUSH, params).await?;
+            Ok(())
+        })
+    }
+
+    /// Reads the pause state.
+    pub fn pause_state(&self) -> StoreFuture<'_, PauseState> {
+        let op = Operation::new("pause_state", "control");
+        self.run(op, async move {
+            let sql = "SELECT is_paused, version FROM bucket_pause WHERE one";
+            let (is_paused, version) = self.read_one(sql, &[]).await?;
+            Ok(PauseState { is_paused, version })
+        })
+    }
+
+    /// Pauses or resumes, and returns the new version.
+    pub fn set_paused(&self, is_paused: bool) -> StoreFuture<'_, i64> {
+        let op = Operation::new("set_paused", "control");
+        self.run(op, async move {
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            let version = tx.fetch_one(SET_PAUSED, &[&is_paused]).await?;
+            tx.commit().await?;
+            Ok(version)
+        })
+    }
+
+    /// Records that a worker has applied this version of the pause state.
+    pub fn acknowledge_pause(&self, worker: Holder, version: i64) -> StoreFuture<'_, ()> {
+        let op = Operation::new("acknowledge_pause", "control");
+        self.run(op, async move {
+            let sql = "UPDATE workers SET pause_version = $2 WHERE id = $1";
+            self.write(sql, &[&worker, &version]).await?;
+            Ok(())
+        })
+    }
+
+    /// The registered workers, live or not, that have yet to acknowledge `version`.
+    pub fn workers_pending_pause_ack(&self, version: i64) -> StoreFuture<'_, Vec<Holder>> {
+        let op = Operation::new("workers_pending_pause_ack", "control");
+        self.run(op, async move {
+            let sql = "SELECT id FROM workers WHERE pause_version < $1";
+            self.read_all(sql, &[&version]).await
+        })
+    }
+
+    /// The lock that this process's maintenance steps hold for reading.
+    pub fn maintenance_lock(&self) -> &RwLock<()> {
+        &self.maintenance_lock
+    }
+}
+
+impl FromRow for SpaceChange {
+    fn from_row(row: Row) -> StoreResult<SpaceChange> {
+        let state = if row.is_null(2)? {
+            None
+        } else {
+            Some(hosting_state::decode(&row)?)
+        };
+        let kind = match row.get::<i64>(6)? {
+            0 => ChangeKind::Hosting,
+            1 => ChangeKind::ReadKey,
+            // Also the safe response to a kind that a newer release added.
+            _ => ChangeKind::Reset,
+        };
+        Ok(SpaceChange {
+            id: row.get(0)?,
+            space: row.get(5)?,
+            kind,
+            state,
+        })
+    }
+}
+
+impl FromRow for FlushStatus {
+    fn from_row(row: Row) -> StoreResult<FlushStatus> {
+        Ok(FlushStatus {
+            shard: row.get(0)?,
+            requested: row.get(1)?,
+            attempted: row.get(2)?,
+            succeeded: row.get(3)?,
+        })
+    }
+}

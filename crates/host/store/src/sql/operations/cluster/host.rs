@@ -1,0 +1,330 @@
+//! Host properties, totals and derived handles.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use minca_hosting::policy::Policy;
+
+use crate::error::{StoreError, StoreFuture, StoreResult};
+use crate::middleware::OperationKind::{Commit, Read, Space};
+use crate::middleware::{Middleware, Operation};
+use crate::model::{IntegrityCheck, LeaderLease, ServerIdentity, Totals};
+use crate::sql::Store;
+use crate::sql::dialect::Sql;
+use crate::sql::operations::operators::support::COUNT_STALLED;
+use crate::sql::param::Params;
+use crate::sql::row::{self, Row};
+
+const PROBE_BYTES: u64 = 128 << 10;
+
+const DISK_FULL: &str = "the data folder's disk is full, except for a reserve for reads and deletions; \
+    free space, delete a space, or grow the volume";
+
+/// The no-op update makes `RETURNING` yield an existing row.
+const INIT_PROPERTY: &str = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
+    ON CONFLICT (name) DO UPDATE SET value = host_properties.value
+    RETURNING value";
+
+/// Keeps the earlier time, which also corrects one recorded by a clock that was ahead.
+const RECORD_BACKLOG: &str = "INSERT INTO host_properties (name, value)
+    VALUES ('pass_backlog_since', CAST($1 AS text))
+    ON CONFLICT (name) DO UPDATE SET value = CASE
+        WHEN CAST(host_properties.value AS bigint) < $1 THEN host_properties.value
+        ELSE excluded.value END
+    RETURNING CAST(value AS bigint)";
+
+const CLEAR_BACKLOG: &str = "DELETE FROM host_properties WHERE name = 'pass_backlog_since'";
+
+/// The rows that one statement of the totals reads, so that none approaches the statement timeout.
+const TOTALS_PAGE: usize = 100_000;
+
+/// A shorter wait for a dependency is normal during an upload.
+const STALL_SECONDS: u64 = 60;
+
+/// The totals of the `$2` spaces after number `$1`, and the last number.
+const SPACE_TOTALS: &str = "SELECT max(space), count(*), CAST(coalesce(sum(bytes), 0) AS bigint),
+        CAST(coalesce(sum(file_bytes), 0) AS bigint)
+    FROM (SELECT space, bytes, file_bytes FROM spaces WHERE space > $1 ORDER BY space LIMIT $2) AS counted";
+
+/// The last id and the totals of the `$8` subscriptions after `$7`. The filters mirror
+/// `Subscription::state`. `$1` is when charging began; `$2` and `$3` are the earliest ends of an active
+/// subscription and of one in its grace period. `$4` is the current time, and `$5` is whether accounts
+/// have a free tier. `$6` replaces `$1` for accounts.
+const SUBSCRIPTION_TOTALS: &str = "SELECT max(id), count(*) FILTER (WHERE is_active),
+        count(*) FILTER (WHERE NOT is_active AND is_in_service),
+        count(*) FILTER (WHERE NOT is_active AND NOT is_in_service),
+        count(*) FILTER (WHERE has_plan AND NOT is_paid),
+        count(*) FILTER (WHERE has_plan AND is_paid)
+    FROM (
+        SELECT id, ends >= $2 OR depleted_at > $4 OR has_plan AS is_active, has_plan,
+            paid_until >= $4 OR depleted_at > $4 AS is_paid,
+            ends >= $3 OR lapses_at > $4 AS is_in_service
+        FROM (
+            SELECT id, $5 AND id LIKE 'did:%' AS has_plan, paid_until, depleted_at, lapses_at,
+                greatest(paid_until, CASE WHEN id LIKE 'did:%' AND created_at < $6 THEN $6
+                    WHEN created_at < $1 THEN $1 ELSE 0 END) AS ends
+            FROM subscriptions WHERE id > $7 ORDER BY id LIMIT $8
+        ) terms
+    ) states";
+
+/// The lengths of queues. `$1` is the current time.
+const QUEUE_TOTALS: &str = "SELECT (SELECT count(*) FROM quota_notices),
+        (SELECT count(*) FROM reviews WHERE due_at <= $1),
+        (SELECT count(*) FROM pending_backups WHERE key > 'ledger_entry/' AND key < 'ledger_entry0'),
+        count(*) FILTER (WHERE NOT is_stopped AND under_since IS NULL),
+        count(*) FILTER (WHERE is_stopped)
+    FROM shared_space_limits";
+
+/// Aurora has no WAL position to ask for, and its failovers lose nothing.
+const SERVER_IDENTITY: Sql = Sql::PerDatabase {
+    postgres: "SELECT concat_ws(' ', system_identifier, current_database(), current_schema()),
+            CASE WHEN to_regproc('aurora_version') IS NULL
+                THEN left(pg_walfile_name(pg_current_wal_lsn()), 8) ELSE '' END,
+            extract(epoch FROM pg_postmaster_start_time())::text
+        FROM pg_control_system()",
+    sqlite: "SELECT '', '', ''",
+};
+
+/// Host-wide tables, each with rows that exist only while that table has some. Tables of a space's
+/// contents are not listed, because those are rebuilt from the bucket.
+const DEPENDENT_ROWS: [(&str, &str); 7] = [
+    ("spaces", "collections"),
+    (
+        "spaces JOIN constitutions USING (space)",
+        "spaces WHERE deleting_since IS NULL",
+    ),
+    ("subscriptions", "carry_spaces"),
+    (
+        "carry_spaces",
+        "subscriptions WHERE carry_space IS NOT NULL",
+    ),
+    (
+        "passes",
+        "spaces WHERE is_hosted AND NOT (by_operator OR is_unclaimed OR is_carry_space)",
+    ),
+    ("balances", "ledger_entries"),
+    ("ledger_entries", "subscriptions WHERE depleted_at > 0"),
+];
+
+impl Store {
+    /// Identifies the server that this store is connected to now, and the database in it.
+    pub fn server_identity(&self) -> StoreFuture<'_, ServerIdentity> {
+        let op = Operation::new("server_identity", "cluster");
+        self.run(op, async move {
+            let row: Row = self.read_one(SERVER_IDENTITY, &[]).await?;
+            Ok(ServerIdentity {
+                lineage: row.get(0)?,
+                timeline: u64::from_str_radix(row.get(1)?, 16).unwrap_or(0),
+                started_at: row.get(2)?,
+            })
+        })
+    }
+
+    /// The name of a host-wide table that is empty although other rows depend on it, as after
+    /// loading a dump in which that table failed.
+    pub fn missing_table(&self) -> StoreFuture<'_, Option<&'static str>> {
+        let op = Operation::new("missing_table", "recovery");
+        self.run(op, async move {
+            for (table, dependents) in DEPENDENT_ROWS {
+                let sql = format!(
+                    "SELECT CASE WHEN EXISTS (SELECT 1 FROM {table}) THEN false
+                        ELSE EXISTS (SELECT 1 FROM {dependents}) END"
+                );
+                if self.read_one(Sql::generated(sql), &[]).await? {
+                    return Ok(table.split(' ').nth(2).or(Some(table)));
+                }
+            }
+            Ok(None)
+        })
+    }
+
+    /// Sets a property, or removes it if `value` is `None`.
+    pub fn set_host_property<'a>(
+        &'a self,
+        name: &'a str,
+        value: Option<&'a str>,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("set_host_property", "control");
+        self.run(op, async move {
+            let set = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
+                ON CONFLICT (name) DO UPDATE SET value = excluded.value";
+            let remove = "DELETE FROM host_properties WHERE name = $1";
+            match value {
+                Some(value) => self.write(set, &[&name, &value]).await.map(drop),
+                None => self.write(remove, &[&name]).await.map(drop),
+            }
+        })
+    }
+
+    /// A handle on the same connections whose operations also pass through `middleware`, which runs
+    /// outside any middleware that this handle already has.
+    pub fn with_middleware(&self, middleware: Arc<dyn Middleware>) -> Arc<Store> {
+        let mut store = self.clone();
+        store.middleware.push(middleware);
+        Arc::new(store)
+    }
+
+    /// A host-wide property, such as the host's DID.
+    pub fn host_property<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<String>> {
+        let op = Operation::new("host_property", "control").with_kind(Read);
+        self.run(op, async move {
+            let sql = "SELECT value FROM host_properties WHERE name = $1";
+            self.read_optional(sql, &[&name]).await
+        })
+    }
+
+    /// Sets a property unless it exists, and returns the stored value.
+    pub fn init_host_property<'a>(
+        &'a self,
+        name: &'a str,
+        value: &'a str,
+    ) -> StoreFuture<'a, String> {
+        let op = Operation::new("init_host_property", "control").with_kind(Space);
+        self.run(op, async move {
+            let mut stored = self
+                .write_returning(INIT_PROPERTY, &[&name, &value])
+                .await?;
+            row::required(stored.pop())
+        })
+    }
+
+    /// Checks that the database accepts new data, by writing and deleting 128 KiB. Needs no lease.
+    pub fn probe(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("probe", "probe").with_kind(Commit);
+        self.run(op, async move {
+            self.ensure_room(PROBE_BYTES).await?;
+            self.backend.probe().await
+        })
+    }
+
+    /// Fails unless the disk has room for `bytes` of new data.
+    pub(in crate::sql) async fn ensure_room(&self, bytes: u64) -> StoreResult<()> {
+        let has_room = self.backend.has_room(bytes).await;
+        has_room
+            .then_some(())
+            .ok_or_else(|| StoreError::Unavailable(DISK_FULL.to_owned()))
+    }
+
+    /// On SQLite, removes deleted contents from the files and returns their space to the disk. It does
+    /// little if nothing has changed, so call it often. Postgres has its own vacuum.
+    pub fn reclaim_disk(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("reclaim_disk", "maintenance");
+        self.run(op, self.backend.reclaim_disk())
+    }
+
+    /// On SQLite, reads the whole file and checks its structure. Always true on Postgres.
+    pub fn is_file_intact(&self, depth: IntegrityCheck) -> StoreFuture<'_, bool> {
+        let op = Operation::new("is_file_intact", "maintenance");
+        self.run(op, self.backend.is_file_intact(depth))
+    }
+
+    /// Waits until everything that was read so far is as durable as the database is configured for.
+    /// Call it before confirming to anyone what another process may have written: a commit that was
+    /// interrupted is visible before it has reached the synchronous standby.
+    pub fn confirm_durable(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("confirm_durable", "probe");
+        self.run(op, self.backend.confirm_durable())
+    }
+
+    /// Waits for operations in flight, then closes the database.
+    pub fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.backend.close().await;
+        })
+    }
+}
+
+/// Support for the leader's jobs.
+impl Store {
+    /// A handle on the same connections for the leader's jobs. These writes check the term inside
+    /// their transaction and fail with [`StoreError::Fenced`](crate::StoreError::Fenced) once it is
+    /// over: `write_subscription`, `delete_subscription`, `mark_backed_up`,
+    /// `append_to_ledger`, `merge_into_ledger`,
+    /// `admit_passes`, `change_passes`, `renew_quota_notice`, `request_all_reviews`,
+    /// `record_usage`, `finish_review`, `prune_reviews`, `orphan_unclaimed_spaces`,
+    /// `write_shared_space_limit`, `set_milestone`, `track_pass_backlog` and `prune_rate_limits`.
+    pub fn fenced(&self, leader: LeaderLease) -> Arc<Store> {
+        self.fenced_by(*leader.lease())
+    }
+
+    /// Like [`Store::fenced`], for work that belongs to any shard.
+    pub fn fenced_by(&self, lease: crate::model::Lease) -> Arc<Store> {
+        Arc::new(Store {
+            fence: Some(lease),
+            ..self.clone()
+        })
+    }
+
+    /// Records that passes were pending at `seen_at`, or that none are. Returns the start of the
+    /// current unbroken backlog. Times are in seconds since 1970.
+    pub fn track_pass_backlog(&self, seen_at: Option<u64>) -> StoreFuture<'_, Option<u64>> {
+        let op = Operation::new("track_pass_backlog", "maintenance");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let since = match seen_at {
+                Some(now) => tx.fetch_optional(RECORD_BACKLOG, &[&now]).await?,
+                None => tx.fetch_optional(CLEAR_BACKLOG, &[]).await?,
+            };
+            tx.commit().await?;
+            Ok(since)
+        })
+    }
+
+    /// Counts all spaces and subscriptions, a page at a time and so not from one snapshot. `now` is
+    /// in seconds since 1970.
+    pub fn totals<'a>(&'a self, policy: &'a Policy, now: u64) -> StoreFuture<'a, Totals> {
+        Box::pin(async move {
+            let row = self.read_totals(QUEUE_TOTALS, &[&now]).await?;
+            let mut totals = Totals {
+                quota_notices: row.get(0)?,
+                due_reviews: row.get(1)?,
+                ledger_backlog: row.get(2)?,
+                over_shared_space_limit: row.get(3)?,
+                stopped_shared_spaces: row.get(4)?,
+                ..Totals::default()
+            };
+            let stalled_by = now.saturating_sub(STALL_SECONDS);
+            let row = self.read_totals(COUNT_STALLED, &[&stalled_by]).await?;
+            (totals.stalled_spaces, totals.spaces_behind_refusal) = (row.get(0)?, row.get(1)?);
+            let mut next = Some(0_i64);
+            while let Some(after) = next {
+                let row = self
+                    .read_totals(SPACE_TOTALS, &[&after, &TOTALS_PAGE])
+                    .await?;
+                next = row.get(0)?;
+                totals.spaces += row.get::<u64>(1)?;
+                totals.record_bytes += row.get::<u64>(2)?;
+                totals.file_bytes += row.get::<u64>(3)?;
+            }
+            let active_from = if policy.is_free { 0 } else { now };
+            // A subscription that was never paid has no grace period.
+            let grace_from = now.saturating_sub(policy.grace_seconds).max(1);
+            let mut next = Some(String::new());
+            while let Some(after) = next {
+                let params: Params = &[
+                    &policy.charges_since,
+                    &active_from,
+                    &grace_from,
+                    &now,
+                    &policy.free_tier.is_some(),
+                    &policy.charges_accounts_since(),
+                    &after,
+                    &TOTALS_PAGE,
+                ];
+                let row = self.read_totals(SUBSCRIPTION_TOTALS, params).await?;
+                next = row.get(0)?;
+                totals.active += row.get::<u64>(1)?;
+                totals.grace += row.get::<u64>(2)?;
+                totals.lapsed += row.get::<u64>(3)?;
+                totals.free_plan += row.get::<u64>(4)?;
+                totals.paid_plan += row.get::<u64>(5)?;
+            }
+            Ok(totals)
+        })
+    }
+
+    async fn read_totals(&self, sql: &'static str, params: Params<'_>) -> StoreResult<Row> {
+        let op = Operation::new("totals", "maintenance");
+        self.run(op, self.read_one(sql, params)).await
+    }
+}

@@ -1,0 +1,227 @@
+//! Attaches carry spaces to subscriptions, pauses them and detaches them.
+//!
+//! A self-funded space is modelled as a synthetic carry space, [`Subscription::referrer_id`], with
+//! a single pass. Callers must have locked the carry spaces and the affected spaces.
+
+use std::collections::HashSet;
+
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+
+use super::{hosting_state, passes};
+use crate::error::{StoreError, StoreResult};
+use crate::model::{ChangeKind, NewSpace};
+use crate::sql::dialect::Sql;
+use crate::sql::operations::cluster::outbox;
+use crate::sql::param::Params;
+use crate::sql::row::Row;
+use crate::sql::transaction::Transaction;
+
+/// The key of a self-funded space's row in `passes`. No pass record has this key.
+const SELF_FUNDED_PASS: &str = "own";
+
+/// As in [`PauseChange::prepare`], the pause for a suspended account waits for the end of a restore.
+const INSERT_CARRY_SPACE: &str = "INSERT INTO carry_spaces
+        (carry_space, account, is_paused, read_key, constitution)
+    VALUES ($1, $2, EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = $2)
+        AND NOT EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring'), $3, $4)
+    ON CONFLICT (carry_space) DO NOTHING";
+
+/// Selects nothing if a subscription other than `$2` has attached the carry space too.
+const EXCLUSIVE_SPACES: &str = "SELECT selected.space FROM (
+        SELECT $1 AS space UNION SELECT space FROM passes WHERE carry_space = $1
+    ) AS selected
+    WHERE NOT EXISTS (SELECT 1 FROM subscriptions WHERE carry_space = $1 AND id <> $2)";
+
+/// Deletes a carry space's rows, and retains it and the spaces that its passes retain until `$2`.
+pub(crate) const DETACH: Sql = Sql::PerDatabase {
+    postgres: "WITH ended AS (
+            DELETE FROM passes WHERE carry_space = $1 RETURNING space, key, is_waiting, ended_at
+        ), dequeued AS (
+            DELETE FROM changed_passes WHERE carry_space = $1
+        ), unlinked AS (
+            DELETE FROM hosted_links WHERE carry_space = $1
+        ), detached AS (
+            DELETE FROM carry_spaces WHERE carry_space = $1 RETURNING carry_space
+        )
+        UPDATE spaces s SET retain_until = greatest(s.retain_until, $2),
+            pass_key = coalesce(nullif(released.key, $3), s.pass_key)
+        FROM (
+            SELECT space, key FROM ended WHERE NOT is_waiting OR ended_at IS NOT NULL
+            UNION SELECT carry_space, NULL FROM detached
+        ) AS released (id, key)
+        WHERE s.id = released.id",
+    sqlite: "UPDATE spaces SET retain_until = max(coalesce(retain_until, 0), $2),
+            pass_key = coalesce(
+                (SELECT nullif(key, $3) FROM passes INDEXED BY passes_by_space
+                 WHERE space = spaces.id AND carry_space = $1),
+                pass_key
+            )
+        WHERE id IN (
+            SELECT carry_space FROM carry_spaces WHERE carry_space = $1
+            UNION ALL
+            SELECT space FROM passes WHERE carry_space = $1 AND (NOT is_waiting OR ended_at IS NOT NULL)
+        );
+        DELETE FROM passes WHERE carry_space = $1;
+        DELETE FROM changed_passes WHERE carry_space = $1;
+        DELETE FROM hosted_links WHERE carry_space = $1;
+        DELETE FROM carry_spaces WHERE carry_space = $1",
+};
+
+/// Whether the carry space `$1` is paused, whether a subscription other than `$2` is in service,
+/// whether its account is suspended, and whether a restore is in progress.
+pub(crate) const PAUSE_INPUTS: &str = "SELECT c.is_paused,
+        EXISTS (SELECT 1 FROM subscriptions WHERE carry_space = $1 AND id <> $2 AND NOT is_ended),
+        EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = c.account),
+        EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
+    FROM carry_spaces c WHERE c.carry_space = $1";
+
+/// Hosts `space`, which is the subscription's carry space or its self-funded space. With
+/// `needs_restore`, a space that has no row yet is scheduled for restore.
+///
+/// # Errors
+/// [`StoreError::NotHosted`] if `space` is missing or wrong and the carry space is not attached
+/// yet.
+pub(super) async fn attach(
+    tx: &mut Transaction<'_>,
+    subscription: &Subscription,
+    space: Option<&NewSpace>,
+    needs_restore: bool,
+    locked: &HashSet<ContentId>,
+) -> StoreResult<()> {
+    let Some(referrer) = subscription.referrer_id() else {
+        return Ok(());
+    };
+    let id = match (&subscription.carry, space) {
+        (Some(carry), Some(space)) if carry.space == space.space => {
+            let params: Params = &[
+                &carry.space,
+                &carry.account,
+                &space.read_key,
+                &space.constitution,
+            ];
+            tx.execute(INSERT_CARRY_SPACE, params).await?;
+            space.space
+        }
+        (None, Some(space)) => {
+            // The synthetic carry space has no account, so no account's suspension affects it.
+            let account = "";
+            let read_key = None::<Did>;
+            let constitution = Vec::<u8>::new();
+            tx.execute(
+                INSERT_CARRY_SPACE,
+                &[&referrer, &account, &read_key, &constitution],
+            )
+            .await?;
+            passes::upsert(tx, &referrer, SELF_FUNDED_PASS, space, (false, false)).await?;
+            space.space
+        }
+        _ => {
+            let sql = "SELECT EXISTS (SELECT 1 FROM carry_spaces WHERE carry_space = $1)";
+            let is_attached: bool = tx.fetch_one(sql, &[&referrer]).await?;
+            return is_attached.then_some(()).ok_or(StoreError::NotHosted);
+        }
+    };
+    if needs_restore && !locked.contains(&id) {
+        hosting_state::create_rows(tx, &[id], true).await?;
+    }
+    hosting_state::recompute(tx, &[id], locked).await?;
+    if subscription.carry.is_some() {
+        // A new invite may open passes that the previous one did not.
+        passes::queue_all(tx, id).await?;
+        outbox::enqueue(tx, &[id], ChangeKind::Hosting).await?;
+    }
+    Ok(())
+}
+
+/// A carry space that is about to lose its last subscription.
+pub(super) struct Detachment {
+    subscription: SubscriptionId,
+    carry_space: ContentId,
+    /// The carry space and the spaces of its passes. The caller must lock them.
+    pub(super) spaces: Vec<ContentId>,
+}
+
+impl Detachment {
+    /// `None` if another subscription has attached the carry space too.
+    pub(super) async fn prepare(
+        tx: &mut Transaction<'_>,
+        subscription: SubscriptionId,
+        carry_space: ContentId,
+    ) -> StoreResult<Option<Detachment>> {
+        let spaces: Vec<ContentId> = tx
+            .fetch_all(EXCLUSIVE_SPACES, &[&carry_space, &subscription])
+            .await?;
+        Ok((!spaces.is_empty()).then_some(Detachment {
+            subscription,
+            carry_space,
+            spaces,
+        }))
+    }
+
+    /// Removes the references. The spaces are retained until `delete_at`.
+    pub(super) async fn apply(
+        self,
+        tx: &mut Transaction<'_>,
+        delete_at: u64,
+        locked: &HashSet<ContentId>,
+    ) -> StoreResult<()> {
+        tx.execute(DETACH, &[&self.carry_space, &delete_at, &SELF_FUNDED_PASS])
+            .await?;
+        hosting_state::recompute(tx, &self.spaces, locked).await?;
+        outbox::tag_detached(tx, &self.spaces, &self.subscription).await
+    }
+}
+
+/// A carry space that is about to be paused or resumed.
+pub(in crate::sql) struct PauseChange {
+    carry_space: ContentId,
+    is_paused: bool,
+    /// The carry space and the spaces of its passes. The caller must lock them.
+    pub(in crate::sql) spaces: Vec<ContentId>,
+}
+
+impl PauseChange {
+    /// `None` if nothing changes. `written` is a subscription that the transaction has yet to write.
+    ///
+    /// A restore reads the passes of hosted carry spaces only, so pausing waits for its end.
+    pub(in crate::sql) async fn prepare(
+        tx: &mut Transaction<'_>,
+        carry_space: ContentId,
+        written: Option<&Subscription>,
+    ) -> StoreResult<Option<PauseChange>> {
+        let id = written.map(|written| written.id.to_string());
+        let params: Params = &[&carry_space, &id.unwrap_or_default()];
+        let Some(row) = tx.fetch_optional::<Row>(PAUSE_INPUTS, params).await? else {
+            return Ok(None);
+        };
+        let was_paused: bool = row.get(0)?;
+        let is_restoring: bool = row.get(3)?;
+        let is_in_service =
+            row.get(1)? || written.is_some_and(|written| written.lifecycle.is_in_service());
+        let is_paused = !is_in_service || row.get(2)?;
+        if is_paused == was_paused || (is_paused && is_restoring) {
+            return Ok(None);
+        }
+        let sql = "SELECT space FROM passes WHERE carry_space = $1";
+        let mut spaces: Vec<ContentId> = tx.fetch_all(sql, &[&carry_space]).await?;
+        spaces.push(carry_space);
+        Ok(Some(PauseChange {
+            carry_space,
+            is_paused,
+            spaces,
+        }))
+    }
+
+    pub(in crate::sql) async fn apply(
+        self,
+        tx: &mut Transaction<'_>,
+        locked: &HashSet<ContentId>,
+    ) -> StoreResult<()> {
+        let sql = "UPDATE carry_spaces SET is_paused = $2 WHERE carry_space = $1";
+        tx.execute(sql, &[&self.carry_space, &self.is_paused])
+            .await?;
+        hosting_state::recompute(tx, &self.spaces, locked).await
+    }
+}

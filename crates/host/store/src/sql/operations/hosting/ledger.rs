@@ -1,0 +1,254 @@
+//! Ledger entries and the balances that are folded from them.
+
+use minca_hosting::billing::{Entry, LedgerState, Posting, Terms};
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{reviews, subscriptions};
+use crate::error::{StoreError, StoreFuture, StoreResult, corrupt};
+use crate::middleware::Operation;
+use crate::model::{Milestone, RecordKey};
+use crate::sql::Store;
+use crate::sql::operations::backup::records;
+use crate::sql::param::Params;
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+
+/// The no-op update locks an existing row and makes `RETURNING` yield it.
+const LOCK_BALANCE: &str = "INSERT INTO balances (id, state) VALUES ($1, $2)
+    ON CONFLICT (id) DO UPDATE SET state = balances.state RETURNING state";
+
+/// An entry from the bucket (`$5`) replaces a row that differs from it.
+const INSERT_ENTRY: &str = "INSERT INTO ledger_entries AS old (id, key, name, entry)
+    VALUES ($1, $2, $3, $4)
+    ON CONFLICT (id, key) DO UPDATE SET name = excluded.name, entry = excluded.entry
+    WHERE $5 AND (old.name <> excluded.name OR old.entry <> excluded.entry)";
+
+const BALANCE: &str = "SELECT state FROM balances WHERE id = $1";
+
+pub(crate) const HAS_KEY: &str =
+    "SELECT EXISTS (SELECT 1 FROM ledger_entries WHERE id = $1 AND key = $2)";
+
+pub(crate) const ENTRIES: &str = "SELECT entry FROM ledger_entries WHERE id = $1";
+
+pub(crate) const BY_NAME: &str = "SELECT entry FROM ledger_entries WHERE id = $1 AND name = $2";
+
+/// Append-only ledgers (08 §18). Every write also updates the subscription's
+/// [`ledger`](minca_hosting::subscription::Subscription::ledger) state.
+impl Store {
+    /// Atomically appends `terms`, if they change the charge, and the postings whose keys are new.
+    /// Returns the new entries. `now` is in seconds since 1970.
+    ///
+    /// A new posting also creates the subscription or raises its revision, so that a concurrent
+    /// sweep cannot delete it.
+    pub fn append_to_ledger<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        terms: Terms,
+        postings: &'a [Posting],
+        now: u64,
+    ) -> StoreFuture<'a, Vec<Entry>> {
+        let op = Operation::new("append_to_ledger", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let (state, entries) = append(&mut tx, id, Some(terms), postings, now).await?;
+            save_and_commit(tx, id, &state).await?;
+            Ok(entries)
+        })
+    }
+
+    /// Atomically inserts the entries whose keys are new, at their own times, and folds the whole
+    /// ledger again. If `is_backed_up`, the entries come from the bucket, and also replace the rows
+    /// that differ from them. Returns the number of rows written.
+    pub fn merge_into_ledger<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        entries: &'a [Entry],
+        is_backed_up: bool,
+    ) -> StoreFuture<'a, u64> {
+        let op = Operation::new("merge_into_ledger", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            lock_balance(&mut tx, id).await?;
+            let inserted = insert_entries(&mut tx, id, entries, is_backed_up).await?;
+            match tx.fetch_all(ENTRIES, &[id]).await {
+                // Another row is damaged too. The repair of the last one updates the balance.
+                Err(StoreError::Corrupt(_)) if is_backed_up && inserted > 0 => tx.commit().await?,
+                all => save_and_commit(tx, id, &LedgerState::fold(all?)).await?,
+            }
+            Ok(inserted)
+        })
+    }
+
+    /// Whether a ledger has the keys of all `postings`.
+    pub fn has_postings<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        postings: &'a [Posting],
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("has_postings", "subscriptions");
+        self.run(op, async move {
+            for posting in postings {
+                if !self.read_one::<bool>(HAS_KEY, &[id, &posting.key]).await? {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        })
+    }
+
+    /// All entries of a ledger, in no order.
+    pub fn ledger_entries<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Vec<Entry>> {
+        let op = Operation::new("ledger_entries", "subscriptions");
+        self.run(op, async move { self.read_all(ENTRIES, &[id]).await })
+    }
+
+    /// The stored fold of a ledger, which is the default if it has no entries.
+    pub fn ledger_state<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, LedgerState> {
+        let op = Operation::new("ledger_state", "subscriptions");
+        self.run(op, async move {
+            let state = self.read_optional(BALANCE, &[id]).await?;
+            Ok(state.unwrap_or_default())
+        })
+    }
+
+    /// The entry of a ledger whose key has the content id `name`.
+    pub fn ledger_entry<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        name: &'a ContentId,
+    ) -> StoreFuture<'a, Option<Entry>> {
+        let op = Operation::new("ledger_entry", "subscriptions");
+        self.run(op, async move {
+            self.read_optional(BY_NAME, &[id, &name.to_string()]).await
+        })
+    }
+
+    /// The time of a milestone, in seconds since 1970. `None` if it was never reached.
+    pub fn milestone(&self, milestone: Milestone) -> StoreFuture<'_, Option<u64>> {
+        let op = Operation::new("milestone", "maintenance");
+        self.run(op, async move {
+            let sql = "SELECT CAST(value AS bigint) FROM host_properties WHERE name = $1";
+            self.read_optional(sql, &[&milestone.name()]).await
+        })
+    }
+
+    /// Replaces the time of a milestone, even with an earlier one.
+    pub fn set_milestone(&self, milestone: Milestone, now: u64) -> StoreFuture<'_, ()> {
+        let op = Operation::new("set_milestone", "maintenance");
+        self.run(op, async move {
+            let sql = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
+                ON CONFLICT (name) DO UPDATE SET value = excluded.value";
+            let mut tx = self.begin_hosting().await?;
+            tx.execute(sql, &[&milestone.name(), &now.to_string()])
+                .await?;
+            tx.commit().await
+        })
+    }
+}
+
+/// [`Store::append_to_ledger`] without [`save_and_commit`]. Without `terms`, the current ones stay.
+pub(super) async fn append(
+    tx: &mut Transaction<'_>,
+    id: &SubscriptionId,
+    terms: Option<Terms>,
+    postings: &[Posting],
+    now: u64,
+) -> StoreResult<(LedgerState, Vec<Entry>)> {
+    let mut state = LedgerState::from_row(lock_balance(tx, id).await?)?;
+    let mut new: Vec<Posting> = Vec::new();
+    for posting in postings {
+        let is_stored: bool = tx.fetch_one(HAS_KEY, &[id, &posting.key]).await?;
+        if !is_stored && new.iter().all(|other| other.key != posting.key) {
+            new.push(posting.clone());
+        }
+    }
+    if !new.is_empty() {
+        subscriptions::create_or_revise(tx, id, now).await?;
+    }
+    let entries = state.append(terms.unwrap_or(state.terms()), new, now);
+    insert_entries(tx, id, &entries, false).await?;
+    Ok((state, entries))
+}
+
+/// Returns the row without decoding it, so that a damaged balance can be replaced.
+async fn lock_balance(tx: &mut Transaction<'_>, id: &SubscriptionId) -> StoreResult<Row> {
+    let empty = encode(&LedgerState::default())?;
+    tx.fetch_one(LOCK_BALANCE, &[id, &empty]).await
+}
+
+/// Returns the number of rows written.
+async fn insert_entries(
+    tx: &mut Transaction<'_>,
+    id: &SubscriptionId,
+    entries: &[Entry],
+    is_backed_up: bool,
+) -> StoreResult<u64> {
+    let mut inserted = 0;
+    for entry in entries {
+        let name = ContentId::of(entry.key.as_bytes()).to_string();
+        let params: Params = &[id, &entry.key, &name, &encode(entry)?, &is_backed_up];
+        let written = tx.execute(INSERT_ENTRY, params).await?;
+        if written > 0 && !is_backed_up {
+            records::queue_backup(tx, &RecordKey::ledger_entry(id, &entry.key), 0, None).await?;
+        }
+        inserted += written;
+    }
+    Ok(inserted)
+}
+
+pub(super) async fn save_and_commit(
+    mut tx: Transaction<'_>,
+    id: &SubscriptionId,
+    state: &LedgerState,
+) -> StoreResult<()> {
+    let sql = "UPDATE balances SET state = $2 WHERE id = $1";
+    tx.execute(sql, &[id, &encode(state)?]).await?;
+    copy_dates(&mut tx, id, state).await?;
+    reviews::request(&mut tx, Some(id), None).await?;
+    tx.commit().await
+}
+
+/// Copies the dates of a balance, if there is one, to a subscription's new or restored row.
+pub(super) async fn restore_dates(
+    tx: &mut Transaction<'_>,
+    id: &SubscriptionId,
+) -> StoreResult<()> {
+    match tx.fetch_optional(BALANCE, &[id]).await? {
+        Some(state) => copy_dates(tx, id, &state).await,
+        None => Ok(()),
+    }
+}
+
+async fn copy_dates(
+    tx: &mut Transaction<'_>,
+    id: &SubscriptionId,
+    state: &LedgerState,
+) -> StoreResult<()> {
+    let balance = state.balance();
+    let sql = "UPDATE subscriptions SET depleted_at = $2, lapses_at = $3 WHERE id = $1";
+    let params: Params = &[id, &balance.depleted_at(), &balance.lapses_at()];
+    tx.execute(sql, params).await.map(drop)
+}
+
+fn encode(value: &impl Serialize) -> StoreResult<Vec<u8>> {
+    serde_json::to_vec(value).map_err(|_| corrupt("a ledger cannot be serialized as JSON"))
+}
+
+pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> StoreResult<T> {
+    serde_json::from_slice(json).map_err(|_| corrupt("a ledger entry or balance is malformed"))
+}
+
+impl FromRow for Entry {
+    fn from_row(row: Row) -> StoreResult<Entry> {
+        decode(row.get(0)?)
+    }
+}
+
+impl FromRow for LedgerState {
+    fn from_row(row: Row) -> StoreResult<LedgerState> {
+        decode(row.get(0)?)
+    }
+}

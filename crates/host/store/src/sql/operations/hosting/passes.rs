@@ -1,0 +1,634 @@
+//! The queue of changed passes and short links, and the rows derived from them.
+
+use std::collections::BTreeSet;
+
+use minca_hosting::constants::{LINKS, PASSES};
+use minca_hosting::link::{HostedLink, MAX_LINKS};
+use minca_hosting::retention::Retention;
+use minca_hosting::subscription::Subscription;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use minca_record::json::{self, MAX_MESSAGE_DEPTH};
+
+use super::subscriptions::BY_CARRY_SPACE;
+use super::{hosting_state, reviews};
+use crate::codec;
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::model::{
+    ChangeKind, ChangedPass, Lease, NewSpace, PassTarget, Shard, SubscriptionChange, WriteOutcome,
+};
+use crate::sql::Store;
+use crate::sql::backend::TransactionKind;
+use crate::sql::dialect::Sql;
+use crate::sql::operations::cluster::outbox;
+use crate::sql::param::{Params, column};
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+
+/// Queues all records in the collection `$2` of the carry spaces `$1`, oldest first. SQLite takes a
+/// single carry space. The `LIMIT` keeps Postgres from scanning all spaces. No pass or link has a packed key.
+pub(crate) const QUEUE_ALL: Sql = Sql::PerDatabase {
+    postgres:
+        "INSERT INTO changed_passes AS queued (shard, carry_space, key, version)
+        SELECT s.shard, s.id, encode(r.key, 'escape'), v.id
+        FROM unnest($1::bytea[]) AS requested (id)
+        CROSS JOIN LATERAL (
+            SELECT space, id, shard, deleting_since FROM spaces WHERE id = requested.id LIMIT 1
+        ) s
+        JOIN collections c ON c.space = s.space AND sha256(c.name::bytea) = sha256($2::text::bytea)
+        JOIN versions v ON v.space = c.space AND v.collection = c.collection
+        JOIN records r ON r.space = v.space AND r.key = v.key AND r.current = v.no
+        WHERE s.deleting_since IS NULL AND substr(v.key, 1, 1) <> decode('ff', 'hex')
+        ORDER BY v.timestamp, v.id
+        ON CONFLICT (carry_space, key)
+        DO UPDATE SET is_requeued = (queued.version = excluded.version), version = excluded.version",
+    sqlite: "INSERT INTO changed_passes (carry_space, key, version)
+        SELECT s.id, CAST(r.key AS TEXT), v.id
+        FROM spaces s
+        CROSS JOIN collections c ON c.space = s.space AND c.name = $2
+        CROSS JOIN versions v INDEXED BY versions_by_item
+            ON v.space = c.space AND v.collection = c.collection
+        CROSS JOIN records r ON r.space = v.space AND r.key = v.key AND r.current = v.no
+        WHERE s.id = $1 AND s.deleting_since IS NULL AND substr(v.key, 1, 1) <> x'ff'
+        ORDER BY v.timestamp, v.id
+        ON CONFLICT (carry_space, key)
+        DO UPDATE SET is_requeued = (version = excluded.version), version = excluded.version",
+};
+
+/// Whether an attached carry space has a record in the collection `$2` without a row in `passes`.
+const HAS_UNRECORDED: &str = "SELECT EXISTS (
+    SELECT 1 FROM spaces s
+    INNER JOIN carry_spaces attached ON attached.carry_space = s.id
+    INNER JOIN collections c ON c.space = s.space AND c.name = $2
+    INNER JOIN versions v ON v.space = c.space AND v.collection = c.collection
+    WHERE s.id = $1 AND NOT v.deleted AND v.body IS NOT NULL
+        AND (SELECT true FROM passes p WHERE p.carry_space = s.id AND p.key = encode(v.key, 'escape')) IS NULL
+)";
+
+/// Skips carry spaces that are not hosted, because they cannot be opened.
+pub(crate) const CHANGED_IN_SHARD: Sql = Sql::PerDatabase {
+    postgres: "SELECT queued.carry_space, queued.key, queued.version
+        FROM changed_passes queued JOIN spaces s ON s.id = queued.carry_space
+        WHERE queued.shard = $1 AND s.is_hosted ORDER BY queued.change LIMIT $2",
+    sqlite: "SELECT queued.carry_space, queued.key, queued.version
+        FROM changed_passes queued CROSS JOIN spaces s ON s.id = queued.carry_space
+        WHERE $1 = 0 AND s.is_hosted ORDER BY queued.change LIMIT $2",
+};
+
+pub(crate) const CHANGED_IN_CARRY_SPACE: &str =
+    "SELECT carry_space, key, version FROM changed_passes
+    WHERE carry_space = $1 AND (SELECT is_hosted FROM spaces WHERE id = $1)
+    ORDER BY change LIMIT $2";
+
+pub(crate) const SPACE_BY_KEY: &str =
+    "SELECT space, constitution FROM passes WHERE carry_space = $1 AND key = $2
+    UNION ALL
+    SELECT s.id, constitution FROM spaces s JOIN constitutions USING (space)
+    WHERE pass_key = $2 AND deleting_since IS NULL AND quarantine_of IS NULL
+    LIMIT 1";
+
+pub(crate) const UNCLAIMED_BY_KEY: &str =
+    "SELECT s.id, constitution FROM spaces s JOIN constitutions USING (space)
+    WHERE pass_key = $1 AND is_unclaimed AND deleting_since IS NULL AND quarantine_of IS NULL";
+
+/// The space that a record currently references or NULL, and whether it was deleted. No row
+/// unless the carry space is attached.
+const CURRENT_TARGET: &str = "SELECT p.space, coalesce(p.is_withdrawn, false) FROM carry_spaces c
+    LEFT JOIN passes p ON p.carry_space = c.carry_space AND p.key = $2 WHERE c.carry_space = $1";
+
+/// Keeps the row of a deleted pass until its notice comes due, if it retains a space that no other
+/// pass hosts. A pass that is deleted again keeps its notice.
+const WITHDRAW_PASS: &str = "UPDATE passes
+    SET is_waiting = true, withheld_bytes = 0, is_withdrawn = true, end_cause = 'passDeleted',
+        ended_at = CASE WHEN end_cause = 'passDeleted' THEN ended_at ELSE $3 END
+    WHERE carry_space = $1 AND key = $2 AND (NOT is_waiting OR ended_at IS NOT NULL)
+        AND NOT EXISTS (
+            SELECT 1 FROM passes other INNER JOIN carry_spaces c ON c.carry_space = other.carry_space
+            WHERE other.space = passes.space AND other.is_waiting = false
+                AND other.carry_space <> $1 AND NOT c.is_paused
+        )";
+
+/// The space of the pass `$2` in the carry space `$1`, if that pass has hosted it and another pass
+/// hosts it too. [`WITHDRAW_PASS`] may then keep no row.
+pub(crate) const SHARED_SPACE: &str = "SELECT space FROM passes
+    WHERE carry_space = $1 AND key = $2 AND NOT is_withdrawn AND coalesce(end_cause, '') <> 'removed'
+        AND (NOT is_waiting OR ended_at IS NOT NULL OR end_cause <> 'passDeleted')
+        AND EXISTS (
+            SELECT 1 FROM passes other
+            WHERE other.space = passes.space AND other.is_waiting = false AND other.carry_space <> $1
+        )";
+
+/// Rewrites a deleted pass. It keeps its notice if its space has been offline since `$3` or longer.
+const UNDO_WITHDRAWAL: &str = "UPDATE passes SET is_withdrawn = false
+    WHERE carry_space = $1 AND key = $2
+        AND (SELECT offline_since <= $3 FROM spaces WHERE id = passes.space)";
+
+/// Withholds a new pass whose space has been offline since `$3` or longer. If the account's previous
+/// carry space left the space without a reference, nobody would be warned of its deletion, so the pass
+/// retains it, unless that has gone on since before `$4`.
+const WITHHOLD_UNPAID: &str = "UPDATE passes
+    SET is_waiting = true, withheld_bytes = 0, end_cause = 'passDeleted', ended_at = (
+        SELECT offline_since FROM spaces WHERE id = passes.space AND delete_at > $3
+            AND offline_since > $4 AND last_payer IN (SELECT id FROM subscriptions WHERE carry_space = $1)
+    )
+    WHERE carry_space = $1 AND key = $2 AND NOT is_waiting
+        AND (SELECT NOT is_paused FROM carry_spaces WHERE carry_space = $1)
+        AND (SELECT offline_since <= $3 FROM spaces WHERE id = passes.space)";
+
+/// See [`WITHHOLD_UNPAID`].
+const MAX_UNCLAIMED_SECONDS: u64 = 45 * 86_400;
+
+const KEPT_UNTIL: &str =
+    "SELECT coalesce(max(kept_until), 0) FROM subscriptions WHERE carry_space = $1";
+
+/// A space that is not hosted cannot learn that the account was added again. A pass that is
+/// rewritten or attached again therefore hosts it until its history is checked once more.
+const FORGET_REMOVAL: &str = "DELETE FROM readers
+    WHERE space = $2 AND did = (SELECT account FROM carry_spaces WHERE carry_space = $1) AND is_removed
+        AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $2 AND is_hosted)";
+
+/// Removes a processed change from the queue; a requeued change stays, and its `is_requeued` flag
+/// is cleared. Selects false if a newer version of the record is queued.
+const DEQUEUE: Sql = Sql::PerDatabase {
+    postgres: "WITH dequeued AS (
+            DELETE FROM changed_passes
+            WHERE carry_space = $1 AND key = $2 AND version = $3 AND NOT is_requeued
+        ), unflagged AS (
+            UPDATE changed_passes SET is_requeued = false
+            WHERE carry_space = $1 AND key = $2 AND version = $3 AND is_requeued
+        )
+        SELECT NOT EXISTS (
+            SELECT FROM changed_passes WHERE carry_space = $1 AND key = $2 AND version <> $3
+        )",
+    sqlite: "DELETE FROM changed_passes
+        WHERE carry_space = $1 AND key = $2 AND version = $3 AND NOT is_requeued;
+        UPDATE changed_passes SET is_requeued = false
+        WHERE carry_space = $1 AND key = $2 AND version = $3;
+        SELECT NOT EXISTS (
+            SELECT 1 FROM changed_passes WHERE carry_space = $1 AND key = $2 AND version <> $3
+        )",
+};
+
+/// Returns whether the pass retained its space.
+const DELETE_PASS: &str = "DELETE FROM passes WHERE carry_space = $1 AND key = $2
+    RETURNING NOT is_waiting OR ended_at IS NOT NULL";
+
+pub(super) const RETAIN_SPACE: &str = "UPDATE spaces
+    SET retain_until = greatest(coalesce(retain_until, 0), $2), pass_key = $3 WHERE id = $1";
+
+/// An existing pass keeps its position, never returns to waiting, and stays withheld. An account's
+/// new pass for a stopped space waits. A pass for a restored space never does while the space is
+/// unclaimed or the restore lasts: it may have retained the space before, so only a review may
+/// withhold it. For the same reason, a space that is stored but offline does not wait for quota,
+/// unless `$7`.
+const UPSERT_PASS: &str = "INSERT INTO passes AS p
+        (carry_space, key, space, is_waiting, read_key, constitution)
+    VALUES ($1, $2, $3,
+        ($4 AND NOT EXISTS (
+            SELECT 1 FROM spaces WHERE id = $3 AND NOT is_hosted AND deleting_since IS NULL AND NOT $7
+        ) OR ($2 <> 'own' AND EXISTS (SELECT 1 FROM shared_space_limits WHERE space = $3 AND is_stopped)))
+            AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $3 AND (is_unclaimed
+                OR EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring'))),
+        $5, $6)
+    ON CONFLICT (carry_space, key) DO UPDATE
+    SET is_waiting = p.is_waiting AND (excluded.is_waiting OR p.withheld_bytes IS NOT NULL)";
+
+/// Deletes a link unless it is unchanged. The key determines the topic and the blob.
+const DELETE_CHANGED_LINK: &str = "DELETE FROM hosted_links WHERE carry_space = $1 AND key = $2
+    AND (written_at IS DISTINCT FROM $3 OR until IS DISTINCT FROM $4)";
+
+const DELETE_EXPIRED_LINKS: &str =
+    "DELETE FROM hosted_links WHERE carry_space = $1 AND until <= $2";
+
+/// Inserts nothing unless the carry space is attached and has fewer than `$7` newer links.
+const INSERT_LINK: &str =
+    "INSERT INTO hosted_links (carry_space, key, written_at, until, topic, blob)
+    SELECT carry_space, $2, $3, $4, $5, $6 FROM carry_spaces
+    WHERE carry_space = $1 AND $7 > (
+        SELECT count(*) FROM hosted_links newer
+        WHERE newer.carry_space = $1 AND (newer.written_at, newer.key) > ($3, $2)
+    )
+    ON CONFLICT (carry_space, key) DO NOTHING";
+
+/// Deletes all but the `$2` newest links.
+const TRIM_LINKS: &str = "DELETE FROM hosted_links WHERE carry_space = $1 AND key NOT IN (
+    SELECT key FROM hosted_links WHERE carry_space = $1
+    ORDER BY written_at DESC, key DESC LIMIT $2)";
+
+/// The passes in attached carry spaces.
+impl Store {
+    /// At most `limit` unprocessed passes in a shard's hosted carry spaces, oldest first. A commit
+    /// queues the passes it changes. An access change or attaching a carry space queues all of that
+    /// space's passes.
+    pub fn changed_passes(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ChangedPass>> {
+        let op = Operation::new("changed_passes", "subscriptions");
+        self.run(op, async move {
+            self.read_all(CHANGED_IN_SHARD, &[&shard, &limit]).await
+        })
+    }
+
+    /// Like [`Self::changed_passes`], for one carry space.
+    pub fn changed_passes_in<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<ChangedPass>> {
+        let op = Operation::new("changed_passes_in", "subscriptions");
+        self.run(op, async move {
+            self.read_all(CHANGED_IN_CARRY_SPACE, &[carry_space, &limit])
+                .await
+        })
+    }
+
+    /// Queues a carry space's passes again if one of them has no row. Such a pass is either invalid or
+    /// has lost its row, which only the carry space's worker can tell.
+    pub fn queue_unrecorded_passes<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("queue_unrecorded_passes", "subscriptions");
+        self.run(op, async move {
+            if !self
+                .read_one::<bool>(HAS_UNRECORDED, &[carry_space, &PASSES])
+                .await?
+            {
+                return Ok(());
+            }
+            let mut tx = self.begin_hosting().await?;
+            tx.lock_carry_spaces(&[*carry_space]).await?;
+            tx.lock_spaces(&[*carry_space]).await?;
+            queue_all(&mut tx, *carry_space).await?;
+            outbox::enqueue(&mut tx, &[*carry_space], ChangeKind::Hosting).await?;
+            tx.commit().await
+        })
+    }
+
+    /// Records the `target` of a processed pass, or `None` if the key has no valid pass, and
+    /// dequeues it. `lease` is the carry space's. Does nothing if the record has a newer version
+    /// or the carry space is not attached.
+    ///
+    /// If a deleted pass was the last to host its space, it retains the space until it is
+    /// [released](Self::change_passes). Otherwise the space is retained until `delete_at` (seconds
+    /// since 1970), or until the latest date that the carry space's subscriptions were given.
+    pub fn apply_pass<'a>(
+        &'a self,
+        lease: &'a Lease,
+        changed: &'a ChangedPass,
+        target: Option<&'a PassTarget>,
+        delete_at: u64,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("apply_pass", "subscriptions");
+        self.run(op, async move {
+            let ChangedPass {
+                carry_space,
+                key,
+                version,
+            } = changed;
+            self.check_shard(lease, carry_space)?;
+            let now = match target {
+                Some(_) => 0,
+                None => self.now().await?,
+            };
+            if target.is_none() {
+                Box::pin(self.record_deleted_pass(changed, now)).await?;
+            }
+            let kind = TransactionKind::ChangeReferences;
+            let mut tx = self.begin_fenced(kind, lease, &[]).await?;
+            tx.lock_carry_spaces(&[*carry_space]).await?;
+            let row = tx
+                .fetch_optional(CURRENT_TARGET, &[carry_space, key])
+                .await?;
+            let Some(row): Option<Row> = row else {
+                return tx.roll_back().await;
+            };
+            let old_space: Option<ContentId> = row.get(0)?;
+            let was_withdrawn = row.get::<bool>(1)?;
+            let new_space = target.map(|target| target.space.space);
+            let mut restored = None;
+            if old_space.is_none() && new_space.is_none() {
+                restored = withdrawn_before_restore(&mut tx, carry_space, key).await?;
+            }
+            let mut affected: Vec<ContentId> = old_space.into_iter().chain(new_space).collect();
+            affected.extend(restored.iter().map(|(space, _)| space.space));
+            affected.dedup();
+            // Lock the carry space's row too, so that no commit queues a change concurrently.
+            let locked = tx
+                .lock_spaces(&[&[*carry_space], &affected[..]].concat())
+                .await?;
+            let is_latest: bool = tx.fetch_one(DEQUEUE, &[carry_space, key, version]).await?;
+            if !is_latest {
+                return tx.roll_back().await;
+            }
+            if let Some((space, at)) = &restored {
+                upsert(&mut tx, carry_space, key, space, (false, false)).await?;
+                tx.execute(WITHDRAW_PASS, &[carry_space, key, at]).await?;
+            }
+            let unpaid_at = target.and_then(|target| target.unpaid_at);
+            let keeps_row = match new_space {
+                Some(_) if was_withdrawn => {
+                    tx.execute(UNDO_WITHDRAWAL, &[carry_space, key, &unpaid_at])
+                        .await?
+                        > 0
+                }
+                Some(_) => old_space == new_space,
+                None if was_withdrawn => true,
+                None => tx.execute(WITHDRAW_PASS, &[carry_space, key, &now]).await? > 0,
+            };
+            if old_space.is_some() && !keeps_row {
+                let did_retain = tx.fetch_optional(DELETE_PASS, &[carry_space, key]).await?;
+                if did_retain == Some(true) {
+                    let kept_until: u64 = tx.fetch_one(KEPT_UNTIL, &[carry_space]).await?;
+                    tx.execute(RETAIN_SPACE, &[&old_space, &delete_at.max(kept_until), key])
+                        .await?;
+                }
+            }
+            if let Some(PassTarget {
+                space,
+                is_waiting,
+                exceeds_ceiling,
+                reader_key,
+                ..
+            }) = target
+            {
+                if old_space.is_some() {
+                    tx.execute(FORGET_REMOVAL, &[carry_space, &space.space])
+                        .await?;
+                }
+                upsert(
+                    &mut tx,
+                    carry_space,
+                    key,
+                    space,
+                    (*is_waiting, *exceeds_ceiling),
+                )
+                .await?;
+                let sql = "UPDATE passes SET reader_key = $3
+                    WHERE carry_space = $1 AND key = $2 AND reader_key IS DISTINCT FROM $3";
+                tx.execute(sql, &[carry_space, key, reader_key]).await?;
+            }
+            if let Some(at) = unpaid_at {
+                let oldest = at.saturating_sub(MAX_UNCLAIMED_SECONDS);
+                tx.execute(WITHHOLD_UNPAID, &[carry_space, key, &at, &oldest])
+                    .await?;
+            }
+            hosting_state::recompute(&mut tx, &affected, &locked).await?;
+            reviews::request(&mut tx, None, Some(carry_space)).await?;
+            tx.commit().await
+        })
+    }
+
+    /// Records in the carry space's subscriptions that a pass for a shared space is about to be deleted.
+    /// It is safe to repeat, and harmless if the pass stays, so it is not part of that transaction.
+    async fn record_deleted_pass(&self, pass: &ChangedPass, now: u64) -> StoreResult<()> {
+        let params: Params = &[&pass.carry_space, &pass.key];
+        let Some(space): Option<ContentId> = self.read_optional(SHARED_SPACE, params).await? else {
+            return Ok(());
+        };
+        for attached in self.subscriptions_for(&pass.carry_space).await? {
+            let mut current = Some(attached);
+            while let Some(mut subscription) = current {
+                let carry = subscription.carry.as_ref();
+                let Some(carry) = carry.filter(|carry| carry.space == pass.carry_space) else {
+                    break;
+                };
+                let lifecycle = &mut subscription.lifecycle;
+                lifecycle.record_deleted_pass(&carry.account, &space, now);
+                let replaces = Some(subscription.revision);
+                subscription.revision += 1;
+                let change = SubscriptionChange::new(&subscription, replaces);
+                current = match self.write_subscription(&change).await? {
+                    WriteOutcome::Written | WriteOutcome::Replayed => None,
+                    WriteOutcome::Conflict => self.subscription(&subscription.id).await?,
+                };
+            }
+        }
+        Ok(())
+    }
+
+    /// Dequeues passes of one carry space whose effect has not changed, in one transaction. If they
+    /// `are_recorded`, one whose row has since been deleted stays in the queue.
+    pub fn dequeue_passes<'a>(
+        &'a self,
+        lease: &'a Lease,
+        carry_space: &'a ContentId,
+        passes: &'a [ChangedPass],
+        are_recorded: bool,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("dequeue_passes", "subscriptions");
+        self.run(op, async move {
+            let (mut tx, _) = self.begin_for_space(lease, carry_space).await?;
+            let versions = column(passes, |pass| pass.version);
+            // A requeued change stays for another run, as in `DEQUEUE`.
+            let sql = "DELETE FROM changed_passes
+                WHERE carry_space = $1 AND version = ANY ($2) AND NOT is_requeued AND (NOT $3 OR (
+                    SELECT true FROM passes p WHERE p.carry_space = $1 AND p.key = changed_passes.key
+                ))";
+            tx.execute(sql, &[carry_space, &versions, &are_recorded]).await?;
+            let sql = "UPDATE changed_passes SET is_requeued = false
+                WHERE carry_space = $1 AND version = ANY ($2)";
+            tx.execute(sql, &[carry_space, &versions]).await?;
+            tx.commit().await
+        })
+    }
+
+    /// Like [`Self::apply_pass`], for records of one carry space at short links' keys, in one
+    /// transaction. Those share the queue of passes. Only the newest links that have not expired by
+    /// `now` (seconds since 1970) are kept, and unchanged ones are not rewritten.
+    pub fn apply_links<'a>(
+        &'a self,
+        lease: &'a Lease,
+        carry_space: &'a ContentId,
+        links: &'a [(ChangedPass, Option<HostedLink>)],
+        now: u64,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("apply_links", "subscriptions");
+        self.run(op, async move {
+            self.check_shard(lease, carry_space)?;
+            let kind = TransactionKind::ChangeReferences;
+            let mut tx = self.begin_fenced(kind, lease, &[]).await?;
+            tx.lock_carry_spaces(&[*carry_space]).await?;
+            tx.lock_spaces(&[*carry_space]).await?;
+            tx.execute(DELETE_EXPIRED_LINKS, &[carry_space, &now])
+                .await?;
+            let is_live = |link: &&HostedLink| link.until.is_none_or(|until| until > now);
+            let mut inserts = Vec::new();
+            for (ChangedPass { key, version, .. }, link) in links {
+                let is_latest: bool = tx.fetch_one(DEQUEUE, &[carry_space, key, version]).await?;
+                if !is_latest {
+                    continue;
+                }
+                let link = link.as_ref().filter(is_live);
+                let written_at = link.map(|link| link.written_at);
+                let until = link.and_then(|link| link.until);
+                let params: Params = &[carry_space, key, &written_at, &until];
+                tx.execute(DELETE_CHANGED_LINK, params).await?;
+                inserts.extend(link.map(|link| (key, link)));
+            }
+            // After the deletions, which may make room.
+            for (key, link) in inserts {
+                let HostedLink {
+                    topic,
+                    blob,
+                    written_at,
+                    until,
+                } = link;
+                let params: Params =
+                    &[carry_space, key, written_at, until, topic, blob, &MAX_LINKS];
+                tx.execute(INSERT_LINK, params).await?;
+            }
+            tx.execute(TRIM_LINKS, &[carry_space, &MAX_LINKS]).await?;
+            tx.commit().await
+        })
+    }
+
+    /// The read key in each pass of a carry space that has one, as text, by the pass's record key.
+    pub fn reader_keys<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
+    ) -> StoreFuture<'a, Vec<(String, String)>> {
+        let op = Operation::new("reader_keys", "subscriptions");
+        let sql =
+            "SELECT key, reader_key FROM passes WHERE carry_space = $1 AND reader_key IS NOT NULL";
+        self.run(op, async move { self.read_all(sql, &[carry_space]).await })
+    }
+
+    /// Replaces what is known of a space's readers, and requests reviews of the accounts with a pass
+    /// for it. `true` marks a removed account or a replaced read key, and `false` a member. A pass
+    /// hosts nothing if its account is removed, or if its key is and its account is not a member.
+    /// Writes nothing if the readers are unchanged.
+    pub fn set_readers<'a>(
+        &'a self,
+        space: &'a ContentId,
+        readers: &'a BTreeSet<(Did, bool)>,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("set_readers", "subscriptions");
+        self.run(op, async move {
+            let sql = "SELECT did, is_removed FROM readers WHERE space = $1";
+            let stored: BTreeSet<_> = self
+                .read_all::<(Did, bool)>(sql, &[space])
+                .await?
+                .into_iter()
+                .collect();
+            if stored == *readers {
+                return Ok(());
+            }
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            for (did, _) in stored.difference(readers) {
+                let sql = "DELETE FROM readers WHERE space = $1 AND did = $2";
+                tx.execute(sql, &[space, did]).await?;
+            }
+            for (did, is_removed) in readers.difference(&stored) {
+                let sql = "INSERT INTO readers (space, did, is_removed) VALUES ($1, $2, $3)
+                    ON CONFLICT (space, did) DO NOTHING";
+                tx.execute(sql, &[space, did, is_removed]).await?;
+            }
+            tx.execute_and_commit(reviews::REQUEST_FOR_SPACE, &[space])
+                .await
+                .map(drop)
+        })
+    }
+
+    /// Deletes the readers of spaces that have neither data nor a pass.
+    pub fn prune_readers(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("prune_readers", "maintenance");
+        self.run(op, async move {
+            let sql = "DELETE FROM readers
+                WHERE NOT EXISTS (SELECT 1 FROM spaces WHERE id = readers.space)
+                    AND NOT EXISTS (SELECT 1 FROM passes WHERE space = readers.space)";
+            self.write(sql, &[]).await.map(drop)
+        })
+    }
+
+    /// The space that a pass at record key `key` names, for when the pass itself is unreadable.
+    /// Finds only spaces that have a pass in `carry_space`, were restored, or once lost a pass.
+    pub fn space_by_pass_key<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
+        key: &'a str,
+    ) -> StoreFuture<'a, Option<NewSpace>> {
+        let op = Operation::new("space_by_pass_key", "subscriptions");
+        self.run(op, async move {
+            self.read_optional(SPACE_BY_KEY, &[carry_space, &key]).await
+        })
+    }
+}
+
+/// The unclaimed space that a deleted pass named, and the time of the deletion, if the
+/// subscription was ever given a notice about a deleted pass.
+async fn withdrawn_before_restore(
+    tx: &mut Transaction<'_>,
+    carry_space: &ContentId,
+    key: &str,
+) -> StoreResult<Option<(NewSpace, u64)>> {
+    let Some(space) = tx.fetch_optional(UNCLAIMED_BY_KEY, &[&key]).await? else {
+        return Ok(None);
+    };
+    let attached: Vec<Subscription> = tx.fetch_all(BY_CARRY_SPACE, &[carry_space]).await?;
+    let retentions = attached.iter().map(|each| &each.lifecycle.retention);
+    let at = retentions.filter_map(Retention::pass_deleted_at).max();
+    Ok(at.map(|at| (space, at)))
+}
+
+/// Records that the pass at `key` references `space`.
+pub(super) async fn upsert(
+    tx: &mut Transaction<'_>,
+    carry_space: &ContentId,
+    key: &str,
+    space: &NewSpace,
+    (is_waiting, exceeds_ceiling): (bool, bool),
+) -> StoreResult<()> {
+    let NewSpace {
+        space,
+        constitution,
+        read_key,
+    } = space;
+    let params: Params = &[
+        carry_space,
+        &key,
+        space,
+        &is_waiting,
+        read_key,
+        constitution,
+        &exceeds_ceiling,
+    ];
+    tx.execute(UPSERT_PASS, params).await?;
+    Ok(())
+}
+
+/// Queues all passes and short links of an attached carry space.
+pub(in crate::sql) async fn queue_all(
+    tx: &mut Transaction<'_>,
+    carry_space: ContentId,
+) -> StoreResult<()> {
+    for collection in [PASSES, LINKS] {
+        tx.execute_batch(QUEUE_ALL, &[&vec![carry_space], &collection])
+            .await?;
+    }
+    Ok(())
+}
+
+impl FromRow for ChangedPass {
+    fn from_row(row: Row) -> StoreResult<ChangedPass> {
+        Ok(ChangedPass {
+            carry_space: row.get(0)?,
+            key: row.get(1)?,
+            version: row.get(2)?,
+        })
+    }
+}
+
+/// Decodes an id and a constitution. The read key is the constitution's.
+impl FromRow for NewSpace {
+    fn from_row(row: Row) -> StoreResult<NewSpace> {
+        let constitution: Vec<u8> = row.get(1)?;
+        let parsed = json::from_slice(&constitution, MAX_MESSAGE_DEPTH).ok();
+        let members = parsed.as_ref().and_then(|value| value.as_object());
+        let read_key = members.and_then(|members| members.get("readKey")?.as_str());
+        Ok(NewSpace {
+            space: row.get(0)?,
+            read_key: read_key.map(codec::did).transpose()?,
+            constitution,
+        })
+    }
+}

@@ -1,0 +1,293 @@
+//! The addresses that receive reminders.
+
+use std::collections::HashMap;
+
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+
+use super::subscription_row::select_subscriptions;
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::model::{Enrollment, ListedRecipient, RecipientLimits, RecipientRow, RecordKey};
+use crate::sql::Store;
+use crate::sql::backend::TransactionKind;
+use crate::sql::dialect::Sql;
+use crate::sql::operations::backup::records;
+use crate::sql::param::{Params, ToParam, id_cursor};
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+
+/// Selects the columns that [`RecipientRow::from_row`] decodes.
+macro_rules! select_recipients {
+    (where $filter:literal) => {
+        concat!(
+            "SELECT id, unsubscribe_key, subscription, source, revision, sealed, address_key
+            FROM recipients WHERE ",
+            $filter
+        )
+    };
+}
+
+pub(crate) const BY_SUBSCRIPTION: &str = select_recipients!(where "subscription = $1");
+
+pub(crate) const PAGE: &str = select_recipients!(where "id > $1 ORDER BY id LIMIT $2");
+
+/// The subscriptions of the recipients in a range of ids.
+pub(crate) const SUBSCRIPTIONS: &str = select_subscriptions!(where
+    "id IN (SELECT subscription FROM recipients WHERE recipients.id > $1 AND recipients.id <= $2)"
+);
+
+/// Serializes additions to one list. The subscription may have no row to lock.
+const LOCK_LIST: Sql = Sql::PerDatabase {
+    postgres: "SELECT pg_advisory_xact_lock(hashtextextended($1, 0))",
+    sqlite: "SELECT $1",
+};
+
+const UPSERT: &str = "INSERT INTO recipients
+        (id, unsubscribe_key, subscription, source, revision, sealed, address_key)
+    VALUES ($1, $2, $3, $4, $5, $6, $7)
+    ON CONFLICT (id) DO UPDATE
+    SET unsubscribe_key = $2, subscription = $3, source = $4, revision = $5, sealed = $6,
+        address_key = $7
+    WHERE recipients.revision <= $5";
+
+/// The revision of every removal. It exceeds all others, so that not even a database rollback can
+/// revive an unsubscribed address. Ids are never reused.
+const FINAL_REVISION: u64 = i64::MAX.unsigned_abs();
+
+/// A claim further ahead than a day was made under a wrong clock.
+const CLAIM: &str = "UPDATE recipients SET claimed_until = extract(epoch FROM now())::bigint + $3
+    WHERE id = $1 AND revision = $2
+        AND claimed_until - extract(epoch FROM now())::bigint NOT BETWEEN 1 AND 86400";
+
+const UPDATE: &str = "UPDATE recipients
+    SET sealed = $3, revision = revision + 1, claimed_until = 0
+    WHERE id = $1 AND revision = $2";
+
+/// An `OR` would need a bitmap scan, which is disabled.
+pub(crate) const REMOVE: &str = "DELETE FROM recipients
+    WHERE id IN (SELECT id FROM recipients WHERE id = $1
+            UNION ALL SELECT id FROM recipients WHERE unsubscribe_key = $1)
+    RETURNING id";
+
+/// Reminder recipients (08 §20). Writes check revisions and claims instead of the leader's term,
+/// because a former leader must still record a mail that it has sent.
+impl Store {
+    /// Atomically adds a recipient, unless its address is already listed or a limit is reached.
+    pub fn add_recipient<'a>(
+        &'a self,
+        row: &'a RecipientRow,
+        limits: RecipientLimits,
+    ) -> StoreFuture<'a, Enrollment> {
+        let op = operation("add_recipient");
+        self.run(op, async move {
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            tx.execute(LOCK_LIST, &[&row.subscription]).await?;
+            let list: Vec<_> = tx.fetch_all(BY_SUBSCRIPTION, &[&row.subscription]).await?;
+            if let Some(outcome) = find_conflict(row, &list, limits) {
+                tx.roll_back().await?;
+                return Ok(outcome);
+            }
+            Ok(if upsert_and_commit(tx, row, false).await? {
+                Enrollment::Listed(row.id)
+            } else {
+                Enrollment::Removed
+            })
+        })
+    }
+
+    /// Stores a recipient, unless it was removed or has a later revision. `is_backed_up` is whether
+    /// the bucket has the recipient in this host's layout.
+    pub fn restore_recipient<'a>(
+        &'a self,
+        row: &'a RecipientRow,
+        is_backed_up: bool,
+    ) -> StoreFuture<'a, ()> {
+        let op = operation("restore_recipient");
+        self.run(op, async move {
+            let tx = self.begin(TransactionKind::Plain).await?;
+            upsert_and_commit(tx, row, is_backed_up).await.map(drop)
+        })
+    }
+
+    /// One recipient.
+    pub fn recipient<'a>(&'a self, id: &'a ContentId) -> StoreFuture<'a, Option<RecipientRow>> {
+        let op = operation("recipient");
+        self.run(op, async move {
+            let sql = select_recipients!(where "id = $1");
+            self.read_optional(sql, &[id]).await
+        })
+    }
+
+    /// The recipients of one subscription.
+    pub fn recipients_of<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+    ) -> StoreFuture<'a, Vec<RecipientRow>> {
+        let op = operation("recipients_of");
+        self.run(
+            op,
+            async move { self.read_all(BY_SUBSCRIPTION, &[id]).await },
+        )
+    }
+
+    /// At most `limit` recipients after `after`, ordered by id.
+    pub fn recipients<'a>(
+        &'a self,
+        after: Option<&'a ContentId>,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<ListedRecipient>> {
+        let op = operation("recipients");
+        self.run(op, async move {
+            let after = id_cursor(after);
+            let page: Vec<RecipientRow> = self.read_all(PAGE, &[&after, &limit]).await?;
+            let Some(last) = page.last() else {
+                return Ok(Vec::new());
+            };
+            let found: Vec<Subscription> =
+                self.read_all(SUBSCRIPTIONS, &[&after, &last.id]).await?;
+            let by_id: HashMap<_, _> = found.into_iter().map(|found| (found.id, found)).collect();
+            let join = |row: RecipientRow| ListedRecipient {
+                subscription: by_id.get(&row.subscription).cloned(),
+                row,
+            };
+            Ok(page.into_iter().map(join).collect())
+        })
+    }
+
+    /// Reserves the right to mail a recipient for `seconds`, by the database's clock. Returns false
+    /// if it is no longer at `revision`, or another claim has not expired.
+    pub fn claim_recipient<'a>(
+        &'a self,
+        id: &'a ContentId,
+        revision: u64,
+        seconds: u64,
+    ) -> StoreFuture<'a, bool> {
+        let op = operation("claim_recipient");
+        self.run(op, async move {
+            let params: Params = &[id, &revision, &seconds];
+            Ok(self.write(CLAIM, params).await? == 1)
+        })
+    }
+
+    /// Ends the claim on a recipient that is still at `revision`.
+    pub fn release_recipient<'a>(
+        &'a self,
+        id: &'a ContentId,
+        revision: u64,
+    ) -> StoreFuture<'a, ()> {
+        let op = operation("release_recipient");
+        self.run(op, async move {
+            let sql = "UPDATE recipients SET claimed_until = 0 WHERE id = $1 AND revision = $2";
+            self.write(sql, &[id, &revision]).await.map(drop)
+        })
+    }
+
+    /// Replaces the document of a recipient that is still at `revision`, increments the revision and
+    /// ends any claim.
+    pub fn update_recipient<'a>(
+        &'a self,
+        id: &'a ContentId,
+        revision: u64,
+        sealed: &'a [u8],
+    ) -> StoreFuture<'a, ()> {
+        let op = operation("update_recipient");
+        self.run(op, async move {
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            if tx.execute(UPDATE, &[id, &revision, &Some(sealed)]).await? > 0 {
+                let key = RecordKey::recipient(id);
+                records::queue_backup(&mut tx, &key, revision + 1, Some(revision)).await?;
+            }
+            tx.commit().await
+        })
+    }
+
+    /// Deletes the recipients whose id or unsubscribe key is `key`, and returns
+    /// their ids.
+    pub fn remove_recipients<'a>(&'a self, key: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
+        let op = operation("remove_recipients");
+        self.run(op, async move {
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            let ids: Vec<ContentId> = tx.fetch_all(REMOVE, &[key]).await?;
+            for id in &ids {
+                records::queue_deletion(&mut tx, &RecordKey::recipient(id), FINAL_REVISION).await?;
+            }
+            tx.commit().await?;
+            Ok(ids)
+        })
+    }
+}
+
+/// Deletes a recipient if it exists, and keeps any backup from restoring it.
+pub(in crate::sql) async fn remove(tx: &mut Transaction<'_>, id: &ContentId) -> StoreResult<()> {
+    tx.execute("DELETE FROM recipients WHERE id = $1", &[id])
+        .await?;
+    records::queue_deletion(tx, &RecordKey::recipient(id), FINAL_REVISION).await
+}
+
+/// Returns false, having written nothing, if the recipient was removed.
+async fn upsert_and_commit(
+    mut tx: Transaction<'_>,
+    row: &RecipientRow,
+    is_backed_up: bool,
+) -> StoreResult<bool> {
+    let key = RecordKey::recipient(&row.id);
+    let is_written = tx.execute(UPSERT, &columns(row)).await? > 0;
+    // Read after the write, which waits for a concurrent removal.
+    if records::deleted_revision(&mut tx, &key).await?.is_some() {
+        tx.roll_back().await?;
+        return Ok(false);
+    }
+    if is_written && !is_backed_up {
+        records::queue_backup(&mut tx, &key, row.revision, None).await?;
+    }
+    tx.commit().await?;
+    Ok(true)
+}
+
+fn operation(name: &'static str) -> Operation {
+    Operation::new(name, "subscriptions")
+}
+
+/// The reason not to insert `new` into its subscription's `list`, if there is one.
+fn find_conflict(
+    new: &RecipientRow,
+    list: &[RecipientRow],
+    limits: RecipientLimits,
+) -> Option<Enrollment> {
+    if let Some(row) = list
+        .iter()
+        .find(|row| row.unsubscribe_key == new.unsubscribe_key)
+    {
+        return Some(Enrollment::Listed(row.id));
+    }
+    let from_source = list.iter().filter(|row| row.source == new.source).count();
+    let is_full = list.len() as u64 >= limits.total || from_source as u64 >= limits.per_source;
+    is_full.then_some(Enrollment::Full)
+}
+
+fn columns(row: &RecipientRow) -> [&dyn ToParam; 7] {
+    [
+        &row.id,
+        &row.unsubscribe_key,
+        &row.subscription,
+        &row.source,
+        &row.revision,
+        &row.sealed,
+        &row.address_key,
+    ]
+}
+
+impl FromRow for RecipientRow {
+    fn from_row(row: Row) -> StoreResult<RecipientRow> {
+        Ok(RecipientRow {
+            id: row.get(0)?,
+            unsubscribe_key: row.get(1)?,
+            subscription: row.get(2)?,
+            source: row.get(3)?,
+            revision: row.get(4)?,
+            sealed: row.get(5)?,
+            address_key: row.get(6)?,
+        })
+    }
+}

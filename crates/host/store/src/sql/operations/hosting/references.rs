@@ -1,0 +1,249 @@
+//! The references that keep spaces hosted (08 §11).
+//!
+//! A space is hosted while the operator references it, a subscription has attached it as its carry
+//! space, or a pass within the quota names it, unless the space is suspended or the carry space paused. A
+//! self-funded space has a synthetic carry space, [`Subscription::referrer_id`], with a single
+//! pass.
+//!
+//! Every change to a reference updates the hosting state in the same transaction. A space that
+//! loses its last reference is *orphaned*, and is deleted after a retention period. A restored
+//! space is *unclaimed* until a subscription references it. A *withheld* pass and the references of
+//! a *paused* carry space host nothing, but retain their spaces until the sweep releases them.
+//!
+//! [`Subscription::referrer_id`]: minca_hosting::subscription::Subscription::referrer_id
+
+use std::collections::HashMap;
+
+use minca_hosting::references::Reference;
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+
+use super::hosting_state;
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::model::{HostingState, Lease, Shard, SpaceReferences};
+use crate::sql::Store;
+use crate::sql::operations::spaces::prune;
+use crate::sql::param::column;
+use crate::sql::row::Row;
+
+pub(crate) const HOSTING_STATES: &str = "SELECT id, read_key, is_carry_space, ingest_mode
+    FROM spaces WHERE id = ANY ($1) AND is_hosted";
+
+/// One row about the space itself, whose first column is NULL, and one per subscription that
+/// references it. In the subscription rows, columns 1 and 2 are `is_carry_space` and `is_waiting`.
+pub(crate) const REFERENCES: &str = "SELECT CAST(NULL AS text), false, false,
+        s.space IS NOT NULL, coalesce(s.is_hosted, false), coalesce(s.by_operator, false),
+        EXISTS (SELECT 1 FROM decisions WHERE suspended_space = $1),
+        CASE WHEN NOT s.is_hosted THEN s.delete_at END
+    FROM (SELECT 1) AS one LEFT JOIN spaces s ON s.id = $1
+    UNION ALL
+    SELECT s.id, true, false, NULL, NULL, NULL, NULL, NULL
+    FROM carry_spaces c INNER JOIN subscriptions s ON s.carry_space = c.carry_space
+    WHERE c.carry_space = $1
+    UNION ALL
+    SELECT s.id, false, p.is_waiting, NULL, NULL, NULL, NULL, NULL
+    FROM passes p INNER JOIN subscriptions s ON s.carry_space = p.carry_space
+    WHERE p.space = $1 AND NOT p.is_withdrawn";
+
+pub(crate) const ORPHANED: &str = "SELECT id FROM spaces
+    WHERE shard = $1 AND delete_at <= $2 AND NOT is_hosted ORDER BY delete_at, space LIMIT $3";
+
+/// Both dates must be due, so that damage to one of them deletes nothing.
+const BEGIN_DELETING_ORPHAN: &str = "UPDATE spaces
+    SET delete_at = NULL, deleting_since = coalesce(deleting_since, clock_timestamp()),
+        is_deletion_confirmed = true
+    WHERE space = $1 AND NOT is_hosted
+        AND ((delete_at <= $2 AND retain_until <= $2) OR (deleting_since IS NOT NULL AND is_deletion_confirmed))";
+
+// The next statements add `shard = 0` on SQLite, so that it can use the index `spaces_to_restore`.
+
+pub(crate) const IS_RESTORE_COMPLETE: &str = "SELECT NOT EXISTS (
+        SELECT 1 FROM spaces WHERE is_hosted AND restore_priority IS NOT NULL /*sqlite AND shard = 0*/
+    )";
+
+pub(crate) const ARE_REFERENCES_CURRENT: &str = "SELECT NOT EXISTS (
+        SELECT 1 FROM spaces WHERE is_hosted AND restore_priority IS NOT NULL /*sqlite AND shard = 0*/
+    ) AND NOT EXISTS (
+        SELECT 1 FROM changed_passes queued INNER JOIN spaces s ON s.id = queued.carry_space
+        WHERE s.is_hosted
+    )";
+
+/// Selects nothing while any carry space is unprocessed. A suspended account's carry space is
+/// processed only when the suspension ends, and its spaces must not be deleted in the meantime.
+pub(crate) const UNCLAIMED: &str = "SELECT id FROM spaces
+    WHERE is_unclaimed AND NOT EXISTS (SELECT 1 FROM changed_passes queued) AND NOT EXISTS (
+        SELECT 1 FROM spaces
+        WHERE restore_priority IS NOT NULL AND is_carry_space /*sqlite AND shard = 0*/
+    )
+    ORDER BY space LIMIT $1";
+
+pub(crate) const ORPHAN_UNCLAIMED: &str = "UPDATE spaces
+    SET is_unclaimed = false, retain_until = greatest(coalesce(retain_until, 0), $2)
+    WHERE id = ANY ($1) AND is_unclaimed";
+
+/// The references to spaces, and the cleanup of spaces that have lost them.
+impl Store {
+    /// The state of each space, in order, or `None` for one that is not hosted. Costs one index
+    /// lookup per space.
+    pub fn hosting_states<'a>(
+        &'a self,
+        spaces: &'a [ContentId],
+    ) -> StoreFuture<'a, Vec<Option<HostingState>>> {
+        let op = Operation::new("hosting_states", "subscriptions");
+        self.run(op, async move {
+            let mut states: HashMap<ContentId, HostingState> = HashMap::new();
+            for row in self.read_all::<Row>(HOSTING_STATES, &[&spaces]).await? {
+                states.insert(row.get(0)?, hosting_state::decode(&row)?);
+            }
+            Ok(column(spaces, |space| states.get(space).copied()))
+        })
+    }
+
+    /// The references to a space, or `None` if the host knows nothing about it.
+    pub fn references<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Option<SpaceReferences>> {
+        let op = Operation::new("references", "subscriptions");
+        self.run(op, async move {
+            decode_references(space, self.read_all(REFERENCES, &[space]).await?)
+        })
+    }
+
+    /// Whether no hosted space needs a restore or has unprocessed passes. Until then, a space that
+    /// looks unreferenced may still have a reference.
+    pub fn are_references_current(&self) -> StoreFuture<'_, bool> {
+        let op = Operation::new("are_references_current", "subscriptions");
+        self.run(op, async move {
+            self.read_one(ARE_REFERENCES_CURRENT, &[]).await
+        })
+    }
+
+    /// Whether no hosted space needs a restore.
+    pub fn is_restore_complete(&self) -> StoreFuture<'_, bool> {
+        let op = Operation::new("is_restore_complete", "subscriptions");
+        self.run(
+            op,
+            async move { self.read_one(IS_RESTORE_COMPLETE, &[]).await },
+        )
+    }
+
+    /// Whether any restored space is still hosted without a subscription that references it.
+    pub fn has_unclaimed_spaces(&self) -> StoreFuture<'_, bool> {
+        let op = Operation::new("has_unclaimed_spaces", "subscriptions");
+        self.run(op, async move {
+            let sql = "SELECT EXISTS (SELECT 1 FROM spaces WHERE is_unclaimed)";
+            self.read_one(sql, &[]).await
+        })
+    }
+
+    /// Stops hosting at most `limit` restored spaces that no subscription has claimed, and returns
+    /// their number. Does nothing while any carry space needs a restore or has unprocessed passes.
+    /// Unlike [`Self::are_references_current`], that includes paused carry spaces.
+    ///
+    /// The spaces are retained until `delete_at` (seconds since 1970). Their former subscribers are
+    /// unknown, so the latest date that any subscription was given is a lower bound.
+    pub fn orphan_unclaimed_spaces(&self, delete_at: u64, limit: usize) -> StoreFuture<'_, u64> {
+        let op = Operation::new("orphan_unclaimed_spaces", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let spaces: Vec<ContentId> = tx.fetch_all(UNCLAIMED, &[&limit]).await?;
+            let locked = tx.lock_spaces(&spaces).await?;
+            let sql = "SELECT coalesce(max(kept_until), 0) FROM subscriptions WHERE kept_until > 0";
+            let delete_at = delete_at.max(tx.fetch_one(sql, &[]).await?);
+            let orphaned = tx.execute(ORPHAN_UNCLAIMED, &[&spaces, &delete_at]).await?;
+            hosting_state::recompute(&mut tx, &spaces, &locked).await?;
+            tx.commit().await?;
+            Ok(orphaned)
+        })
+    }
+
+    /// At most `limit` unreferenced spaces whose retention has ended at `now`, oldest first.
+    pub fn orphaned_spaces(
+        &self,
+        shard: Shard,
+        now: u64,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<ContentId>> {
+        let op = Operation::new("orphaned_spaces", "maintenance");
+        self.run(op, async move {
+            self.read_all(ORPHANED, &[&shard, &now, &limit]).await
+        })
+    }
+
+    /// Marks an orphaned space for deletion, like
+    /// [`Store::begin_deleting`](crate::Store::begin_deleting). False if it is referenced
+    /// again or its retention has not ended.
+    pub fn begin_deleting_orphan<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        now: u64,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("begin_deleting_orphan", "maintenance");
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let is_marked = tx.execute(BEGIN_DELETING_ORPHAN, &[&number, &now]).await? == 1;
+            if !is_marked {
+                // Corrects a damaged `delete_at`, which would keep the space at the head of the queue.
+                hosting_state::recompute_locked(&mut tx, &[*space]).await?;
+            }
+            tx.commit().await?;
+            Ok(is_marked)
+        })
+    }
+
+    /// At most `limit` spaces that are hosted only as carry spaces and have collections outside
+    /// `sys.*` whose retention has ended at `now`, oldest first.
+    pub fn spaces_to_prune(
+        &self,
+        shard: Shard,
+        now: u64,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<ContentId>> {
+        let op = Operation::new("spaces_to_prune", "maintenance");
+        self.run(op, async move {
+            self.read_all(prune::TO_PRUNE, &[&shard, &now, &limit])
+                .await
+        })
+    }
+
+    /// Removes a few thousand versions outside `sys.*` from such a space (05 §10.1). True once none
+    /// are left, or if they must be kept.
+    pub fn prune<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        now: u64,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("prune", "maintenance");
+        self.run(op, async move {
+            prune::prune_one_run(self, lease, space, now).await
+        })
+    }
+}
+
+fn decode_references(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<SpaceReferences>> {
+    let mut references = SpaceReferences::default();
+    let mut has_row = false;
+    for row in rows {
+        let Some(id) = row.get(0)? else {
+            has_row = row.get(3)?;
+            references.is_hosted = row.get(4)?;
+            references.by_operator = row.get(5)?;
+            references.is_suspended = row.get(6)?;
+            references.delete_at = row.get(7)?;
+            continue;
+        };
+        let reference = match row.get(1)? {
+            true => Reference::CarrySpace(id),
+            false if id == SubscriptionId::Space(*space) => Reference::SelfFunded,
+            false => Reference::Pass(id),
+        };
+        references.by_subscriptions.push((reference, row.get(2)?));
+    }
+    references.by_subscriptions.sort_unstable();
+    let is_known = has_row || references.is_suspended || !references.by_subscriptions.is_empty();
+    Ok(is_known.then_some(references))
+}

@@ -1,0 +1,454 @@
+//! The review queue, usage history and idle deadlines.
+//!
+//! To avoid deadlocks, a transaction writes to `reviews` after it has taken its other locks, and in
+//! id order.
+
+use std::collections::BTreeMap;
+
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::model::{DueReview, Shard};
+use crate::sql::Store;
+use crate::sql::backend::TransactionKind;
+use crate::sql::dialect::Sql;
+use crate::sql::param::Params;
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+
+const DAY: u64 = 86_400;
+const HISTORY_SECONDS: u64 = 400 * DAY;
+const HISTORY_ROWS_PER_PRUNE: usize = 5_000;
+
+/// Resized spaces per write. Commits to them wait for it.
+const RESIZED_PER_WRITE: usize = 100;
+
+/// The end of the queue of changes; see `reviews.due_at`.
+macro_rules! changed_now {
+    () => {
+        "extract(epoch FROM now())::bigint - 1099511627776"
+    };
+}
+
+/// Makes the reviews of the ids that `$select` yields due at `$due_at`, or leaves them earlier.
+macro_rules! request {
+    ($due_at:expr, $select:literal) => {
+        concat!(
+            "INSERT INTO reviews (id, due_at) SELECT id, ",
+            $due_at,
+            " FROM (",
+            $select,
+            ") AS selected WHERE true ORDER BY id
+            ON CONFLICT (id) DO UPDATE
+            SET due_at = least(reviews.due_at, excluded.due_at), requests = reviews.requests + 1"
+        )
+    };
+}
+
+/// The subscription `$1` and those that have attached the carry space `$2`. Either may be NULL.
+const REQUEST: &str = request!(
+    changed_now!(),
+    "SELECT CAST($1 AS text) AS id WHERE $1 IS NOT NULL
+    UNION SELECT id FROM subscriptions WHERE carry_space = $2"
+);
+
+pub(in crate::sql) const REQUEST_FOR_SPACE: &str = request!(
+    changed_now!(),
+    "SELECT DISTINCT u.id FROM passes p INNER JOIN subscriptions u ON u.carry_space = p.carry_space
+    WHERE p.space = $1 AND p.key <> 'own'"
+);
+
+const REQUEST_FOR_RESIZED: &str = request!(
+    changed_now!(),
+    "SELECT u.id FROM unnest($1::bytea[]) AS requested (id)
+    INNER JOIN passes p ON p.space = requested.id
+    INNER JOIN subscriptions u ON u.carry_space = p.carry_space
+    UNION SELECT id FROM subscriptions WHERE carry_space = ANY ($1)"
+);
+
+const REQUEST_RANGE: &str = request!(
+    "1",
+    "SELECT id FROM subscriptions WHERE id > $1 AND id <= $2"
+);
+
+pub(crate) const RANGE_END: &str = "SELECT max(id) FROM (SELECT id FROM subscriptions WHERE id > $1 ORDER BY id LIMIT $2) AS counted";
+
+pub(crate) const POSTPONE_RANGE: &str =
+    "UPDATE subscriptions SET idle_at = $3 WHERE id > $1 AND id <= $2 AND idle_at < $3";
+
+const SET_POLICY: &str = "INSERT INTO host_properties (name, value) VALUES ('reviewed_policy', $1)
+    ON CONFLICT (name) DO UPDATE SET value = excluded.value";
+
+pub(crate) const RESIZED: &str = "SELECT id, bytes + file_bytes, space FROM spaces
+    WHERE is_resized AND space > $1 ORDER BY space LIMIT $2";
+
+const MARK_REVIEWED: Sql = Sql::PerDatabase {
+    postgres: "UPDATE spaces s SET reviewed_bytes = new.bytes
+        FROM unnest($1::bytea[], $2::bigint[]) AS new (id, bytes) WHERE s.id = new.id",
+    sqlite: "UPDATE spaces SET reviewed_bytes = $2 WHERE id = $1",
+};
+
+/// The first `$2` reviews of the shards `$4` that are due at `$1`, from each of the three queues. A hash
+/// of the id assigns a review to one of the `$3` shards. The last column numbers the queues.
+pub(crate) const DUE: Sql = Sql::PerDatabase {
+    postgres: "SELECT due.*, queue FROM (VALUES (0, -1099511627776, 0), (1, 2, $1), (2, 1, least($1, 1)))
+            AS queues (queue, first, last)
+        CROSS JOIN LATERAL (
+            SELECT id, requests, (hashtext(id) & 2147483647) % $3 FROM reviews
+            WHERE due_at BETWEEN first AND last AND (hashtext(id) & 2147483647) % $3 = ANY ($4)
+            ORDER BY due_at LIMIT $2
+        ) due",
+    sqlite: "SELECT * FROM (SELECT id, requests, 0, 0 FROM reviews WHERE due_at <= 0 ORDER BY due_at LIMIT $2) AS counted
+        UNION ALL
+        SELECT * FROM (SELECT id, requests, 0, 1 FROM reviews WHERE due_at BETWEEN 2 AND $1 ORDER BY due_at LIMIT $2) AS counted
+        UNION ALL
+        SELECT * FROM (SELECT id, requests, 0, 2 FROM reviews WHERE due_at = 1 AND $1 > 0 LIMIT $2) AS counted",
+};
+
+/// A subscription that keeps changing must not stay at the front of the queue.
+const REQUEUE: &str = concat!(
+    "UPDATE reviews SET due_at = ",
+    changed_now!(),
+    " WHERE id = $1"
+);
+
+const RECORD_DAY: &str = "INSERT INTO usage_history (id, day, bytes) VALUES ($1, $2, $3)
+    ON CONFLICT (id, day) DO UPDATE SET bytes = excluded.bytes";
+
+pub(crate) const HISTORY: &str = "SELECT day, bytes FROM usage_history WHERE id = $1 ORDER BY day";
+
+pub(crate) const PRUNE_HISTORY: Sql = Sql::PerDatabase {
+    postgres: "DELETE FROM usage_history WHERE ctid = ANY (ARRAY(
+        SELECT ctid FROM usage_history WHERE day < $1 ORDER BY day LIMIT $2))",
+    sqlite: "DELETE FROM usage_history
+        WHERE (id, day) IN (SELECT id, day FROM usage_history WHERE day < $1 LIMIT $2)",
+};
+
+/// A due review may be about to renew its account's notice.
+const PRUNE_NOTICES: &str = "DELETE FROM quota_notices WHERE clears_at <= $1 AND NOT EXISTS (
+    SELECT 1 FROM carry_spaces c INNER JOIN subscriptions u ON u.carry_space = c.carry_space
+    WHERE c.account = quota_notices.account
+        AND (SELECT due_at FROM reviews r WHERE r.id = u.id) <= $1)";
+
+/// Postpones the idle deadlines of the accounts that `$filter` selects to `$2`. Returns each with
+/// whether it may have a notice.
+macro_rules! postpone_idle {
+    ($filter:literal) => {
+        concat!(
+            "UPDATE subscriptions SET idle_at = $2 WHERE id IN (SELECT id FROM subscriptions WHERE ",
+            $filter,
+            " AND idle_at < $2 ORDER BY id FOR UPDATE) RETURNING id, sweep_at IS NOT NULL"
+        )
+    };
+}
+
+const POSTPONE_BY_ID: &str = postpone_idle!("id = $1");
+
+pub(crate) const POSTPONE_BY_SPACE: &str = postpone_idle!(
+    "carry_space IN (
+        SELECT $1 UNION ALL SELECT carry_space FROM passes WHERE space = $1 AND is_waiting = false)"
+);
+
+/// Reviews of subscriptions. Every write to a subscription, its ledger or its passes requests one
+/// in the same transaction. Times are in seconds since 1970.
+impl Store {
+    /// Requests a review of one subscription.
+    pub fn request_review<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, ()> {
+        let op = Operation::new("request_review", "subscriptions");
+        self.run(op, async move {
+            let params: Params = &[id, &None::<ContentId>];
+            self.write(REQUEST, params).await.map(drop)
+        })
+    }
+
+    /// Requests a review of every account that has a pass for `space`.
+    pub fn request_reviews_for_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, ()> {
+        let op = Operation::new("request_reviews_for_space", "subscriptions");
+        self.run(op, async move {
+            self.write(REQUEST_FOR_SPACE, &[space]).await.map(drop)
+        })
+    }
+
+    /// Requests reviews of all subscriptions that reference one of a page of spaces whose size has
+    /// changed since the previous call. Returns the next `cursor`, or `None` after the last page. The
+    /// first is 0.
+    pub fn request_reviews_for_resized(&self, cursor: u64) -> StoreFuture<'_, Option<u64>> {
+        let op = Operation::new("request_reviews_for_resized", "maintenance");
+        self.run(op, async move {
+            let rows: Vec<Row> = self
+                .read_all(RESIZED, &[&cursor, &RESIZED_PER_WRITE])
+                .await?;
+            let Some(last) = rows.last() else {
+                return Ok(None);
+            };
+            let ids: Vec<ContentId> = rows
+                .iter()
+                .map(|row| row.get(0))
+                .collect::<Result<_, _>>()?;
+            let sizes: Vec<u64> = rows
+                .iter()
+                .map(|row| row.get(1))
+                .collect::<Result<_, _>>()?;
+            // Separate transactions, so that no space is locked while the requests are written.
+            // A crash between them only repeats the requests.
+            self.write(REQUEST_FOR_RESIZED, &[&ids]).await?;
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            tx.lock_spaces(&ids).await?;
+            tx.execute_batch(MARK_REVIEWED, &[&ids, &sizes]).await?;
+            tx.commit().await?;
+            (rows.len() == RESIZED_PER_WRITE)
+                .then(|| last.get(2))
+                .transpose()
+        })
+    }
+
+    /// Requests low-priority reviews of at most `limit` subscriptions after `after`, and postpones
+    /// their idle deadlines to at least `idle_at`. Returns the last id, or `None` if there were no
+    /// more, in which case `policy` becomes the [`reviewed_policy`](Self::reviewed_policy).
+    pub fn request_all_reviews<'a>(
+        &'a self,
+        policy: &'a str,
+        idle_at: Option<u64>,
+        after: Option<&'a SubscriptionId>,
+        limit: usize,
+    ) -> StoreFuture<'a, Option<SubscriptionId>> {
+        let op = Operation::new("request_all_reviews", "maintenance");
+        self.run(op, async move {
+            let after = after.map(ToString::to_string).unwrap_or_default();
+            let mut tx = self.begin_hosting().await?;
+            let last: Option<SubscriptionId> = tx.fetch_one(RANGE_END, &[&after, &limit]).await?;
+            if let Some(last) = &last {
+                tx.execute(POSTPONE_RANGE, &[&after, last, &idle_at])
+                    .await?;
+                tx.execute(REQUEST_RANGE, &[&after, last]).await?;
+            } else {
+                tx.execute(SET_POLICY, &[&policy]).await?;
+            }
+            tx.commit().await?;
+            Ok(last)
+        })
+    }
+
+    /// The policy for which reviews of all subscriptions were last requested.
+    pub fn reviewed_policy(&self) -> StoreFuture<'_, Option<String>> {
+        let op = Operation::new("reviewed_policy", "maintenance");
+        self.run(op, async move {
+            let sql = "SELECT value FROM host_properties WHERE name = 'reviewed_policy'";
+            self.read_optional(sql, &[]).await
+        })
+    }
+
+    /// Clears the reviewed policy, all quota notices and all shared-space limits. After a rollback their dates, and
+    /// the idle deadlines, may be earlier than those that users were given.
+    ///
+    /// The host then [is restoring](Self::is_restoring).
+    pub fn reset_reviews(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("reset_reviews", "maintenance");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let sql = "INSERT INTO host_properties (name, value) VALUES ('restoring', '')
+                ON CONFLICT (name) DO NOTHING";
+            tx.execute(sql, &[]).await?;
+            tx.execute("DELETE FROM quota_notices", &[]).await?;
+            tx.execute("DELETE FROM shared_space_limits", &[]).await?;
+            let sql = "DELETE FROM host_properties WHERE name = 'reviewed_policy'";
+            tx.execute_and_commit(sql, &[]).await.map(drop)
+        })
+    }
+
+    /// Whether the passes may still be incomplete after a restore. Until they are complete, nothing
+    /// is paused or withheld, and a pass for a stored space does not wait.
+    pub fn is_restoring(&self) -> StoreFuture<'_, bool> {
+        let op = Operation::new("is_restoring", "maintenance");
+        self.run(op, async move {
+            let sql = "SELECT EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')";
+            self.read_one(sql, &[]).await
+        })
+    }
+
+    /// Records that the passes are complete, and clears the reviewed policy so that all
+    /// subscriptions are reviewed again.
+    pub fn finish_restoring(&self) -> StoreFuture<'_, ()> {
+        let op = Operation::new("finish_restoring", "maintenance");
+        self.run(op, async move {
+            let sql = "DELETE FROM host_properties WHERE name IN ('restoring', 'reviewed_policy')";
+            let tx = self.begin_hosting().await?;
+            tx.execute_and_commit(sql, &[]).await.map(drop)
+        })
+    }
+
+    /// At most `limit` reviews that are due at `now`. Changes, deadlines and changes of policy take
+    /// turns, so that no backlog of one kind delays the others.
+    pub fn due_reviews(&self, now: u64, limit: usize) -> StoreFuture<'_, Vec<DueReview>> {
+        self.due_reviews_in((0..self.backend.shards()).map(Shard).collect(), now, limit)
+    }
+
+    /// Like [`Self::due_reviews`], for those that belong to `shards`.
+    pub fn due_reviews_in(
+        &self,
+        shards: Vec<Shard>,
+        now: u64,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<DueReview>> {
+        let op = Operation::new("due_reviews", "maintenance");
+        self.run(op, async move {
+            let params: Params = &[&now, &limit, &self.backend.shards(), &shards];
+            let mut lengths = BTreeMap::<u32, usize>::new();
+            let mut due = BTreeMap::new();
+            for row in self.read_all::<Row>(DUE, params).await? {
+                let queue = row.get(3)?;
+                let turn = *lengths
+                    .entry(queue)
+                    .and_modify(|length| *length += 1)
+                    .or_default();
+                due.insert((turn, queue), DueReview::from_row(row)?);
+            }
+            let is_requested = |review: &DueReview| shards.contains(&review.shard);
+            Ok(due.into_values().filter(is_requested).take(limit).collect())
+        })
+    }
+
+    /// Dequeues a review or moves it to `next_at`. If it was requested again in the meantime, it moves
+    /// to the end of the queue of changes instead.
+    pub fn finish_review<'a>(
+        &'a self,
+        review: &'a DueReview,
+        next_at: Option<u64>,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("finish_review", "maintenance");
+        self.run(op, async move {
+            let sql = match next_at {
+                Some(_) => "UPDATE reviews SET due_at = $3 WHERE id = $1 AND requests = $2",
+                None => "DELETE FROM reviews WHERE id = $1 AND requests = $2",
+            };
+            let mut tx = self.begin_hosting().await?;
+            if tx
+                .execute(sql, &[&review.id, &review.requests, &next_at])
+                .await?
+                == 0
+            {
+                tx.execute(REQUEUE, &[&review.id]).await?;
+            }
+            tx.commit().await
+        })
+    }
+
+    /// Records a subscription's size at `now` and when the sweep must look at it, and gives it the
+    /// idle deadline `idle_at` unless it has one. If the subscription was deleted, deletes its history instead.
+    pub fn record_usage<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        bytes: u64,
+        idle_at: Option<u64>,
+        sweep_at: Option<u64>,
+        now: u64,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("record_usage", "maintenance");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let sql = "SELECT bytes, idle_at, sweep_at FROM subscriptions WHERE id = $1 FOR UPDATE";
+            let Some(row) = tx.fetch_optional::<Row>(sql, &[id]).await? else {
+                let sql = "DELETE FROM usage_history WHERE id = $1";
+                return tx.execute_and_commit(sql, &[id]).await.map(drop);
+            };
+            let old_bytes: u64 = row.get(0)?;
+            let old_idle_at: Option<u64> = row.get(1)?;
+            let idle_at = old_idle_at.or(idle_at);
+            if (bytes, idle_at, sweep_at) != (old_bytes, old_idle_at, row.get(2)?) {
+                let sql =
+                    "UPDATE subscriptions SET bytes = $2, idle_at = $3, sweep_at = $4 WHERE id = $1";
+                tx.execute(sql, &[id, &bytes, &idle_at, &sweep_at]).await?;
+            }
+            if bytes != old_bytes {
+                tx.execute(RECORD_DAY, &[id, &(now - now % DAY), &bytes])
+                    .await?;
+            }
+            tx.commit().await
+        })
+    }
+
+    /// The start of each UTC day on which a subscription's size changed, with its last size that
+    /// day in bytes. Oldest first, for the last 400 days.
+    pub fn usage_history<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Vec<(u64, u64)>> {
+        let op = Operation::new("usage_history", "subscriptions");
+        self.run(op, async move { self.read_all(HISTORY, &[id]).await })
+    }
+
+    /// Deletes a batch of expired history, and the quota notices that have cleared at `now` unless
+    /// their account has a review due.
+    pub fn prune_reviews(&self, now: u64) -> StoreFuture<'_, ()> {
+        let op = Operation::new("prune_reviews", "maintenance");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let cutoff = now.saturating_sub(HISTORY_SECONDS);
+            tx.execute(PRUNE_HISTORY, &[&cutoff, &HISTORY_ROWS_PER_PRUNE])
+                .await?;
+            tx.execute_and_commit(PRUNE_NOTICES, &[&now])
+                .await
+                .map(drop)
+        })
+    }
+
+    /// When an account is idle unless it syncs or signs a request. `None` if it has no such deadline.
+    pub fn idle_deadline<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Option<u64>> {
+        let op = Operation::new("idle_deadline", "subscriptions");
+        self.run(op, async move {
+            let sql = "SELECT idle_at FROM subscriptions WHERE id = $1";
+            let row: Option<Option<u64>> = self.read_optional(sql, &[id]).await?;
+            Ok(row.flatten())
+        })
+    }
+
+    /// Moves an existing idle deadline to `idle_at`, if that is later.
+    pub fn postpone_idle_deadline<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        idle_at: u64,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("postpone_idle_deadline", "subscriptions");
+        self.run(op, async move {
+            self.postpone_idle(POSTPONE_BY_ID, &[id, &idle_at]).await
+        })
+    }
+
+    /// Like [`Self::postpone_idle_deadline`], for every account that hosts `space`.
+    pub fn record_sync<'a>(&'a self, space: &'a ContentId, idle_at: u64) -> StoreFuture<'a, ()> {
+        let op = Operation::new("record_sync", "subscriptions");
+        self.run(op, async move {
+            self.postpone_idle(POSTPONE_BY_SPACE, &[space, &idle_at])
+                .await
+        })
+    }
+
+    /// Also requests the reviews that withdraw idle notices.
+    async fn postpone_idle(&self, sql: &'static str, params: Params<'_>) -> StoreResult<()> {
+        let mut tx = self.begin(TransactionKind::ChangeReferences).await?;
+        let mut postponed: Vec<(SubscriptionId, bool)> = tx.fetch_all(sql, params).await?;
+        postponed.sort_by_cached_key(|(id, _)| id.to_string());
+        for (id, _) in postponed.iter().filter(|(_, has_notice)| *has_notice) {
+            request(&mut tx, Some(id), None).await?;
+        }
+        tx.commit().await
+    }
+}
+
+/// Requests reviews of the subscription `id` and of those that have attached `carry_space`.
+pub(in crate::sql) async fn request(
+    tx: &mut Transaction<'_>,
+    id: Option<&SubscriptionId>,
+    carry_space: Option<&ContentId>,
+) -> StoreResult<()> {
+    tx.execute(REQUEST, &[&id, &carry_space]).await.map(drop)
+}
+
+impl FromRow for DueReview {
+    fn from_row(row: Row) -> StoreResult<DueReview> {
+        Ok(DueReview {
+            id: row.get(0)?,
+            requests: row.get(1)?,
+            shard: row.get(2)?,
+        })
+    }
+}

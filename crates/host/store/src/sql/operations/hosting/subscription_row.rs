@@ -1,0 +1,156 @@
+//! The mapping between a [`Subscription`] and its row.
+
+use minca_hosting::lifecycle::Lifecycle;
+use minca_hosting::subscription::{Carry, Invoice, JsonText, Subscription, UnknownMember};
+use serde::{Deserialize, Serialize};
+
+use super::ledger;
+use crate::codec;
+use crate::error::{StoreResult, corrupt};
+use crate::model::{RecordKey, SubscriptionMatch};
+use crate::sql::operations::backup::records;
+use crate::sql::param::Params;
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+
+/// Selects the columns that [`SubscriptionMatch::from_row`] decodes.
+macro_rules! select_subscriptions {
+    (where $filter:literal) => {
+        concat!(
+            "SELECT id, paid_until, created_at, revision, invoice_at, quota, carry_space, details,
+                (SELECT state FROM balances WHERE balances.id = subscriptions.id), bytes
+            FROM subscriptions WHERE ",
+            $filter
+        )
+    };
+}
+pub(in crate::sql) use select_subscriptions;
+
+/// The JSON in the `details` column: the fields that no statement inspects.
+#[derive(Serialize, Deserialize)]
+struct Details {
+    /// The carry space's account, and the invite.
+    carry: Option<(String, Box<str>)>,
+    pass: Option<String>,
+    invoice: Option<String>,
+    #[serde(default)]
+    lifecycle: Lifecycle,
+    /// The name and JSON of each unknown member, and whether it was sealed.
+    unknown: Vec<(Box<str>, String, bool)>,
+}
+
+/// [`write_backed_up`], and then queues the backup of the new revision.
+pub(in crate::sql) async fn write(
+    tx: &mut Transaction<'_>,
+    sql: &'static str,
+    subscription: &Subscription,
+    replaces: Option<u64>,
+) -> StoreResult<bool> {
+    let is_written = write_backed_up(tx, sql, subscription, replaces).await?;
+    if is_written {
+        let key = RecordKey::subscription(&subscription.id);
+        records::queue_backup(tx, &key, subscription.revision, replaces).await?;
+    }
+    Ok(is_written)
+}
+
+/// Runs a statement whose `$1` to `$8` are the columns of `subscription`, in the order of
+/// [`select_subscriptions`], whose `$9` is `replaces`, and whose `$10` to `$14` are `kept_until`,
+/// `is_ended`, `has_renewal`, `excused_until` and `charged_until`. Returns whether it wrote a row.
+pub(super) async fn write_backed_up(
+    tx: &mut Transaction<'_>,
+    sql: &'static str,
+    subscription: &Subscription,
+    replaces: Option<u64>,
+) -> StoreResult<bool> {
+    let params: Params = &[
+        &subscription.id,
+        &subscription.paid_until,
+        &subscription.created_at,
+        &subscription.revision,
+        &subscription
+            .invoice
+            .as_ref()
+            .map(|invoice| invoice.issued_at),
+        &subscription.quota,
+        &subscription.referrer_id(),
+        &encode_details(subscription)?,
+        &replaces,
+        &subscription.lifecycle.retention.kept_until(),
+        &!subscription.lifecycle.is_in_service(),
+        &!subscription.lifecycle.renewals.is_empty(),
+        &subscription.lifecycle.excused_until,
+        &subscription.lifecycle.retention.charged_until(),
+    ];
+    Ok(tx.execute(sql, params).await? > 0)
+}
+
+fn encode_details(subscription: &Subscription) -> StoreResult<Vec<u8>> {
+    let text = |json: &JsonText| json.as_str().to_owned();
+    let carry = subscription.carry.as_ref();
+    let invoice = subscription.invoice.as_ref();
+    let unknown = subscription.unknown.iter();
+    let unknown =
+        unknown.map(|(name, member)| (name.clone(), text(&member.json), member.is_sealed));
+    let details = Details {
+        carry: carry.map(|carry| (carry.account.to_string(), carry.invite.clone())),
+        pass: subscription.pass.as_ref().map(text),
+        invoice: invoice.map(|invoice| text(&invoice.json)),
+        lifecycle: subscription.lifecycle.clone(),
+        unknown: unknown.collect(),
+    };
+    serde_json::to_vec(&details).map_err(|_| corrupt("a subscription cannot be serialized as JSON"))
+}
+
+impl FromRow for Subscription {
+    fn from_row(row: Row) -> StoreResult<Subscription> {
+        let details: Details = serde_json::from_slice(row.get(7)?)
+            .map_err(|_| corrupt("a subscription's details are malformed"))?;
+        let invoice = match (details.invoice, row.get(4)?) {
+            (Some(text), Some(issued_at)) => Some(Invoice {
+                issued_at,
+                json: parse_json(&text)?,
+            }),
+            _ => None,
+        };
+        let carry = match (details.carry, row.get(6)?) {
+            (Some((account, invite)), Some(space)) => Some(Carry {
+                account: codec::did(&account)?,
+                space,
+                invite,
+            }),
+            _ => None,
+        };
+        let unknown = details.unknown.into_iter().map(|(name, text, is_sealed)| {
+            let json = parse_json(&text)?;
+            Ok((name, UnknownMember { json, is_sealed }))
+        });
+        let ledger: Option<&[u8]> = row.get(8)?;
+        Ok(Subscription {
+            ledger: ledger.map(ledger::decode).transpose()?.unwrap_or_default(),
+            id: row.get(0)?,
+            paid_until: row.get(1)?,
+            created_at: row.get(2)?,
+            revision: row.get(3)?,
+            quota: row.get(5)?,
+            carry,
+            pass: details.pass.as_deref().map(parse_json).transpose()?,
+            invoice,
+            lifecycle: details.lifecycle,
+            unknown: unknown.collect::<StoreResult<_>>()?,
+        })
+    }
+}
+
+impl FromRow for SubscriptionMatch {
+    fn from_row(row: Row) -> StoreResult<SubscriptionMatch> {
+        Ok(SubscriptionMatch {
+            bytes: row.get(9)?,
+            subscription: Subscription::from_row(row)?,
+        })
+    }
+}
+
+fn parse_json(text: &str) -> StoreResult<JsonText> {
+    JsonText::parse(text).ok_or_else(|| corrupt("a subscription field is not valid JSON"))
+}

@@ -1,0 +1,506 @@
+//! Subscriptions, and replay protection for signed requests.
+
+use std::borrow::Cow;
+
+use minca_hosting::request::ReplayKey;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+
+use super::attachments::{Detachment, PauseChange, attach};
+use super::subscription_row::{self, select_subscriptions};
+use super::{ledger, reviews};
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::model::{AcceptedRequest, NewSpace, RecordKey, SubscriptionChange, WriteOutcome};
+use crate::sql::Store;
+use crate::sql::backend::TransactionKind;
+use crate::sql::dialect::Sql;
+use crate::sql::operations::backup::records;
+use crate::sql::operations::operators::erasure;
+use crate::sql::param::{Params, column};
+use crate::sql::transaction::Transaction;
+
+pub(crate) const BY_ID: &str = select_subscriptions!(where "id = $1");
+
+pub(crate) const BY_CARRY_SPACE: &str = select_subscriptions!(where "carry_space = $1 ORDER BY id");
+
+pub(crate) const PAGE: &str = select_subscriptions!(where "id > $1 ORDER BY id LIMIT $2");
+
+pub(crate) const BY_ACCOUNT: &str = select_subscriptions!(where
+    "carry_space IN (SELECT carry_space FROM carry_spaces WHERE account = $1)"
+);
+
+/// At most `$2` of the subscriptions whose passes retain the space `$1`.
+pub(crate) const RETAINING: &str = select_subscriptions!(where
+    "carry_space IN (SELECT carry_space FROM passes
+        WHERE space = $1 AND (NOT is_waiting OR ended_at IS NOT NULL) LIMIT $2)"
+);
+
+pub(crate) const TO_SWEEP: &str = "SELECT sweep_at, id FROM subscriptions
+    WHERE sweep_at <= $1 AND (sweep_at, id) > ($2, $3) ORDER BY sweep_at, id LIMIT $4";
+
+pub(crate) const WITH_RENEWAL: &str =
+    select_subscriptions!(where "has_renewal AND id > $1 ORDER BY id LIMIT $2");
+
+const INSERT: &str = "INSERT INTO subscriptions
+        (id, paid_until, created_at, revision, invoice_at, quota, carry_space, details,
+            kept_until, is_ended, has_renewal, excused_until, charged_until)
+    VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $10, $11, $12, $13, $14)
+    ON CONFLICT (id) DO NOTHING";
+
+pub(crate) const UPDATE: &str = "UPDATE subscriptions
+    SET paid_until = $2, created_at = $3, revision = $4, invoice_at = $5, quota = $6,
+        carry_space = $7, details = $8, kept_until = $10, is_ended = $11, has_renewal = $12,
+        excused_until = $13, charged_until = $14
+    WHERE id = $1 AND revision = $9 AND revision < $4";
+
+const DELETE: &str =
+    "DELETE FROM subscriptions WHERE id = $1 AND revision = $2 RETURNING carry_space, kept_until";
+
+/// A subscription without a pending backup is backed up at its current revision.
+const IS_BACKED_UP: &str = "SELECT EXISTS (
+    SELECT 1 FROM subscriptions s WHERE id = $1 AND $2 <= coalesce(
+        (SELECT coalesce(backup_revision, -1) FROM pending_backups WHERE key = $3), s.revision))";
+
+/// Each new request deletes up to this many expired ones, so the table cannot grow without bound.
+const EXPIRED_PER_REQUEST: i64 = 10;
+
+/// Deletes requests that have expired by both `$1` and the retention clock. Skips the rows that a
+/// concurrent write is deleting.
+pub(crate) const DELETE_EXPIRED_REQUESTS: Sql = Sql::PerDatabase {
+    postgres: "DELETE FROM accepted_requests WHERE key = ANY (ARRAY(
+        SELECT key FROM accepted_requests
+        WHERE expires_at < least($1, coalesce((SELECT trusted FROM retention_clock WHERE id = 1), $1))
+        ORDER BY expires_at LIMIT $2 FOR UPDATE SKIP LOCKED))",
+    sqlite: "DELETE FROM accepted_requests WHERE key IN (
+        SELECT key FROM accepted_requests
+        WHERE expires_at < min($1, coalesce((SELECT trusted FROM retention_clock WHERE id = 1), $1))
+        ORDER BY expires_at LIMIT $2)",
+};
+
+/// An expired row counts as absent. Waits for a concurrent write of the same request.
+const INSERT_REQUEST: &str = "INSERT INTO accepted_requests (key, expires_at) VALUES ($1, $2)
+    ON CONFLICT (key) DO UPDATE SET expires_at = excluded.expires_at
+    WHERE accepted_requests.expires_at < $3";
+
+/// The property `$3` is `free`, or the time `$2` at which that ended. There is no row if it never
+/// was `free`.
+const RECORD_BILLING_MODE: &str = "INSERT INTO host_properties (name, value)
+    SELECT $3, 'free'
+    WHERE $1 OR EXISTS (SELECT 1 FROM host_properties WHERE name = $3)
+    ON CONFLICT (name) DO UPDATE SET value = CASE
+        WHEN $1 THEN 'free'
+        WHEN host_properties.value = 'free' THEN $2
+        ELSE host_properties.value
+    END
+    RETURNING value";
+
+/// Subscriptions and their backups (08 §4 to §8). They belong to no shard and need no lease: writes
+/// use optimistic concurrency on the revision.
+impl Store {
+    /// Looks up a subscription.
+    pub fn subscription<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+    ) -> StoreFuture<'a, Option<Subscription>> {
+        let op = Operation::new("subscription", "subscriptions");
+        self.run(op, async move { self.read_optional(BY_ID, &[id]).await })
+    }
+
+    /// At most `limit` subscriptions with ids after `after`, ordered by id.
+    pub fn subscriptions<'a>(
+        &'a self,
+        after: Option<&'a SubscriptionId>,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<Subscription>> {
+        let op = Operation::new("subscriptions", "subscriptions");
+        self.run(op, async move {
+            let after = after.map(ToString::to_string).unwrap_or_default();
+            self.read_all(PAGE, &[&after, &limit]).await
+        })
+    }
+
+    /// The subscriptions that have attached a carry space, ordered by id.
+    pub fn subscriptions_for<'a>(
+        &'a self,
+        carry_space: &'a ContentId,
+    ) -> StoreFuture<'a, Vec<Subscription>> {
+        let op = Operation::new("subscriptions_for", "subscriptions");
+        self.run(op, async move {
+            self.read_all(BY_CARRY_SPACE, &[carry_space]).await
+        })
+    }
+
+    /// The subscriptions that have attached any of an account's carry spaces, in no order.
+    pub fn subscriptions_of<'a>(&'a self, account: &'a Did) -> StoreFuture<'a, Vec<Subscription>> {
+        let op = Operation::new("subscriptions_of", "subscriptions");
+        self.run(
+            op,
+            async move { self.read_all(BY_ACCOUNT, &[account]).await },
+        )
+    }
+
+    /// The subscriptions behind at most `limit` of the passes that host or retain `space`.
+    pub fn subscriptions_retaining<'a>(
+        &'a self,
+        space: &'a ContentId,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<Subscription>> {
+        let op = Operation::new("subscriptions_retaining", "subscriptions");
+        self.run(op, async move {
+            self.read_all(RETAINING, &[space, &limit]).await
+        })
+    }
+
+    /// At most `limit` subscriptions with a monthly payment and ids after `after`, ordered by id.
+    pub fn subscriptions_with_renewal<'a>(
+        &'a self,
+        after: Option<&'a SubscriptionId>,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<Subscription>> {
+        let op = Operation::new("subscriptions_with_renewal", "subscriptions");
+        self.run(op, async move {
+            let after = after.map(ToString::to_string).unwrap_or_default();
+            self.read_all(WITH_RENEWAL, &[&after, &limit]).await
+        })
+    }
+
+    /// Pauses a carry space if that was deferred by a restore, or if its last subscription in
+    /// service has gone.
+    pub fn apply_pause<'a>(&'a self, carry_space: &'a ContentId) -> StoreFuture<'a, ()> {
+        let op = Operation::new("apply_pause", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            tx.lock_carry_spaces(&[*carry_space]).await?;
+            if let Some(pause) = PauseChange::prepare(&mut tx, *carry_space, None).await? {
+                let locked = tx.lock_spaces(&pause.spaces).await?;
+                pause.apply(&mut tx, &locked).await?;
+            }
+            tx.commit().await
+        })
+    }
+
+    /// Atomically writes a subscription, its request, and the resulting hosting states. A carry
+    /// space that loses its last subscription also loses its passes.
+    ///
+    /// # Errors
+    /// [`StoreError::NotHosted`](crate::StoreError::NotHosted) if [`SubscriptionChange::space`] is
+    /// required but missing, and no other subscription has attached that carry space.
+    pub fn write_subscription<'a>(
+        &'a self,
+        change: &'a SubscriptionChange<'a>,
+    ) -> StoreFuture<'a, WriteOutcome> {
+        let op = Operation::new("write_subscription", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let outcome = write_change(&mut tx, change).await?;
+            match outcome {
+                WriteOutcome::Written => tx.commit().await?,
+                WriteOutcome::Replayed | WriteOutcome::Conflict => tx.roll_back().await?,
+            }
+            Ok(outcome)
+        })
+    }
+
+    /// Deletes a subscription, detaches its carry space, and queues its backup for deletion. False
+    /// if it is not at `revision`.
+    pub fn delete_subscription<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        revision: u64,
+        delete_at: u64,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("delete_subscription", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin_hosting().await?;
+            let is_deleted = delete(&mut tx, id, revision, delete_at).await?;
+            tx.commit().await?;
+            Ok(is_deleted)
+        })
+    }
+
+    /// A subscription's revision, which can be read even if the rest of its row is damaged.
+    pub fn subscription_revision<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+    ) -> StoreFuture<'a, Option<u64>> {
+        let op = Operation::new("subscription_revision", "subscriptions");
+        let sql = "SELECT revision FROM subscriptions WHERE id = $1";
+        self.run(op, async move { self.read_optional(sql, &[id]).await })
+    }
+
+    /// Atomically inserts subscriptions from their backups, each with the space that it references
+    /// directly. That space is scheduled for restore unless it has a row. Skips a subscription that
+    /// exists, or that was swept at the same or a later revision. Returns the number inserted.
+    pub fn restore_subscriptions<'a>(
+        &'a self,
+        backups: &'a [(Subscription, Option<NewSpace>)],
+    ) -> StoreFuture<'a, u64> {
+        let op = Operation::new("restore_subscriptions", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+            let mut restored = 0;
+            let mut to_attach = Vec::new();
+            for (subscription, space) in backups {
+                let key = RecordKey::subscription(&subscription.id);
+                if records::deleted_revision(&mut tx, &key).await? < Some(subscription.revision)
+                    && subscription_row::write_backed_up(&mut tx, INSERT, subscription, None)
+                        .await?
+                {
+                    ledger::restore_dates(&mut tx, &subscription.id).await?;
+                    restored += 1;
+                    to_attach.extend(space.as_ref().map(|space| (subscription, space)));
+                }
+            }
+            let affected = column(&to_attach, |(_, space)| space.space);
+            let locked = tx.lock_spaces(&affected).await?;
+            for (subscription, space) in to_attach {
+                attach(&mut tx, subscription, Some(space), true, &locked).await?;
+            }
+            tx.commit().await?;
+            Ok(restored)
+        })
+    }
+
+    /// Records a request that changed nothing. An existing entry is left unchanged.
+    pub fn accept_request<'a>(&'a self, request: &'a AcceptedRequest) -> StoreFuture<'a, ()> {
+        let op = Operation::new("accept_request", "subscriptions");
+        self.run(op, async move {
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            record_request(&mut tx, request).await?;
+            tx.commit().await
+        })
+    }
+
+    /// Whether a request was accepted and its entry has not expired at `now` (seconds since 1970).
+    pub fn has_accepted<'a>(&'a self, request: &'a ReplayKey, now: u64) -> StoreFuture<'a, bool> {
+        let op = Operation::new("has_accepted", "subscriptions");
+        self.run(op, async move {
+            let sql =
+                "SELECT expires_at FROM accepted_requests WHERE key = $1 AND expires_at >= $2";
+            let row: Option<i64> = self.read_optional(sql, &[&request.0, &now]).await?;
+            Ok(row.is_some())
+        })
+    }
+
+    /// At most `limit` subscriptions that the sweep must look at by `now` (seconds since 1970), each
+    /// with that deadline. They follow `after`, ordered by deadline and id.
+    pub fn subscriptions_to_sweep<'a>(
+        &'a self,
+        now: u64,
+        after: Option<&'a (u64, SubscriptionId)>,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<(u64, SubscriptionId)>> {
+        let op = Operation::new("subscriptions_to_sweep", "subscriptions");
+        self.run(op, async move {
+            let (sweep_at, id) = cursor(after.copied());
+            self.read_all(TO_SWEEP, &[&now, &sweep_at, &id, &limit])
+                .await
+        })
+    }
+
+    /// Whether a subscription's backup is known to have `revision` or a later one.
+    pub fn is_subscription_backed_up<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+        revision: u64,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("is_subscription_backed_up", "subscriptions");
+        self.run(op, async move {
+            let key = RecordKey::subscription(id).to_string();
+            self.read_one(IS_BACKED_UP, &[id, &revision, &key]).await
+        })
+    }
+
+    /// Records whether the host is free. Returns when it began to charge, or 0 if it is free or has
+    /// always charged. Times are in seconds since 1970.
+    pub fn record_billing_mode(&self, is_free: bool, now: u64) -> StoreFuture<'_, u64> {
+        let op = Operation::new("record_billing_mode", "subscriptions");
+        self.run(op, async move {
+            record_mode(self, "billing_mode", is_free, now).await
+        })
+    }
+
+    /// Records whether the free tier is on. Returns when it was turned off, or 0 if it is on or
+    /// never was. Times are in seconds since 1970.
+    pub fn record_free_tier(&self, is_enabled: bool, now: u64) -> StoreFuture<'_, u64> {
+        let op = Operation::new("record_free_tier", "subscriptions");
+        self.run(op, async move {
+            record_mode(self, "free_tier", is_enabled, now).await
+        })
+    }
+
+    /// Whether [`Store::record_free_tier`] last recorded that the free tier is on.
+    pub fn has_free_tier(&self) -> StoreFuture<'_, bool> {
+        let op = Operation::new("has_free_tier", "subscriptions");
+        self.run(op, async move {
+            let sql = "SELECT value FROM host_properties WHERE name = 'free_tier'";
+            let stored: Vec<String> = self.read_all(sql, &[]).await?;
+            Ok(stored == ["free"])
+        })
+    }
+
+    /// The database's time, in seconds since 1970.
+    pub fn database_clock(&self) -> StoreFuture<'_, u64> {
+        let op = Operation::new("database_clock", "maintenance");
+        self.run(op, self.now())
+    }
+}
+
+/// [`Store::delete_subscription`] within a transaction.
+pub(in crate::sql) async fn delete(
+    tx: &mut Transaction<'_>,
+    id: &SubscriptionId,
+    revision: u64,
+    delete_at: u64,
+) -> StoreResult<bool> {
+    let deleted = tx.fetch_optional(DELETE, &[id, &revision]).await?;
+    let Some((carry_space, kept_until)): Option<(Option<ContentId>, u64)> = deleted else {
+        return Ok(false);
+    };
+    records::queue_deletion(tx, &RecordKey::subscription(id), revision).await?;
+    if let Some(carry_space) = carry_space {
+        tx.lock_carry_spaces(&[carry_space]).await?;
+        if let Some(detachment) = Detachment::prepare(tx, *id, carry_space).await? {
+            let locked = tx.lock_spaces(&detachment.spaces).await?;
+            detachment
+                .apply(tx, delete_at.max(kept_until), &locked)
+                .await?;
+        }
+    }
+    reviews::request(tx, Some(id), carry_space.as_ref()).await?;
+    Ok(true)
+}
+
+/// Returns when the property `name` stopped being `free`, or 0.
+async fn record_mode(store: &Store, name: &str, is_free: bool, now: u64) -> StoreResult<u64> {
+    let params: Params = &[&is_free, &now.to_string(), &name];
+    let mut stored: Vec<String> = store.write_returning(RECORD_BILLING_MODE, params).await?;
+    Ok(stored.pop().and_then(|mode| mode.parse().ok()).unwrap_or(0))
+}
+
+/// Writes a subscription and updates its references. The caller rolls back unless it was written.
+async fn write_change(
+    tx: &mut Transaction<'_>,
+    change: &SubscriptionChange<'_>,
+) -> StoreResult<WriteOutcome> {
+    let subscription = change.subscription;
+    if let Some(request) = change.request
+        && !record_request(tx, request).await?
+    {
+        return Ok(WriteOutcome::Replayed);
+    }
+
+    // Lock the row first, because its current carry space determines the next locks.
+    let sql = "SELECT carry_space FROM subscriptions WHERE id = $1 FOR UPDATE";
+    let old: Option<ContentId> = tx.fetch_optional(sql, &[&subscription.id]).await?.flatten();
+    let new = subscription.referrer_id();
+    let to_attach = new.filter(|_| new != old || change.space.is_some());
+    let to_detach = old.filter(|_| new != old);
+    let carry_spaces: Vec<ContentId> = new.into_iter().chain(to_detach).collect();
+    tx.lock_carry_spaces(&carry_spaces).await?;
+    let detachment = match to_detach {
+        Some(carry_space) => Detachment::prepare(tx, subscription.id, carry_space).await?,
+        None => None,
+    };
+    let pause = match new {
+        Some(carry_space) => PauseChange::prepare(tx, carry_space, Some(subscription)).await?,
+        None => None,
+    };
+    let mut affected: Vec<_> = change.space.map(|space| space.space).into_iter().collect();
+    affected.extend(pause.iter().flat_map(|pause| &pause.spaces));
+    if let Some(detachment) = &detachment {
+        affected.extend(&detachment.spaces);
+    }
+    let locked = tx.lock_spaces(&affected).await?;
+
+    let key = RecordKey::subscription(&subscription.id);
+    let mut row = Cow::Borrowed(subscription);
+    // A recreated subscription continues above the deleted one, whose backup may still exist.
+    if change.replaces.is_none()
+        && let Some(deleted) = records::deleted_revision(tx, &key).await?
+    {
+        row.to_mut().revision = subscription.revision.max(deleted.saturating_add(1));
+    }
+    let sql = change.replaces.map_or(INSERT, |_| UPDATE);
+    if !subscription_row::write(tx, sql, &row, change.replaces).await? {
+        return Ok(WriteOutcome::Conflict);
+    }
+    if change.replaces.is_none() {
+        // A balance outlives an erased subscription.
+        ledger::restore_dates(tx, &subscription.id).await?;
+    }
+    if let Some(pause) = pause {
+        pause.apply(tx, &locked).await?;
+    }
+    if to_attach.is_some() {
+        attach(
+            tx,
+            subscription,
+            change.space,
+            change.is_from_bucket,
+            &locked,
+        )
+        .await?;
+    }
+    if let Some(detachment) = detachment {
+        let kept_until = subscription.lifecycle.retention.kept_until();
+        let delete_at = change.delete_at.max(kept_until);
+        let mut held: Vec<ContentId> = Vec::new();
+        if new.is_some() {
+            held = tx
+                .fetch_all(erasure::HELD_SPACES, &[&old, &subscription.id])
+                .await?;
+        }
+        // Only these spaces are locked.
+        held.retain(|space| detachment.spaces.contains(space));
+        detachment.apply(tx, delete_at, &locked).await?;
+        if !held.is_empty() {
+            // The passes of the new carry space then count as a return, and not as a new subscriber's.
+            // A space whose pass only waited is left out, because it may be a stranger's.
+            let sql = "UPDATE spaces SET last_payer = $2
+                WHERE id = ANY ($1) AND NOT is_hosted";
+            tx.execute(sql, &[&held, &subscription.id]).await?;
+        }
+    }
+    reviews::request(tx, Some(&subscription.id), old.as_ref()).await?;
+    Ok(WriteOutcome::Written)
+}
+
+/// Raises a subscription's revision, or creates it at `now`.
+pub(super) async fn create_or_revise(
+    tx: &mut Transaction<'_>,
+    id: &SubscriptionId,
+    now: u64,
+) -> StoreResult<()> {
+    let revise =
+        "UPDATE subscriptions SET revision = revision + 1 WHERE id = $1 RETURNING revision";
+    let key = RecordKey::subscription(id);
+    let new = Subscription::new(*id, now);
+    // Repeats only if another transaction inserts the row between the two statements.
+    loop {
+        if let Some(revision) = tx.fetch_optional::<u64>(revise, &[id]).await? {
+            return records::queue_backup(tx, &key, revision, revision.checked_sub(1)).await;
+        }
+        if write_change(tx, &SubscriptionChange::new(&new, None)).await? == WriteOutcome::Written {
+            return Ok(());
+        }
+    }
+}
+
+/// Records a request. Returns false if it is a replay.
+async fn record_request(tx: &mut Transaction<'_>, request: &AcceptedRequest) -> StoreResult<bool> {
+    tx.execute(
+        DELETE_EXPIRED_REQUESTS,
+        &[&request.now, &EXPIRED_PER_REQUEST],
+    )
+    .await?;
+    let params: Params = &[&request.key.0, &request.expires_at, &request.now];
+    Ok(tx.execute(INSERT_REQUEST, params).await? > 0)
+}
+
+/// The cursor of a page that is ordered by a time and the id. No id is empty.
+fn cursor(last: Option<(u64, SubscriptionId)>) -> (u64, String) {
+    last.map_or((0, String::new()), |(time, id)| (time, id.to_string()))
+}

@@ -1,0 +1,436 @@
+//! The operators' decisions, and their effects on subscriptions and spaces.
+//!
+//! A decision has the same effects whether an operator makes it or a restore finds it in the bucket.
+//! The flags of a subscription's `Lifecycle` are derived from the decisions.
+
+use std::net::IpAddr;
+
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+
+use super::erasure;
+use crate::error::{StoreFuture, StoreResult, corrupt};
+use crate::middleware::Operation;
+use crate::model::{Decision, DecisionContent, DecisionKey, RecordKey, SuspensionTarget};
+use crate::sql::Store;
+use crate::sql::backend::TransactionKind;
+use crate::sql::operations::backup::records;
+use crate::sql::operations::hosting::attachments::PauseChange;
+use crate::sql::operations::hosting::{hosting_state, reviews, subscription_row, subscriptions};
+use crate::sql::param::Params;
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+
+/// Selects the columns that [`Decision::from_row`] decodes.
+macro_rules! select_decisions {
+    (where $filter:literal) => {
+        concat!(
+            "SELECT document, revision, kind, name, id, suspended_space FROM decisions WHERE ",
+            $filter
+        )
+    };
+}
+
+const BY_ID: &str = select_decisions!(where "id = $1");
+
+const REVISION: &str = "SELECT revision FROM decisions WHERE id = $1";
+
+pub(crate) const PAGE: &str =
+    select_decisions!(where "(kind, name) > ($1, $2) AND kind <= $3 ORDER BY kind, name LIMIT $4");
+
+/// Also deletes a row whose id or key is damaged.
+const DELETE: [&str; 2] = [
+    "DELETE FROM decisions WHERE id = $1",
+    "DELETE FROM decisions WHERE kind = $2 AND name = $3",
+];
+
+const INSERT: &str = "INSERT INTO decisions (id, kind, name, revision, suspended_space, document)
+    VALUES ($1, $2, $3, $4, $5, $6)";
+
+/// Selects [`Flags`] for the account `$1`, the space `$2` and the subscription `$3`.
+pub(crate) const FLAGS: &str = "SELECT
+    EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = $1)
+        OR EXISTS (SELECT 1 FROM decisions WHERE suspended_space = $2),
+    EXISTS (SELECT 1 FROM decisions WHERE kind = 4 AND name = $3),
+    EXISTS (SELECT 1 FROM decisions WHERE kind = 5 AND name = $1)";
+
+/// The operators' decisions.
+impl Store {
+    /// Makes a decision as the operator `by`, at the time `at` in seconds since 1970. Returns false
+    /// if the same decision is already in force.
+    ///
+    /// The spaces that a suspension affects are neither hosted nor deleted while it lasts, and its
+    /// subscriptions are not charged.
+    pub fn decide<'a>(
+        &'a self,
+        content: &'a DecisionContent,
+        by: &'a str,
+        at: u64,
+    ) -> StoreFuture<'a, bool> {
+        self.run(operation("decide"), async move {
+            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+            let current = tx
+                .fetch_optional::<Row>(BY_ID, &[&content.key().id()])
+                .await?;
+            let current = current.and_then(|row| Decision::from_row(row).ok());
+            if current.is_some_and(|current| current.content == *content) {
+                tx.roll_back().await?;
+                return Ok(false);
+            }
+            make(&mut tx, content.clone(), by, at).await?;
+            tx.commit().await?;
+            Ok(true)
+        })
+    }
+
+    /// Ends a decision, and queues the deletion of its backup. Returns false if it was not in force.
+    pub fn withdraw<'a>(&'a self, content: &'a DecisionContent) -> StoreFuture<'a, bool> {
+        self.withdraw_up_to(content, None)
+    }
+
+    /// Like [`Store::withdraw`]. If `tombstone` is the revision of a tombstone in the bucket, a later
+    /// revision of the decision stays in force.
+    pub fn withdraw_up_to<'a>(
+        &'a self,
+        content: &'a DecisionContent,
+        tombstone: Option<u64>,
+    ) -> StoreFuture<'a, bool> {
+        self.run(operation("withdraw"), async move {
+            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+            let is_withdrawn = withdraw(&mut tx, content, tombstone).await?;
+            tx.commit().await?;
+            Ok(is_withdrawn)
+        })
+    }
+
+    /// Starts a suspension that has no reason and no author, or ends any suspension of `target`.
+    /// Returns whether anything changed.
+    pub async fn set_suspended(
+        &self,
+        target: &SuspensionTarget,
+        is_suspended: bool,
+    ) -> StoreResult<bool> {
+        let suspension = DecisionContent::Suspension(*target, None);
+        if is_suspended {
+            self.decide(&suspension, "", 0).await
+        } else {
+            self.withdraw(&suspension).await
+        }
+    }
+
+    /// Puts a decision from the bucket in force, unless this database has replaced or withdrawn it.
+    /// A space that only loses its references is retained until `delete_at`, in seconds since 1970.
+    pub fn restore_decision<'a>(
+        &'a self,
+        decision: &'a Decision,
+        delete_at: u64,
+    ) -> StoreFuture<'a, ()> {
+        self.run(operation("restore_decision"), async move {
+            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+            let key = decision.content.key();
+            let stored: Option<u64> = tx.fetch_optional(REVISION, &[&key.id()]).await?;
+            let deleted = records::deleted_revision(&mut tx, &RecordKey::decision(&key)).await?;
+            if stored <= Some(decision.revision) && deleted < Some(decision.revision) {
+                put_in_force(&mut tx, decision, delete_at).await?;
+            }
+            tx.commit().await
+        })
+    }
+
+    /// The decision whose [`DecisionKey::id`] is `id`.
+    ///
+    /// # Errors
+    /// [`StoreError::Corrupt`](crate::StoreError::Corrupt) if the row contradicts itself.
+    pub fn decision<'a>(&'a self, id: &'a ContentId) -> StoreFuture<'a, Option<Decision>> {
+        let read = async move { self.read_optional(BY_ID, &[id]).await };
+        self.run(operation("decision"), read)
+    }
+
+    /// A decision's revision, which can be read even if the rest of its row is damaged.
+    pub fn decision_revision<'a>(&'a self, id: &'a ContentId) -> StoreFuture<'a, Option<u64>> {
+        let read = async move { self.read_optional(REVISION, &[id]).await };
+        self.run(operation("decision_revision"), read)
+    }
+
+    /// Whether a decision with this key is in force.
+    pub async fn is_decided(&self, key: &DecisionKey) -> StoreResult<bool> {
+        Ok(self.decision_revision(&key.id()).await?.is_some())
+    }
+
+    /// Whether `target` is suspended.
+    pub async fn is_suspended(&self, target: &SuspensionTarget) -> StoreResult<bool> {
+        self.is_decided(&DecisionKey::suspension(target)).await
+    }
+
+    /// At most `limit` suspensions after `after`, ordered by their targets.
+    pub fn suspensions<'a>(
+        &'a self,
+        after: Option<&'a SuspensionTarget>,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<Decision>> {
+        let first = DecisionKey::new(DecisionKey::ACCOUNT, "");
+        let after = after.map_or(first, DecisionKey::suspension);
+        self.decisions(after, DecisionKey::SUBSCRIPTION, limit)
+    }
+
+    /// All suspended client addresses.
+    pub async fn suspended_addresses(&self) -> StoreResult<Vec<IpAddr>> {
+        let first = DecisionKey::new(DecisionKey::IPV4, "");
+        let found = self.decisions(first, DecisionKey::IPV6, usize::MAX).await?;
+        let addresses = found.into_iter().filter_map(|it| match it.content {
+            DecisionContent::Suspension(SuspensionTarget::Address(address), _) => Some(address),
+            _ => None,
+        });
+        Ok(addresses.collect())
+    }
+
+    /// At most `limit` admissions of the accounts whose DIDs follow the text `after`, in order.
+    pub fn admissions(&self, after: &str, limit: usize) -> StoreFuture<'_, Vec<Decision>> {
+        let kind = DecisionKey::ADMISSION;
+        self.decisions(DecisionKey::new(kind, after), kind, limit)
+    }
+
+    /// All named operators, including those whose tokens have expired, ordered by name.
+    pub fn operators(&self) -> StoreFuture<'_, Vec<Decision>> {
+        let first = DecisionKey::operator("");
+        self.decisions(first, DecisionKey::OPERATOR, usize::MAX)
+    }
+
+    fn decisions(
+        &self,
+        after: DecisionKey,
+        last_kind: i64,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<Decision>> {
+        self.run(operation("decisions"), async move {
+            self.read_intact(PAGE, &[&after.kind, &after.name, &last_kind, &limit])
+                .await
+        })
+    }
+
+    /// The cap on new free accounts per day, across the cluster. `None` if there is none.
+    pub async fn free_sign_ups_per_day(&self) -> StoreResult<Option<u32>> {
+        let found = self.decision(&DecisionKey::sign_up_cap().id()).await?;
+        Ok(match found.map(|decision| decision.content) {
+            Some(DecisionContent::SignUpCap(count)) => Some(count),
+            _ => None,
+        })
+    }
+
+    /// Updates a subscription's flags if they differ from the decisions in force. That happens when
+    /// its backup is older or newer than a decision's.
+    pub fn apply_decisions<'a>(&'a self, subscription: &'a Subscription) -> StoreFuture<'a, ()> {
+        self.run(operation("apply_decisions"), async move {
+            let id = &subscription.id;
+            let (account, space) = subscriber(subscription);
+            let flags: Flags = self.read_one(FLAGS, &[&account, &space, id]).await?;
+            if flags == Flags::of(subscription) {
+                return Ok(());
+            }
+            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+            let current = tx.fetch_all(subscriptions::BY_ID, &[id]).await?;
+            update_subscribers(&mut tx, current, None).await?;
+            tx.commit().await
+        })
+    }
+
+    /// Keeps a space until at least `until` (seconds since 1970) if nothing references it.
+    pub fn retain_space<'a>(&'a self, space: &'a ContentId, until: u64) -> StoreFuture<'a, ()> {
+        self.run(operation("retain_space"), async move {
+            let mut tx = self.begin_hosting().await?;
+            let locked = tx.lock_spaces(&[*space]).await?;
+            let sql = "UPDATE spaces SET retain_until = $2 WHERE id = $1 AND retain_until < $2";
+            tx.execute(sql, &[space, &until]).await?;
+            hosting_state::recompute(&mut tx, &[*space], &locked).await?;
+            tx.commit().await
+        })
+    }
+}
+
+/// Puts a new decision in force and queues its backup. The transaction must have the kind
+/// [`TransactionKind::ChangeAllReferences`].
+pub(super) async fn make(
+    tx: &mut Transaction<'_>,
+    content: DecisionContent,
+    by: &str,
+    at: u64,
+) -> StoreResult<DecisionKey> {
+    let key = content.key();
+    let record = RecordKey::decision(&key);
+    let replaces: Option<u64> = tx.fetch_optional(REVISION, &[&key.id()]).await?;
+    let previous = replaces.max(records::deleted_revision(tx, &record).await?);
+    let decision = Decision {
+        // Starting at the time puts it above a backup that a lost database wrote.
+        revision: at.max(previous.map_or(0, |previous| previous.saturating_add(1))),
+        by: by.to_owned(),
+        at,
+        content,
+    };
+    records::queue_backup(tx, &record, decision.revision, replaces).await?;
+    put_in_force(tx, &decision, at).await?;
+    Ok(key)
+}
+
+async fn put_in_force(
+    tx: &mut Transaction<'_>,
+    decision: &Decision,
+    delete_at: u64,
+) -> StoreResult<()> {
+    let content = &decision.content;
+    let key = decision.content.key();
+    let document = serde_json::to_vec(decision)
+        .map_err(|_| corrupt("a decision cannot be serialized as JSON"))?;
+    let params: Params = &[
+        &key.id(),
+        &key.kind,
+        &key.name,
+        &decision.revision,
+        &content.suspended_space(),
+        &document,
+    ];
+    for sql in DELETE.into_iter().chain([INSERT]) {
+        tx.execute(sql, params).await?;
+    }
+    match content {
+        DecisionContent::Erasure(erased) => Box::pin(erasure::apply(tx, erased, delete_at)).await,
+        _ => update_affected(tx, content).await,
+    }
+}
+
+/// See [`Store::withdraw_up_to`]. The transaction must have the same kind as for [`make`].
+pub(super) async fn withdraw(
+    tx: &mut Transaction<'_>,
+    content: &DecisionContent,
+    tombstone: Option<u64>,
+) -> StoreResult<bool> {
+    let key = content.key();
+    let sql = "DELETE FROM decisions WHERE id = $1 AND revision <= $2 RETURNING revision";
+    let params: Params = &[&key.id(), &tombstone.unwrap_or(u64::MAX)];
+    let Some(revision) = tx.fetch_optional(sql, params).await? else {
+        return Ok(false);
+    };
+    records::queue_deletion(
+        tx,
+        &RecordKey::decision(&key),
+        tombstone.unwrap_or(revision),
+    )
+    .await?;
+    update_affected(tx, content).await?;
+    Ok(true)
+}
+
+/// Updates the subscriptions and spaces that a decision affects, after it was made or withdrawn.
+async fn update_affected(tx: &mut Transaction<'_>, content: &DecisionContent) -> StoreResult<()> {
+    use {DecisionContent as Content, SuspensionTarget as Target};
+    let (sql, id) = match content {
+        Content::Suspension(Target::Account(account), _) | Content::Admission(account) => {
+            (subscriptions::BY_ACCOUNT, account.to_string())
+        }
+        Content::Suspension(Target::Subscription(key), _) => {
+            (subscriptions::BY_ID, key.to_string())
+        }
+        Content::Suspension(Target::Space(space), _) => {
+            let id = SubscriptionId::Space(*space);
+            (subscriptions::BY_ID, id.to_string())
+        }
+        _ => return Ok(()),
+    };
+    let subscribers = tx.fetch_all(sql, &[&id]).await?;
+    update_subscribers(tx, subscribers, content.suspended_space()).await
+}
+
+async fn update_subscribers(
+    tx: &mut Transaction<'_>,
+    mut subscribers: Vec<Subscription>,
+    space: Option<ContentId>,
+) -> StoreResult<()> {
+    let mut affected: Vec<_> = space.into_iter().collect();
+    let mut pauses = Vec::new();
+    for subscription in &mut subscribers {
+        let (account, space) = subscriber(subscription);
+        let params: Params = &[&account, &space, &subscription.id];
+        let flags: Flags = tx.fetch_one(FLAGS, params).await?;
+        if flags != Flags::of(subscription) {
+            let replaces = Some(subscription.revision);
+            let lifecycle = &mut subscription.lifecycle;
+            lifecycle.is_suspended = flags.is_suspended;
+            lifecycle.has_own_suspension = flags.has_own_suspension;
+            lifecycle.is_admitted = flags.is_admitted;
+            subscription.revision += 1;
+            subscription_row::write(tx, subscriptions::UPDATE, subscription, replaces).await?;
+        }
+        if let Some(carry) = &subscription.carry {
+            pauses.extend(PauseChange::prepare(tx, carry.space, None).await?);
+        }
+    }
+    affected.extend(pauses.iter().flat_map(|pause| &pause.spaces));
+    let locked = tx.lock_spaces(&affected).await?;
+    for pause in pauses {
+        pause.apply(tx, &locked).await?;
+    }
+    for subscription in &subscribers {
+        reviews::request(tx, Some(&subscription.id), None).await?;
+    }
+    if let Some(space) = space {
+        hosting_state::recompute(tx, &[space], &locked).await?;
+        // A suspension alone gives a space a metadata backup, so that backup may now be outdated.
+        let sql = "UPDATE spaces SET revision = revision + 1
+            WHERE id = $1 AND revision = backup_revision AND NOT is_hosted";
+        tx.execute(sql, &[&space]).await?;
+        tx.execute(reviews::REQUEST_FOR_SPACE, &[&space]).await?;
+    }
+    Ok(())
+}
+
+/// The subscription's account, or else the space that pays for itself.
+fn subscriber(subscription: &Subscription) -> (Option<String>, Option<ContentId>) {
+    match (subscription.id, &subscription.carry) {
+        (SubscriptionId::Space(space), _) => (None, Some(space)),
+        (_, carry) => (carry.as_ref().map(|it| it.account.to_string()), None),
+    }
+}
+
+/// The fields of a subscription's `Lifecycle` that are derived from the decisions.
+#[derive(PartialEq, Eq)]
+struct Flags {
+    is_suspended: bool,
+    has_own_suspension: bool,
+    is_admitted: bool,
+}
+
+impl Flags {
+    fn of(Subscription { lifecycle, .. }: &Subscription) -> Flags {
+        Flags {
+            is_suspended: lifecycle.is_suspended,
+            has_own_suspension: lifecycle.has_own_suspension,
+            is_admitted: lifecycle.is_admitted,
+        }
+    }
+}
+
+impl FromRow for Flags {
+    fn from_row(row: Row) -> StoreResult<Flags> {
+        Ok(Flags {
+            is_suspended: row.get(0)?,
+            has_own_suspension: row.get(1)?,
+            is_admitted: row.get(2)?,
+        })
+    }
+}
+
+impl FromRow for Decision {
+    fn from_row(row: Row) -> StoreResult<Decision> {
+        let damaged = || corrupt("an operator's decision is damaged");
+        let decision: Decision = serde_json::from_slice(row.get(0)?).map_err(|_| damaged())?;
+        let content = &decision.content;
+        let key = decision.content.key();
+        let expected = (decision.revision, key.id(), content.suspended_space());
+        let is_consistent = key == DecisionKey::new(row.get(2)?, row.get::<&str>(3)?)
+            && expected == (row.get(1)?, row.get(4)?, row.get(5)?);
+        is_consistent.then_some(decision).ok_or_else(damaged)
+    }
+}
+
+fn operation(name: &'static str) -> Operation {
+    Operation::new(name, "subscriptions")
+}

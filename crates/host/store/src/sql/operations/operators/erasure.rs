@@ -1,0 +1,312 @@
+//! Erases subscriptions and spaces at an operator's request.
+//!
+//! An erasure is a decision that lists what it deletes. [`apply`] performs it, both at once and when
+//! a restore finds the decision in the bucket, so no older copy of the data comes back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+
+use super::decisions;
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::model::{
+    ChangeKind, DecisionContent, DecisionKey, ErasedRecipient, ErasedSpace, ErasedSubscription,
+    Erasure, ErasurePlan, KeepReason, PlannedSpace, RecordKey,
+};
+use crate::sql::Store;
+use crate::sql::backend::TransactionKind;
+use crate::sql::operations::backup::records;
+use crate::sql::operations::cluster::outbox;
+use crate::sql::operations::hosting::{hosting_state, recipients, subscriptions};
+use crate::sql::operations::spaces::tombstones;
+use crate::sql::param::{Params, column};
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+
+/// An erasure covers this many revisions beyond the current one. After a rollback, the old rows may
+/// change a few times before the erasure is applied to them again.
+const REVISION_MARGIN: u64 = 1_000;
+
+/// The spaces that the carry space `$1` hosts or retains, and the retained ones for which the
+/// subscription `$2` paid last.
+pub(crate) const HELD_SPACES: &str = "SELECT carry_space FROM carry_spaces WHERE carry_space = $1
+    UNION ALL SELECT space FROM passes
+    WHERE carry_space = $1 AND (NOT is_waiting OR ended_at IS NOT NULL)
+    UNION ALL SELECT id FROM spaces WHERE last_payer = $2 AND is_kept AND NOT is_hosted";
+
+/// Selects a [`PlannedSpace`] for each of `$1`. `$2` has the carry spaces that lose their last
+/// subscription.
+pub(crate) const PLANNED_SPACES: &str = "SELECT s.id, s.bytes + s.file_bytes,
+        (
+            SELECT true FROM passes p WHERE p.space = s.id
+                AND (NOT p.is_waiting OR p.ended_at IS NOT NULL) AND NOT (p.carry_space = ANY ($2))
+            LIMIT 1
+        ) IS NOT NULL OR (s.is_carry_space AND NOT (s.id = ANY ($2))),
+        s.by_operator, (SELECT true FROM decisions WHERE suspended_space = s.id) IS NOT NULL,
+        coalesce(s.retain_until, 0)
+    FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id";
+
+const SPACES_IN_RANGE: &str = "SELECT id, revision FROM spaces WHERE id > $1 AND id <= $2";
+
+/// The first statement marks the space for deletion, whatever references it. The deletion itself
+/// covers the tables that refer to the space by its number.
+const ERASE_SPACE: [&str; 4] = [
+    "UPDATE spaces SET by_operator = false, is_unclaimed = false, is_deletion_confirmed = true,
+        deleting_since = coalesce(deleting_since, clock_timestamp()) WHERE id = $1",
+    "DELETE FROM readers WHERE space = $1",
+    "DELETE FROM space_users WHERE is_writer IN (false, true) AND space = $1",
+    "DELETE FROM shared_space_limits WHERE space = $1",
+];
+
+/// The rows about a subscription, apart from its own and its ledger. The account's quota notice
+/// stays while another subscription names the account.
+const ERASE_USAGE: [&str; 4] = [
+    "DELETE FROM payer_usage WHERE id = $1",
+    "DELETE FROM usage_history WHERE id = $1",
+    "UPDATE spaces SET last_payer = NULL WHERE last_payer = $1",
+    "DELETE FROM quota_notices WHERE account = (
+        SELECT c.account FROM subscriptions s INNER JOIN carry_spaces c ON c.carry_space = s.carry_space
+        WHERE s.id = $1
+    ) AND NOT EXISTS (
+        SELECT 1 FROM carry_spaces c INNER JOIN subscriptions s ON s.carry_space = c.carry_space
+        WHERE c.account = quota_notices.account AND s.id <> $1
+    )",
+];
+
+/// Erasure on request.
+impl Store {
+    /// What [`Store::erase_subscriptions`] would delete now. The store does not read access histories,
+    /// so the caller adds [`KeepReason::NotAMember`] and [`KeepReason::Retained`].
+    pub fn plan_erasure<'a>(&'a self, ids: &'a [SubscriptionId]) -> StoreFuture<'a, ErasurePlan> {
+        self.run(operation("plan_erasure"), async move {
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            let plan = plan(&mut tx, ids).await?;
+            tx.roll_back().await?;
+            Ok(plan)
+        })
+    }
+
+    /// Atomically deletes the subscriptions of `plan` with their reminder addresses, and starts
+    /// deleting their spaces. Ledgers remain. `by` and `at` are as for [`Store::decide`].
+    ///
+    /// Returns the key of the new decision. Returns `None`, and changes nothing, if the plan is out of
+    /// date or a subscription has a monthly payment.
+    pub fn erase_subscriptions<'a>(
+        &'a self,
+        expected: &'a ErasurePlan,
+        by: &'a str,
+        at: u64,
+    ) -> StoreFuture<'a, Option<DecisionKey>> {
+        self.run(operation("erase_subscriptions"), async move {
+            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+            let mut plan = plan(&mut tx, &expected.ids).await?;
+            let kept: BTreeMap<ContentId, KeepReason> = expected
+                .spaces
+                .iter()
+                .filter_map(|planned| Some((planned.space, planned.kept_because?)))
+                .filter(|(_, reason)| {
+                    matches!(reason, KeepReason::NotAMember | KeepReason::Retained)
+                })
+                .collect();
+            for planned in &mut plan.spaces {
+                planned.kept_because = planned.kept_because.or(kept.get(&planned.space).copied());
+            }
+            let renews = |it: &Subscription| !it.lifecycle.renewals.is_empty();
+            if plan.fingerprint() != expected.fingerprint() || plan.subscriptions.iter().any(renews)
+            {
+                tx.roll_back().await?;
+                return Ok(None);
+            }
+            let spaces: Vec<_> = plan.deleted_spaces().map(|it| it.space).collect();
+            let erasure = Erasure {
+                subscriptions: column(&plan.subscriptions, |it| ErasedSubscription {
+                    id: it.id,
+                    revision: it.revision.saturating_add(REVISION_MARGIN),
+                }),
+                recipients: column(&plan.recipients, |id| ErasedRecipient(*id)),
+                spaces: describe_spaces(&mut tx, &spaces).await?,
+            };
+            // Only a pass shows that the account itself uses a carry space. Erasing any other
+            // subscription must not end the account's admission.
+            let mut proven = Vec::new();
+            for carry in plan.subscriptions.iter().flat_map(|erased| &erased.carry) {
+                let sql = "SELECT EXISTS (SELECT 1 FROM passes WHERE carry_space = $1)";
+                if tx.fetch_one::<bool>(sql, &[&carry.space]).await? {
+                    proven.push(carry);
+                }
+            }
+            let key = decisions::make(&mut tx, DecisionContent::Erasure(erasure), by, at).await?;
+            for carry in proven {
+                let sql = "SELECT EXISTS (SELECT 1 FROM carry_spaces WHERE account = $1)";
+                if !tx.fetch_one::<bool>(sql, &[&carry.account]).await? {
+                    let admission = DecisionContent::Admission(carry.account);
+                    decisions::withdraw(&mut tx, &admission, None).await?;
+                }
+            }
+            tx.commit().await?;
+            Ok(Some(key))
+        })
+    }
+
+    /// Starts deleting a space's data, whatever references it. Returns the key of the new decision,
+    /// or `None` if the space has no row. Suspend the space first, or its devices upload it again.
+    pub fn erase_space<'a>(
+        &'a self,
+        space: &'a ContentId,
+        by: &'a str,
+        at: u64,
+    ) -> StoreFuture<'a, Option<DecisionKey>> {
+        self.run(operation("erase_space"), async move {
+            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+            let erasure = Erasure {
+                spaces: describe_spaces(&mut tx, &[*space]).await?,
+                ..Erasure::default()
+            };
+            let mut key = None;
+            if !erasure.spaces.is_empty() {
+                let content = DecisionContent::Erasure(erasure);
+                key = Some(decisions::make(&mut tx, content, by, at).await?);
+            }
+            tx.commit().await?;
+            Ok(key)
+        })
+    }
+}
+
+async fn plan(tx: &mut Transaction<'_>, ids: &[SubscriptionId]) -> StoreResult<ErasurePlan> {
+    let ids: BTreeSet<_> = ids.iter().collect();
+    let mut found = Vec::new();
+    let mut addresses = Vec::new();
+    let mut held = BTreeSet::<ContentId>::new();
+    let mut detached = Vec::new();
+    for &id in &ids {
+        let subscription: Option<Subscription> =
+            tx.fetch_optional(subscriptions::BY_ID, &[id]).await?;
+        let referrer = subscription.as_ref().and_then(Subscription::referrer_id);
+        held.extend(
+            tx.fetch_all::<ContentId>(HELD_SPACES, &[&referrer, id])
+                .await?,
+        );
+        let sql = "SELECT id FROM subscriptions WHERE carry_space = $1";
+        let sharing: Vec<SubscriptionId> = tx.fetch_all(sql, &[&referrer]).await?;
+        detached.extend(referrer.filter(|_| sharing.iter().all(|other| ids.contains(other))));
+        let sql = "SELECT id FROM recipients WHERE subscription = $1";
+        addresses.extend(tx.fetch_all::<ContentId>(sql, &[id]).await?);
+        found.extend(subscription);
+    }
+    let params: Params = &[&held.into_iter().collect::<Vec<_>>(), &detached];
+    let mut spaces: Vec<PlannedSpace> = tx.fetch_all(PLANNED_SPACES, params).await?;
+    spaces.sort_unstable_by_key(|it| it.space);
+    Ok(ErasurePlan {
+        ids: ids.into_iter().copied().collect(),
+        subscriptions: found,
+        recipients: addresses,
+        spaces,
+    })
+}
+
+async fn describe_spaces(
+    tx: &mut Transaction<'_>,
+    spaces: &[ContentId],
+) -> StoreResult<Vec<ErasedSpace>> {
+    let sql = "SELECT s.id, s.revision
+        FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id";
+    let rows: Vec<(ContentId, u64)> = tx.fetch_all(sql, &[&spaces]).await?;
+    Ok(column(&rows, |(space, revision)| ErasedSpace {
+        prefix: std::array::from_fn(|index| space.digest()[index]),
+        digest: tombstones::digest(space),
+        revision: revision.saturating_add(REVISION_MARGIN),
+    }))
+}
+
+/// Deletes whatever the database has of the erased data, and leaves the tombstones that keep a
+/// restore from reading it from the bucket. The subscriptions' other spaces are retained until `delete_at`.
+pub(super) async fn apply(
+    tx: &mut Transaction<'_>,
+    erasure: &Erasure,
+    delete_at: u64,
+) -> StoreResult<()> {
+    let mut spaces = Vec::new();
+    for erased in &erasure.spaces {
+        let start = &erased.prefix[..];
+        let end = [&erased.prefix[..], &[0xff; 28]].concat();
+        let rows: Vec<(ContentId, u64)> = tx.fetch_all(SPACES_IN_RANGE, &[&start, &end]).await?;
+        let is_erased = |(space, revision): &(ContentId, u64)| {
+            tombstones::digest(space) == erased.digest && *revision < erased.revision
+        };
+        spaces.extend(rows.into_iter().filter(is_erased).map(|(space, _)| space));
+        tombstones::raise(tx, &erased.digest, erased.revision).await?;
+    }
+    // All spaces are locked in one call, in the order that commits use.
+    let mut affected = spaces.clone();
+    let mut rows = Vec::new();
+    for erased in &erasure.subscriptions {
+        let sql = "SELECT revision, carry_space FROM subscriptions WHERE id = $1";
+        let row: Option<(u64, Option<ContentId>)> = tx.fetch_optional(sql, &[&erased.id]).await?;
+        if let Some((_, Some(carry_space))) = row {
+            let sql = "SELECT space FROM passes WHERE carry_space = $1";
+            affected.extend(tx.fetch_all::<ContentId>(sql, &[&carry_space]).await?);
+            affected.push(carry_space);
+        }
+        rows.push((erased, row.map(|(revision, _)| revision)));
+    }
+    tx.lock_spaces(&affected).await?;
+    for (erased, revision) in rows {
+        if revision <= Some(erased.revision) {
+            erase_subscription(tx, erased, revision, delete_at).await?;
+        }
+    }
+    for ErasedRecipient(id) in &erasure.recipients {
+        recipients::remove(tx, id).await?;
+    }
+    for space in &spaces {
+        for sql in ERASE_SPACE {
+            tx.execute(sql, &[space]).await?;
+        }
+    }
+    hosting_state::recompute_locked(tx, &spaces).await?;
+    outbox::enqueue(tx, &spaces, ChangeKind::Reset).await
+}
+
+/// `revision` is that of the subscription's row, if it has one.
+async fn erase_subscription(
+    tx: &mut Transaction<'_>,
+    erased: &ErasedSubscription,
+    revision: Option<u64>,
+    delete_at: u64,
+) -> StoreResult<()> {
+    let id = &erased.id;
+    let key = RecordKey::subscription(&erased.id);
+    if let Some(revision) = revision {
+        for sql in ERASE_USAGE {
+            tx.execute(sql, &[id]).await?;
+        }
+        subscriptions::delete(tx, id, revision, delete_at).await?;
+    }
+    if records::deleted_revision(tx, &key).await? < Some(erased.revision) {
+        records::queue_deletion(tx, &key, erased.revision).await?;
+    }
+    Ok(())
+}
+
+impl FromRow for PlannedSpace {
+    fn from_row(row: Row) -> StoreResult<PlannedSpace> {
+        Ok(PlannedSpace {
+            space: row.get(0)?,
+            bytes: row.get(1)?,
+            retain_until: row.get(5)?,
+            kept_because: match (row.get(2)?, row.get(3)?, row.get(4)?) {
+                (true, ..) => Some(KeepReason::OtherSubscriber),
+                (_, true, _) => Some(KeepReason::AddedByOperator),
+                (.., true) => Some(KeepReason::Suspended),
+                _ => None,
+            },
+        })
+    }
+}
+
+fn operation(name: &'static str) -> Operation {
+    Operation::new(name, "subscriptions")
+}

@@ -1,0 +1,9 @@
+//! The operators' decisions and lookups, their console sessions and the audit log.
+
+pub(crate) mod admission;
+pub(crate) mod audit;
+pub(crate) mod decisions;
+pub(crate) mod erasure;
+pub(crate) mod search;
+pub(crate) mod sessions;
+pub(crate) mod support;

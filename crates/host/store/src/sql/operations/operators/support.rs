@@ -1,0 +1,144 @@
+//! The lookups with which an operator answers a user's request.
+
+use minca_hosting::subscription::SubscriptionId;
+use minca_record::content_id::ContentId;
+
+use super::spaces;
+use crate::error::{StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::Read;
+use crate::model::{SpaceFacts, SpaceStatus, StalledSpace};
+use crate::sql::Store;
+use crate::sql::row::{FromRow, Row};
+
+const FACTS: &str =
+    "SELECT s.read_key IS NOT NULL, s.versions, s.bytes + s.file_bytes, s.written_at,
+        (SELECT connected_at FROM last_connections WHERE space = s.space),
+        (SELECT count(*) FROM waiting WHERE space = s.space), s.waiting_bytes > 0,
+        s.unflushed_since IS NOT NULL, s.files_to_fetch_since IS NOT NULL,
+        s.restore_priority IS NOT NULL OR s.is_damaged, s.deleting_since IS NOT NULL,
+        s.scrub_result IS NOT NULL
+    FROM spaces s WHERE s.id = $1";
+
+/// The stalled spaces whose oldest waiting version arrived by `$1`. `waiting_bytes` counts only the
+/// versions of members, so strangers cannot make a space appear here.
+macro_rules! from_stalled {
+    () => {
+        "FROM (
+            SELECT space, count(*) AS versions, min(since) AS since,
+                count(*) FILTER (WHERE is_behind_refusal) > 0 AS is_behind_refusal
+            FROM waiting GROUP BY space
+        ) counted INNER JOIN spaces s ON s.space = counted.space
+        WHERE s.is_hosted AND s.waiting_bytes > 0 AND counted.since <= $1"
+    };
+}
+
+const STALLED: &str = concat!(
+    "SELECT s.id, counted.versions, counted.since, counted.is_behind_refusal ",
+    from_stalled!(),
+    " ORDER BY counted.since, s.id LIMIT $2"
+);
+
+pub(in crate::sql) const COUNT_STALLED: &str = concat!(
+    "SELECT count(*), count(*) FILTER (WHERE counted.is_behind_refusal) ",
+    from_stalled!()
+);
+
+/// Skips the rows that were written within the last minute.
+const RECORD_CONNECTIONS: &str = "INSERT INTO last_connections (space, connected_at)
+    SELECT s.space, extract(epoch FROM now())::bigint
+    FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id
+    WHERE s.is_hosted ORDER BY s.space
+    ON CONFLICT (space) DO UPDATE SET connected_at = excluded.connected_at
+    WHERE abs(excluded.connected_at - last_connections.connected_at) >= 60";
+
+/// Lookups for support.
+impl Store {
+    /// A space's row, or `None` if it is neither hosted nor retained.
+    pub fn space_status<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Option<SpaceStatus>> {
+        let op = Operation::new("space_status", "lookup").with_kind(Read);
+        self.run(op, async move {
+            self.read_optional(spaces::STATUS, &[space]).await
+        })
+    }
+
+    /// The state of a space's data, or `None` if the space has no row.
+    pub fn space_facts<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<SpaceFacts>> {
+        let find = async move { self.read_optional(FACTS, &[space]).await };
+        self.run(read("space_facts"), find)
+    }
+
+    /// At most `limit` stalled spaces, beginning with the one that has waited longest.
+    pub fn stalled_spaces(&self, limit: usize) -> StoreFuture<'_, Vec<StalledSpace>> {
+        let find = async move { self.read_all(STALLED, &[&u64::MAX, &limit]).await };
+        self.run(read("stalled_spaces"), find)
+    }
+
+    /// Records that a device has just connected to each of `spaces`, which must be distinct.
+    pub fn record_connections<'a>(&'a self, spaces: &'a [ContentId]) -> StoreFuture<'a, ()> {
+        let op = Operation::new("record_connections", "maintenance");
+        self.run(op, async move {
+            self.write(RECORD_CONNECTIONS, &[&spaces]).await.map(drop)
+        })
+    }
+
+    /// At most `limit` subscriptions whose reminder address has this keyed hash.
+    pub fn subscriptions_by_address<'a>(
+        &'a self,
+        address_key: &'a ContentId,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<SubscriptionId>> {
+        let sql = "SELECT subscription FROM recipients WHERE address_key = $1 LIMIT $2";
+        let find = async move { self.read_all(sql, &[address_key, &limit]).await };
+        self.run(read("subscriptions_by_address"), find)
+    }
+
+    /// At most `limit` subscriptions, which need not exist any more, whose ledgers have this key.
+    pub fn subscriptions_by_ledger_key<'a>(
+        &'a self,
+        key: &'a str,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<SubscriptionId>> {
+        let sql = "SELECT id FROM ledger_entries WHERE key = $1 LIMIT $2";
+        let find = async move { self.read_all(sql, &[&key, &limit]).await };
+        self.run(read("subscriptions_by_ledger_key"), find)
+    }
+}
+
+fn read(name: &'static str) -> Operation {
+    Operation::new(name, "subscriptions").with_kind(Read)
+}
+
+impl FromRow for SpaceFacts {
+    fn from_row(row: Row) -> StoreResult<SpaceFacts> {
+        let waiting_versions = row.get(5)?;
+        Ok(SpaceFacts {
+            is_private: row.get(0)?,
+            versions: row.get(1)?,
+            bytes: row.get(2)?,
+            written_at: row.get(3)?,
+            connected_at: row.get(4)?,
+            waiting_versions,
+            is_stalled: waiting_versions > 0 && row.get(6)?,
+            is_backup_pending: row.get(7)?,
+            lacks_files: row.get(8)?,
+            is_restoring: row.get(9)?,
+            is_deleting: row.get(10)?,
+            has_scrub_findings: row.get(11)?,
+        })
+    }
+}
+
+impl FromRow for StalledSpace {
+    fn from_row(row: Row) -> StoreResult<StalledSpace> {
+        Ok(StalledSpace {
+            space: row.get(0)?,
+            versions: row.get(1)?,
+            since: row.get(2)?,
+            is_behind_refusal: row.get(3)?,
+        })
+    }
+}

@@ -1,0 +1,411 @@
+//! The operator's references to spaces, lookups, and the deletion of a space's rows.
+
+use std::collections::HashSet;
+
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+
+use super::tombstones;
+use crate::codec;
+use crate::error::{StoreError, StoreFuture, StoreResult};
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::{Read, Space};
+use crate::model::{
+    ChangeKind, HostedSpace, Lease, NewSpace, PendingDeletion, ReadPolicy, Shard, SpaceStatus,
+};
+use crate::sql::Store;
+use crate::sql::backend::{TransactionKind, shard_of};
+use crate::sql::dialect::Sql;
+use crate::sql::operations::backup::{quarantine, scrub};
+use crate::sql::operations::cluster::outbox;
+use crate::sql::operations::hosting::hosting_state;
+use crate::sql::param::id_cursor;
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+
+/// Parsed in place of a missing read key, so that `read_policy` takes the same time for every
+/// space.
+const PLACEHOLDER_DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
+
+/// The approximate number of rows that one call of `delete_rows` deletes.
+const ROWS_PER_DELETE: u64 = 5_000;
+
+/// The tables with rows of a space, each with a column for selecting a batch of them. A table comes
+/// before those that it refers to.
+const SPACE_TABLES: [(&str, &str); 19] = [
+    ("flush_queue", "version"),
+    ("dropped_bodies", "version"),
+    ("file_refs", "version"),
+    ("withheld_versions", "version"),
+    ("waiting", "id"),
+    ("file_parts", "part"),
+    ("files", "id"),
+    ("records", "key"),
+    ("versions", "no"),
+    ("removed_versions", "id"),
+    ("runs", "first"),
+    ("notes", "note"),
+    ("accounts", "account"),
+    ("read_keys", "read_key"),
+    ("collections", "collection"),
+    ("segments", "counter"),
+    ("replaced_segments", "counter"),
+    ("store_writers", "term"),
+    ("last_connections", "connected_at"),
+];
+
+/// Only Postgres has this table.
+const DELETE_CONSTITUTION: Sql = Sql::PerDatabase {
+    postgres: "DELETE FROM constitutions WHERE space = $1
+        AND EXISTS (SELECT FROM spaces WHERE space = $1 AND deleting_since IS NOT NULL)",
+    sqlite: "",
+};
+
+/// Inserts a space's row, or updates it if it changes.
+///
+/// The revision starts at the current time, so that it exceeds that of any backup written from a database that was lost. A
+/// space that has versions and is hosted only for subscriptions keeps the read key from its access
+/// history.
+const UPSERT: Sql = Sql::PerDatabase {
+    postgres: "WITH written AS (
+            INSERT INTO spaces AS s (id, shard, is_hosted, by_operator, read_key, revision)
+            VALUES ($1, $2, true, true, $3, extract(epoch FROM now())::bigint)
+            ON CONFLICT (id) DO UPDATE SET
+                is_hosted = true, by_operator = true, revision = s.revision + 1,
+                read_key = CASE WHEN s.is_hosted AND NOT s.by_operator AND s.versions > 0
+                    THEN s.read_key ELSE excluded.read_key END
+            WHERE s.deleting_since IS NULL
+                AND (NOT s.by_operator OR s.read_key IS DISTINCT FROM excluded.read_key)
+            RETURNING s.space
+        )
+        INSERT INTO constitutions (space, constitution) SELECT space, $4 FROM written
+        ON CONFLICT (space) DO NOTHING",
+    sqlite: "INSERT INTO spaces
+            (id, shard, is_hosted, by_operator, read_key, constitution, revision)
+        VALUES ($1, $2, true, true, $3, $4, unixepoch())
+        ON CONFLICT (id) DO UPDATE SET
+            is_hosted = true, by_operator = true, revision = revision + 1,
+            read_key = CASE WHEN is_hosted AND NOT by_operator AND versions > 0
+                THEN read_key ELSE excluded.read_key END
+        WHERE deleting_since IS NULL
+            AND (NOT by_operator OR read_key IS DISTINCT FROM excluded.read_key)",
+};
+
+/// The read key of the space `$1`, and one of the keys `$2` that a commit has listed for it.
+const READ_POLICY: Sql = Sql::PerDatabase {
+    postgres: "SELECT s.read_key, (
+            SELECT listed.read_key FROM unnest($2::text[]) AS offered (read_key), LATERAL (
+                SELECT read_key FROM read_keys
+                WHERE space = s.space AND read_key = offered.read_key LIMIT 1
+            ) listed LIMIT 1
+        ) FROM spaces s WHERE s.id = $1 AND s.is_hosted",
+    sqlite: "SELECT s.read_key, (
+            SELECT listed.read_key FROM json_each($2) AS offered
+            CROSS JOIN read_keys listed ON listed.space = s.space AND listed.read_key = offered.value
+            LIMIT 1
+        ) FROM spaces s WHERE s.id = $1 AND s.is_hosted",
+};
+
+/// Clears the retention period: the data stays until another reference ends and sets a new one.
+const REMOVE_OPERATOR_REFERENCE: &str = "UPDATE spaces
+    SET is_hosted = false, by_operator = false, revision = revision + 1, retain_until = NULL
+    WHERE id = $1 AND by_operator";
+
+/// Selects the columns of a [`HostedSpace`] from `spaces s`, followed by any `$extra` columns.
+macro_rules! select_spaces {
+    (where $filter:literal $(, $extra:expr)?) => {
+        concat!(
+            "SELECT s.id, constitution, s.read_key, s.revision, s.bytes, s.versions, s.file_bytes,
+                s.by_operator", $(", ", $extra,)?
+            " FROM spaces s JOIN constitutions USING (space) WHERE ", $filter
+        )
+    };
+}
+pub(in crate::sql) use select_spaces;
+
+pub(crate) const PAGE: &str =
+    select_spaces!(where "s.id > $1 AND s.is_hosted ORDER BY s.id LIMIT $2");
+
+/// Selects a [`SpaceStatus`].
+pub(crate) const STATUS: &str =
+    select_spaces!(where "s.id = $1 AND s.is_kept", "s.restore_priority IS NOT NULL");
+
+/// Changes no row if the space is unknown or hosted.
+pub(in crate::sql) const MARK_FOR_DELETION: &str = "UPDATE spaces
+    SET delete_at = NULL, deleting_since = coalesce(deleting_since, clock_timestamp()),
+        is_deletion_confirmed = true
+    WHERE id = $1 AND NOT is_hosted AND NOT by_operator";
+
+const CLEAR_FALSE_MARK: &str = "UPDATE spaces SET deleting_since = NULL
+    WHERE space = $1 AND deleting_since IS NOT NULL AND NOT is_deletion_confirmed";
+
+const DELETION: &str = "SELECT quarantine_of IS NOT NULL FROM spaces
+    WHERE space = $1 AND deleting_since IS NOT NULL AND NOT is_hosted AND NOT by_operator";
+
+pub(crate) const TO_DELETE: &str = "SELECT id FROM spaces
+    WHERE shard = $1 AND deleting_since IS NOT NULL
+    ORDER BY deleting_since, space LIMIT $2";
+
+impl Store {
+    /// Fails unless `space` belongs to the shard of `lease`.
+    pub(in crate::sql) fn check_shard(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
+        let is_same = lease.shard == self.shard_of(space);
+        is_same.then_some(()).ok_or(StoreError::Fenced)
+    }
+}
+
+/// The set of hosted spaces, and the deletion of their rows.
+impl Store {
+    /// The number of shards.
+    pub fn shards(&self) -> u32 {
+        self.backend.shards()
+    }
+
+    /// The shard that contains a space.
+    pub fn shard_of(&self, space: &ContentId) -> Shard {
+        shard_of(space, self.shards())
+    }
+
+    /// Adds the operator's reference to a space, or changes its read key if that reference exists.
+    /// A space that has versions and is hosted only for subscriptions keeps the read key from its
+    /// access history. Returns the updated row.
+    pub fn host_space<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a NewSpace,
+    ) -> StoreFuture<'a, HostedSpace> {
+        let op = Operation::new("host_space", "control").with_kind(Space);
+        self.run(op, async move {
+            self.check_shard(lease, &space.space)?;
+            let kind = TransactionKind::ChangeReferences;
+            let mut tx = self.begin_fenced(kind, lease, &[space.space]).await?;
+            let hosted = add_operator_reference(&mut tx, space).await?;
+            tx.commit().await?;
+            Ok(hosted)
+        })
+    }
+
+    /// Removes the operator's reference to a space, which stays hosted if a subscription references
+    /// it. Its data is kept either way. False if there was no such reference.
+    pub fn unhost_space<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("unhost_space", "control").with_kind(Space);
+        self.run(op, async move {
+            self.check_shard(lease, space)?;
+            let kind = TransactionKind::Plain;
+            let mut tx = self.begin_fenced(kind, lease, &[*space]).await?;
+            let is_removed = remove_operator_reference(&mut tx, space).await?;
+            tx.commit().await?;
+            Ok(is_removed)
+        })
+    }
+
+    /// At most `limit` hosted spaces with ids after `after`, ordered by digest.
+    pub fn hosted_spaces(
+        &self,
+        after: Option<ContentId>,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<HostedSpace>> {
+        let op = Operation::new("hosted_spaces", "control").with_kind(Read);
+        self.run(op, async move {
+            let after = id_cursor(after.as_ref());
+            self.read_all(PAGE, &[&after, &limit]).await
+        })
+    }
+
+    /// A space's read policy, or `None` if it is not hosted. Takes the same time in both cases.
+    pub fn read_policy<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<ReadPolicy>> {
+        self.read_policy_for(space, &[])
+    }
+
+    /// The policy for a peer that claims `keys`. If those lack the current read key but include an
+    /// earlier one, the policy names that one.
+    pub fn read_policy_for<'a>(
+        &'a self,
+        space: &'a ContentId,
+        keys: &'a [Did],
+    ) -> StoreFuture<'a, Option<ReadPolicy>> {
+        let op = Operation::new("read_policy", "lookup").with_kind(Read);
+        self.run(op, async move {
+            let row: Option<(Option<String>, Option<Did>)> =
+                self.read_optional(READ_POLICY, &[space, &keys]).await?;
+            let stored = row.as_ref().and_then(|row| row.0.as_deref());
+            let current = codec::did(stored.unwrap_or(PLACEHOLDER_DID))?;
+            let earlier = row.as_ref().and_then(|row| row.1);
+            let earlier = earlier.filter(|_| !keys.contains(&current));
+            let read_key = stored.map(|_| earlier.unwrap_or(current));
+            Ok(row.map(|_| ReadPolicy { read_key }))
+        })
+    }
+
+    /// Marks a space for deletion. It cannot be hosted again until the deletion has finished. False
+    /// if it is still hosted.
+    pub fn begin_deleting<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("begin_deleting", "maintenance").with_kind(Space);
+        self.run(op, async move {
+            let (tx, _) = self.begin_for_space(lease, space).await?;
+            Ok(tx.execute_and_commit(MARK_FOR_DELETION, &[space]).await? == 1)
+        })
+    }
+
+    /// What is being deleted under this id, if anything. A mark that only damage can have set is
+    /// removed.
+    pub fn pending_deletion<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Option<PendingDeletion>> {
+        let op = Operation::new("pending_deletion", "maintenance").with_kind(Space);
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            if tx.execute(CLEAR_FALSE_MARK, &[&number]).await? > 0 {
+                tracing::error!("a damaged row marked a space for deletion; keeping the space");
+                hosting_state::recompute_locked(&mut tx, &[*space]).await?;
+            }
+            let is_copy: Option<bool> = tx.fetch_optional(DELETION, &[&number]).await?;
+            tx.commit().await?;
+            Ok(match is_copy {
+                Some(true) => Some(PendingDeletion::QuarantinedCopy),
+                Some(false) => Some(PendingDeletion::Space),
+                None => None,
+            })
+        })
+    }
+
+    /// At most `limit` spaces that are being deleted, oldest first.
+    pub fn spaces_to_delete(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
+        let op = Operation::new("spaces_to_delete", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            self.read_all(TO_DELETE, &[&shard, &limit]).await
+        })
+    }
+
+    /// Deletes a few thousand rows of a space that is being deleted. True if only its row in
+    /// `spaces` was left.
+    pub fn delete_rows<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, bool> {
+        let op = Operation::new("delete_rows", "maintenance").with_kind(Space);
+        self.run(op, async move {
+            // Each deleted row can add several pages to the WAL, so a nearly full disk takes small steps.
+            let has_room = self.backend.has_room(ROWS_PER_DELETE * 4_096).await;
+            let rows = ROWS_PER_DELETE / if has_room { 1 } else { 100 };
+            let kind = TransactionKind::DeleteVersions;
+            let (mut tx, number) = self.begin_for_space_as(kind, lease, space).await?;
+            let mut deleted = 0;
+            let statements = SPACE_TABLES.map(delete_rows_sql);
+            for sql in statements.into_iter().chain([DELETE_CONSTITUTION]) {
+                let remaining = rows - deleted;
+                deleted += tx.execute(sql, &[&number, &remaining]).await?;
+                if deleted >= rows {
+                    break;
+                }
+            }
+            tx.commit().await?;
+            Ok(deleted == 0)
+        })
+    }
+
+    /// Replaces the space's row in `spaces` with a tombstone, and starts deleting its quarantined copies.
+    pub fn finish_deleting<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("finish_deleting", "maintenance").with_kind(Space);
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            tombstones::record_deletion(&mut tx, space, number).await?;
+            let sql = "DELETE FROM spaces WHERE space = $1 AND deleting_since IS NOT NULL";
+            tx.execute(sql, &[&number]).await?;
+            tx.execute(quarantine::DELETE_COPIES, &[space]).await?;
+            let sql = "DELETE FROM changed_passes WHERE carry_space = $1";
+            tx.execute(sql, &[space]).await?;
+            let sql = "DELETE FROM hosted_links WHERE carry_space = $1";
+            tx.execute(sql, &[space]).await?;
+            // If the space was referenced during the deletion, it is now hosted again, empty.
+            hosting_state::recompute(&mut tx, &[*space], &HashSet::new()).await?;
+            tx.commit().await
+        })
+    }
+}
+
+fn delete_rows_sql((table, column): (&'static str, &'static str)) -> Sql {
+    let text = format!(
+        "DELETE FROM {table} WHERE space = $1 AND {column} IN (
+            SELECT {column} FROM {table} WHERE space = $1 LIMIT $2
+        ) AND EXISTS (SELECT 1 FROM spaces WHERE space = $1 AND deleting_since IS NOT NULL)"
+    );
+    Sql::generated(text)
+}
+
+/// Adds the operator's reference to a space, or changes its read key.
+pub(in crate::sql) async fn add_operator_reference(
+    tx: &mut Transaction<'_>,
+    space: &NewSpace,
+) -> StoreResult<HostedSpace> {
+    let id = space.space;
+    let shard = tx.shard_of(&space.space);
+    tx.execute(UPSERT, &[&id, &shard, &space.read_key, &space.constitution])
+        .await?;
+    let sql = "SELECT deleting_since IS NOT NULL FROM spaces WHERE id = $1";
+    if tx.fetch_one(sql, &[&id]).await? {
+        return Err(StoreError::Deleting);
+    }
+    // A retained space's constitution may be damaged, and it has no metadata backup.
+    tx.execute(scrub::SET_CONSTITUTION, &[&id, &space.constitution])
+        .await?;
+    tombstones::continue_revisions(tx, &[id]).await?;
+    hosting_state::recompute_locked(tx, &[id]).await?;
+    let hosted = tx
+        .fetch_one(select_spaces!(where "s.id = $1"), &[&id])
+        .await?;
+    outbox::enqueue(tx, &[id], ChangeKind::ReadKey).await?;
+    Ok(hosted)
+}
+
+/// Removes the operator's reference to a space. Returns whether there was one.
+pub(in crate::sql) async fn remove_operator_reference(
+    tx: &mut Transaction<'_>,
+    space: &ContentId,
+) -> StoreResult<bool> {
+    if tx.execute(REMOVE_OPERATOR_REFERENCE, &[space]).await? == 0 {
+        return Ok(false);
+    }
+    hosting_state::recompute_locked(tx, &[*space]).await?;
+    outbox::enqueue(tx, &[*space], ChangeKind::Hosting).await?;
+    Ok(true)
+}
+
+impl FromRow for HostedSpace {
+    fn from_row(row: Row) -> StoreResult<HostedSpace> {
+        Ok(HostedSpace {
+            space: row.get(0)?,
+            constitution: row.get(1)?,
+            read_key: row.get(2)?,
+            revision: row.get(3)?,
+            bytes: row.get(4)?,
+            versions: row.get(5)?,
+            file_bytes: row.get(6)?,
+            by_operator: row.get(7)?,
+        })
+    }
+}
+
+impl FromRow for SpaceStatus {
+    fn from_row(row: Row) -> StoreResult<SpaceStatus> {
+        Ok(SpaceStatus {
+            needs_restore: row.get(8)?,
+            row: HostedSpace::from_row(row)?,
+        })
+    }
+}

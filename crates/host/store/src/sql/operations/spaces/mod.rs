@@ -1,0 +1,7 @@
+//! The contents of spaces: their rows, versions and files, and the deletion of all three.
+
+pub(crate) mod files;
+pub(crate) mod lifecycle;
+pub(crate) mod prune;
+pub(crate) mod tombstones;
+pub(crate) mod versions;

@@ -1,0 +1,225 @@
+//! Removes everything but `sys.*` from a space that is now hosted only as a carry space
+//! (05 §10.1 "Removing"). Each transaction removes one run.
+
+use minca_record::content_id::ContentId;
+use minca_sync::shallow::Sums;
+use rows::Batch;
+
+use crate::codec;
+use crate::error::{StoreError, StoreResult};
+use crate::model::Lease;
+use crate::sql::backend::TransactionKind;
+use crate::sql::dialect::Sql;
+use crate::sql::operations::backup::quarantine;
+use crate::sql::param::{Params, Repeated, column};
+use crate::sql::row::{FromRow, Row};
+use crate::sql::transaction::Transaction;
+use crate::sql::{Store, commit};
+
+pub(crate) const TO_PRUNE: &str = "SELECT s.id FROM spaces s
+    WHERE s.shard = $1 AND s.delete_at <= $2 AND s.is_hosted AND s.restore_priority IS NULL AND (
+        SELECT true FROM collections c
+        WHERE c.space = s.space AND NOT starts_with(c.name, 'sys.') LIMIT 1
+    ) IS NOT NULL
+    ORDER BY s.delete_at, s.space LIMIT $3";
+
+/// Selects a [`FirstRun`], if the space is due for pruning at `$2`.
+pub(crate) const FIRST_RUN: &str = "SELECT c.collection, c.items, c.sum, c.shallow,
+        r.first, r.items, r.sum, r.shallow
+    FROM spaces s
+    INNER JOIN collections c ON c.space = s.space AND NOT starts_with(c.name, 'sys.')
+    INNER JOIN runs r ON r.space = c.space AND r.collection = c.collection
+    WHERE s.space = $1 AND s.is_hosted AND s.ingest_mode = 1 AND s.restore_priority IS NULL
+        AND s.delete_at <= $2
+    ORDER BY c.collection, r.first LIMIT 1";
+
+/// The first `$3` versions of a collection, which are those of its first run.
+pub(crate) const FIRST_VERSIONS: &str = "SELECT v.no, v.id, v.key, v.body IS NOT NULL, v.stub_bytes
+    FROM versions v /*sqlite INDEXED BY versions_by_item*/
+    WHERE v.space = $1 AND v.collection = $2 ORDER BY v.timestamp, v.id LIMIT $3";
+
+/// Deletes versions and the rows that refer to them. A record is deleted with its current version.
+pub(crate) const REMOVE_VERSIONS: Sql = Sql::PerDatabase {
+    postgres: "WITH pruned AS MATERIALIZED (
+            SELECT * FROM unnest($1::bigint[], $2::bigint[], $3::bytea[], $4::bytea[])
+                AS pruned (space, no, id, key)
+        ), recorded AS (
+            INSERT INTO removed_versions (space, id, since)
+            SELECT space, id, clock_timestamp() FROM pruned ON CONFLICT DO NOTHING
+        ), dequeued AS (
+            DELETE FROM flush_queue q USING pruned WHERE q.space = pruned.space AND q.version = pruned.no
+        ), dropped AS (
+            DELETE FROM dropped_bodies d USING pruned
+            WHERE d.space = pruned.space AND d.version = pruned.no
+        ), heads AS (
+            DELETE FROM records r USING pruned
+            WHERE r.space = pruned.space AND r.key = pruned.key AND r.current = pruned.no
+        ), firsts AS (
+            UPDATE records r SET first = NULL FROM pruned
+            WHERE r.space = pruned.space AND r.key = pruned.key AND r.first = pruned.no
+                AND r.current <> ALL ($2::bigint[])
+        )
+        DELETE FROM versions v USING pruned WHERE v.space = pruned.space AND v.no = pruned.no",
+    sqlite: "INSERT INTO removed_versions (space, id, since)
+        SELECT $1, unhex(value), CAST(unixepoch('subsec') * 1000 AS INTEGER) FROM json_each($3)
+        WHERE true ON CONFLICT DO NOTHING;
+        DELETE FROM flush_queue WHERE space = $1 AND version IN (SELECT value FROM json_each($2));
+        DELETE FROM dropped_bodies WHERE space = $1 AND version IN (SELECT value FROM json_each($2));
+        DELETE FROM records WHERE space = $1 AND (key, current) IN (
+            SELECT v.key, v.no FROM json_each($2) AS pruned CROSS JOIN versions v ON v.no = pruned.value
+        );
+        UPDATE records SET first = NULL WHERE space = $1 AND (key, first) IN (
+            SELECT v.key, v.no FROM json_each($2) AS pruned CROSS JOIN versions v ON v.no = pruned.value
+        );
+        DELETE FROM versions WHERE space = $1 AND id IN (SELECT unhex(value) FROM json_each($3))",
+};
+
+const UPDATE_SPACE: &str = "UPDATE spaces SET bytes = bytes - $2, versions = versions - $3,
+        needs_compaction_since = coalesce(needs_compaction_since, clock_timestamp()),
+        unflushed_since = (SELECT since FROM flush_queue WHERE space = $1 ORDER BY version LIMIT 1)
+    WHERE space = $1";
+
+const UPDATE_COLLECTION: &str = "UPDATE collections SET items = $3, sum = $4, shallow = $5
+    WHERE space = $1 AND collection = $2";
+
+const IS_FINISHED: &str = "SELECT (
+        SELECT true FROM collections c WHERE c.space = $1 AND NOT starts_with(c.name, 'sys.') LIMIT 1
+    ) IS NULL";
+
+/// Deletes the notes and accounts that no version uses. Scans the space's remaining versions.
+const DELETE_UNUSED: [Sql; 2] = [
+    Sql::PerDatabase {
+        postgres: "DELETE FROM notes WHERE space = $1 AND note <> ALL (
+            ARRAY(SELECT DISTINCT note FROM versions WHERE space = $1 AND note IS NOT NULL))",
+        sqlite: "DELETE FROM notes WHERE space = $1 AND note NOT IN (
+            SELECT note FROM versions WHERE space = $1 AND note IS NOT NULL)",
+    },
+    Sql::PerDatabase {
+        postgres: "DELETE FROM accounts WHERE space = $1 AND account <> ALL (
+            ARRAY(SELECT DISTINCT account FROM versions WHERE space = $1))",
+        sqlite: "DELETE FROM accounts WHERE space = $1 AND account NOT IN (
+            SELECT account FROM versions WHERE space = $1)",
+    },
+];
+
+/// The first run of a collection that must be pruned.
+struct FirstRun {
+    collection: i64,
+    collection_sums: Sums,
+    first: Vec<u8>,
+    items: i64,
+    sums: Sums,
+}
+
+impl FromRow for FirstRun {
+    fn from_row(row: Row) -> StoreResult<FirstRun> {
+        Ok(FirstRun {
+            collection: row.get(0)?,
+            collection_sums: row.sums(1)?,
+            first: row.get(4)?,
+            items: row.get(5)?,
+            sums: row.sums(5)?,
+        })
+    }
+}
+
+struct PrunedVersion {
+    no: i64,
+    id: ContentId,
+    /// In its packed form.
+    key: Vec<u8>,
+    has_body: bool,
+    bytes_without_body: i64,
+}
+
+impl FromRow for PrunedVersion {
+    fn from_row(row: Row) -> StoreResult<PrunedVersion> {
+        Ok(PrunedVersion {
+            no: row.get(0)?,
+            id: row.get(1)?,
+            key: row.get(2)?,
+            has_body: row.get(3)?,
+            bytes_without_body: row.get(4)?,
+        })
+    }
+}
+
+/// Returns true if nothing is left to prune.
+pub(in crate::sql) async fn prune_one_run(
+    store: &Store,
+    lease: &Lease,
+    space: &ContentId,
+    now: u64,
+) -> StoreResult<bool> {
+    let kind = TransactionKind::DeleteVersions;
+    let (mut tx, number) = match store.begin_for_space_as(kind, lease, space).await {
+        Err(StoreError::NotHosted) => return Ok(true),
+        begun => begun?,
+    };
+    let run: Option<FirstRun> = tx.fetch_optional(FIRST_RUN, &[&number, &now]).await?;
+    let Some(run) = run else {
+        tx.roll_back().await?;
+        return Ok(true);
+    };
+    let params: Params = &[&number, &run.collection, &run.items];
+    let versions: Vec<PrunedVersion> = tx.fetch_all(FIRST_VERSIONS, params).await?;
+    // Dropping the bodies as a commit does also releases the files that they reference.
+    let with_body = versions.iter().filter(|version| version.has_body);
+    let batch = Batch {
+        drop_bodies: with_body.map(|version| version.id).collect(),
+        ..Batch::default()
+    };
+    commit::write_batch(&mut tx, lease, *space, batch).await?;
+    remove_versions(&mut tx, number, &versions).await?;
+    // Dropping the bodies changed the shallow sums.
+    let run = tx.fetch_one(FIRST_RUN, &[&number, &now]).await?;
+    remove_run(&mut tx, number, run).await?;
+    let is_finished = tx.fetch_one(IS_FINISHED, &[&number]).await?;
+    if is_finished {
+        for sql in DELETE_UNUSED {
+            tx.execute(sql, &[&number]).await?;
+        }
+        tx.execute(quarantine::DELETE_COPIES, &[space]).await?;
+    }
+    tx.commit().await?;
+    Ok(is_finished)
+}
+
+async fn remove_versions(
+    tx: &mut Transaction<'_>,
+    space: i64,
+    versions: &[PrunedVersion],
+) -> StoreResult<()> {
+    let params: Params = &[
+        &Repeated::new(space, versions),
+        &column(versions, |version| version.no),
+        &column(versions, |version| version.id),
+        &column(versions, |version| &version.key),
+    ];
+    tx.execute(REMOVE_VERSIONS, params).await?;
+    let bytes: i64 = versions
+        .iter()
+        .map(|version| version.bytes_without_body)
+        .sum();
+    tx.execute(UPDATE_SPACE, &[&space, &bytes, &versions.len()])
+        .await?;
+    Ok(())
+}
+
+/// Deletes a run, and its collection if that becomes empty.
+async fn remove_run(tx: &mut Transaction<'_>, space: i64, run: FirstRun) -> StoreResult<()> {
+    let mut remaining = run.collection_sums;
+    remaining.subtract(&run.sums);
+    let (items, sum, shallow) = codec::sum_columns(&remaining);
+    let sql = "DELETE FROM runs WHERE space = $1 AND collection = $2 AND first = $3";
+    tx.execute(sql, &[&space, &run.collection, &run.first])
+        .await?;
+    tx.execute(
+        UPDATE_COLLECTION,
+        &[&space, &run.collection, &items, &sum, &shallow],
+    )
+    .await?;
+    let sql = "DELETE FROM collections WHERE space = $1 AND collection = $2 AND items = 0";
+    tx.execute(sql, &[&space, &run.collection]).await?;
+    Ok(())
+}

@@ -1,0 +1,553 @@
+//! Opening a space and looking up its versions. Bulk reads are implemented by each
+//! backend.
+
+use std::collections::HashMap;
+
+use minca_record::content_id::ContentId;
+use minca_record::did::DidCache;
+use minca_record::requirement::ACCESS_COLLECTIONS;
+use minca_sync::item::Item;
+use minca_sync::run::{Run, Span};
+use minca_sync::shallow::Depth;
+use rows::{Extent, LoadSize, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion};
+
+use crate::codec;
+use crate::error::{BatchError, StoreFuture, StoreResult, corrupt};
+use crate::middleware::Operation;
+use crate::middleware::OperationKind::{Commit, Read};
+use crate::model::{Lease, Shard, SpaceBatch};
+use crate::packing::pack_key;
+use crate::sql::Store;
+use crate::sql::backend::LockPolicy;
+use crate::sql::commit::{self, waiting};
+use crate::sql::dialect::Sql;
+use crate::sql::list::{List, ListStatement};
+use crate::sql::operations::hosting::hosting_state;
+use crate::sql::param::Params;
+use crate::sql::row::Row;
+use crate::version_codec::{decode_body, decode_meta, decode_version, id_of_damaged};
+
+// The row kinds of `OPEN`.
+const SPACE: i64 = 0;
+const COLLECTION: i64 = 1;
+const ACCESS_VERSION: i64 = 2;
+/// A file must be fetched, or may be once a withheld version is judged again.
+const PENDING_FILE: i64 = 3;
+const WAITING_VERSION: i64 = 4;
+const OUTSIDER_BYTES: i64 = 5;
+
+/// A single statement, so that everything comes from one snapshot.
+pub(crate) const OPEN: Sql = Sql::PerDatabase {
+    postgres: "WITH target AS (
+            SELECT space, read_key, restore_priority, is_carry_space, ingest_mode, is_hosted, outsider_bytes
+            FROM spaces WHERE id = $1 AND may_open
+        )
+        SELECT 0, NULL::bytea, read_key, NULL::bytea, constitution, NULL::bytea, NULL::bytea,
+            target.restore_priority, target.is_carry_space, target.ingest_mode, target.is_hosted
+        FROM target JOIN constitutions USING (space)
+        UNION ALL
+        SELECT 5, NULL, NULL, NULL, NULL, NULL, NULL, outsider_bytes, NULL, NULL, NULL
+        FROM target WHERE outsider_bytes > 0
+        UNION ALL
+        SELECT 1, NULL, c.name, NULL, c.sum, c.shallow, NULL, c.items, NULL, NULL, NULL
+        FROM target JOIN collections c USING (space)
+        UNION ALL
+        SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes, NULL, NULL, NULL
+        FROM target CROSS JOIN unnest($2::text[]) AS requested (name)
+        JOIN collections c
+            ON c.space = target.space AND sha256(c.name::bytea) = sha256(requested.name::bytea)
+        JOIN versions v ON v.space = c.space AND v.collection = c.collection
+        LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
+        UNION ALL
+        SELECT 4, w.id, NULL, NULL, w.metadata, NULL, NULL, NULL, NULL, NULL, NULL
+        FROM target JOIN waiting w ON w.space = target.space
+        UNION ALL
+        SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+        FROM target CROSS JOIN LATERAL (
+            SELECT FROM files f WHERE f.space = target.space AND f.stage = 0 ORDER BY f.since LIMIT 1
+        ) pending
+        UNION ALL
+        SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+        FROM target CROSS JOIN LATERAL (
+            SELECT FROM withheld_versions w WHERE w.space = target.space ORDER BY w.version LIMIT 1
+        ) withheld",
+    sqlite: "WITH target AS (
+            SELECT space, read_key, constitution, restore_priority, is_carry_space, ingest_mode, is_hosted,
+                outsider_bytes
+            FROM spaces WHERE id = $1 AND may_open
+        )
+        SELECT 0, NULL, read_key, NULL, constitution, NULL, NULL,
+            restore_priority, is_carry_space, ingest_mode, is_hosted
+        FROM target
+        UNION ALL
+        SELECT 5, NULL, NULL, NULL, NULL, NULL, NULL, outsider_bytes, NULL, NULL, NULL
+        FROM target WHERE outsider_bytes > 0
+        UNION ALL
+        SELECT 1, NULL, c.name, NULL, c.sum, c.shallow, NULL, c.items, NULL, NULL, NULL
+        FROM target CROSS JOIN collections c ON c.space = target.space
+        UNION ALL
+        SELECT 2, v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes, NULL, NULL, NULL
+        FROM target CROSS JOIN json_each($2) AS requested
+        CROSS JOIN collections c ON c.space = target.space AND c.name = requested.value
+        CROSS JOIN versions v INDEXED BY versions_by_item
+            ON v.space = c.space AND v.collection = c.collection
+        LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
+        UNION ALL
+        SELECT 4, w.id, NULL, NULL, w.metadata, NULL, NULL, NULL, NULL, NULL, NULL
+        FROM target CROSS JOIN waiting w ON w.space = target.space
+        UNION ALL
+        SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
+        FROM target WHERE EXISTS (
+            SELECT 1 FROM files f INDEXED BY files_to_fetch WHERE f.space = target.space AND f.stage = 0
+        ) OR EXISTS (SELECT 1 FROM withheld_versions w WHERE w.space = target.space)",
+};
+
+/// The access versions of the space `$1`, whose collections are `$2`.
+macro_rules! select_access {
+    ($columns:literal) => {
+        concat!(
+            "SELECT ",
+            $columns,
+            " FROM spaces s CROSS JOIN unnest($2::text[]) AS requested (name)
+            INNER JOIN collections c
+                ON c.space = s.space AND sha256(c.name::bytea) = sha256(requested.name::bytea)
+            INNER JOIN versions v /*sqlite INDEXED BY versions_by_item*/
+                ON v.space = c.space AND v.collection = c.collection
+            WHERE s.id = $1"
+        )
+    };
+}
+
+pub(crate) const ACCESS_IDS: &str = select_access!("v.id");
+
+const ACCESS_BYTES: &str =
+    select_access!("CAST(coalesce(sum(v.stub_bytes + v.body_bytes), 0) AS bigint)");
+
+/// Whether the sums of the space `target` lack rows, or one of the rows is missing that its newest
+/// version and its files need. That finds a table which was not loaded, without reading the versions.
+macro_rules! lacks_sampled_rows {
+    () => {
+        "(target.versions <> (SELECT coalesce(sum(items), 0) FROM collections WHERE space = target.space)
+        OR target.versions <> (SELECT coalesce(sum(items), 0) FROM runs summed WHERE space = target.space)
+        OR target.versions > 0 AND NOT coalesce((
+            SELECT (SELECT true FROM accounts WHERE space = newest.space AND account = newest.account)
+                AND (SELECT true FROM records WHERE space = newest.space AND key = newest.key)
+                AND (newest.note IS NULL
+                    OR (SELECT true FROM notes WHERE space = newest.space AND note = newest.note))
+            FROM versions newest WHERE newest.space = target.space ORDER BY newest.no DESC LIMIT 1
+        ), false) OR target.file_refs > 0 AND NOT coalesce((
+            SELECT (SELECT true FROM files WHERE space = sample.space AND id = sample.id AND size = sample.size)
+            FROM file_refs sample WHERE sample.space = target.space ORDER BY sample.version LIMIT 1
+        ), false))"
+    };
+}
+pub(in crate::sql) use lacks_sampled_rows;
+
+/// The fields of a [`LoadSize`]. It reads no body.
+pub(crate) const LOAD_SIZE: &str = concat!(
+    "SELECT access.count, access.bytes,
+        (SELECT count(*) FROM collections WHERE space = target.space),
+        (SELECT coalesce(sum(octet_length(name)), 0) FROM collections WHERE space = target.space),
+        (SELECT count(*) FROM waiting WHERE space = target.space),
+        (SELECT coalesce(sum(octet_length(metadata)), 0) FROM waiting WHERE space = target.space),
+        target.is_damaged OR ",
+    lacks_sampled_rows!(),
+    " FROM spaces target CROSS JOIN (",
+    select_access!("count(*) AS count, coalesce(sum(v.stub_bytes + v.body_bytes), 0) AS bytes"),
+    ") AS access WHERE target.id = $1 AND target.may_open"
+);
+
+/// Sums up the `sys.*` versions only if the space has other collections too.
+pub(crate) const BYTES_USED: &str = "SELECT CASE WHEN s.ingest_mode = 1 AND EXISTS (
+        SELECT 1 FROM collections c WHERE c.space = s.space AND NOT starts_with(c.name, 'sys.')
+    ) THEN (
+        SELECT CAST(coalesce(sum(v.stub_bytes + v.body_bytes), 0) AS bigint)
+        FROM collections c
+        INNER JOIN versions v /*sqlite INDEXED BY versions_by_item*/
+            ON v.space = c.space AND v.collection = c.collection
+        WHERE c.space = s.space AND starts_with(c.name, 'sys.')
+    ) ELSE s.bytes END + s.waiting_bytes
+    FROM spaces s WHERE s.id = $1 AND s.is_hosted";
+
+// The statements below materialize the requested keys together with their space, so that Postgres
+// looks up whole keys. In a plan made for empty tables, it would otherwise scan any index that
+// contains the id.
+
+/// Each requested version and the current version of each requested record. The last columns say
+/// whether it is that current version, whether it has the record's key, and give the id of the
+/// record's first version.
+const READ: &str = "WITH keys AS MATERIALIZED (
+        SELECT requested.position, s.space, requested.id, requested.key
+        FROM $rows INNER JOIN spaces s ON s.id = requested.space
+    ), found AS MATERIALIZED (
+        SELECT keys.position, keys.space, v.no AS version, r.key, r.current, r.first FROM keys
+        LEFT JOIN versions v ON v.space = keys.space AND same_id(v.id, keys.id)
+        LEFT JOIN records r ON r.space = keys.space AND r.key = keys.key
+        WHERE v.no IS NOT NULL OR r.current IS NOT NULL
+    )
+    SELECT found.position, m.id, c.name, m.key, m.seq, m.genesis, a.did,
+        m.retain, m.deleted, m.deleted OR m.body IS NOT NULL, m.checksum,
+        coalesce(m.no = found.current, false), coalesce(m.key = found.key, false), first.id
+    FROM found
+    INNER JOIN versions m ON m.space = found.space AND m.no = ANY (ARRAY[version, current])
+    LEFT JOIN collections c ON c.space = m.space AND c.collection = m.collection
+    LEFT JOIN accounts a ON a.space = m.space AND a.account = m.account
+    LEFT JOIN versions first ON first.space = found.space AND first.no = found.first";
+
+/// Up to one version and one record of a query. They are unrelated, and share a row so that a query
+/// for a new record needs only one.
+pub(crate) struct RowKeys<'a> {
+    query: usize,
+    space: &'a ContentId,
+    id: Option<&'a ContentId>,
+    key: Option<&'a String>,
+}
+
+pub(crate) fn read_statement<'a>(keys: &'a [RowKeys<'a>]) -> ListStatement<'a> {
+    List::of(keys)
+        .with("position", |keys| keys.query)
+        .with("space", |keys| keys.space)
+        .with("id", |keys| keys.id)
+        .with("key", |keys| keys.key.map(|key| pack_key(key)))
+        .statement(READ)
+}
+
+/// The requested versions never lose their bodies, so this need not share a snapshot with [`READ`].
+pub(crate) const BODIES: &str = "WITH ids AS MATERIALIZED (
+        SELECT s.space, requested.id
+        FROM spaces s CROSS JOIN unnest($2::bytea[]) AS requested (id) WHERE s.id = $1
+    )
+    SELECT v.id, v.body FROM ids INNER JOIN versions v ON v.space = ids.space AND same_id(v.id, ids.id)
+    WHERE v.body IS NOT NULL";
+
+pub(crate) const WAITING_VERSIONS: &str = "WITH ids AS MATERIALIZED (
+        SELECT s.space, requested.id
+        FROM spaces s CROSS JOIN unnest($2::bytea[]) AS requested (id) WHERE s.id = $1
+    )
+    SELECT w.id, w.version FROM ids INNER JOIN waiting w USING (space, id)
+    WHERE w.version IS NOT NULL";
+
+impl Store {
+    /// Runs a statement that selects an id and a byte string for some ids of a space.
+    async fn read_by_id(
+        &self,
+        sql: &'static str,
+        space: &ContentId,
+        ids: &[ContentId],
+    ) -> StoreResult<HashMap<ContentId, Vec<u8>>> {
+        if ids.is_empty() {
+            return Ok(HashMap::new());
+        }
+        let rows: Vec<(ContentId, Vec<u8>)> = self.read_all(sql, &[space, &ids]).await?;
+        Ok(rows.into_iter().collect())
+    }
+}
+
+/// With a join, Postgres may start from the shard's spaces and read all their waiting versions.
+pub(crate) const WAITING_SINCE: &str = "SELECT (SELECT id FROM spaces WHERE space = w.space)
+    FROM waiting w WHERE since < $2 AND (SELECT shard FROM spaces WHERE space = w.space) = $1
+    ORDER BY since LIMIT $3";
+
+/// Reads and commits of a space's versions.
+impl Store {
+    /// How much [`Store::open_space`] would return, or `None` if it would return none.
+    pub fn load_size<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<LoadSize>> {
+        let op = Operation::new("load_size", "lookup").with_kind(Read);
+        self.run(op, async move {
+            let params: Params = &[space, &ACCESS_COLLECTIONS.as_slice()];
+            let Some(row) = self.read_optional::<Row>(LOAD_SIZE, params).await? else {
+                return Ok(None);
+            };
+            let extent = |first: usize| -> StoreResult<Extent> {
+                let count = row.get(first)?;
+                let bytes = row.get(first + 1)?;
+                Ok(Extent { count, bytes })
+            };
+            Ok(Some(LoadSize {
+                access: extent(0)?,
+                collections: extent(2)?,
+                waiting: extent(4)?,
+                is_damaged: row.get(6)?,
+            }))
+        })
+    }
+
+    /// The size of a space's access versions, in bytes.
+    pub fn access_bytes<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
+        let op = Operation::new("access_bytes", "read").with_kind(Read);
+        self.run(op, async move {
+            self.read_one(ACCESS_BYTES, &[space, &ACCESS_COLLECTIONS.as_slice()])
+                .await
+        })
+    }
+
+    /// The ids of a space's access versions, from one snapshot and in no order.
+    pub fn access_ids<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
+        let op = Operation::new("access_ids", "read").with_kind(Read);
+        self.run(op, async move {
+            self.read_all(ACCESS_IDS, &[space, &ACCESS_COLLECTIONS.as_slice()])
+                .await
+        })
+    }
+
+    /// The spaces of the first `limit` versions of a shard that have waited since before `before`
+    /// (seconds since 1970).
+    pub fn spaces_waiting_since(
+        &self,
+        shard: Shard,
+        before: u64,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<ContentId>> {
+        let op = Operation::new("spaces_waiting_since", "maintenance").with_kind(Read);
+        self.run(op, async move {
+            let mut spaces: Vec<ContentId> = self
+                .read_all(WAITING_SINCE, &[&shard, &before, &limit])
+                .await?;
+            spaces.sort_unstable();
+            spaces.dedup();
+            Ok(spaces)
+        })
+    }
+
+    /// Deletes a space's versions that have waited since before `before` (seconds since 1970).
+    pub fn expire_waiting<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+        before: u64,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("expire_waiting", "maintenance");
+        self.run(op, async move {
+            let (mut tx, number) = self.begin_for_space(lease, space).await?;
+            let sql = "DELETE FROM waiting WHERE space = $1 AND since < $2";
+            if tx.execute(sql, &[&number, &before]).await? > 0 {
+                // The next commit records the exact size.
+                let sql = "UPDATE spaces SET waiting_bytes = least(waiting_bytes, (
+                        SELECT coalesce(sum(octet_length(version)), 0) FROM waiting WHERE space = $1
+                    )) WHERE space = $1";
+                tx.execute(sql, &[&number]).await?;
+            }
+            tx.commit().await
+        })
+    }
+
+    /// The state that the engine needs to open a space, or `None` if it is neither hosted nor awaits
+    /// a restore. It has the whole access history, so check [`Store::load_size`] first.
+    pub fn open_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<OpenedSpace>> {
+        self.read_space(space, &ACCESS_COLLECTIONS)
+    }
+
+    /// Like [`Store::open_space`], without the access versions.
+    pub fn space_summary<'a>(
+        &'a self,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, Option<OpenedSpace>> {
+        self.read_space(space, &[])
+    }
+
+    fn read_space<'a>(
+        &'a self,
+        space: &'a ContentId,
+        access: &'static [&'static str],
+    ) -> StoreFuture<'a, Option<OpenedSpace>> {
+        let op = Operation::new("open_space", "open_space").with_kind(Read);
+        self.run(op, async move {
+            let rows = self.read_all(OPEN, &[space, &access]).await?;
+            decode_opened_space(space, rows)
+        })
+    }
+
+    /// Like [`Store::read`] for several spaces, with a result for each query, in order. All
+    /// versions and heads are read in one statement.
+    pub fn read_many<'a>(
+        &'a self,
+        queries: &'a [(ContentId, &'a RowQuery)],
+    ) -> StoreFuture<'a, Vec<RowSet>> {
+        let op = Operation::new("read", "read").with_kind(Read);
+        self.run(op, async move {
+            let mut keys = Vec::new();
+            for (index, (space, query)) in queries.iter().enumerate() {
+                let count = query.versions.len().max(query.records.len());
+                keys.extend((0..count).map(|nth| RowKeys {
+                    query: index,
+                    space,
+                    id: query.versions.get(nth),
+                    key: query.records.get(nth),
+                }));
+            }
+            let mut found = vec![RowSet::default(); queries.len()];
+            if !keys.is_empty() {
+                let mut dids = DidCache::default();
+                for row in self.backend.fetch_list(&read_statement(&keys)).await? {
+                    let found = &mut found[row.position(queries.len())?];
+                    if add_row(found, &row, &mut dids).is_none() {
+                        found.damaged.push(id_of_damaged(&row, 1));
+                    }
+                }
+            }
+            for ((space, query), found) in queries.iter().zip(&mut found) {
+                let mut checked = query.checked.clone();
+                checked.retain(|id| found.versions.contains_key(id));
+                if !checked.is_empty() {
+                    let versions = self.backend.versions(space, &checked, usize::MAX).await?;
+                    let damaged = versions.iter().filter(|version| version.is_damaged());
+                    found.damaged.extend(damaged.map(|version| version.id));
+                }
+                for (id, column) in self.read_by_id(BODIES, space, &query.bodies).await? {
+                    match decode_body(&id, &column) {
+                        Some(body) => drop(found.bodies.insert(id, body)),
+                        None => found.damaged.push(id),
+                    }
+                }
+                found.waiting = self
+                    .read_by_id(WAITING_VERSIONS, space, &query.waiting)
+                    .await?;
+            }
+            Ok(found)
+        })
+    }
+
+    /// The runs of each collection, in order and from one snapshot. Both depths have the same
+    /// boundaries, so a shallow run may be empty.
+    pub fn runs<'a>(
+        &'a self,
+        space: &'a ContentId,
+        collections: &'a [String],
+        depth: Depth,
+    ) -> StoreFuture<'a, Vec<Vec<Run>>> {
+        let op = Operation::new("runs", "read").with_kind(Read);
+        self.run(op, self.backend.runs(space, collections, depth))
+    }
+
+    /// The items of a collection within each span, in sync order.
+    pub fn items<'a>(
+        &'a self,
+        space: &'a ContentId,
+        collection: &'a str,
+        depth: Depth,
+        spans: &'a [Span],
+    ) -> StoreFuture<'a, Vec<Vec<Item>>> {
+        let op = Operation::new("items", "read").with_kind(Read);
+        self.run(op, self.backend.items(space, collection, depth, spans))
+    }
+
+    /// The stored versions among `ids`, in the order requested. Stops before exceeding `max_bytes`,
+    /// but always returns the first stored one. Some may be [damaged](StoredVersion::is_damaged).
+    pub fn versions<'a>(
+        &'a self,
+        space: &'a ContentId,
+        ids: &'a [ContentId],
+        max_bytes: usize,
+    ) -> StoreFuture<'a, Vec<StoredVersion>> {
+        let op = Operation::new("versions", "read").with_kind(Read);
+        self.run(op, self.backend.versions(space, ids, max_bytes))
+    }
+
+    /// The bytes that count toward a space's size limit: those of all stored and waiting versions. If it
+    /// is hosted just as a carry space, stored versions outside `sys.*` do not count. 0 if it is not
+    /// hosted.
+    pub fn bytes_used<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
+        let op = Operation::new("bytes_used", "read").with_kind(Read);
+        self.run(op, async move {
+            Ok(self.read_optional(BYTES_USED, &[space]).await?.unwrap_or(0))
+        })
+    }
+
+    /// Commits batches for spaces of the leases' shards in one transaction, and returns a result
+    /// for each, in order. A rejected batch does not affect the others. The outer error applies to
+    /// all batches, and is [`Fenced`](crate::StoreError::Fenced) unless every lease is current.
+    pub fn commit<'a>(
+        &'a self,
+        leases: &'a [Lease],
+        batches: &'a [SpaceBatch],
+    ) -> StoreFuture<'a, Vec<Result<(), BatchError>>> {
+        let op = Operation::new("commit", "commit").with_kind(Commit);
+        self.run(op, async move {
+            commit::commit(self, leases, batches, LockPolicy::Wait).await
+        })
+    }
+
+    /// Like [`Store::commit`], but rejects a batch with [`BatchError::Busy`] instead of
+    /// making the others wait for a lock on its space.
+    pub fn try_commit<'a>(
+        &'a self,
+        leases: &'a [Lease],
+        batches: &'a [SpaceBatch],
+    ) -> StoreFuture<'a, Vec<Result<(), BatchError>>> {
+        let op = Operation::new("commit", "commit").with_kind(Commit);
+        self.run(op, async move {
+            commit::commit(self, leases, batches, LockPolicy::Skip).await
+        })
+    }
+
+    /// Looks up the stored versions, record heads and bodies that an inbound batch refers to.
+    pub fn read<'a>(
+        &'a self,
+        space: &'a ContentId,
+        query: &'a RowQuery,
+    ) -> StoreFuture<'a, RowSet> {
+        Box::pin(async move {
+            let mut found = self.read_many(&[(*space, query)]).await?;
+            Ok(found.pop().unwrap_or_default())
+        })
+    }
+}
+
+fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<OpenedSpace>> {
+    let mut sums = Vec::new();
+    let mut access = Vec::new();
+    let mut waiting = Vec::new();
+    let mut space_row = None;
+    let mut has_pending_files = false;
+    let mut outsider_bytes = 0;
+    let mut dids = DidCache::default();
+    for row in rows {
+        match row.get(0)? {
+            SPACE => space_row = Some(row),
+            COLLECTION => {
+                let collection_sums = codec::sums(row.get(7)?, row.get(4)?, row.get(5)?)?;
+                sums.push((row.collection_name(2)?, collection_sums));
+            }
+            ACCESS_VERSION => access.push(decode_version(space, &row, 1)),
+            OUTSIDER_BYTES => outsider_bytes = row.get(7)?,
+            PENDING_FILE => has_pending_files = true,
+            // A damaged one is left out. It was never acknowledged, so its device sends it again.
+            WAITING_VERSION => waiting.extend(match (row.get(1), row.get(4)) {
+                (Ok(id), Ok(metadata)) => waiting::decode(id, metadata, &mut dids),
+                _ => None,
+            }),
+            _ => return Err(corrupt("a query returned an unknown row kind")),
+        }
+    }
+    let Some(row) = space_row else {
+        return Ok(None);
+    };
+    Ok(Some(OpenedSpace {
+        constitution: row.get(4)?,
+        read_key: row.get(2)?,
+        needs_restore: !row.is_null(7)?,
+        policy: hosting_state::decode_policy(&row, 8)?,
+        is_hosted: row.get(10)?,
+        has_pending_files,
+        sums,
+        access,
+        waiting,
+        outsider_bytes,
+    }))
+}
+
+/// Adds a row of [`READ`]. `None` if the version's row or the record's row is damaged.
+fn add_row(found: &mut RowSet, row: &Row, dids: &mut DidCache) -> Option<()> {
+    let version = decode_meta(row, 1, dids)?;
+    if row.get(11).ok()? {
+        row.get::<bool>(12).ok()?.then_some(())?;
+        let head = RecordRow {
+            key: version.key.clone(),
+            current: version.id,
+            first: row.get(13).ok()?,
+        };
+        found.records.insert(version.key.clone(), head);
+    }
+    found.versions.insert(version.id, version);
+    Some(())
+}
