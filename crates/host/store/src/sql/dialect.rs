@@ -1,8 +1,18 @@
 //! The text of a statement for each database.
 //!
 //! Write a statement once, as a `&str` in Postgres syntax with `$1` parameters. SQLite understands
-//! most of that, and [`SQLITE_REWRITES`] lists the other constructs that may be used. If that is
-//! not enough, or the databases need different query plans, use [`Sql::PerDatabase`].
+//! most of that syntax. [`SQLITE_REWRITES`] and [`expand_same_id`] translate the other constructs that may
+//! be used. They translate only syntax, and know no table or column of the schema.
+//!
+//! Where the two schemas or query planners differ, the statement itself says so with SQL comments:
+//!
+//! | Text | Postgres runs | SQLite runs |
+//! | --- | --- | --- |
+//! | `/*sqlite B*/` | nothing | `B` |
+//! | `/*postgres*/ A /*end*/` | `A` | nothing |
+//! | `/*postgres*/ A /*sqlite B*/` | `A` | `B` |
+//!
+//! If much of the statement differs, use [`Sql::PerDatabase`].
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -25,20 +35,7 @@ const SQLITE_REWRITES: &[(&str, &str)] = &[
     (" AS MATERIALIZED", " AS"),
     // SQLite has a single writer.
     (" FOR UPDATE", ""),
-    // In SQLite, `constitution` is a column of `spaces`.
-    (" JOIN constitutions USING (space)", ""),
-    // SQLite finds the last version number in `versions`.
-    ("last_version = requested.last_version,", ""),
-    // Only Postgres indexes a collection's name by its digest.
-    ("sha256(c.name::bytea) = sha256(requested.name::bytea)", "c.name = requested.name"),
-    // Only Postgres indexes a version's id by its prefix.
-    ("same_id(v.id, ", "v.id = ("),
-    ("= ANY (ARRAY[version, current])", "IN (version, current)"),
-    // A record key that is not packed, as text.
-    ("encode(v.key, 'escape')", "CAST(v.key AS TEXT)"),
-    ("NOT starts_with(c.name, 'sys.')", "c.name NOT GLOB 'sys.*'"),
-    ("starts_with(c.name, 'sys.')", "c.name GLOB 'sys.*'"),
-    // Arrays of ids, which SQLite receives as JSON. The first form takes a `Repeated` as `$1`.
+    // Array parameters, which SQLite receives as JSON. The first form takes a `Repeated` as `$1`.
     ("unnest($1::bigint[], $2::bytea[]) AS requested (space, id)", "(SELECT $1 AS space, unhex(value) AS id FROM json_each($2)) AS requested"),
     ("unnest($1::bytea[]) AS requested (id)", "(SELECT unhex(value) AS id FROM json_each($1)) AS requested"),
     ("unnest($2::bytea[]) AS requested (id)", "(SELECT unhex(value) AS id FROM json_each($2)) AS requested"),
@@ -47,8 +44,8 @@ const SQLITE_REWRITES: &[(&str, &str)] = &[
     ("= ANY ($1)", "IN (SELECT unhex(value) FROM json_each($1))"),
     ("= ANY ($2)", "IN (SELECT unhex(value) FROM json_each($2))"),
     ("= ANY ($3)", "IN (SELECT unhex(value) FROM json_each($3))"),
-    // `/*sqlite …*/` is a comment in Postgres and part of the statement in SQLite, for planner
-    // hints.
+    // The comments that mark differences. `remove_postgres_sections` has handled `/*postgres*/`.
+    ("/*end*/", ""),
     ("/*sqlite ", ""),
     ("*/", ""),
 ];
@@ -119,8 +116,10 @@ impl Sql {
             Sql::Portable(Cow::Borrowed(text)) => {
                 let key = (text.as_ptr().addr(), text.len());
                 let cached = REWRITTEN.read().get(&key).copied();
-                let insert =
-                    || *(REWRITTEN.write().entry(key)).or_insert_with(|| rewrite(text).leak());
+                let insert = || {
+                    let mut rewritten = REWRITTEN.write();
+                    *rewritten.entry(key).or_insert_with(|| rewrite(text).leak())
+                };
                 cached.unwrap_or_else(insert).into_sql_str()
             }
             Sql::Portable(text) => to_sql_str(rewrite(&text).into()),
@@ -132,7 +131,30 @@ impl Sql {
 
 fn rewrite(text: &str) -> String {
     let replace = |text: String, (postgres, sqlite): &(&str, &str)| text.replace(postgres, sqlite);
-    SQLITE_REWRITES.iter().fold(text.to_owned(), replace)
+    let text = expand_same_id(&remove_postgres_sections(text));
+    SQLITE_REWRITES.iter().fold(text, replace)
+}
+
+/// Removes each `/*postgres*/` and the text that follows it, up to the next SQL comment.
+fn remove_postgres_sections(text: &str) -> String {
+    let mut pieces = text.split("/*postgres*/");
+    let mut kept = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let section_end = piece.find("/*").unwrap_or(piece.len());
+        kept.push_str(&piece[section_end..]);
+    }
+    kept
+}
+
+/// Replaces each `same_id(a, b)` with `a = (b)`. The Postgres schema defines that function to compare
+/// two ids through an index on their first bytes. SQLite indexes whole ids.
+fn expand_same_id(text: &str) -> String {
+    let mut pieces = text.split("same_id(");
+    let mut expanded = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        expanded.push_str(&piece.replacen(", ", " = (", 1));
+    }
+    expanded
 }
 
 fn to_sql_str(text: Cow<'static, str>) -> SqlStr {
@@ -160,6 +182,25 @@ mod tests {
         assert_eq!(
             Sql::from(text).for_sqlite().as_str(),
             "SELECT 1 FROM a CROSS JOIN b INDEXED BY c WHERE id IN (SELECT unhex(value) FROM json_each($1))"
+        );
+    }
+
+    #[test]
+    fn sqlite_omits_postgres_sections_and_uses_their_alternatives() {
+        let text = "SELECT /*postgres*/a, /*end*/b FROM c WHERE /*postgres*/d/*sqlite e*/ AND f";
+        assert_eq!(Sql::from(text).for_postgres().as_str(), text);
+        assert_eq!(
+            Sql::from(text).for_sqlite().as_str(),
+            "SELECT b FROM c WHERE e AND f"
+        );
+    }
+
+    #[test]
+    fn sqlite_compares_whole_ids() {
+        let text = "SELECT a, b FROM c WHERE same_id(a, b) OR same_id(c.d, $1) ORDER BY a, b";
+        assert_eq!(
+            Sql::from(text).for_sqlite().as_str(),
+            "SELECT a, b FROM c WHERE a = (b) OR c.d = ($1) ORDER BY a, b"
         );
     }
 }

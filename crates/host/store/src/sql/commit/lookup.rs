@@ -65,6 +65,8 @@ pub(super) struct VersionState {
     pub(super) is_withheld: bool,
 }
 
+/// For each row of [`Keys`], selects the account, the note, the collection with its last run, and the
+/// version with its collection. Only Postgres indexes a collection's name by its digest.
 const LOOKUP: &str = "SELECT requested.position, a.account, n.note,
         c.collection, c.items, c.sum, c.shallow, r.first, r.items, r.sum, r.shallow,
         v.no, v.key, v.deleted, CASE WHEN v.body IS NOT NULL THEN v.body_bytes END,
@@ -73,8 +75,8 @@ const LOOKUP: &str = "SELECT requested.position, a.account, n.note,
     FROM $rows
     LEFT JOIN accounts a ON a.space = requested.space AND a.did = requested.did
     LEFT JOIN notes n ON n.space = requested.space AND n.sha256 = requested.sha256
-    LEFT JOIN collections c
-        ON c.space = requested.space AND sha256(c.name::bytea) = sha256(requested.name::bytea)
+    LEFT JOIN collections c ON c.space = requested.space
+        AND /*postgres*/ sha256(c.name::bytea) = sha256(requested.name::bytea) /*sqlite c.name = requested.name*/
     LEFT JOIN runs r ON r.space = c.space AND r.collection = c.collection AND r.first = (
         SELECT l.first FROM runs l WHERE l.space = c.space AND l.collection = c.collection
         ORDER BY l.first DESC LIMIT 1)

@@ -47,10 +47,12 @@ const PUT_WAITING: &str = "INSERT INTO waiting (space, id, is_behind_refusal, me
     SET is_behind_refusal = excluded.is_behind_refusal, metadata = excluded.metadata,
         version = coalesce(excluded.version, waiting.version)";
 
+/// Updates the counters of each space. Only Postgres has `last_version`: SQLite finds the last version
+/// number in `versions`.
 const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
         bytes = s.bytes + requested.added - requested.removed,
         versions = s.versions + requested.versions,
-        last_version = requested.last_version,
+        /*postgres*/ last_version = requested.last_version, /*end*/
         waiting_bytes = coalesce(requested.waiting_bytes, s.waiting_bytes),
         outsider_bytes = coalesce(requested.outsider_bytes, s.outsider_bytes),
         last_collection = requested.last_collection,

@@ -21,7 +21,8 @@ use crate::sql::param::{Params, Repeated, id_cursor};
 use crate::sql::row::{FromRow, Row};
 
 pub(crate) const KEPT_SPACE: &str = concat!(
-    "SELECT (SELECT constitution FROM spaces own JOIN constitutions USING (space) WHERE own.space = s.space),
+    "SELECT (SELECT constitution FROM spaces own /*postgres*/ JOIN constitutions USING (space) /*end*/
+        WHERE own.space = s.space),
         read_key, revision, backup_revision, by_operator, ",
     is_referenced!(),
     ", restore_priority IS NOT NULL, is_damaged, bytes + file_bytes, file_refs,

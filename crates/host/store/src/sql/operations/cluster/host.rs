@@ -87,23 +87,31 @@ const SERVER_IDENTITY: Sql = Sql::PerDatabase {
 
 /// Host-wide tables, each with rows that exist only while that table has some. Tables of a space's
 /// contents are not listed, because those are rebuilt from the bucket.
-const DEPENDENT_ROWS: [(&str, &str); 7] = [
-    ("spaces", "collections"),
+const DEPENDENT_ROWS: [(&str, &str, &str); 7] = [
+    ("spaces", "spaces", "collections"),
+    // SQLite has no such table: it keeps the constitution in `spaces`.
     (
-        "spaces JOIN constitutions USING (space)",
+        "constitutions",
+        "spaces /*postgres*/ JOIN constitutions USING (space) /*end*/",
         "spaces WHERE deleting_since IS NULL",
     ),
-    ("subscriptions", "carry_spaces"),
+    ("subscriptions", "subscriptions", "carry_spaces"),
     (
+        "carry_spaces",
         "carry_spaces",
         "subscriptions WHERE carry_space IS NOT NULL",
     ),
     (
         "passes",
+        "passes",
         "spaces WHERE is_hosted AND NOT (by_operator OR is_unclaimed OR is_carry_space)",
     ),
-    ("balances", "ledger_entries"),
-    ("ledger_entries", "subscriptions WHERE depleted_at > 0"),
+    ("balances", "balances", "ledger_entries"),
+    (
+        "ledger_entries",
+        "ledger_entries",
+        "subscriptions WHERE depleted_at > 0",
+    ),
 ];
 
 impl Store {
@@ -125,13 +133,13 @@ impl Store {
     pub fn missing_table(&self) -> StoreFuture<'_, Option<&'static str>> {
         let op = Operation::new("missing_table", "recovery");
         self.run(op, async move {
-            for (table, dependents) in DEPENDENT_ROWS {
+            for (table, rows, dependents) in DEPENDENT_ROWS {
                 let sql = format!(
-                    "SELECT CASE WHEN EXISTS (SELECT 1 FROM {table}) THEN false
+                    "SELECT CASE WHEN EXISTS (SELECT 1 FROM {rows}) THEN false
                         ELSE EXISTS (SELECT 1 FROM {dependents}) END"
                 );
                 if self.read_one(Sql::generated(sql), &[]).await? {
-                    return Ok(table.split(' ').nth(2).or(Some(table)));
+                    return Ok(Some(table));
                 }
             }
             Ok(None)

@@ -63,7 +63,8 @@ const HAS_UNRECORDED: &str = "SELECT EXISTS (
     INNER JOIN collections c ON c.space = s.space AND c.name = $2
     INNER JOIN versions v ON v.space = c.space AND v.collection = c.collection
     WHERE s.id = $1 AND NOT v.deleted AND v.body IS NOT NULL
-        AND (SELECT true FROM passes p WHERE p.carry_space = s.id AND p.key = encode(v.key, 'escape')) IS NULL
+        AND (SELECT true FROM passes p WHERE p.carry_space = s.id
+            AND p.key = /*postgres*/ encode(v.key, 'escape') /*sqlite CAST(v.key AS TEXT)*/) IS NULL
 )";
 
 /// Skips carry spaces that are not hosted, because they cannot be opened.
@@ -84,12 +85,12 @@ pub(crate) const CHANGED_IN_CARRY_SPACE: &str =
 pub(crate) const SPACE_BY_KEY: &str =
     "SELECT space, constitution FROM passes WHERE carry_space = $1 AND key = $2
     UNION ALL
-    SELECT s.id, constitution FROM spaces s JOIN constitutions USING (space)
+    SELECT s.id, constitution FROM spaces s /*postgres*/ JOIN constitutions USING (space) /*end*/
     WHERE pass_key = $2 AND deleting_since IS NULL AND quarantine_of IS NULL
     LIMIT 1";
 
 pub(crate) const UNCLAIMED_BY_KEY: &str =
-    "SELECT s.id, constitution FROM spaces s JOIN constitutions USING (space)
+    "SELECT s.id, constitution FROM spaces s /*postgres*/ JOIN constitutions USING (space) /*end*/
     WHERE pass_key = $1 AND is_unclaimed AND deleting_since IS NULL AND quarantine_of IS NULL";
 
 /// The space that a record currently references or NULL, and whether it was deleted. No row

@@ -117,7 +117,7 @@ macro_rules! select_spaces {
         concat!(
             "SELECT s.id, constitution, s.read_key, s.revision, s.bytes, s.versions, s.file_bytes,
                 s.by_operator", $(", ", $extra,)?
-            " FROM spaces s JOIN constitutions USING (space) WHERE ", $filter
+            " FROM spaces s /*postgres*/ JOIN constitutions USING (space) /*end*/ WHERE ", $filter
         )
     };
 }

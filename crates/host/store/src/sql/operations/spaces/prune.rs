@@ -19,7 +19,8 @@ use crate::sql::{Store, commit};
 pub(crate) const TO_PRUNE: &str = "SELECT s.id FROM spaces s
     WHERE s.shard = $1 AND s.delete_at <= $2 AND s.is_hosted AND s.restore_priority IS NULL AND (
         SELECT true FROM collections c
-        WHERE c.space = s.space AND NOT starts_with(c.name, 'sys.') LIMIT 1
+        WHERE c.space = s.space
+            AND /*postgres*/ NOT starts_with(c.name, 'sys.') /*sqlite c.name NOT GLOB 'sys.*'*/ LIMIT 1
     ) IS NOT NULL
     ORDER BY s.delete_at, s.space LIMIT $3";
 
@@ -27,7 +28,8 @@ pub(crate) const TO_PRUNE: &str = "SELECT s.id FROM spaces s
 pub(crate) const FIRST_RUN: &str = "SELECT c.collection, c.items, c.sum, c.shallow,
         r.first, r.items, r.sum, r.shallow
     FROM spaces s
-    INNER JOIN collections c ON c.space = s.space AND NOT starts_with(c.name, 'sys.')
+    INNER JOIN collections c ON c.space = s.space
+        AND /*postgres*/ NOT starts_with(c.name, 'sys.') /*sqlite c.name NOT GLOB 'sys.*'*/
     INNER JOIN runs r ON r.space = c.space AND r.collection = c.collection
     WHERE s.space = $1 AND s.is_hosted AND s.ingest_mode = 1 AND s.restore_priority IS NULL
         AND s.delete_at <= $2
@@ -83,7 +85,8 @@ const UPDATE_COLLECTION: &str = "UPDATE collections SET items = $3, sum = $4, sh
     WHERE space = $1 AND collection = $2";
 
 const IS_FINISHED: &str = "SELECT (
-        SELECT true FROM collections c WHERE c.space = $1 AND NOT starts_with(c.name, 'sys.') LIMIT 1
+        SELECT true FROM collections c WHERE c.space = $1
+            AND /*postgres*/ NOT starts_with(c.name, 'sys.') /*sqlite c.name NOT GLOB 'sys.*'*/ LIMIT 1
     ) IS NULL";
 
 /// Deletes the notes and accounts that no version uses. Scans the space's remaining versions.

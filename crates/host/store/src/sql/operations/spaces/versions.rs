@@ -109,8 +109,8 @@ macro_rules! select_access {
             "SELECT ",
             $columns,
             " FROM spaces s CROSS JOIN unnest($2::text[]) AS requested (name)
-            INNER JOIN collections c
-                ON c.space = s.space AND sha256(c.name::bytea) = sha256(requested.name::bytea)
+            INNER JOIN collections c ON c.space = s.space
+                AND /*postgres*/ sha256(c.name::bytea) = sha256(requested.name::bytea) /*sqlite c.name = requested.name*/
             INNER JOIN versions v /*sqlite INDEXED BY versions_by_item*/
                 ON v.space = c.space AND v.collection = c.collection
             WHERE s.id = $1"
@@ -159,13 +159,15 @@ pub(crate) const LOAD_SIZE: &str = concat!(
 
 /// Sums up the `sys.*` versions only if the space has other collections too.
 pub(crate) const BYTES_USED: &str = "SELECT CASE WHEN s.ingest_mode = 1 AND EXISTS (
-        SELECT 1 FROM collections c WHERE c.space = s.space AND NOT starts_with(c.name, 'sys.')
+        SELECT 1 FROM collections c WHERE c.space = s.space
+            AND /*postgres*/ NOT starts_with(c.name, 'sys.') /*sqlite c.name NOT GLOB 'sys.*'*/
     ) THEN (
         SELECT CAST(coalesce(sum(v.stub_bytes + v.body_bytes), 0) AS bigint)
         FROM collections c
         INNER JOIN versions v /*sqlite INDEXED BY versions_by_item*/
             ON v.space = c.space AND v.collection = c.collection
-        WHERE c.space = s.space AND starts_with(c.name, 'sys.')
+        WHERE c.space = s.space
+            AND /*postgres*/ starts_with(c.name, 'sys.') /*sqlite c.name GLOB 'sys.*'*/
     ) ELSE s.bytes END + s.waiting_bytes
     FROM spaces s WHERE s.id = $1 AND s.is_hosted";
 
@@ -189,7 +191,8 @@ const READ: &str = "WITH keys AS MATERIALIZED (
         m.retain, m.deleted, m.deleted OR m.body IS NOT NULL, m.checksum,
         coalesce(m.no = found.current, false), coalesce(m.key = found.key, false), first.id
     FROM found
-    INNER JOIN versions m ON m.space = found.space AND m.no = ANY (ARRAY[version, current])
+    INNER JOIN versions m ON m.space = found.space
+        AND m.no /*postgres*/ = ANY (ARRAY[version, current]) /*sqlite IN (version, current)*/
     LEFT JOIN collections c ON c.space = m.space AND c.collection = m.collection
     LEFT JOIN accounts a ON a.space = m.space AND a.account = m.account
     LEFT JOIN versions first ON first.space = found.space AND first.no = found.first";
