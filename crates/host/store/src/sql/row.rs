@@ -165,6 +165,38 @@ where
     }
 }
 
+/// Implements [`FromRow`] for a struct with one column per field. List the fields in the order of the
+/// statement's columns.
+macro_rules! impl_from_row {
+    ($type:ident { $($field:ident),+ $(,)? }) => {
+        impl $crate::sql::row::FromRow for $type {
+            fn from_row(row: $crate::sql::row::Row) -> $crate::error::StoreResult<$type> {
+                let mut columns = $crate::sql::row::ColumnReader::new(&row);
+                Ok($type { $($field: columns.read()?),+ })
+            }
+        }
+    };
+}
+pub(crate) use impl_from_row;
+
+/// Decodes the columns of a row from left to right, for [`impl_from_row`].
+pub(crate) struct ColumnReader<'r> {
+    row: &'r Row,
+    next_index: usize,
+}
+
+impl<'r> ColumnReader<'r> {
+    pub(crate) fn new(row: &'r Row) -> ColumnReader<'r> {
+        ColumnReader { row, next_index: 0 }
+    }
+
+    pub(crate) fn read<T: FromColumn<'r>>(&mut self) -> StoreResult<T> {
+        let value = self.row.get(self.next_index);
+        self.next_index += 1;
+        value
+    }
+}
+
 pub(crate) fn all<T: FromRow>(rows: Vec<Row>) -> StoreResult<Vec<T>> {
     rows.into_iter().map(T::from_row).collect()
 }

@@ -18,7 +18,7 @@ use crate::sql::Store;
 use crate::sql::backup_writes::BackupChange;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::spaces::lifecycle::select_spaces;
-use crate::sql::row::{FromRow, Row, required};
+use crate::sql::row::{FromRow, Row, impl_from_row, required};
 
 /// Whether the space `s` must have a metadata backup.
 macro_rules! is_referenced {
@@ -374,26 +374,18 @@ impl FromRow for BackupLag {
     }
 }
 
-impl FromRow for FlushBacklog {
-    fn from_row(row: Row) -> StoreResult<FlushBacklog> {
-        Ok(FlushBacklog {
-            first: row.get(0)?,
-            last: row.get(1)?,
-            first_bytes: row.get(2)?,
-            is_metadata_pending: row.get(3)?,
-        })
-    }
-}
+impl_from_row!(FlushBacklog {
+    first,
+    last,
+    first_bytes,
+    is_metadata_pending
+});
 
-impl FromRow for SegmentKey {
-    fn from_row(row: Row) -> StoreResult<SegmentKey> {
-        Ok(SegmentKey {
-            writer: row.get(0)?,
-            counter: row.get(1)?,
-            name: row.get(2)?,
-        })
-    }
-}
+impl_from_row!(SegmentKey {
+    writer,
+    counter,
+    name
+});
 
 impl FromRow for SegmentRow {
     fn from_row(row: Row) -> StoreResult<SegmentRow> {

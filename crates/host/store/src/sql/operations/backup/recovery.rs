@@ -10,7 +10,7 @@ use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::operations::hosting::hosting_state;
 use crate::sql::param::{Params, column};
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::{FromRow, Row, impl_from_row};
 
 /// Selects the input of [`RollbackDetector::check`].
 pub(crate) const COUNTERS: &str = "SELECT w.checkpoint, w.epoch, CAST(l.shard AS bigint), l.writes
@@ -162,15 +162,11 @@ impl Store {
     }
 }
 
-impl FromRow for Watermark {
-    fn from_row(row: Row) -> StoreResult<Watermark> {
-        Ok(Watermark {
-            checkpoint: row.get(0)?,
-            epoch: row.get(1)?,
-            is_recovering: row.get(2)?,
-        })
-    }
-}
+impl_from_row!(Watermark {
+    checkpoint,
+    epoch,
+    is_recovering
+});
 
 impl FromRow for CounterRow {
     fn from_row(row: Row) -> StoreResult<CounterRow> {

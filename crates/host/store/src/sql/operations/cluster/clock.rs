@@ -6,7 +6,7 @@ use crate::model::ClockState;
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::impl_from_row;
 use crate::sql::transaction::Transaction;
 
 /// The database's time, in seconds since 1970.
@@ -110,16 +110,12 @@ impl Store {
     }
 }
 
-impl FromRow for ClockState {
-    fn from_row(row: Row) -> StoreResult<ClockState> {
-        Ok(ClockState {
-            version: row.get(0)?,
-            uptime: row.get(1)?,
-            period_end: row.get(2)?,
-            trusted: row.get(3)?,
-            candidate: row.get(4)?,
-            high_water: row.get(5)?,
-            observed: row.get(6)?,
-        })
-    }
-}
+impl_from_row!(ClockState {
+    version,
+    uptime,
+    period_end,
+    trusted,
+    candidate,
+    high_water,
+    observed
+});

@@ -16,7 +16,7 @@ use crate::sql::operations::backup::restore;
 use crate::sql::operations::hosting::hosting_state;
 use crate::sql::operations::spaces::lifecycle;
 use crate::sql::param::Params;
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
 /// `$1` is the owner and `$2` the limit. With `is_for_one_space`, `$3` is the space.
@@ -283,13 +283,9 @@ impl FromRow for SpaceChange {
     }
 }
 
-impl FromRow for FlushStatus {
-    fn from_row(row: Row) -> StoreResult<FlushStatus> {
-        Ok(FlushStatus {
-            shard: row.get(0)?,
-            requested: row.get(1)?,
-            attempted: row.get(2)?,
-            succeeded: row.get(3)?,
-        })
-    }
-}
+impl_from_row!(FlushStatus {
+    shard,
+    requested,
+    attempted,
+    succeeded
+});

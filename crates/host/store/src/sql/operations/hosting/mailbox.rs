@@ -9,7 +9,7 @@ use crate::model::{MailUsage, MailboxUsage, NewMail};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::param::Params;
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::{Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
 /// The lifetime of a published blob, in seconds. It covers a lost notification and clock skew.
@@ -266,11 +266,4 @@ fn delivery(row: &Row) -> StoreResult<(u64, Delivery)> {
     Ok((seq, delivery))
 }
 
-impl FromRow for MailboxUsage {
-    fn from_row(row: Row) -> StoreResult<MailboxUsage> {
-        Ok(MailboxUsage {
-            bytes: row.get(0)?,
-            last_seq: row.get(1)?,
-        })
-    }
-}
+impl_from_row!(MailboxUsage { bytes, last_seq });

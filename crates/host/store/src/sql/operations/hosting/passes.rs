@@ -23,7 +23,7 @@ use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::cluster::outbox;
 use crate::sql::param::{Params, column};
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
 /// Queues all records in the collection `$2` of the carry spaces `$1`, oldest first. SQLite takes a
@@ -609,15 +609,11 @@ pub(in crate::sql) async fn queue_all(
     Ok(())
 }
 
-impl FromRow for ChangedPass {
-    fn from_row(row: Row) -> StoreResult<ChangedPass> {
-        Ok(ChangedPass {
-            carry_space: row.get(0)?,
-            key: row.get(1)?,
-            version: row.get(2)?,
-        })
-    }
-}
+impl_from_row!(ChangedPass {
+    carry_space,
+    key,
+    version
+});
 
 /// Decodes an id and a constitution. The read key is the constitution's.
 impl FromRow for NewSpace {

@@ -14,7 +14,7 @@ use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::backup::records;
 use crate::sql::param::{Params, ToParam, id_cursor};
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::impl_from_row;
 use crate::sql::transaction::Transaction;
 
 /// Selects the columns that [`RecipientRow::from_row`] decodes.
@@ -278,16 +278,12 @@ fn columns(row: &RecipientRow) -> [&dyn ToParam; 7] {
     ]
 }
 
-impl FromRow for RecipientRow {
-    fn from_row(row: Row) -> StoreResult<RecipientRow> {
-        Ok(RecipientRow {
-            id: row.get(0)?,
-            unsubscribe_key: row.get(1)?,
-            subscription: row.get(2)?,
-            source: row.get(3)?,
-            revision: row.get(4)?,
-            sealed: row.get(5)?,
-            address_key: row.get(6)?,
-        })
-    }
-}
+impl_from_row!(RecipientRow {
+    id,
+    unsubscribe_key,
+    subscription,
+    source,
+    revision,
+    sealed,
+    address_key
+});

@@ -15,7 +15,7 @@ use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
 const DAY: u64 = 86_400;
@@ -443,12 +443,8 @@ pub(in crate::sql) async fn request(
     tx.execute(REQUEST, &[&id, &carry_space]).await.map(drop)
 }
 
-impl FromRow for DueReview {
-    fn from_row(row: Row) -> StoreResult<DueReview> {
-        Ok(DueReview {
-            id: row.get(0)?,
-            requests: row.get(1)?,
-            shard: row.get(2)?,
-        })
-    }
-}
+impl_from_row!(DueReview {
+    id,
+    requests,
+    shard
+});

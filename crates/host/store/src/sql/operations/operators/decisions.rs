@@ -18,7 +18,7 @@ use crate::sql::operations::backup::records;
 use crate::sql::operations::hosting::attachments::PauseChange;
 use crate::sql::operations::hosting::{hosting_state, reviews, subscription_row, subscriptions};
 use crate::sql::param::Params;
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
 /// Selects the columns that [`Decision::from_row`] decodes.
@@ -408,15 +408,11 @@ impl Flags {
     }
 }
 
-impl FromRow for Flags {
-    fn from_row(row: Row) -> StoreResult<Flags> {
-        Ok(Flags {
-            is_suspended: row.get(0)?,
-            has_own_suspension: row.get(1)?,
-            is_admitted: row.get(2)?,
-        })
-    }
-}
+impl_from_row!(Flags {
+    is_suspended,
+    has_own_suspension,
+    is_admitted
+});
 
 impl FromRow for Decision {
     fn from_row(row: Row) -> StoreResult<Decision> {

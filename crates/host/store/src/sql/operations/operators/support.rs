@@ -9,7 +9,7 @@ use crate::middleware::Operation;
 use crate::middleware::OperationKind::Read;
 use crate::model::{SpaceFacts, SpaceStatus, StalledSpace};
 use crate::sql::Store;
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::{FromRow, Row, impl_from_row};
 
 const FACTS: &str =
     "SELECT s.read_key IS NOT NULL, s.versions, s.bytes + s.file_bytes, s.written_at,
@@ -132,13 +132,9 @@ impl FromRow for SpaceFacts {
     }
 }
 
-impl FromRow for StalledSpace {
-    fn from_row(row: Row) -> StoreResult<StalledSpace> {
-        Ok(StalledSpace {
-            space: row.get(0)?,
-            versions: row.get(1)?,
-            since: row.get(2)?,
-            is_behind_refusal: row.get(3)?,
-        })
-    }
-}
+impl_from_row!(StalledSpace {
+    space,
+    versions,
+    since,
+    is_behind_refusal
+});

@@ -20,7 +20,7 @@ use crate::sql::operations::backup::{quarantine, scrub};
 use crate::sql::operations::cluster::outbox;
 use crate::sql::operations::hosting::hosting_state;
 use crate::sql::param::id_cursor;
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
 /// Parsed in place of a missing read key, so that `read_policy` takes the same time for every
@@ -386,20 +386,16 @@ pub(in crate::sql) async fn remove_operator_reference(
     Ok(true)
 }
 
-impl FromRow for HostedSpace {
-    fn from_row(row: Row) -> StoreResult<HostedSpace> {
-        Ok(HostedSpace {
-            space: row.get(0)?,
-            constitution: row.get(1)?,
-            read_key: row.get(2)?,
-            revision: row.get(3)?,
-            bytes: row.get(4)?,
-            versions: row.get(5)?,
-            file_bytes: row.get(6)?,
-            by_operator: row.get(7)?,
-        })
-    }
-}
+impl_from_row!(HostedSpace {
+    space,
+    constitution,
+    read_key,
+    revision,
+    bytes,
+    versions,
+    file_bytes,
+    by_operator
+});
 
 impl FromRow for SpaceStatus {
     fn from_row(row: Row) -> StoreResult<SpaceStatus> {

@@ -12,7 +12,7 @@ use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::backup::quarantine;
 use crate::sql::param::{Params, Repeated, column};
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 use crate::sql::{Store, commit};
 
@@ -135,17 +135,13 @@ struct PrunedVersion {
     bytes_without_body: i64,
 }
 
-impl FromRow for PrunedVersion {
-    fn from_row(row: Row) -> StoreResult<PrunedVersion> {
-        Ok(PrunedVersion {
-            no: row.get(0)?,
-            id: row.get(1)?,
-            key: row.get(2)?,
-            has_body: row.get(3)?,
-            bytes_without_body: row.get(4)?,
-        })
-    }
-}
+impl_from_row!(PrunedVersion {
+    no,
+    id,
+    key,
+    has_body,
+    bytes_without_body
+});
 
 /// Returns true if nothing is left to prune.
 pub(in crate::sql) async fn prune_one_run(
