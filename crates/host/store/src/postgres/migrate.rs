@@ -8,6 +8,7 @@ use sqlx::{Connection, PgConnection};
 
 use super::connect::Session;
 use super::error::store_error;
+use super::settings::check_encoding;
 use super::{OpenError, PostgresOptions};
 use crate::error::{StoreError, StoreResult, corrupt};
 use crate::sql::schema;
@@ -66,7 +67,7 @@ fn apply<'a>(
             ..options.session()
         };
         let mut connection = options.connector.connect(session).await?;
-        super::open::check_encoding(&mut connection).await?;
+        check_encoding(&mut connection).await?;
         let from = database_version(&mut connection).await?;
         if from > 0
             && has_breaking_migration(migrations, from)

@@ -20,6 +20,7 @@ mod read;
 mod reader;
 mod sequences;
 mod sessions;
+mod settings;
 mod transaction;
 mod warnings;
 

@@ -12,25 +12,16 @@ use tokio::sync::oneshot;
 
 use super::Store;
 use super::backend::{Fence, LockPolicy, TransactionKind};
-use super::backup_writes::{self, BackupChange};
+use super::backup_writes::{self, BackupChange, Outcome, Request};
 use super::param::column;
 use super::transaction::Transaction;
 use crate::error::{StoreError, StoreResult};
 use crate::middleware::{Operation, OperationKind};
-use crate::model::{Lease, StoreWriter};
+use crate::model::Lease;
 
 /// The number of version ids after which a batch takes no more changes. It bounds how long the spaces
 /// of a batch are locked.
 const MAX_VERSIONS: usize = 10_000;
-
-/// The result of one change. Only [`BackupChange::Writer`] has a value.
-pub(super) type Outcome = StoreResult<Option<StoreWriter>>;
-
-pub(super) struct Request {
-    pub(super) lease: Lease,
-    pub(super) space: ContentId,
-    pub(super) change: BackupChange,
-}
 
 /// The reply gives the request back if it must be repeated alone.
 type Waiting = (Request, oneshot::Sender<Result<Outcome, Request>>);

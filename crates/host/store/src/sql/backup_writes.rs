@@ -6,16 +6,24 @@ use std::collections::BTreeMap;
 use minca_record::content_id::ContentId;
 
 use super::backend::WriteError;
-use super::backup_batch::{Outcome, Request};
 use super::dialect::Sql;
 use super::list::{List, ListStatement};
 use super::row::Row;
 use super::transaction::Transaction;
 use crate::error::{StoreResult, corrupt};
-use crate::model::{SegmentKey, SegmentReplacement, SegmentRow, StoreWriter};
+use crate::model::{Lease, SegmentKey, SegmentReplacement, SegmentRow, StoreWriter};
 
 /// A space is queued for compaction each time a store writer has written this many segments.
 const SEGMENTS_PER_COMPACTION: u64 = 64;
+
+/// The result of one change. Only [`BackupChange::Writer`] has a value.
+pub(super) type Outcome = StoreResult<Option<StoreWriter>>;
+
+pub(super) struct Request {
+    pub(super) lease: Lease,
+    pub(super) space: ContentId,
+    pub(super) change: BackupChange,
+}
 
 /// A change to one space's backup state. Each is described at the store method that requests it.
 pub(super) enum BackupChange {

@@ -135,3 +135,10 @@ pub(crate) fn names(columns: &[Column<'_>]) -> String {
     let names: Vec<_> = columns.iter().map(|column| column.name).collect();
     names.join(", ")
 }
+
+/// A list of space and version numbers.
+pub(crate) fn version_list(rows: &[(i64, i64)]) -> List<'_, (i64, i64)> {
+    List::of(rows)
+        .with("space", |(space, _)| *space)
+        .with("version", |(_, no)| *no)
+}

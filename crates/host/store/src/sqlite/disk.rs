@@ -10,9 +10,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use sqlx::AssertSqlSafe;
 
-use super::SqliteBackend;
 use super::error::store_error;
-use super::open::BUSY_TIMEOUT;
+use super::{BUSY_TIMEOUT, SqliteBackend};
 use crate::error::StoreResult;
 
 const PAGE_BYTES: u64 = 4_096;

@@ -19,6 +19,7 @@ mod reader;
 mod transaction;
 
 use std::fs::File;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use minca_record::content_id::ContentId;
@@ -50,7 +51,11 @@ const PROBE: [&str; 3] = [
     "DELETE FROM host_properties WHERE name = 'probe'",
 ];
 
-const RECLAIM_TIMEOUT_AT_CLOSE: std::time::Duration = std::time::Duration::from_secs(2);
+/// How long a statement waits for a lock. The store's own connections never block each other for
+/// long, but a backup tool may.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
+
+const RECLAIM_TIMEOUT_AT_CLOSE: Duration = Duration::from_secs(2);
 
 struct SqliteBackend {
     /// A single connection.
@@ -62,7 +67,7 @@ struct SqliteBackend {
     /// The data folder's lock. `None` in a [`SqliteReader`].
     lock: Option<File>,
     /// See [`Store::open_sqlite_quiet`](crate::Store::open_sqlite_quiet). At least a millisecond.
-    expiry_step: std::time::Duration,
+    expiry_step: Duration,
     disk: disk::DiskState,
     detector: RollbackDetector,
     notifier: Notifier,

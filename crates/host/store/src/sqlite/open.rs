@@ -15,9 +15,9 @@ use sqlx::sqlite::{
 };
 use sqlx::{ConnectOptions, Connection, SqliteConnection, SqlitePool};
 
-use super::SqliteBackend;
 use super::disk::DiskState;
 use super::error::store_error;
+use super::{BUSY_TIMEOUT, SqliteBackend};
 use crate::error::{StoreError, StoreResult};
 use crate::sql::{Store, schema};
 use durable_fs::create_folder;
@@ -31,9 +31,6 @@ pub const DATABASE_FILE: &str = "holdfast.sqlite";
 
 /// The number of read connections.
 const READERS: u32 = 8;
-/// How long a statement waits for a lock. The store's own connections never block each other for
-/// long, but a backup tool may.
-pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Statements each connection keeps prepared. The store has about 150.
 const PREPARED_STATEMENTS: usize = 256;
 /// The rows buffered ahead of a reader. One row can be a version of 15 MiB.

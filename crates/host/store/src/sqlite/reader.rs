@@ -13,8 +13,8 @@ use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
 
 use super::disk::DiskState;
 use super::error::store_error;
-use super::open::{BUSY_TIMEOUT, DATABASE_FILE, OpenError, ROWS_READ_AHEAD, check_schema};
-use super::{SqliteBackend, query};
+use super::open::{DATABASE_FILE, OpenError, ROWS_READ_AHEAD, check_schema};
+use super::{BUSY_TIMEOUT, SqliteBackend, query};
 use crate::error::{StoreError, StoreResult};
 use crate::model::SpaceStatus;
 use crate::reader::SpaceReader;

@@ -7,11 +7,10 @@ use rows::Batch;
 
 use super::files::{ChangedFiles, FileRow, Stage, TouchedFile};
 use super::lookup::StoredState;
-use super::write::version_list;
 use crate::codec::file_ref;
 use crate::error::StoreResult;
 use crate::sql::backend::LockedSpace;
-use crate::sql::list::{List, ListStatement};
+use crate::sql::list::{List, ListStatement, version_list};
 use crate::sql::row::Row;
 use crate::sql::transaction::Transaction;
 

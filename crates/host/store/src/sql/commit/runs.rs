@@ -9,8 +9,7 @@ use minca_sync::item::Item;
 use minca_sync::run::{self, MAX_RUN_ITEMS, Span};
 use minca_sync::shallow::{Depth, Sums};
 
-use super::write::with_sums;
-use crate::codec::{decode_item_key, item, item_key, span_bounds};
+use crate::codec::{decode_item_key, item, item_key, span_bounds, sum_columns};
 use crate::error::{StoreResult, corrupt};
 use crate::sql::dialect::Sql;
 use crate::sql::list::{List, ListStatement};
@@ -215,6 +214,13 @@ impl RunWrites {
             with_sums(keys(&self.inserted), |(_, run)| &run.sums).insert_into("runs"),
         ]
     }
+}
+
+/// Adds the columns `items`, `sum` and `shallow`.
+pub(super) fn with_sums<R>(list: List<'_, R>, sums: fn(&R) -> &Sums) -> List<'_, R> {
+    list.with("items", |row| sum_columns(sums(row)).0)
+        .with("sum", |row| sum_columns(sums(row)).1)
+        .with("shallow", |row| sum_columns(sums(row)).2)
 }
 
 fn locate(items: &[(CollectionNumber, Item)]) -> ListStatement<'_> {

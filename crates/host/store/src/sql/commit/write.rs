@@ -1,15 +1,14 @@
 //! The statements that write the rows planned for a wave.
 
 use minca_hosting::constants::{LINK_KEY_PREFIX, PASSES};
-use minca_sync::shallow::Sums;
 
 use super::plan::{CollectionWrite, Writes};
+use super::runs::with_sums;
 use super::waiting;
-use crate::codec::sum_columns;
 use crate::packing::pack_key;
 use crate::sql::collection_name::escape;
 use crate::sql::dialect::Sql;
-use crate::sql::list::{List, ListStatement};
+use crate::sql::list::{List, ListStatement, version_list};
 use crate::version_codec::meta_checksum;
 
 const UPDATE_COLLECTIONS: &str = "UPDATE collections AS c
@@ -246,18 +245,4 @@ impl Writes<'_> {
 /// The unpacked size of a piece. No message is large enough to saturate it.
 fn length(piece: Option<&[u8]>) -> i32 {
     i32::try_from(piece.map_or(0, <[u8]>::len)).unwrap_or(i32::MAX)
-}
-
-/// A list of space and version numbers.
-pub(super) fn version_list(rows: &[(i64, i64)]) -> List<'_, (i64, i64)> {
-    List::of(rows)
-        .with("space", |(space, _)| *space)
-        .with("version", |(_, no)| *no)
-}
-
-/// Adds the columns `items`, `sum` and `shallow`.
-pub(super) fn with_sums<R>(list: List<'_, R>, sums: fn(&R) -> &Sums) -> List<'_, R> {
-    list.with("items", |row| sum_columns(sums(row)).0)
-        .with("sum", |row| sum_columns(sums(row)).1)
-        .with("shallow", |row| sum_columns(sums(row)).2)
 }

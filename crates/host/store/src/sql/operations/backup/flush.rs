@@ -5,7 +5,6 @@ use std::time::Duration;
 use minca_record::content_id::ContentId;
 use rows::StoredVersion;
 
-use super::scrub::REFRESH_UNFLUSHED_SINCE;
 use crate::codec;
 use crate::error::{StoreError, StoreFuture, StoreResult};
 use crate::middleware::Operation;
@@ -151,6 +150,10 @@ const DEQUEUE: Sql = Sql::PerDatabase {
     sqlite: "DELETE FROM flush_queue
         WHERE space = $1 AND version IN (SELECT value FROM json_each($2))",
 };
+
+pub(super) const REFRESH_UNFLUSHED_SINCE: &str = "UPDATE spaces
+    SET unflushed_since = (SELECT since FROM flush_queue WHERE space = $1 ORDER BY version LIMIT 1)
+    WHERE space = $1";
 
 const WRITERS: &str =
     "SELECT w.writer FROM spaces s INNER JOIN store_writers w ON w.space = s.space

@@ -5,7 +5,7 @@ use minca_record::files::FileId;
 use minca_sync::item::Item;
 use minca_sync::shallow::Sums;
 
-use super::flush::is_referenced;
+use super::flush::{REFRESH_UNFLUSHED_SINCE, is_referenced};
 use crate::codec;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
@@ -16,6 +16,7 @@ use crate::model::{
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::cluster::outbox;
+use crate::sql::operations::spaces::lifecycle::SET_CONSTITUTION;
 use crate::sql::operations::spaces::versions::lacks_sampled_rows;
 use crate::sql::param::{Params, Repeated, id_cursor};
 use crate::sql::row::{FromRow, Row};
@@ -104,13 +105,6 @@ const NEXT_SEGMENT: &str = "SELECT writer, counter, name, bytes, versions FROM s
 const CONSTITUTION_COPIES: &str = "SELECT constitution FROM carry_spaces WHERE carry_space = $1
     UNION SELECT constitution FROM passes WHERE space = $1";
 
-pub(in crate::sql) const SET_CONSTITUTION: Sql = Sql::PerDatabase {
-    postgres:
-        "INSERT INTO constitutions (space, constitution) SELECT space, $2 FROM spaces WHERE id = $1
-        ON CONFLICT (space) DO UPDATE SET constitution = $2 WHERE constitutions.constitution <> $2",
-    sqlite: "UPDATE spaces SET constitution = $2 WHERE id = $1 AND constitution <> $2",
-};
-
 pub(crate) const REQUEUE: &str = "WITH selected AS MATERIALIZED (
         SELECT v.space, v.no FROM unnest($1::bigint[], $2::bytea[]) AS requested (space, id)
         INNER JOIN versions v ON v.space = requested.space AND same_id(v.id, requested.id)
@@ -118,10 +112,6 @@ pub(crate) const REQUEUE: &str = "WITH selected AS MATERIALIZED (
     INSERT INTO flush_queue (space, version, since)
     SELECT space, no, clock_timestamp() FROM selected WHERE true
     ON CONFLICT (space, version) DO NOTHING";
-
-pub(super) const REFRESH_UNFLUSHED_SINCE: &str = "UPDATE spaces
-    SET unflushed_since = (SELECT since FROM flush_queue WHERE space = $1 ORDER BY version LIMIT 1)
-    WHERE space = $1";
 
 /// Verifying spaces against the bucket, and repairing them.
 impl Store {

@@ -16,7 +16,7 @@ use crate::model::{
 use crate::sql::Store;
 use crate::sql::backend::{TransactionKind, shard_of};
 use crate::sql::dialect::Sql;
-use crate::sql::operations::backup::{quarantine, scrub};
+use crate::sql::operations::backup::quarantine;
 use crate::sql::operations::cluster::outbox;
 use crate::sql::operations::hosting::hosting_state;
 use crate::sql::param::id_cursor;
@@ -89,6 +89,13 @@ const UPSERT: Sql = Sql::PerDatabase {
                 THEN read_key ELSE excluded.read_key END
         WHERE deleting_since IS NULL
             AND (NOT by_operator OR read_key IS DISTINCT FROM excluded.read_key)",
+};
+
+pub(in crate::sql) const SET_CONSTITUTION: Sql = Sql::PerDatabase {
+    postgres:
+        "INSERT INTO constitutions (space, constitution) SELECT space, $2 FROM spaces WHERE id = $1
+        ON CONFLICT (space) DO UPDATE SET constitution = $2 WHERE constitutions.constitution <> $2",
+    sqlite: "UPDATE spaces SET constitution = $2 WHERE id = $1 AND constitution <> $2",
 };
 
 /// The read key of the space `$1`, and one of the keys `$2` that a commit has listed for it.
@@ -362,7 +369,7 @@ pub(in crate::sql) async fn add_operator_reference(
         return Err(StoreError::Deleting);
     }
     // A retained space's constitution may be damaged, and it has no metadata backup.
-    tx.execute(scrub::SET_CONSTITUTION, &[&id, &space.constitution])
+    tx.execute(SET_CONSTITUTION, &[&id, &space.constitution])
         .await?;
     tombstones::continue_revisions(tx, &[id]).await?;
     hosting_state::recompute_locked(tx, &[id]).await?;
