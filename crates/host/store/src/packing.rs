@@ -134,7 +134,7 @@ pub(crate) fn pack_unchecked(text: &[u8], context: Context<'_>) -> Vec<u8> {
     while let Some(&first) = rest.first() {
         let is_at_start = |known: &&[u8]| known.first() == Some(&first) && rest.starts_with(known);
         let mut entries = CONTEXT.zip(context.0).filter(|_| starts_string);
-        let entry = entries.find(|(_, it)| is_at_start(it));
+        let entry = entries.find(|(_, known)| is_at_start(known));
         let length = if let Some((opcode, known)) = entry.or_else(|| fragment_at_start(rest)) {
             packed.push(opcode);
             known.len()
@@ -143,7 +143,8 @@ pub(crate) fn pack_unchecked(text: &[u8], context: Context<'_>) -> Vec<u8> {
             if run.len() < MIN_RUN {
                 push_literal(&mut packed, first);
                 packed.extend(run.iter().skip(1));
-            } else if let Some((number, _)) = (0..).zip(&runs).find(|(_, it)| **it == run) {
+            } else if let Some((number, _)) = (0..).zip(&runs).find(|(_, earlier)| **earlier == run)
+            {
                 packed.extend([REPEAT, number]);
             } else {
                 packed.push(opcode);
@@ -184,7 +185,7 @@ fn try_unpack(mut rest: &[u8], context: Context<'_>) -> Option<Vec<u8>> {
         } else if CONTEXT.contains(&byte) {
             text.extend(context.0[usize::from(byte - CONTEXT.start)]);
         } else {
-            text.extend(FRAGMENTS[fragment_opcodes().position(|it| it == byte)?]);
+            text.extend(FRAGMENTS[fragment_opcodes().position(|opcode| opcode == byte)?]);
         }
     }
     Some(text)

@@ -36,7 +36,10 @@ pub async fn remaining_quota(
     let mut max = None;
     let mut payers = store.payers(space).await?;
     payers.retain(|payer| payer.subscription.is_served());
-    for carry_space in payers.iter().filter_map(|it| it.subscription.referrer_id()) {
+    for carry_space in payers
+        .iter()
+        .filter_map(|payer| payer.subscription.referrer_id())
+    {
         let limits = Limits::new(&store.subscriptions_for(&carry_space).await?, policy, now);
         let Some(quota) = limits.file_quota() else {
             return Ok(None);

@@ -85,10 +85,13 @@ impl EncodedBatch {
             .collect();
         EncodedBatch {
             inserts: batch.inserts.iter().map(encode).collect(),
-            bodies: (batch.add_bodies.iter())
+            bodies: batch
+                .add_bodies
+                .iter()
                 .map(|(id, body)| encode_body(id, body))
                 .collect(),
-            notes: (notes.into_iter())
+            notes: notes
+                .into_iter()
                 .map(|note| (sha256(note), encode_note(note)))
                 .collect(),
         }

@@ -58,10 +58,12 @@ impl ClockState {
             expected if now > expected + Self::TOLERANCE => expected,
             _ => now,
         };
-        (self.trusted, self.candidate) = (follow(self.trusted), follow(self.candidate));
+        self.trusted = follow(self.trusted);
+        self.candidate = follow(self.candidate);
         self.high_water = self.high_water.max(self.trusted);
         if self.uptime >= self.period_end {
-            (self.trusted, self.high_water) = (self.candidate, self.candidate);
+            self.trusted = self.candidate;
+            self.high_water = self.candidate;
             self.candidate = now;
             self.period_end = self.uptime + Self::PERIOD;
         }

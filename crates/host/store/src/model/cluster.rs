@@ -108,7 +108,9 @@ impl ProcessReport {
 
     /// Whether its front-end is connected to `worker`.
     pub fn reaches(&self, worker: Holder) -> bool {
-        (self.links.as_ref()).is_some_and(|links| links.contains(&worker.to_string()))
+        self.links
+            .as_ref()
+            .is_some_and(|links| links.contains(&worker.to_string()))
     }
 }
 
@@ -248,7 +250,7 @@ impl ClusterSnapshot {
             Some((rank, _)) => rank,
             None if self
                 .report(process)
-                .is_some_and(|it| it.bucket == BucketHealth::Working) =>
+                .is_some_and(|report| report.bucket == BucketHealth::Working) =>
             {
                 Rank::Healthy
             }
@@ -259,7 +261,9 @@ impl ClusterSnapshot {
     /// The names of the shared settings on which the processes disagree.
     pub fn differing_settings(&self) -> BTreeSet<String> {
         let reports = self.processes.iter().map(|(_, report)| report);
-        (reports.flat_map(|report| report.differing_settings.iter().cloned())).collect()
+        reports
+            .flat_map(|report| report.differing_settings.iter().cloned())
+            .collect()
     }
 
     /// The shards that `holder` owns, in order, without [`Shard::LEADER`].

@@ -74,11 +74,16 @@ impl RollbackDetector {
         self.has_tripped.load(Ordering::Relaxed)
     }
 
-    /// Trips unless `is_current`, and fails once tripped.
+    /// Records a rollback unless `is_current`, and fails if a rollback was ever recorded.
     pub(crate) fn ensure(&self, is_current: bool) -> StoreResult<()> {
         if !is_current {
             self.has_tripped.store(true, Ordering::Relaxed);
         }
+        self.ensure_not_tripped()
+    }
+
+    /// Fails if a rollback was detected.
+    pub(crate) fn ensure_not_tripped(&self) -> StoreResult<()> {
         if self.has_tripped() {
             Err(unavailable(
                 "it was rolled back to an earlier state; the host recovers automatically",

@@ -91,13 +91,17 @@ pub enum KeepReason {
 impl ErasurePlan {
     /// The spaces that the erasure deletes.
     pub fn deleted_spaces(&self) -> impl Iterator<Item = &PlannedSpace> {
-        self.spaces.iter().filter(|it| it.kept_because.is_none())
+        self.spaces
+            .iter()
+            .filter(|planned| planned.kept_because.is_none())
     }
 
     /// A hash that changes if the erasure would delete other subscriptions or spaces.
     pub fn fingerprint(&self) -> ContentId {
         let subscriptions = self.ids.iter().map(ToString::to_string);
-        let spaces = self.deleted_spaces().map(|it| it.space.to_string());
+        let spaces = self
+            .deleted_spaces()
+            .map(|planned| planned.space.to_string());
         let names: Vec<_> = subscriptions.chain(spaces).collect();
         ContentId::of(names.join(" ").as_bytes())
     }

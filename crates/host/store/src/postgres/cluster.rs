@@ -15,18 +15,18 @@ use super::{PostgresBackend, query};
 use crate::codec::to_milliseconds;
 use crate::error::StoreResult;
 use crate::model::{Holder, Lease, Listener, Shard, Topic, WorkerInfo, WorkerLoad};
-use crate::sql::backend::Coordinator;
+use crate::sql::backend::{Coordinator, ReleaseKind};
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row;
 
 /// Milliseconds until a lease or heartbeat expires. A renewal time in the future counts as expired,
 /// because it means that the clock was set back.
-const REMAINING: &str = "CASE WHEN renewed_at > clock_timestamp() + interval '1 minute' THEN 0
+const REMAINING_TTL: &str = "CASE WHEN renewed_at > clock_timestamp() + interval '1 minute' THEN 0
     ELSE (extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint END";
 
 /// Restricts an update of `leases l` to the leases bound by [`lease_columns`].
-const LISTED: &str =
+const LISTED_LEASES: &str =
     "FROM unnest($1::int[], $2::bytea[], $3::bigint[]) AS listed (shard, holder, term)
     WHERE (l.shard, l.holder, l.term) = (listed.shard, listed.holder, listed.term)";
 
@@ -38,19 +38,19 @@ fn heartbeat_sql() -> String {
     let notify = notify_sql(Topic::Cluster);
     format!(
         "WITH extended AS (
-            UPDATE leases l {RENEW} {LISTED} RETURNING l.shard, l.term
+            UPDATE leases l {RENEW} {LISTED_LEASES} RETURNING l.shard, l.term
         ), registered AS (
             INSERT INTO workers
                 (expires_at, id, name, address, version, open_spaces, connections, versions_committed)
             VALUES (clock_timestamp() + $4 * interval '1 millisecond', $5, $6, $7, $8, $9, $10, $11)
             ON CONFLICT (id) DO UPDATE {RENEW},
                 open_spaces = $9, connections = $10, versions_committed = $11
-            RETURNING id, CASE WHEN NOT EXISTS (SELECT FROM workers WHERE id = $5 AND {REMAINING} > 0)
+            RETURNING id, CASE WHEN NOT EXISTS (SELECT FROM workers WHERE id = $5 AND {REMAINING_TTL} > 0)
                 THEN {notify} END
         ), pruned AS (
             DELETE FROM workers WHERE id IN (
                 SELECT id FROM workers
-                WHERE id <> (SELECT id FROM registered) AND {REMAINING} <= 0
+                WHERE id <> (SELECT id FROM registered) AND {REMAINING_TTL} <= 0
                     AND abs(extract(epoch FROM renewed_at - clock_timestamp())) > 3600
                 FOR UPDATE SKIP LOCKED)
         )
@@ -66,8 +66,8 @@ fn acquire_sql() -> String {
     let expiry = "clock_timestamp() + $3 * interval '1 millisecond'";
     format!(
         "WITH available AS MATERIALIZED (
-            SELECT shard, (holder = $1 AND {REMAINING} > 0) IS TRUE AS is_own FROM leases
-            WHERE shard = ANY($2::int[]) AND (holder IS NULL OR holder = $1 OR {REMAINING} <= 0)
+            SELECT shard, (holder = $1 AND {REMAINING_TTL} > 0) IS TRUE AS is_own FROM leases
+            WHERE shard = ANY($2::int[]) AND (holder IS NULL OR holder = $1 OR {REMAINING_TTL} <= 0)
             FOR UPDATE SKIP LOCKED
         ), attempts AS MATERIALIZED (
             SELECT shard, is_own, CASE WHEN is_own THEN false ELSE {try_lock} END AS is_new
@@ -105,7 +105,7 @@ fn terminate_blockers_sql() -> String {
     format!(
         "WITH unowned AS MATERIALIZED (
             SELECT shard, l.xmax AS locker FROM unnest($1::int[]) AS requested (shard)
-            LEFT JOIN leases l USING (shard) WHERE holder IS NULL OR {REMAINING} <= 0
+            LEFT JOIN leases l USING (shard) WHERE holder IS NULL OR {REMAINING_TTL} <= 0
         )
         SELECT pg_terminate_backend(pid) FROM pg_stat_activity
         WHERE datname = current_database() AND abs(extract(epoch FROM now() - xact_start)) > 1
@@ -115,7 +115,7 @@ fn terminate_blockers_sql() -> String {
     )
 }
 
-/// The parameters of [`LISTED`], in shard order so that concurrent updates cannot deadlock.
+/// The parameters of [`LISTED_LEASES`], in shard order so that concurrent updates cannot deadlock.
 fn lease_columns(leases: &[Lease]) -> (Vec<Shard>, Vec<Holder>, Vec<u64>) {
     let mut leases = leases.to_vec();
     leases.sort_by_key(|lease| lease.shard);
@@ -225,16 +225,17 @@ impl Coordinator for PostgresBackend {
 
     async fn renew_lease(&self, lease: &Lease, ttl: Duration) -> StoreResult<bool> {
         let (shards, holders, terms) = lease_columns(&[*lease]);
-        let sql = Sql::generated(format!("UPDATE leases l {RENEW} {LISTED}"));
+        let sql = Sql::generated(format!("UPDATE leases l {RENEW} {LISTED_LEASES}"));
         self.coordinate(sql, &[&shards, &holders, &terms, &to_milliseconds(ttl)])
             .await
     }
 
-    async fn release_leases(&self, leases: &[Lease], is_handover: bool) -> StoreResult<bool> {
+    async fn release_leases(&self, leases: &[Lease], kind: ReleaseKind) -> StoreResult<bool> {
+        let is_handover = kind == ReleaseKind::Handover;
         let (shards, holders, terms) = lease_columns(leases);
         let sql = format!(
             "UPDATE leases l SET holder = NULL, expires_at = clock_timestamp(),
-                writer_term = CASE WHEN $4 THEN writer_term ELSE l.term + 1 END {LISTED}"
+                writer_term = CASE WHEN $4 THEN writer_term ELSE l.term + 1 END {LISTED_LEASES}"
         );
         self.coordinate(notifying(&sql), &[&shards, &holders, &terms, &is_handover])
             .await
@@ -245,7 +246,7 @@ impl Coordinator for PostgresBackend {
     }
 
     fn remaining_ttl_sql(&self) -> &'static str {
-        REMAINING
+        REMAINING_TTL
     }
 
     fn report_sql(&self) -> Sql {

@@ -39,8 +39,8 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 /// For this long after a pooler has mixed up sessions, new connections check its mode.
 const POOLER_CHECK_PERIOD: Duration = Duration::from_secs(60);
 /// The setting by which a connection recognises its own session.
-const TOKEN: &str = "holdfast.session";
-const EXHAUSTED: &str =
+const SESSION_TOKEN: &str = "holdfast.session";
+const POOL_EXHAUSTED: &str =
     "all connections to Postgres are busy; check the server's load, then raise `store.connections`";
 
 /// The class of a request. The last two have a reserved connection, and may also use general ones.
@@ -101,15 +101,15 @@ impl Partition {
 }
 
 /// An open connection.
-struct Established {
+struct OpenConnection {
     connection: PgConnection,
     session: Arc<ServerSession>,
-    /// The session's value of [`TOKEN`].
+    /// The session's value of [`SESSION_TOKEN`].
     token: u64,
     created_at: Instant,
 }
 
-impl Established {
+impl OpenConnection {
     async fn run<T, E: From<StoreError>>(
         &mut self,
         request: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
@@ -132,7 +132,7 @@ impl Established {
     async fn begin(&mut self, setup: &str) -> StoreResult<Vec<Row>> {
         let is_behind_pooler = self.session.is_behind_pooler();
         let check = if is_behind_pooler {
-            format!("SELECT current_setting('{TOKEN}', true);")
+            format!("SELECT current_setting('{SESSION_TOKEN}', true);")
         } else {
             String::new()
         };
@@ -151,7 +151,7 @@ impl Established {
 }
 
 struct IdleConnection {
-    established: Established,
+    open: OpenConnection,
     idle_since: Instant,
 }
 
@@ -198,14 +198,14 @@ impl Pool {
     async fn barrier(&self) -> StoreResult<()> {
         // Its own outcome does not matter to any reader.
         let mut pooled = self.checkout(Traffic::Read).await?;
-        let established = &mut pooled.established;
-        let has_standby = !established.run_text(BARRIER.to_owned()).await?.is_empty();
-        if has_standby && established.session.has_warned() {
+        let open = &mut pooled.open;
+        let has_standby = !open.run_text(BARRIER.to_owned()).await?.is_empty();
+        if has_standby && open.session.has_warned() {
             // The warning may come from a trigger. Run all triggers first, and commit separately.
             let setup = format!("SET CONSTRAINTS ALL IMMEDIATE; {BARRIER}");
-            established.begin(&setup).await?;
-            established.run_text("COMMIT".to_owned()).await?;
-            if established.session.has_warned() {
+            open.begin(&setup).await?;
+            open.run_text("COMMIT".to_owned()).await?;
+            if open.session.has_warned() {
                 return Err(unavailable(CANCELLED_WAIT));
             }
         }
@@ -221,17 +221,17 @@ impl Pool {
         body: impl AsyncFnOnce(&mut PgConnection) -> StoreResult<T>,
     ) -> StoreResult<T> {
         let mut pooled = self.checkout(traffic).await?;
-        let established = &mut pooled.established;
-        let is_behind_pooler = established.session.is_behind_pooler();
+        let open = &mut pooled.open;
+        let is_behind_pooler = open.session.is_behind_pooler();
         if is_behind_pooler {
-            established.begin("").await?;
+            open.begin("").await?;
         }
         let write = matches!(traffic, Traffic::Write).then(|| self.durability.begin_write());
-        let mut result = established.run(body).await;
+        let mut result = open.run(body).await;
         if is_behind_pooler && result.is_ok() {
-            result = established.run_text("COMMIT".to_owned()).await.and(result);
+            result = open.run_text("COMMIT".to_owned()).await.and(result);
         }
-        if !matches!(traffic, Traffic::Read) && established.session.has_warned() {
+        if !matches!(traffic, Traffic::Read) && open.session.has_warned() {
             // The backend runs the barrier before the operation returns.
             self.durability.doubt_finished_write();
         }
@@ -250,7 +250,7 @@ impl Pool {
         setup: &str,
     ) -> StoreResult<(PooledTransaction<'_>, Vec<Row>)> {
         let mut pooled = self.checkout(Traffic::Write).await?;
-        let rows = pooled.established.begin(setup).await?;
+        let rows = pooled.open.begin(setup).await?;
         Ok((PooledTransaction { pooled, pool: self }, rows))
     }
 
@@ -282,12 +282,12 @@ impl Pool {
         if let (Err(_), Some(metrics)) = (&acquired, metrics) {
             metrics.timeouts.with_label_values(&[preferred.name]).inc();
         }
-        let (partition, permit) = acquired.map_err(|_| unavailable(EXHAUSTED))?;
+        let (partition, permit) = acquired.map_err(|_| unavailable(POOL_EXHAUSTED))?;
         let permit = permit.map_err(|_| unavailable("the store is closed"))?;
         let in_use = metrics
             .map(|metrics| GaugeGuard::new(metrics.in_use.with_label_values(&[partition.name])));
-        self.detector.ensure(true)?;
-        let established = match self.take_idle(partition).await {
+        self.detector.ensure_not_tripped()?;
+        let open = match self.take_idle(partition).await {
             Some(idle) => idle,
             None => {
                 // A new connection may lead to a different server.
@@ -298,7 +298,7 @@ impl Pool {
             }
         };
         Ok(PoolConnection {
-            established,
+            open,
             partition,
             is_reserved: self.is_reserved(partition),
             _in_use: in_use,
@@ -315,15 +315,15 @@ impl Pool {
     }
 
     /// A reserved partition without a connection takes over an unreserved one, never the reverse.
-    async fn take_idle(&self, partition: &Partition) -> Option<Established> {
+    async fn take_idle(&self, partition: &Partition) -> Option<OpenConnection> {
         let pop = |partition: &Partition| {
             let mut idle = partition.idle.lock();
-            idle.retain(|entry| !entry.established.session.is_abandoned());
+            idle.retain(|entry| !entry.open.session.is_abandoned());
             idle.pop()
         };
         let mut last = pop(partition).or_else(|| pop(&self.general))?;
         if last.idle_since.elapsed() >= PING_AFTER {
-            let ping = warnings::catch(last.established.connection.ping());
+            let ping = warnings::catch(last.open.connection.ping());
             if !matches!(timeout(PING_TIMEOUT, ping).await, Ok((Ok(()), _))) {
                 // The other idle connections are probably dead too. Reserved ones are pinged
                 // separately.
@@ -331,12 +331,12 @@ impl Pool {
                 return None;
             }
         }
-        Some(last.established)
+        Some(last.open)
     }
 
     /// Opens a connection. Retries briefly to hide a quick restart, but not once the server is
     /// known to be down.
-    async fn connect(&self) -> StoreResult<Established> {
+    async fn connect(&self) -> StoreResult<OpenConnection> {
         let started = Instant::now();
         let retry_for = match &*self.last_failure.lock() {
             Some((cause, retry_at)) if started < *retry_at => return Err(unavailable(cause)),
@@ -365,10 +365,10 @@ impl Pool {
         result.map_err(StoreError::Unavailable)
     }
 
-    async fn connect_once(&self) -> Result<Established, OpenError> {
+    async fn connect_once(&self) -> Result<OpenConnection, OpenError> {
         let token = getrandom::u64().map_err(|error| unavailable(&error.to_string()))?;
         let mut settings = self.session.clone();
-        settings.settings.push((TOKEN, token.to_string()));
+        settings.settings.push((SESSION_TOKEN, token.to_string()));
         // The pooler was checked when the store was opened.
         let failed_at = *self.pooler_failed_at.lock();
         settings.check_pooler = failed_at.is_some_and(|at| at.elapsed() < POOLER_CHECK_PERIOD);
@@ -381,7 +381,7 @@ impl Pool {
         }
         let enable = sqlx::raw_sql("SET client_min_messages = warning");
         connection.execute(enable).await.map_err(store_error)?;
-        Ok(Established {
+        Ok(OpenConnection {
             connection,
             session,
             token,
@@ -411,7 +411,7 @@ impl Pool {
             partition.permits.close();
             let idle = std::mem::take(&mut *partition.idle.lock());
             for entry in idle {
-                let _ = timeout(PING_TIMEOUT, entry.established.connection.close()).await;
+                let _ = timeout(PING_TIMEOUT, entry.open.connection.close()).await;
             }
         }
     }
@@ -420,7 +420,7 @@ impl Pool {
 /// A connection in use. Dropping it without [`PoolConnection::release`], after an error or a
 /// cancellation, closes it, which rolls back any open transaction.
 struct PoolConnection<'pool> {
-    established: Established,
+    open: OpenConnection,
     partition: &'pool Partition,
     is_reserved: bool,
     _in_use: Option<GaugeGuard>,
@@ -434,9 +434,9 @@ impl PoolConnection<'_> {
         let mut idle = self.partition.idle.lock();
         idle.retain(|entry| now - entry.idle_since < MAX_IDLE);
         // A full server would give a reserved connection's slot to another client.
-        if self.is_reserved || now - self.established.created_at < MAX_LIFETIME {
+        if self.is_reserved || now - self.open.created_at < MAX_LIFETIME {
             idle.push(IdleConnection {
-                established: self.established,
+                open: self.open,
                 idle_since: now,
             });
         }
@@ -463,8 +463,8 @@ impl PooledTransaction<'_> {
     pub(super) async fn commit_after(mut self, last: &str) -> StoreResult<Vec<Row>> {
         let write = self.pool.durability.begin_write();
         let sql = format!("{last}; COMMIT");
-        let rows = write.finish(self.pooled.established.run_text(sql).await)?;
-        let has_warned = self.pooled.established.session.has_warned();
+        let rows = write.finish(self.pooled.open.run_text(sql).await)?;
+        let has_warned = self.pooled.open.session.has_warned();
         self.pooled.release();
         if has_warned {
             // Confirm at once, because the rollback detector records the counters in `rows`.
@@ -475,10 +475,7 @@ impl PooledTransaction<'_> {
     }
 
     pub(super) async fn roll_back(mut self) -> StoreResult<()> {
-        self.pooled
-            .established
-            .run_text("ROLLBACK".to_owned())
-            .await?;
+        self.pooled.open.run_text("ROLLBACK".to_owned()).await?;
         self.pooled.release();
         Ok(())
     }
@@ -488,7 +485,7 @@ impl PooledTransaction<'_> {
         &mut self,
         request: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
     ) -> Result<T, E> {
-        self.pooled.established.run(request).await
+        self.pooled.open.run(request).await
     }
 }
 
@@ -529,7 +526,7 @@ mod tests {
 
         let _rest = pool.general.permits.acquire_many(size - 1).await;
         let error = pool.checkout(Traffic::Read).await.err().unwrap();
-        assert!(error.to_string().contains(EXHAUSTED));
+        assert!(error.to_string().contains(POOL_EXHAUSTED));
         assert_eq!(metrics.timeouts.with_label_values(&["general"]).get(), 1);
         drop(connecting);
         assert_eq!(in_use.get(), 0);

@@ -127,8 +127,11 @@ impl Sessions {
             let since = *session.busy_since.lock();
             session.server == server && since.is_some_and(|since| since + silence <= now)
         };
-        let waiting = self.live().into_iter().filter(|it| is_waiting(it));
-        let pids: Vec<_> = waiting.map(|it| it.pid.to_string()).collect();
+        let waiting = self
+            .live()
+            .into_iter()
+            .filter(|session| is_waiting(session));
+        let pids: Vec<_> = waiting.map(|session| session.pid.to_string()).collect();
         // Not prepared, because a pooler may have moved this connection to another session.
         let sql = format!(
             "SELECT current_setting('transaction_read_only')::bool, ARRAY(
@@ -163,7 +166,7 @@ impl Sessions {
     fn abandon_if(&self, cause: &'static str, condition: impl Fn(&ServerSession) -> bool) {
         let sessions = self.live().into_iter();
         sessions
-            .filter(|it| condition(it))
-            .for_each(|it| it.abandon(cause));
+            .filter(|session| condition(session))
+            .for_each(|session| session.abandon(cause));
     }
 }

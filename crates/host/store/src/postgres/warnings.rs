@@ -20,7 +20,7 @@ tokio::task_local! {
 /// The second is never used. With only one subscriber in a process, `tracing` would disable the
 /// event for good if it first occurred outside a request.
 static SUBSCRIBERS: LazyLock<[Dispatch; 2]> =
-    LazyLock::new(|| [(); 2].map(|()| Dispatch::new(Warnings)));
+    LazyLock::new(|| [(); 2].map(|()| Dispatch::new(WarningSubscriber)));
 
 /// Runs a request, and also returns whether the server sent a warning. Nothing that the
 /// request logs is shown, because the server's text may quote data.
@@ -30,9 +30,9 @@ pub(super) async fn catch<T>(request: impl Future<Output = T>) -> (T, bool) {
     scoped.with_subscriber(SUBSCRIBERS[0].clone()).await
 }
 
-struct Warnings;
+struct WarningSubscriber;
 
-impl Subscriber for Warnings {
+impl Subscriber for WarningSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.target() == "sqlx::postgres::notice" && *metadata.level() == Level::WARN
     }

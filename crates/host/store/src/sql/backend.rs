@@ -194,6 +194,15 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
     async fn close(&self);
 }
 
+/// Whether the next owner of a released shard may continue with the previous owner's store writers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReleaseKind {
+    /// The previous owner may still send requests to the bucket, so the next one creates new store writers.
+    Plain,
+    /// The previous owner sends no further request, so the next one inherits the store writers.
+    Handover,
+}
+
 /// A database's leases, worker registry and notifications. See
 /// the [`Store`](crate::Store) methods of the same names for the contract.
 #[async_trait]
@@ -214,7 +223,7 @@ pub(crate) trait Coordinator {
     /// Returns whether the lease was current.
     async fn renew_lease(&self, lease: &Lease, ttl: Duration) -> StoreResult<bool>;
     /// Returns whether any of the leases was current.
-    async fn release_leases(&self, leases: &[Lease], is_handover: bool) -> StoreResult<bool>;
+    async fn release_leases(&self, leases: &[Lease], kind: ReleaseKind) -> StoreResult<bool>;
     /// Runs a statement on `workers`, and notifies [`Topic::Cluster`] if it changes a row. Returns
     /// whether it did.
     async fn update_registry(&self, sql: &'static str, params: Params<'_>) -> StoreResult<bool>;

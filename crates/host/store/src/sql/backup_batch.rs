@@ -24,15 +24,15 @@ use crate::model::Lease;
 const MAX_VERSIONS: usize = 10_000;
 
 /// The reply gives the request back if it must be repeated alone.
-type Waiting = (Request, oneshot::Sender<Result<Outcome, Request>>);
+type QueuedRequest = (Request, oneshot::Sender<Result<Outcome, Request>>);
 
 /// The changes that wait for the next batch. `None` while no task runs batches.
 #[derive(Default)]
-pub(super) struct BackupBatchQueue(Mutex<Option<Vec<Waiting>>>);
+pub(super) struct BackupBatchQueue(Mutex<Option<Vec<QueuedRequest>>>);
 
 impl BackupBatchQueue {
     /// Returns whether the caller must start the task.
-    fn push(&self, waiting: Waiting) -> bool {
+    fn push(&self, waiting: QueuedRequest) -> bool {
         let mut queue = self.0.lock();
         let is_idle = queue.is_none();
         queue.get_or_insert_default().push(waiting);
@@ -40,7 +40,7 @@ impl BackupBatchQueue {
     }
 
     /// Takes at most one change per space, so that they are independent. `None` ends the task.
-    fn take(&self) -> Option<Vec<Waiting>> {
+    fn take(&self) -> Option<Vec<QueuedRequest>> {
         let mut queue = self.0.lock();
         let mut waiting = queue.take()?;
         waiting.retain(|(_, reply)| !reply.is_closed());

@@ -45,7 +45,11 @@ impl BackupChange {
         match self {
             Self::Flushed(segment) => segment.versions.len(),
             Self::Replaced(SegmentReplacement { new, dropped, .. }) => {
-                dropped.len() + new.iter().map(|it| it.versions.len()).sum::<usize>()
+                dropped.len()
+                    + new
+                        .iter()
+                        .map(|segment| segment.versions.len())
+                        .sum::<usize>()
             }
             _ => 0,
         }

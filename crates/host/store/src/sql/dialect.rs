@@ -51,7 +51,7 @@ const SQLITE_REWRITES: &[(&str, &str)] = &[
 ];
 
 /// The SQLite text of each constant statement that has been used, by the constant's address and length.
-static REWRITTEN: RwLock<BTreeMap<(usize, usize), &str>> = RwLock::new(BTreeMap::new());
+static SQLITE_TEXTS: RwLock<BTreeMap<(usize, usize), &str>> = RwLock::new(BTreeMap::new());
 
 /// Joins the items of each span in `requested` with three index-only range scans: the first second,
 /// the seconds in between, and the last second.
@@ -115,9 +115,9 @@ impl Sql {
         match self {
             Sql::Portable(Cow::Borrowed(text)) => {
                 let key = (text.as_ptr().addr(), text.len());
-                let cached = REWRITTEN.read().get(&key).copied();
+                let cached = SQLITE_TEXTS.read().get(&key).copied();
                 let insert = || {
-                    let mut rewritten = REWRITTEN.write();
+                    let mut rewritten = SQLITE_TEXTS.write();
                     *rewritten.entry(key).or_insert_with(|| rewrite(text).leak())
                 };
                 cached.unwrap_or_else(insert).into_sql_str()

@@ -11,7 +11,7 @@ use super::{SqliteBackend, query};
 use crate::codec::to_milliseconds;
 use crate::error::StoreResult;
 use crate::model::{Holder, Lease, Listener, Shard, Topic, WorkerInfo, WorkerLoad};
-use crate::sql::backend::Coordinator;
+use crate::sql::backend::{Coordinator, ReleaseKind};
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 
@@ -133,7 +133,8 @@ impl Coordinator for SqliteBackend {
         self.renew(&self.writer, lease, ttl).await
     }
 
-    async fn release_leases(&self, leases: &[Lease], is_handover: bool) -> StoreResult<bool> {
+    async fn release_leases(&self, leases: &[Lease], kind: ReleaseKind) -> StoreResult<bool> {
+        let is_handover = kind == ReleaseKind::Handover;
         let mut was_any_current = false;
         for lease in leases {
             let params: Params = &[&lease.shard, &lease.holder, &lease.term, &is_handover];

@@ -85,7 +85,7 @@ fn build(statements: &[&ListStatement<'_>]) -> SqliteQuery {
     let mut parameters = 0;
     let texts = statements
         .iter()
-        .map(|it| text(it, binding, &mut parameters));
+        .map(|statement| text(statement, binding, &mut parameters));
     let query = sqlx::query(AssertSqlSafe(texts.collect::<Vec<_>>().join(";")));
     statements
         .iter()

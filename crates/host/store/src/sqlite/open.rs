@@ -130,14 +130,14 @@ impl SqliteBackend {
             first_options = first_options.auto_vacuum(SqliteAutoVacuum::Incremental);
         }
         let mut first = first_options.connect().await.map_err(store_error)?;
-        check_settings(&mut first, true).await?;
+        check_settings(&mut first, ForeignKeys::Checked).await?;
         first.close().await.map_err(store_error)?;
         let writer_options = options
             .clone()
             .pragma("cache_size", WRITER_CACHE)
             .pragma("secure_delete", "ON");
         let writer_options = writer_options.row_buffer_size(WRITER_ROWS_READ_AHEAD);
-        let writer = pool(1, true).connect_with(writer_options);
+        let writer = pool(1, ForeignKeys::Checked).connect_with(writer_options);
         let writer = writer.await.map_err(store_error)?;
         check_schema(&writer).await?;
         let migrated = schema::tolerant(&MIGRATIONS).run(&writer).await;
@@ -147,9 +147,9 @@ impl SqliteBackend {
             .clone()
             .foreign_keys(false)
             .pragma("secure_delete", "FAST");
-        let unchecked_writer = pool(1, false).connect_lazy_with(bulk_options);
+        let unchecked_writer = pool(1, ForeignKeys::Unchecked).connect_lazy_with(bulk_options);
         let reader_options = options.pragma("query_only", "1");
-        let readers = pool(READERS, true).connect_with(reader_options);
+        let readers = pool(READERS, ForeignKeys::Checked).connect_with(reader_options);
         Ok(SqliteBackend {
             writer,
             unchecked_writer,
@@ -212,8 +212,15 @@ pub fn is_folder_locked(folder: &Path) -> std::io::Result<bool> {
     }
 }
 
+/// Whether a connection must enforce foreign keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ForeignKeys {
+    Checked,
+    Unchecked,
+}
+
 /// Options for a pool whose connections never expire and are checked when they are opened.
-fn pool(connections: u32, foreign_keys: bool) -> SqlitePoolOptions {
+fn pool(connections: u32, foreign_keys: ForeignKeys) -> SqlitePoolOptions {
     SqlitePoolOptions::new()
         .max_connections(connections)
         .idle_timeout(None)
@@ -239,7 +246,7 @@ fn pool(connections: u32, foreign_keys: bool) -> SqlitePoolOptions {
 /// Reads back the settings that durability depends on.
 async fn check_settings(
     connection: &mut SqliteConnection,
-    foreign_keys: bool,
+    foreign_keys: ForeignKeys,
 ) -> Result<(), OpenError> {
     let synchronous: i64 = read_setting(connection, "PRAGMA synchronous").await?;
     if synchronous < SYNCHRONOUS_FULL {
@@ -258,10 +265,11 @@ async fn check_settings(
         });
     }
     let found: bool = read_setting(connection, "PRAGMA foreign_keys").await?;
-    if found != foreign_keys {
+    let expected = foreign_keys == ForeignKeys::Checked;
+    if found != expected {
         return Err(OpenError::Setting {
             setting: "foreign_keys",
-            expected: if foreign_keys { "1" } else { "0" },
+            expected: if expected { "1" } else { "0" },
             found: i64::from(found).to_string(),
         });
     }
@@ -308,7 +316,10 @@ mod tests {
 
     async fn rejected_setting(options: SqliteConnectOptions) -> &'static str {
         let mut connection = options.connect().await.unwrap();
-        match check_settings(&mut connection, true).await.unwrap_err() {
+        match check_settings(&mut connection, ForeignKeys::Checked)
+            .await
+            .unwrap_err()
+        {
             OpenError::Setting { setting, .. } => setting,
             other => panic!("expected a setting, got {other}"),
         }
@@ -324,7 +335,9 @@ mod tests {
             .synchronous(SqliteSynchronous::Full)
             .foreign_keys(true);
         let mut connection = good.connect().await.unwrap();
-        check_settings(&mut connection, true).await.unwrap();
+        check_settings(&mut connection, ForeignKeys::Checked)
+            .await
+            .unwrap();
         drop(connection);
 
         let normal = good.clone().synchronous(SqliteSynchronous::Normal);

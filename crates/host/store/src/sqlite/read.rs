@@ -187,7 +187,9 @@ pub(super) async fn versions(
     }
     let mut versions = Vec::with_capacity(layout.len() / LAYOUT_FIELDS);
     for &[position, body_bytes, ref lengths @ ..] in layout.as_chunks::<LAYOUT_FIELDS>().0 {
-        let id = usize::try_from(position).ok().and_then(|it| ids.get(it));
+        let id = usize::try_from(position)
+            .ok()
+            .and_then(|index| ids.get(index));
         let id = *id.ok_or_else(malformed_list)?;
         let [name, key, envelope, note, body] = std::array::from_fn(|index| {
             columns[index].split_off(..usize::try_from(lengths[index]).ok()?)
@@ -210,7 +212,7 @@ pub(super) async fn versions(
         ));
     }
     versions.sort_by_key(|(position, _)| *position);
-    Ok(versions.into_iter().map(|(_, it)| it).collect())
+    Ok(versions.into_iter().map(|(_, version)| version).collect())
 }
 
 /// The unflushed versions that fit into `max_bytes`, and always the first, each with its number.

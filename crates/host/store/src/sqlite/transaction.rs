@@ -109,7 +109,8 @@ impl<'a> SqliteTransaction<'a> {
             let mut rows = query::fetch(&mut *inner, BEGIN_COMMIT.into(), params).await?;
             let count = rows.pop_if(|row| matches!(row, Row::Sqlite(row) if row.len() == 1));
             writes = Some(count.ok_or(StoreError::Fenced)?.get(0)?);
-            (fenced_spaces, leases) = (Some(rows), &[]);
+            fenced_spaces = Some(rows);
+            leases = &[];
         }
         for lease in leases {
             let sql = "SELECT term FROM leases WHERE shard = $1 AND holder = $2 AND term = $3";

@@ -68,12 +68,12 @@ impl Fixture {
         commit(&self.store, &lease, space, insert_batch(versions().into())).await;
         let assignment = match (&self.database, assignment) {
             (_, assignment) if assignment.contains('=') => assignment.to_owned(),
-            (Database::Sqlite(_), it) => format!(
-                "{it} = unhex(hex(substr({it}, 1, 1))
-                    || iif(substr({it}, 2, 1) = x'41', '42', '41') || hex(substr({it}, 3)))"
+            (Database::Sqlite(_), column) => format!(
+                "{column} = unhex(hex(substr({column}, 1, 1))
+                    || iif(substr({column}, 2, 1) = x'41', '42', '41') || hex(substr({column}, 3)))"
             ),
-            (Database::Postgres(_), it) => {
-                format!("{it} = set_byte({it}, 1, get_byte({it}, 1) # 16)")
+            (Database::Postgres(_), column) => {
+                format!("{column} = set_byte({column}, 1, get_byte({column}, 1) # 16)")
             }
         };
         let column = match table {

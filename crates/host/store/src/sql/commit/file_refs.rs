@@ -42,11 +42,13 @@ impl FileLookup {
         let space = locked.space;
         let added = stored.new_file_references(space, batch);
         let added = added.flat_map(|references| &references.files);
-        (self.changes).extend(added.map(|file| (space, None, Some(*file))));
+        self.changes
+            .extend(added.map(|file| (space, None, Some(*file))));
         if locked.file_refs > 0 {
             let dropped = batch.drop_bodies.iter();
             let dropped = dropped.filter_map(|id| stored.versions.get(&(space, *id)));
-            (self.changes).extend(dropped.map(|version| (space, Some(version.no), None)));
+            self.changes
+                .extend(dropped.map(|version| (space, Some(version.no), None)));
         }
     }
 

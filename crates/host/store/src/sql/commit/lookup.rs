@@ -92,14 +92,20 @@ impl<'a> Lookup<'a> {
         let inserted: HashSet<ContentId> = inserts().map(|row| row.id).collect();
         let heads = batch.records.iter();
         let heads = heads.flat_map(|record| [Some(record.current), record.first]);
-        let versions = (heads.flatten().filter(|id| !inserted.contains(id)))
+        let versions = heads
+            .flatten()
+            .filter(|id| !inserted.contains(id))
             .chain(batch.body_changes().map(|(id, _)| *id))
             .chain(batch.released.iter().map(|refs| refs.version));
         let mut versions = distinct(versions);
         let mut collections = distinct(inserts().map(|row| row.collection.as_str()));
         let mut accounts = distinct(inserts().map(|row| row.root));
         let mut notes = distinct(inserts().filter_map(|row| row.proof.as_deref())).map(sha256);
-        let count = (versions.len().max(collections.len())).max(accounts.len().max(notes.len()));
+        let count = versions
+            .len()
+            .max(collections.len())
+            .max(accounts.len())
+            .max(notes.len());
         self.rows.extend((0..count).map(|_| Keys {
             space,
             collection: collections.next(),
@@ -130,7 +136,7 @@ impl<'a> Lookup<'a> {
 }
 
 fn distinct<T: Ord>(keys: impl Iterator<Item = T>) -> impl ExactSizeIterator<Item = T> {
-    keys.into_iter().collect::<BTreeSet<_>>().into_iter()
+    keys.collect::<BTreeSet<_>>().into_iter()
 }
 
 impl StoredState {

@@ -49,7 +49,7 @@ pub(super) async fn commit(
     // A batch that frees bodies by deleting their records may use the disk's reserve.
     let only_deletes = |batch: &Batch| {
         let is_paired = batch.inserts.len() <= batch.drop_bodies.len();
-        is_paired && !batch.inserts.is_empty() && batch.inserts.iter().all(|it| it.deleted)
+        is_paired && !batch.inserts.is_empty() && batch.inserts.iter().all(|row| row.deleted)
     };
     let growing = batches.iter().filter(|entry| !only_deletes(&entry.batch));
     match growing.map(|entry| entry.batch.bytes()).sum() {
@@ -142,7 +142,8 @@ fn waves(batches: &[SpaceBatch]) -> Vec<Range<usize>> {
         let batch_bytes = batch.bytes();
         if !spaces.is_empty() && (spaces.contains(space) || bytes + batch_bytes > STATEMENT_BYTES) {
             waves.push(start..index);
-            (start, bytes) = (index, 0);
+            start = index;
+            bytes = 0;
             spaces.clear();
         }
         bytes += batch_bytes;
@@ -165,7 +166,8 @@ async fn write_wave(
         check(fence, locked.get(&entry.space), entry)
     });
     let valid = batches.iter().zip(&results);
-    let valid: Vec<_> = (valid.filter(|(_, result)| result.is_ok()))
+    let valid: Vec<_> = valid
+        .filter(|(_, result)| result.is_ok())
         .filter_map(|(entry, _)| Some((locked.get(&entry.space)?, &*entry.batch)))
         .collect();
 
@@ -216,8 +218,9 @@ fn check(fence: Fence<'_>, space: Option<&LockedSpace>, batch: &SpaceBatch) -> B
 /// Maps every statement of a commit, for the tests of query plans.
 #[cfg(test)]
 pub(crate) fn map_statements<T>(map: fn(&super::list::ListStatement<'_>) -> T) -> Vec<T> {
-    let (lookup, file_lookup, writes): (lookup::Lookup, file_refs::FileLookup, plan::Writes) =
-        Default::default();
+    let lookup = lookup::Lookup::default();
+    let file_lookup = file_refs::FileLookup::default();
+    let writes = plan::Writes::default();
     let mut statements = writes.statements();
     statements.extend(writes.follow_up_statements());
     statements.extend([lookup.statement(), file_lookup.statement()]);

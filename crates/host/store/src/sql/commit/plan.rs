@@ -109,13 +109,13 @@ pub(super) fn add<'a>(
 ) -> Result<(), BatchError> {
     let number = space.space;
     let mut changes = CounterChanges::default();
-    let inserted: Inserted = (writes.last_version + 1..)
+    let inserted: InsertedVersions = (writes.last_version + 1..)
         .zip(&batch.inserts)
         .map(|(no, row)| (row.id, (no, row)))
         .collect();
-    let fills = fills(number, batch, encoded, stored, &mut changes)?;
-    let drops = drops(number, batch, stored, &mut changes)?;
-    let heads = heads(number, batch, stored, &inserted)?;
+    let fills = stubs_to_fill(number, batch, encoded, stored, &mut changes)?;
+    let drops = bodies_to_drop(number, batch, stored, &mut changes)?;
+    let heads = new_heads(number, batch, stored, &inserted)?;
     if batch.is_empty() {
         return Ok(());
     }
@@ -125,20 +125,24 @@ pub(super) fn add<'a>(
         changes.bytes_added += row.stored_bytes();
         changes.versions += 1;
     }
-    withhold(writes, number, batch, stored, &inserted);
-    files(writes, space, batch, stored, &inserted, &drops);
-    waiting(writes, number, batch);
+    add_withheld_changes(writes, number, batch, stored, &inserted);
+    add_file_changes(writes, space, batch, stored, &inserted, &drops);
+    add_waiting_changes(writes, number, batch);
     if space.is_carry_space {
-        passes(writes, space, batch, stored);
+        add_changed_passes(writes, space, batch, stored);
     }
     for (no, body) in fills {
         writes.fills.push((number, no));
         writes.bodies.push((number, no, Some(body)));
     }
-    (writes.bodies).extend(drops.iter().map(|(_, no)| (number, *no, None)));
+    writes
+        .bodies
+        .extend(drops.iter().map(|(_, no)| (number, *no, None)));
     writes.drops.extend(drops);
     writes.heads.extend(heads);
-    (writes.read_keys).extend(batch.listed_read_keys.iter().map(|key| (number, *key)));
+    writes
+        .read_keys
+        .extend(batch.listed_read_keys.iter().map(|key| (number, *key)));
     writes.spaces.push(SpaceWrite {
         space: space.clone(),
         changes,
@@ -152,10 +156,10 @@ pub(super) fn add<'a>(
 }
 
 /// The versions to insert, with their allocated numbers.
-type Inserted<'a> = HashMap<ContentId, (i64, &'a VersionRow)>;
+type InsertedVersions<'a> = HashMap<ContentId, (i64, &'a VersionRow)>;
 
 /// The numbers of the stubs to fill, with their bodies.
-fn fills<'a>(
+fn stubs_to_fill<'a>(
     space: i64,
     batch: &'a Batch,
     encoded: &'a EncodedBatch,
@@ -175,7 +179,7 @@ fn fills<'a>(
     Ok(fills)
 }
 
-fn drops(
+fn bodies_to_drop(
     space: i64,
     batch: &Batch,
     stored: &StoredState,
@@ -196,11 +200,11 @@ fn drops(
 
 /// The new record heads. Each must refer to versions of its record that are stored or in this
 /// batch. If a record is listed twice, the later entry wins.
-fn heads<'a>(
+fn new_heads<'a>(
     space: i64,
     batch: &'a Batch,
     stored: &StoredState,
-    inserted: &Inserted<'_>,
+    inserted: &InsertedVersions<'_>,
 ) -> Result<Vec<HeadWrite<'a>>, BatchError> {
     let number = |record: &RecordRow, id: ContentId| {
         let (no, key) = match inserted.get(&id) {
@@ -234,21 +238,26 @@ fn heads<'a>(
 }
 
 /// The number of a version whose files a batch references or withholds.
-fn number(space: i64, id: ContentId, stored: &StoredState, inserted: &Inserted<'_>) -> Option<i64> {
+fn version_number(
+    space: i64,
+    id: ContentId,
+    stored: &StoredState,
+    inserted: &InsertedVersions<'_>,
+) -> Option<i64> {
     let existing = || Some(stored.versions.get(&(space, id))?.no);
     inserted.get(&id).map(|(no, _)| *no).or_else(existing)
 }
 
 /// Adds the versions whose files are withheld, and those that are released or lose their bodies.
-fn withhold(
+fn add_withheld_changes(
     writes: &mut Writes<'_>,
     space: i64,
     batch: &Batch,
     stored: &StoredState,
-    inserted: &Inserted<'_>,
+    inserted: &InsertedVersions<'_>,
 ) {
     let withheld = batch.withheld.iter();
-    let withheld = withheld.filter_map(|id| number(space, *id, stored, inserted));
+    let withheld = withheld.filter_map(|id| version_number(space, *id, stored, inserted));
     writes.withheld.extend(withheld.map(|no| (space, no)));
     let released = batch.released.iter().map(|refs| &refs.version);
     let released = released.chain(&batch.drop_bodies);
@@ -257,12 +266,12 @@ fn withhold(
 }
 
 /// Adds the batch's file changes, if it has any.
-fn files(
+fn add_file_changes(
     writes: &mut Writes<'_>,
     space: &mut LockedSpace,
     batch: &Batch,
     stored: &StoredState,
-    inserted: &Inserted<'_>,
+    inserted: &InsertedVersions<'_>,
     drops: &[(i64, i64)],
 ) {
     let Some(touched) = stored.files.get(&space.space) else {
@@ -272,7 +281,7 @@ fn files(
     let refs = stored
         .new_file_references(space.space, batch)
         .flat_map(|refs| {
-            let no = number(space.space, refs.version, stored, inserted);
+            let no = version_number(space.space, refs.version, stored, inserted);
             refs.files.iter().filter_map(move |file| Some((no?, *file)))
         });
     writes.files.add(space.space, &changed, refs, drops);
@@ -280,16 +289,20 @@ fn files(
 }
 
 /// Adds the changes to the waiting versions. A deletion overrides a put.
-fn waiting<'a>(writes: &mut Writes<'a>, space: i64, batch: &'a Batch) {
+fn add_waiting_changes<'a>(writes: &mut Writes<'a>, space: i64, batch: &'a Batch) {
     let deleted: HashSet<_> = batch.waiting.delete.iter().collect();
     let put = batch.waiting.put.iter();
     let put = put.filter(|(row, _)| !deleted.contains(&row.id));
-    (writes.put_waiting).extend(put.map(|(row, version)| (space, row, version.as_deref())));
-    (writes.deleted_waiting).extend(deleted.iter().map(|id| (space, **id)));
+    writes
+        .put_waiting
+        .extend(put.map(|(row, version)| (space, row, version.as_deref())));
+    writes
+        .deleted_waiting
+        .extend(deleted.iter().map(|id| (space, **id)));
 }
 
 /// Adds the records of a carry space that may be changed passes.
-fn passes<'a>(
+fn add_changed_passes<'a>(
     writes: &mut Writes<'a>,
     space: &LockedSpace,
     batch: &'a Batch,
@@ -302,7 +315,9 @@ fn passes<'a>(
     let filled = filled.filter_map(|(id, _)| Some(&stored.versions.get(&(space.space, *id))?.key));
     let keys = batch.records.iter().map(|record| &record.key);
     let keys: BTreeSet<_> = keys.chain(filled).collect();
-    (writes.changed_passes).extend(keys.into_iter().map(|key| (space.space, key.as_str())));
+    writes
+        .changed_passes
+        .extend(keys.into_iter().map(|key| (space.space, key.as_str())));
 }
 
 /// Adds the versions to insert, and allocates numbers for new collections, accounts and notes.
@@ -320,7 +335,7 @@ fn insert_versions<'a>(
         let existing = stored.collections.get(&(space.space, name.to_owned()));
         let (number, mut sums) = match existing {
             Some(existing) => *existing,
-            None => (next(&mut space.last_collection), Sums::default()),
+            None => (allocate_number(&mut space.last_collection), Sums::default()),
         };
         items.values().for_each(|change| sums.merge(change));
         collections.insert(name, number);
@@ -328,7 +343,9 @@ fn insert_versions<'a>(
         let write = CollectionWrite { number, name, sums };
         if existing.is_some() {
             writes.changed_collections.push(write);
-            (writes.runs).add_items(number, stored.last_runs.get(&number), items);
+            writes
+                .runs
+                .add_items(number, stored.last_runs.get(&number), items);
         } else {
             writes.new_collections.push(write);
             writes.runs.add_collection(number, &items);
@@ -341,7 +358,7 @@ fn insert_versions<'a>(
             match stored.accounts.get(&(space.space, row.root)) {
                 Some(number) => *number,
                 None => {
-                    let number = next(&mut space.last_account);
+                    let number = allocate_number(&mut space.last_account);
                     writes.accounts.push((space.space, number, row.root));
                     number
                 }
@@ -359,7 +376,7 @@ fn insert_versions<'a>(
                         *number
                     }
                     None => {
-                        let number = next(&mut space.last_note);
+                        let number = allocate_number(&mut space.last_note);
                         writes.notes.push((space.space, number, hash, packed));
                         number
                     }
@@ -387,7 +404,7 @@ fn insert_versions<'a>(
 
 /// Allocates the next number. It saturates at 2^31 − 1, and the schema rejects the resulting
 /// duplicate.
-fn next(last: &mut i32) -> i32 {
+fn allocate_number(last: &mut i32) -> i32 {
     *last = last.saturating_add(1);
     *last
 }

@@ -124,7 +124,8 @@ impl RunWrites {
         let mut runs = BTreeMap::new();
         let earlier = items.keys();
         let earlier = earlier.take_while(|item| last.is_none_or(|last| **item < last.first));
-        (self.to_locate).extend(earlier.map(|item| (collection, *item)));
+        self.to_locate
+            .extend(earlier.map(|item| (collection, *item)));
         if let Some(last) = last.filter(|last| items.range(last.first..).next().is_some()) {
             runs.insert(last.first, (last.sums, None));
             if last.sums.at(Depth::Full).count() + items.len() as u64 > MAX_RUN_ITEMS as u64 {

@@ -232,8 +232,12 @@ impl Writes<'_> {
             .with("last_collection", |row| row.space.last_collection)
             .with("last_account", |row| row.space.last_account)
             .with("last_note", |row| row.space.last_note)
-            .with("waiting_bytes", |row| row.unbilled.map(|it| it.waiting))
-            .with("outsider_bytes", |row| row.unbilled.map(|it| it.outsiders))
+            .with("waiting_bytes", |row| {
+                row.unbilled.map(|bytes| bytes.waiting)
+            })
+            .with("outsider_bytes", |row| {
+                row.unbilled.map(|bytes| bytes.outsiders)
+            })
             .with("needs_flush", |row| row.needs_flush)
             .with("in_bucket", |row| row.in_bucket)
             .with("drops", |row| row.drops)

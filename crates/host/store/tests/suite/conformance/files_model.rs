@@ -129,7 +129,7 @@ impl FilesModel {
             if self
                 .uploads
                 .get(file)
-                .is_some_and(|it| it.upload.parts.is_empty())
+                .is_some_and(|file| file.upload.parts.is_empty())
             {
                 self.lost.remove(file);
             }

@@ -234,7 +234,12 @@ pub(crate) async fn pending_deletions(store: &Store) -> Vec<(SubscriptionId, u64
     let pending = store.pending_backups(None, 99, true).await.unwrap();
     let deletions = pending.into_iter().filter(|pending| pending.is_deletion);
     deletions
-        .map(|it| (SubscriptionId::parse(&it.key.id).unwrap(), it.revision))
+        .map(|backup| {
+            (
+                SubscriptionId::parse(&backup.key.id).unwrap(),
+                backup.revision,
+            )
+        })
         .collect()
 }
 
@@ -365,7 +370,10 @@ impl Model {
             let page = store.pending_backups(after.as_ref(), 3, false).await;
             let page = page.unwrap();
             after = page.last().map(|pending| pending.key.clone());
-            found.extend(page.into_iter().map(|it| (it.key.id, it.revision)));
+            found.extend(
+                page.into_iter()
+                    .map(|backup| (backup.key.id, backup.revision)),
+            );
             if after.is_none() {
                 break;
             }

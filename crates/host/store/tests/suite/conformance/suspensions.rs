@@ -110,7 +110,7 @@ pub(crate) async fn suspensions_are_paginated_in_order(store: &Store) {
         if page.is_empty() {
             break;
         }
-        found.extend(page.into_iter().map(|it| match it.content {
+        found.extend(page.into_iter().map(|decision| match decision.content {
             store::DecisionContent::Suspension(target, _) => target,
             other => panic!("{other:?} is not a suspension"),
         }));

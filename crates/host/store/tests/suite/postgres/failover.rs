@@ -290,8 +290,10 @@ async fn no_statement_runs_in_place_of_another_when_a_pooler_changes_its_mode() 
         let (properties, sizes) = tokio::join!(properties, sizes);
         let properties = properties
             .into_iter()
-            .map(|it| it.map(|it| assert_eq!(it.unwrap(), "value")));
-        let sizes = sizes.into_iter().map(|it| it.map(|it| assert_eq!(it, 0)));
+            .map(|result| result.map(|value| assert_eq!(value.unwrap(), "value")));
+        let sizes = sizes
+            .into_iter()
+            .map(|result| result.map(|size| assert_eq!(size, 0)));
         let errors: Vec<_> = properties.chain(sizes).filter_map(Result::err).collect();
         for error in &errors {
             assert!(error.to_string().contains("use session mode"), "{error}");

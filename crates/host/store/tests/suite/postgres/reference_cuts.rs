@@ -403,7 +403,10 @@ async fn an_erasure_is_atomic_when_cut() {
                 expected.sort_unstable();
                 assert_eq!(deleting, expected);
                 let pending = store.pending_backups(None, 9, true).await.unwrap();
-                let kinds: Vec<_> = pending.iter().map(|it| it.key.kind.name()).collect();
+                let kinds: Vec<_> = pending
+                    .iter()
+                    .map(|backup| backup.key.kind.name())
+                    .collect();
                 assert_eq!(kinds, ["decision", "subscription"]);
             },
         )

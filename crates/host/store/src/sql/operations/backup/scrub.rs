@@ -149,7 +149,10 @@ impl Store {
             for row in &rows {
                 match row.get(2)? {
                     Some(version) => counters.unflushed.push(version),
-                    None => (counters.bytes, counters.versions) = (row.get(0)?, row.get(1)?),
+                    None => {
+                        counters.bytes = row.get(0)?;
+                        counters.versions = row.get(1)?;
+                    }
                 }
             }
             Ok((!rows.is_empty()).then_some(counters))
@@ -241,7 +244,8 @@ impl Store {
     ) -> StoreFuture<'a, Option<SegmentRow>> {
         let op = Operation::new("next_segment", "maintenance").with_kind(Read);
         self.run(op, async move {
-            (self.read_optional(NEXT_SEGMENT, &[space, &writer, &counter])).await
+            self.read_optional(NEXT_SEGMENT, &[space, &writer, &counter])
+                .await
         })
     }
 

@@ -219,14 +219,11 @@ impl Store {
                 status.pending_shards =
                     u64::from(self.shards()).saturating_sub(listed.len() as u64);
                 status.unknown_spaces = listed.iter().map(|(_, count)| count).sum();
-                match self
-                    .record_scrub()
-                    .await?
-                    .filter(|it| it.started_at > requested_at)
-                {
+                let last_scrub = self.record_scrub().await?;
+                match last_scrub.filter(|scrub| scrub.started_at > requested_at) {
                     Some(scrub) => {
-                        (status.repaired_records, status.damaged_records) =
-                            (scrub.repaired, scrub.damaged)
+                        status.repaired_records = scrub.repaired;
+                        status.damaged_records = scrub.damaged;
                     }
                     None => status.are_records_pending = true,
                 }

@@ -20,8 +20,8 @@ use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
 /// `$1` is the owner and `$2` the limit. With `is_for_one_space`, `$3` is the space.
-fn pending_changes_sql(is_for_one_space: bool) -> Sql {
-    let filter = if is_for_one_space {
+fn pending_changes_sql(space: Option<ContentId>) -> Sql {
+    let filter = if space.is_some() {
         "AND o.space = $3"
     } else {
         ""
@@ -154,7 +154,7 @@ impl Store {
     ) -> StoreFuture<'_, Vec<SpaceChange>> {
         let op = Operation::new("pending_changes", "control");
         self.run(op, async move {
-            let sql = pending_changes_sql(space.is_some());
+            let sql = pending_changes_sql(space);
             self.read_all(sql, &[&owner, &limit, &space]).await
         })
     }

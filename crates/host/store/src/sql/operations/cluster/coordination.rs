@@ -14,7 +14,7 @@ use crate::model::{
     ProcessReport, Rank, Shard, Topic, WorkerInfo, WorkerLoad, WorkerStatus,
 };
 use crate::sql::Store;
-use crate::sql::backend::{Access, TransactionKind};
+use crate::sql::backend::{Access, ReleaseKind, TransactionKind};
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row::Row;
@@ -80,7 +80,9 @@ impl Store {
     pub fn release_leases<'a>(&'a self, leases: &'a [Lease]) -> StoreFuture<'a, ()> {
         let op = Operation::new("release_leases", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
-            self.backend.release_leases(leases, false).await?;
+            self.backend
+                .release_leases(leases, ReleaseKind::Plain)
+                .await?;
             Ok(())
         })
     }
@@ -90,7 +92,9 @@ impl Store {
     pub fn hand_over_leases<'a>(&'a self, leases: &'a [Lease]) -> StoreFuture<'a, ()> {
         let op = Operation::new("release_leases", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
-            self.backend.release_leases(leases, true).await?;
+            self.backend
+                .release_leases(leases, ReleaseKind::Handover)
+                .await?;
             Ok(())
         })
     }
@@ -141,7 +145,10 @@ impl Store {
     pub fn release_lease<'a>(&'a self, lease: &'a Lease) -> StoreFuture<'a, ()> {
         let op = Operation::new("release_lease", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
-            let is_current = self.backend.release_leases(&[*lease], false).await?;
+            let is_current = self
+                .backend
+                .release_leases(&[*lease], ReleaseKind::Plain)
+                .await?;
             is_current.then_some(()).ok_or(StoreError::Fenced)
         })
     }

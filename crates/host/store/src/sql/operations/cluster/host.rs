@@ -293,7 +293,8 @@ impl Store {
             };
             let stalled_by = now.saturating_sub(STALL_SECONDS);
             let row = self.read_totals(COUNT_STALLED, &[&stalled_by]).await?;
-            (totals.stalled_spaces, totals.spaces_behind_refusal) = (row.get(0)?, row.get(1)?);
+            totals.stalled_spaces = row.get(0)?;
+            totals.spaces_behind_refusal = row.get(1)?;
             let mut next = Some(0_i64);
             while let Some(after) = next {
                 let row = self

@@ -9,7 +9,8 @@ use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
-use super::{hosting_state, passes};
+use super::hosting_state::{self, InitialContents};
+use super::passes::{self, QuotaWait};
 use crate::error::{StoreError, StoreResult};
 use crate::model::{ChangeKind, NewSpace};
 use crate::sql::dialect::Sql;
@@ -87,7 +88,7 @@ pub(super) async fn attach(
     tx: &mut Transaction<'_>,
     subscription: &Subscription,
     space: Option<&NewSpace>,
-    needs_restore: bool,
+    contents: InitialContents,
     locked: &HashSet<ContentId>,
 ) -> StoreResult<()> {
     let Some(referrer) = subscription.referrer_id() else {
@@ -114,7 +115,7 @@ pub(super) async fn attach(
                 &[&referrer, &account, &read_key, &constitution],
             )
             .await?;
-            passes::upsert(tx, &referrer, SELF_FUNDED_PASS, space, (false, false)).await?;
+            passes::upsert(tx, &referrer, SELF_FUNDED_PASS, space, QuotaWait::None).await?;
             space.space
         }
         _ => {
@@ -123,8 +124,8 @@ pub(super) async fn attach(
             return is_attached.then_some(()).ok_or(StoreError::NotHosted);
         }
     };
-    if needs_restore && !locked.contains(&id) {
-        hosting_state::create_rows(tx, &[id], true).await?;
+    if contents == InitialContents::FromBucket && !locked.contains(&id) {
+        hosting_state::create_rows(tx, &[id], contents).await?;
     }
     hosting_state::recompute(tx, &[id], locked).await?;
     if subscription.carry.is_some() {

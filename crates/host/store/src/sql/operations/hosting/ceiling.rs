@@ -25,7 +25,7 @@ const RESERVATION_SECONDS: u64 = 120;
 /// A file that no device supplies holds its room for this long.
 const PENDING_SECONDS: u64 = 24 * 3_600;
 
-/// The fields of [`Kept`] for the payer `$1` with the carry space `$2`, as seen from the space `$3`.
+/// The fields of [`PayerStorage`] for the payer `$1` with the carry space `$2`, as seen from the space `$3`.
 /// Reservations count until `$4`, and files to fetch if they were wanted after `$5` and fit `$7`
 /// on their own. `$6` is the end of the paid plan. Segments contain
 /// superseded bodies until compaction.
@@ -35,7 +35,7 @@ const PENDING_SECONDS: u64 = 24 * 3_600;
 ///
 /// Versions can claim any number and size of files, so the sum over files is bounded in both. `OFFSET`
 /// keeps the planner from repeating the subqueries for each use of their results.
-const KEPT: &str = "SELECT count(*),
+const PAYER_STORAGE: &str = "SELECT count(*),
         CAST(coalesce(sum(size + reserved), 0) AS bigint),
         CAST(coalesce(sum(CASE WHEN is_current THEN current_size + reserved END), 0) AS bigint),
         CAST(coalesce(sum(CASE WHEN is_current THEN pending END), 0) AS bigint),
@@ -85,7 +85,7 @@ const KEPT: &str = "SELECT count(*),
     ) AS sizes) AS kept";
 
 /// Creates the payer's row if necessary, and locks it.
-const LOCK: &str = "INSERT INTO payer_usage (id) VALUES ($1)
+const LOCK_USAGE: &str = "INSERT INTO payer_usage (id) VALUES ($1)
     ON CONFLICT (id) DO UPDATE SET hour = payer_usage.hour RETURNING overdrawn_bytes";
 
 /// If this reservation exceeds the ceiling (`$5`), keeps charging the space to its previous payer.
@@ -93,7 +93,7 @@ const RESERVE: &str = "UPDATE spaces SET reserved_bytes = $3, reserved_until = $
         last_payer = CASE WHEN $5 THEN coalesce(last_payer, $2) ELSE $2 END
     WHERE id = $1";
 
-const RECORD: &str = "UPDATE payer_usage
+const RECORD_USAGE: &str = "UPDATE payer_usage
     SET kept_bytes = $2, overdrawn_bytes = $3, paid_bytes = $4, paid_plan_ended_at = $5 WHERE id = $1";
 
 /// The files among `$2` that are stored, or that have held their room since after `$3`.
@@ -133,15 +133,18 @@ impl Store {
                 &limit,
             ];
             if bytes == 0 {
-                return Ok(self.read_one::<Kept>(KEPT, params).await?.room(&request));
+                return Ok(self
+                    .read_one::<PayerStorage>(PAYER_STORAGE, params)
+                    .await?
+                    .room(&request));
             }
             let mut tx = self.begin(TransactionKind::Plain).await?;
-            let overdrawn: u64 = tx.fetch_one(LOCK, &[&payer.id]).await?;
-            let kept: Kept = tx.fetch_one(KEPT, params).await?;
-            let mut room = kept.room(&request);
+            let overdrawn: u64 = tx.fetch_one(LOCK_USAGE, &[&payer.id]).await?;
+            let storage: PayerStorage = tx.fetch_one(PAYER_STORAGE, params).await?;
+            let mut room = storage.room(&request);
             let mut new_overdrawn = 0;
             if bytes > room.bytes && request.may_overdraw {
-                room.bytes = (kept.total.max(request.limit) / 32).saturating_sub(overdrawn);
+                room.bytes = (storage.total.max(request.limit) / 32).saturating_sub(overdrawn);
                 room.at_full_speed = room.bytes;
                 new_overdrawn = overdrawn + bytes;
             }
@@ -152,19 +155,19 @@ impl Store {
             let params: Params = &[
                 &space,
                 &payer.id,
-                &(kept.own + bytes),
+                &(storage.own + bytes),
                 &(now + RESERVATION_SECONDS),
                 &(new_overdrawn > 0),
             ];
             tx.execute(RESERVE, params).await?;
             let params: Params = &[
                 &payer.id,
-                &(kept.total + bytes),
+                &(storage.total + bytes),
                 &new_overdrawn,
-                &kept.paid_bytes(paid_plan_ended_at),
+                &storage.paid_bytes(paid_plan_ended_at),
                 &paid_plan_ended_at.unwrap_or(0),
             ];
-            tx.execute_and_commit(RECORD, params).await?;
+            tx.execute_and_commit(RECORD_USAGE, params).await?;
             Ok(room)
         })
     }
@@ -189,12 +192,12 @@ impl Store {
                 &paid_plan_ended_at,
                 &i64::MAX,
             ];
-            let kept: Kept = self.read_one(KEPT, params).await?;
+            let storage: PayerStorage = self.read_one(PAYER_STORAGE, params).await?;
             Ok(StorageReport {
-                limit: ceiling.saturating_add(kept.paid_bytes(paid_plan_ended_at)),
-                used: kept.current,
-                retained: kept.total.saturating_sub(kept.current),
-                waiting_files: kept.pending,
+                limit: ceiling.saturating_add(storage.paid_bytes(paid_plan_ended_at)),
+                used: storage.current,
+                retained: storage.total.saturating_sub(storage.current),
+                waiting_files: storage.pending,
                 is_full: false,
             })
         })
@@ -237,8 +240,8 @@ impl Store {
     }
 }
 
-/// The row of [`KEPT`], in bytes.
-struct Kept {
+/// The row of [`PAYER_STORAGE`], in bytes.
+struct PayerStorage {
     /// The number of the payer's spaces.
     spaces: u64,
     /// Everything that is stored or reserved.
@@ -253,7 +256,7 @@ struct Kept {
     paid: Option<u64>,
 }
 
-impl Kept {
+impl PayerStorage {
     /// Under a ceiling nothing grows without a reservation, so the first one finds the size that was paid for.
     fn paid_bytes(&self, paid_plan_ended_at: Option<u64>) -> u64 {
         paid_plan_ended_at.map_or(0, |_| self.paid.unwrap_or(self.total))
@@ -261,11 +264,14 @@ impl Kept {
 
     fn room(&self, request: &StorageRequest<'_>) -> StorageRoom {
         let paid = self.paid_bytes(request.paid_plan_ended_at);
-        let limit =
-            (request.limit.saturating_add(paid)).saturating_sub(self.spaces * request.slack);
+        let limit = request
+            .limit
+            .saturating_add(paid)
+            .saturating_sub(self.spaces * request.slack);
         let guaranteed = limit.min(request.ignores_pending_files_below.saturating_add(paid));
-        let bytes =
-            (guaranteed.max(limit.saturating_sub(self.pending))).saturating_sub(self.current);
+        let bytes = guaranteed
+            .max(limit.saturating_sub(self.pending))
+            .saturating_sub(self.current);
         let at_full_speed = bytes.min(limit.saturating_sub(self.total));
         StorageRoom {
             bytes: if request.may_slow {
@@ -279,10 +285,10 @@ impl Kept {
     }
 }
 
-impl FromRow for Kept {
-    fn from_row(row: Row) -> StoreResult<Kept> {
+impl FromRow for PayerStorage {
+    fn from_row(row: Row) -> StoreResult<PayerStorage> {
         let get = |column| StoreResult::Ok(row.get::<i64>(column)?.max(0).cast_unsigned());
-        Ok(Kept {
+        Ok(PayerStorage {
             spaces: get(0)?,
             total: get(1)?,
             current: get(2)?,

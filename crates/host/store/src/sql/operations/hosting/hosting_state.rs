@@ -218,12 +218,22 @@ impl FromRow for References {
     }
 }
 
+/// What a space contains when its row is created.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum InitialContents {
+    /// The space starts empty, unless the whole host is being restored.
+    Empty,
+    /// The space is scheduled for restore from the bucket.
+    FromBucket,
+}
+
 /// Creates rows for those of `spaces` that are referenced and have none.
 pub(super) async fn create_rows(
     tx: &mut Transaction<'_>,
     spaces: &[ContentId],
-    needs_restore: bool,
+    contents: InitialContents,
 ) -> StoreResult<()> {
+    let needs_restore = contents == InitialContents::FromBucket;
     let shards = column(spaces, |space| tx.shard_of(space));
     if tx
         .execute(CREATE_ROWS, &[&spaces, &shards, &needs_restore])
@@ -245,7 +255,7 @@ pub(in crate::sql) async fn recompute(
     let mut unlocked = spaces.to_vec();
     unlocked.retain(|space| !locked.contains(space));
     if !unlocked.is_empty() {
-        create_rows(tx, &unlocked, false).await?;
+        create_rows(tx, &unlocked, InitialContents::Empty).await?;
         // A concurrent transaction may have created them first.
         tx.lock_spaces(&unlocked).await?;
     }

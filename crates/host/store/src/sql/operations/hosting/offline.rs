@@ -97,8 +97,14 @@ impl Store {
     pub fn record_outage(&self, start: u64, end: u64) -> StoreFuture<'_, ()> {
         let op = Operation::new("record_outage", "maintenance");
         self.run(op, async move {
-            let earlier = self.outages().await?.into_iter().filter(|it| it.0 < start);
-            let mut outages: Vec<_> = earlier.map(|it| (it.0, it.1.min(start))).collect();
+            let earlier = self
+                .outages()
+                .await?
+                .into_iter()
+                .filter(|(earlier_start, _)| *earlier_start < start);
+            let mut outages: Vec<_> = earlier
+                .map(|(earlier_start, earlier_end)| (earlier_start, earlier_end.min(start)))
+                .collect();
             outages.push((start, end));
             let json = serde_json::json!(outages[outages.len().saturating_sub(MAX_OUTAGES)..]);
             let sql = "INSERT INTO host_properties (name, value) VALUES ('outages', $1)
@@ -133,7 +139,7 @@ impl Store {
             if !postings.is_empty() {
                 state = Some(ledger::append(&mut tx, id, None, postings, now).await?.0);
             }
-            let ids = column(spaces, |it| it.space);
+            let ids = column(spaces, |offline| offline.space);
             tx.lock_spaces(&ids).await?;
             let params: Params = &[&ids, &now, &(now + PREPAID_SECONDS)];
             if tx.execute(MARK_PAID, params).await? != ids.len() as u64 {

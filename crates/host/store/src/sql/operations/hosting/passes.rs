@@ -322,7 +322,7 @@ impl Store {
                 return tx.roll_back().await;
             }
             if let Some((space, at)) = &restored {
-                upsert(&mut tx, carry_space, key, space, (false, false)).await?;
+                upsert(&mut tx, carry_space, key, space, QuotaWait::None).await?;
                 tx.execute(WITHDRAW_PASS, &[carry_space, key, at]).await?;
             }
             let unpaid_at = target.and_then(|target| target.unpaid_at);
@@ -356,14 +356,12 @@ impl Store {
                     tx.execute(FORGET_REMOVAL, &[carry_space, &space.space])
                         .await?;
                 }
-                upsert(
-                    &mut tx,
-                    carry_space,
-                    key,
-                    space,
-                    (*is_waiting, *exceeds_ceiling),
-                )
-                .await?;
+                let wait = match (is_waiting, exceeds_ceiling) {
+                    (false, _) => QuotaWait::None,
+                    (true, false) => QuotaWait::UnlessStored,
+                    (true, true) => QuotaWait::EvenIfStored,
+                };
+                upsert(&mut tx, carry_space, key, space, wait).await?;
                 let sql = "UPDATE passes SET reader_key = $3
                     WHERE carry_space = $1 AND key = $2 AND reader_key IS DISTINCT FROM $3";
                 tx.execute(sql, &[carry_space, key, reader_key]).await?;
@@ -571,14 +569,27 @@ async fn withdrawn_before_restore(
     Ok(at.map(|at| (space, at)))
 }
 
+/// Whether a new pass waits for free quota before it hosts its space.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum QuotaWait {
+    /// The quota has room for the space.
+    None,
+    /// The pass waits, unless the host already stores the space and has only stopped serving it.
+    UnlessStored,
+    /// The pass waits even for a stored space, because the space exceeds the payer's ceiling.
+    EvenIfStored,
+}
+
 /// Records that the pass at `key` references `space`.
 pub(super) async fn upsert(
     tx: &mut Transaction<'_>,
     carry_space: &ContentId,
     key: &str,
     space: &NewSpace,
-    (is_waiting, exceeds_ceiling): (bool, bool),
+    wait: QuotaWait,
 ) -> StoreResult<()> {
+    let is_waiting = wait != QuotaWait::None;
+    let exceeds_ceiling = wait == QuotaWait::EvenIfStored;
     let NewSpace {
         space,
         constitution,

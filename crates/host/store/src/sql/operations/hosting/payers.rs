@@ -56,7 +56,7 @@ const WRITE_USAGE: &str = concat!(
     ") = ($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15) WHERE id = $1"
 );
 
-const LIMITED: &str = "SELECT id, slowed_at, refused_at FROM payer_usage
+const LIMITED_PAYERS: &str = "SELECT id, slowed_at, refused_at FROM payer_usage
     WHERE (slowed_at > 0 OR refused_at > 0) AND id > $1 AND greatest(slowed_at, refused_at) >= $2
     ORDER BY id LIMIT $3";
 
@@ -141,7 +141,9 @@ impl Store {
         let op = Operation::new("limited_payers", "subscriptions").with_kind(Read);
         self.run(op, async move {
             let after = after.map(|id| id.to_string()).unwrap_or_default();
-            let rows: Vec<Row> = self.read_all(LIMITED, &[&after, &since, &limit]).await?;
+            let rows: Vec<Row> = self
+                .read_all(LIMITED_PAYERS, &[&after, &since, &limit])
+                .await?;
             let decode = |row: &Row| Ok((row.get(0)?, decode_hits(row, 1)?));
             rows.iter().map(decode).collect()
         })

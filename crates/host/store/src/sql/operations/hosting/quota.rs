@@ -18,7 +18,7 @@ use crate::sql::param::{Params, column};
 use crate::sql::row::Row;
 
 /// One row per pass. Column 7 mirrors `Subscription::unpaid_from` for a self-funded space.
-pub(crate) const PASSED: &str = "SELECT p.pass, p.space,
+pub(crate) const PASS_USAGE: &str = "SELECT p.pass, p.space,
         greatest(
             coalesce(s.bytes + s.file_bytes - s.outsider_bytes, 0),
             CASE WHEN s.is_hosted THEN 0 ELSE coalesce(p.withheld_bytes, 0) END
@@ -97,7 +97,7 @@ impl Store {
             };
             let mut by_position: BTreeMap<i64, RequestedSpace> = BTreeMap::new();
             let mut withdrawn = Vec::new();
-            for row in self.read_all::<Row>(PASSED, &[carry_space]).await? {
+            for row in self.read_all::<Row>(PASS_USAGE, &[carry_space]).await? {
                 let cause = row.get::<Option<&str>>(8)?.map(|name| {
                     Cause::parse(name).ok_or_else(|| corrupt("a pass ended for an unknown cause"))
                 });
@@ -177,7 +177,9 @@ impl Store {
                         let params: Params = &[carry_space, space, &bytes, &ending.at, &cause];
                         tx.execute(WITHHOLD, params).await?;
                     }
-                    PassChange::Resume => drop(tx.execute(RESUME, &[carry_space, space]).await?),
+                    PassChange::Resume => {
+                        tx.execute(RESUME, &[carry_space, space]).await?;
+                    }
                     PassChange::Release => {
                         for sql in RELEASE {
                             let key: Option<String> =

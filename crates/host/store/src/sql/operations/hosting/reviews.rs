@@ -81,7 +81,7 @@ pub(crate) const POSTPONE_RANGE: &str =
 const SET_POLICY: &str = "INSERT INTO host_properties (name, value) VALUES ('reviewed_policy', $1)
     ON CONFLICT (name) DO UPDATE SET value = excluded.value";
 
-pub(crate) const RESIZED: &str = "SELECT id, bytes + file_bytes, space FROM spaces
+pub(crate) const RESIZED_SPACES: &str = "SELECT id, bytes + file_bytes, space FROM spaces
     WHERE is_resized AND space > $1 ORDER BY space LIMIT $2";
 
 const MARK_REVIEWED: Sql = Sql::PerDatabase {
@@ -178,7 +178,7 @@ impl Store {
         let op = Operation::new("request_reviews_for_resized", "maintenance");
         self.run(op, async move {
             let rows: Vec<Row> = self
-                .read_all(RESIZED, &[&cursor, &RESIZED_PER_WRITE])
+                .read_all(RESIZED_SPACES, &[&cursor, &RESIZED_PER_WRITE])
                 .await?;
             let Some(last) = rows.last() else {
                 return Ok(None);

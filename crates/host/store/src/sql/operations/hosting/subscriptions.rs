@@ -8,6 +8,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
 use super::attachments::{Detachment, PauseChange, attach};
+use super::hosting_state::InitialContents;
 use super::subscription_row::{self, select_subscriptions};
 use super::{ledger, reviews};
 use crate::error::{StoreFuture, StoreResult};
@@ -256,7 +257,14 @@ impl Store {
             let affected = column(&to_attach, |(_, space)| space.space);
             let locked = tx.lock_spaces(&affected).await?;
             for (subscription, space) in to_attach {
-                attach(&mut tx, subscription, Some(space), true, &locked).await?;
+                attach(
+                    &mut tx,
+                    subscription,
+                    Some(space),
+                    InitialContents::FromBucket,
+                    &locked,
+                )
+                .await?;
             }
             tx.commit().await?;
             Ok(restored)
@@ -435,14 +443,12 @@ async fn write_change(
         pause.apply(tx, &locked).await?;
     }
     if to_attach.is_some() {
-        attach(
-            tx,
-            subscription,
-            change.space,
-            change.is_from_bucket,
-            &locked,
-        )
-        .await?;
+        let contents = if change.is_from_bucket {
+            InitialContents::FromBucket
+        } else {
+            InitialContents::Empty
+        };
+        attach(tx, subscription, change.space, contents, &locked).await?;
     }
     if let Some(detachment) = detachment {
         let kept_until = subscription.lifecycle.retention.kept_until();

@@ -47,7 +47,7 @@ const DELETE: [&str; 2] = [
 const INSERT: &str = "INSERT INTO decisions (id, kind, name, revision, suspended_space, document)
     VALUES ($1, $2, $3, $4, $5, $6)";
 
-/// Selects [`Flags`] for the account `$1`, the space `$2` and the subscription `$3`.
+/// Selects [`DecisionFlags`] for the account `$1`, the space `$2` and the subscription `$3`.
 pub(crate) const FLAGS: &str = "SELECT
     EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = $1)
         OR EXISTS (SELECT 1 FROM decisions WHERE suspended_space = $2),
@@ -177,10 +177,12 @@ impl Store {
     pub async fn suspended_addresses(&self) -> StoreResult<Vec<IpAddr>> {
         let first = DecisionKey::new(DecisionKey::IPV4, "");
         let found = self.decisions(first, DecisionKey::IPV6, usize::MAX).await?;
-        let addresses = found.into_iter().filter_map(|it| match it.content {
-            DecisionContent::Suspension(SuspensionTarget::Address(address), _) => Some(address),
-            _ => None,
-        });
+        let addresses = found
+            .into_iter()
+            .filter_map(|decision| match decision.content {
+                DecisionContent::Suspension(SuspensionTarget::Address(address), _) => Some(address),
+                _ => None,
+            });
         Ok(addresses.collect())
     }
 
@@ -223,8 +225,8 @@ impl Store {
         self.run(operation("apply_decisions"), async move {
             let id = &subscription.id;
             let (account, space) = subscriber(subscription);
-            let flags: Flags = self.read_one(FLAGS, &[&account, &space, id]).await?;
-            if flags == Flags::of(subscription) {
+            let flags: DecisionFlags = self.read_one(FLAGS, &[&account, &space, id]).await?;
+            if flags == DecisionFlags::of(subscription) {
                 return Ok(());
             }
             let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
@@ -277,7 +279,7 @@ async fn put_in_force(
     delete_at: u64,
 ) -> StoreResult<()> {
     let content = &decision.content;
-    let key = decision.content.key();
+    let key = content.key();
     let document = serde_json::to_vec(decision)
         .map_err(|_| corrupt("a decision cannot be serialized as JSON"))?;
     let params: Params = &[
@@ -349,8 +351,8 @@ async fn update_subscribers(
     for subscription in &mut subscribers {
         let (account, space) = subscriber(subscription);
         let params: Params = &[&account, &space, &subscription.id];
-        let flags: Flags = tx.fetch_one(FLAGS, params).await?;
-        if flags != Flags::of(subscription) {
+        let flags: DecisionFlags = tx.fetch_one(FLAGS, params).await?;
+        if flags != DecisionFlags::of(subscription) {
             let replaces = Some(subscription.revision);
             let lifecycle = &mut subscription.lifecycle;
             lifecycle.is_suspended = flags.is_suspended;
@@ -386,21 +388,21 @@ async fn update_subscribers(
 fn subscriber(subscription: &Subscription) -> (Option<String>, Option<ContentId>) {
     match (subscription.id, &subscription.carry) {
         (SubscriptionId::Space(space), _) => (None, Some(space)),
-        (_, carry) => (carry.as_ref().map(|it| it.account.to_string()), None),
+        (_, carry) => (carry.as_ref().map(|carry| carry.account.to_string()), None),
     }
 }
 
 /// The fields of a subscription's `Lifecycle` that are derived from the decisions.
 #[derive(PartialEq, Eq)]
-struct Flags {
+struct DecisionFlags {
     is_suspended: bool,
     has_own_suspension: bool,
     is_admitted: bool,
 }
 
-impl Flags {
-    fn of(Subscription { lifecycle, .. }: &Subscription) -> Flags {
-        Flags {
+impl DecisionFlags {
+    fn of(Subscription { lifecycle, .. }: &Subscription) -> DecisionFlags {
+        DecisionFlags {
             is_suspended: lifecycle.is_suspended,
             has_own_suspension: lifecycle.has_own_suspension,
             is_admitted: lifecycle.is_admitted,
@@ -408,7 +410,7 @@ impl Flags {
     }
 }
 
-impl_from_row!(Flags {
+impl_from_row!(DecisionFlags {
     is_suspended,
     has_own_suspension,
     is_admitted
@@ -419,7 +421,7 @@ impl FromRow for Decision {
         let damaged = || corrupt("an operator's decision is damaged");
         let decision: Decision = serde_json::from_slice(row.get(0)?).map_err(|_| damaged())?;
         let content = &decision.content;
-        let key = decision.content.key();
+        let key = content.key();
         let expected = (decision.revision, key.id(), content.suspended_space());
         let is_consistent = key == DecisionKey::new(row.get(2)?, row.get::<&str>(3)?)
             && expected == (row.get(1)?, row.get(4)?, row.get(5)?);

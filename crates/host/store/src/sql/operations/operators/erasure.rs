@@ -113,17 +113,17 @@ impl Store {
             for planned in &mut plan.spaces {
                 planned.kept_because = planned.kept_because.or(kept.get(&planned.space).copied());
             }
-            let renews = |it: &Subscription| !it.lifecycle.renewals.is_empty();
+            let renews = |subscription: &Subscription| !subscription.lifecycle.renewals.is_empty();
             if plan.fingerprint() != expected.fingerprint() || plan.subscriptions.iter().any(renews)
             {
                 tx.roll_back().await?;
                 return Ok(None);
             }
-            let spaces: Vec<_> = plan.deleted_spaces().map(|it| it.space).collect();
+            let spaces: Vec<_> = plan.deleted_spaces().map(|planned| planned.space).collect();
             let erasure = Erasure {
-                subscriptions: column(&plan.subscriptions, |it| ErasedSubscription {
-                    id: it.id,
-                    revision: it.revision.saturating_add(REVISION_MARGIN),
+                subscriptions: column(&plan.subscriptions, |subscription| ErasedSubscription {
+                    id: subscription.id,
+                    revision: subscription.revision.saturating_add(REVISION_MARGIN),
                 }),
                 recipients: column(&plan.recipients, |id| ErasedRecipient(*id)),
                 spaces: describe_spaces(&mut tx, &spaces).await?,
@@ -198,7 +198,7 @@ async fn plan(tx: &mut Transaction<'_>, ids: &[SubscriptionId]) -> StoreResult<E
     }
     let params: Params = &[&held.into_iter().collect::<Vec<_>>(), &detached];
     let mut spaces: Vec<PlannedSpace> = tx.fetch_all(PLANNED_SPACES, params).await?;
-    spaces.sort_unstable_by_key(|it| it.space);
+    spaces.sort_unstable_by_key(|planned| planned.space);
     Ok(ErasurePlan {
         ids: ids.into_iter().copied().collect(),
         subscriptions: found,
@@ -278,7 +278,7 @@ async fn erase_subscription(
     delete_at: u64,
 ) -> StoreResult<()> {
     let id = &erased.id;
-    let key = RecordKey::subscription(&erased.id);
+    let key = RecordKey::subscription(id);
     if let Some(revision) = revision {
         for sql in ERASE_USAGE {
             tx.execute(sql, &[id]).await?;

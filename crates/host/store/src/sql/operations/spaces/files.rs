@@ -53,7 +53,7 @@ pub(crate) const SPACES_WITH_FILES_TO_FETCH: &str = "SELECT id, files_to_fetch_s
     ORDER BY files_to_fetch_since, space LIMIT $4";
 
 /// Resolves the cursor once, then reads one page from the index.
-pub(crate) const WITHHELD: Sql = Sql::PerDatabase {
+pub(crate) const WITHHELD_VERSIONS: Sql = Sql::PerDatabase {
     postgres: "WITH target AS MATERIALIZED (
             SELECT s.space, coalesce(
                 (SELECT a.no FROM versions a WHERE a.space = s.space AND a.id = $2), 0
@@ -320,7 +320,8 @@ impl Store {
     ) -> StoreFuture<'a, Vec<ContentId>> {
         let op = Operation::new("withheld_versions", "files").with_kind(Read);
         self.run(op, async move {
-            self.read_all(WITHHELD, &[space, &after, &limit]).await
+            self.read_all(WITHHELD_VERSIONS, &[space, &after, &limit])
+                .await
         })
     }
 

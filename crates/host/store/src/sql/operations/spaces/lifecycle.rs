@@ -361,7 +361,7 @@ pub(in crate::sql) async fn add_operator_reference(
     space: &NewSpace,
 ) -> StoreResult<HostedSpace> {
     let id = space.space;
-    let shard = tx.shard_of(&space.space);
+    let shard = tx.shard_of(&id);
     tx.execute(UPSERT, &[&id, &shard, &space.read_key, &space.constitution])
         .await?;
     let sql = "SELECT deleting_since IS NOT NULL FROM spaces WHERE id = $1";

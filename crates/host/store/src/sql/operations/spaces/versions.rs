@@ -398,7 +398,9 @@ impl Store {
                 }
                 for (id, column) in self.read_by_id(BODIES, space, &query.bodies).await? {
                     match decode_body(&id, &column) {
-                        Some(body) => drop(found.bodies.insert(id, body)),
+                        Some(body) => {
+                            found.bodies.insert(id, body);
+                        }
                         None => found.damaged.push(id),
                     }
                 }
