@@ -175,7 +175,9 @@ impl<'a, K: Kind> Comparison<'a, K> {
                     // A revision that was written before may only seem to be missing.
                     _ => history.write(row, self.pending.is_none()).await?,
                 }
-                store.mark_backed_up(&self.key, revision, false).await?;
+                store
+                    .mark_backed_up(&self.key, revision, store::BackupKind::Revision)
+                    .await?;
             }
             Action::Delete(revision) => {
                 history.delete(*revision).await?;
@@ -191,7 +193,7 @@ impl<'a, K: Kind> Comparison<'a, K> {
                     && matches!(K::load(records, id).await?, Row::Present(row) if row == *stored)
                 {
                     store
-                        .mark_backed_up(&self.key, K::revision(stored), false)
+                        .mark_backed_up(&self.key, K::revision(stored), store::BackupKind::Revision)
                         .await?;
                 }
             }
@@ -226,7 +228,7 @@ pub(super) async fn back_up<K: Kind>(records: &Records<'_>, id: &str) -> Result<
                 let store = records.store;
                 let key = &found.key;
                 store
-                    .mark_backed_up(key, pending.revision, pending.is_deletion)
+                    .mark_backed_up(key, pending.revision, pending.kind())
                     .await?;
                 return Ok(is_merged);
             }

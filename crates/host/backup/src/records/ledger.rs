@@ -66,7 +66,11 @@ impl Kind for LedgerEntries {
         let ledger = RecordKey::new(Self::KIND, format!("{}/", id.0));
         let mut entries = Vec::new();
         for pending in store
-            .pending_backups(Some(&ledger), MAX_ORDERED_ENTRIES, false)
+            .pending_backups(
+                Some(&ledger),
+                MAX_ORDERED_ENTRIES,
+                store::BackupFilter::WithoutDeletions,
+            )
             .await?
         {
             if pending.key.kind == Self::KIND
@@ -102,7 +106,10 @@ impl Kind for LedgerEntries {
             ledgers.entry(*id).or_default().push(entry.clone());
         }
         for (id, entries) in ledgers {
-            records.store.merge_into_ledger(&id, &entries, true).await?;
+            records
+                .store
+                .merge_into_ledger(&id, &entries, store::BackupState::BackedUp)
+                .await?;
         }
         Ok(())
     }
@@ -132,7 +139,9 @@ impl Kind for LedgerEntries {
         if list_ledger(records.bucket, id).await?.len() > store.ledger_entries(id).await?.len() {
             return Ok(Outcome::Damaged);
         }
-        store.merge_into_ledger(id, &[], true).await?;
+        store
+            .merge_into_ledger(id, &[], store::BackupState::BackedUp)
+            .await?;
         Ok(if is_balance_right(store, id).await? {
             Outcome::Repaired
         } else {

@@ -70,7 +70,10 @@ impl Kind for Recipients {
         _: RecordMode,
     ) -> Result<(), StoreError> {
         for (_, row) in backups {
-            records.store.restore_recipient(row, true).await?;
+            records
+                .store
+                .restore_recipient(row, store::BackupState::BackedUp)
+                .await?;
         }
         Ok(())
     }
@@ -140,7 +143,9 @@ impl Records<'_> {
                 let sealed = recipient.seal(&id, secret);
                 let sealed = sealed.map_err(|error| BucketError::Unavailable(error.to_string()))?;
                 let row = recipient.to_row(id, sealed, secret);
-                self.store.restore_recipient(&row, false).await?;
+                self.store
+                    .restore_recipient(&row, store::BackupState::NeedsBackup)
+                    .await?;
             }
         }
         Ok(unreadable)

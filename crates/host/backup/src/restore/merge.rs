@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use minca_record::content_id::ContentId;
-use store::{BackedUpSpace, Lease, NewSpace, Shard, Store, StoreError};
+use store::{BackedUpSpace, Lease, NewSpace, Shard, SpacesToRestore, Store, StoreError};
 
 use super::records::restore_decisions;
 use super::unknown::settle_unknown_space;
@@ -199,9 +199,12 @@ impl<'a> Merge<'a> {
             // the old rows.
             store.quarantine(lease, &space).await?;
         }
-        let mut count = store
-            .schedule_restores(lease, page, scope != Scope::Differing)
-            .await?;
+        let selection = if scope == Scope::Differing {
+            SpacesToRestore::Unknown
+        } else {
+            SpacesToRestore::UnknownAndKept
+        };
+        let mut count = store.schedule_restores(lease, page, selection).await?;
         if scope == Scope::Differing {
             for entry in page {
                 let space = &entry.space.space;

@@ -72,7 +72,12 @@ pub async fn settle_unknown_space(
         .into_iter()
         .collect();
     Ok(
-        if !entries.is_empty() && store.schedule_restores(lease, &entries, false).await? > 0 {
+        if !entries.is_empty()
+            && store
+                .schedule_restores(lease, &entries, store::SpacesToRestore::Unknown)
+                .await?
+                > 0
+        {
             Settlement::Restoring
         } else {
             Settlement::Unchanged

@@ -99,7 +99,10 @@ impl Setup {
     }
 
     async fn is_backup_pending(&self) -> bool {
-        let pending = self.store.pending_backups(None, 9, false).await;
+        let pending = self
+            .store
+            .pending_backups(None, 9, store::BackupFilter::WithoutDeletions)
+            .await;
         !pending.unwrap().is_empty()
     }
 }
@@ -177,7 +180,10 @@ async fn failed_backup_stays_pending() {
     setup.store.close().await;
     assert!(matches!(setup.back_up().await, Err(BackupError::Store(_))));
     let reopened = Store::open_sqlite(&setup.folder.path().join("data")).await;
-    let pending = reopened.unwrap().pending_backups(None, 9, false).await;
+    let pending = reopened
+        .unwrap()
+        .pending_backups(None, 9, store::BackupFilter::WithoutDeletions)
+        .await;
     assert_eq!(pending.unwrap().len(), 1);
 }
 

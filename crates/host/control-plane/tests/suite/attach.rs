@@ -291,7 +291,12 @@ async fn restore_updates_an_outdated_database() {
     );
     let carry = latest.carry.unwrap().space;
     assert!(copy.references(&carry).await.unwrap().unwrap().is_hosted);
-    assert_eq!(copy.pending_backups(None, 9, false).await.unwrap(), []);
+    assert_eq!(
+        copy.pending_backups(None, 9, store::BackupFilter::WithoutDeletions)
+            .await
+            .unwrap(),
+        []
+    );
     assert_eq!(restore().await.restored, 0);
 }
 
@@ -414,7 +419,7 @@ async fn a_revision_reused_after_a_rollback_keeps_both_changes() {
     }
     assert_eq!(
         rolled_back
-            .pending_backups(None, 9, false)
+            .pending_backups(None, 9, store::BackupFilter::WithoutDeletions)
             .await
             .unwrap()
             .len(),

@@ -250,7 +250,11 @@ async fn a_late_backup_does_not_undo_a_shortened_paid_period() {
     for paid_until in [NOW + DAY, NOW] {
         // A slow writer records a superseded revision.
         host.store
-            .mark_backed_up(&store::RecordKey::subscription(&id), 0, false)
+            .mark_backed_up(
+                &store::RecordKey::subscription(&id),
+                0,
+                store::BackupKind::Revision,
+            )
             .await
             .unwrap();
         let body = format!(r#"{{"paid_until":{paid_until}}}"#);

@@ -46,7 +46,11 @@ async fn a_backup_completes_while_the_sweep_and_another_backup_hang() {
     let [lapsed, stuck, healthy] = [1, 2, 3].map(|number| ContentId::of(&[number]));
     let (lapsed, revision) = subscribe(lapsed, 2).await;
     store
-        .mark_backed_up(&store::RecordKey::subscription(&lapsed), revision, false)
+        .mark_backed_up(
+            &store::RecordKey::subscription(&lapsed),
+            revision,
+            store::BackupKind::Revision,
+        )
         .await
         .unwrap();
     // The sweep reads this backup to confirm the lapse.

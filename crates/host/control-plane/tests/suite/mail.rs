@@ -228,7 +228,13 @@ impl Node {
     async fn until_recorded(&self, revision: u64) {
         let is_done = |row: &RecipientRow| row.revision >= revision;
         eventually!(self.rows().await.iter().all(is_done));
-        eventually_eq!(self.store.pending_backups(None, 1, true).await.unwrap(), []);
+        eventually_eq!(
+            self.store
+                .pending_backups(None, 1, store::BackupFilter::All)
+                .await
+                .unwrap(),
+            []
+        );
     }
 
     /// Waits for several more scans.
@@ -691,7 +697,7 @@ async fn a_restore_repeats_no_mail_and_revives_no_unsubscribed_address() {
     node.until_recorded(1).await;
     eventually!(
         node.store
-            .pending_backups(None, 1, false)
+            .pending_backups(None, 1, store::BackupFilter::WithoutDeletions)
             .await
             .unwrap()
             .is_empty()

@@ -81,7 +81,7 @@ impl Fixture {
         let store = &fixture.store;
         let secret = &fixture.secret;
         store
-            .merge_into_ledger(&id(0), &entries, false)
+            .merge_into_ledger(&id(0), &entries, store::BackupState::NeedsBackup)
             .await
             .unwrap();
         let address = "ann@a.example".to_owned().try_into().unwrap();
@@ -146,10 +146,21 @@ impl Fixture {
     }
 
     async fn back_up(&self) {
-        for pending in self.store.pending_backups(None, 999, true).await.unwrap() {
+        for pending in self
+            .store
+            .pending_backups(None, 999, store::BackupFilter::All)
+            .await
+            .unwrap()
+        {
             self.records().back_up(&pending.key).await.unwrap();
         }
-        assert_eq!(self.store.pending_backups(None, 1, true).await.unwrap(), []);
+        assert_eq!(
+            self.store
+                .pending_backups(None, 1, store::BackupFilter::All)
+                .await
+                .unwrap(),
+            []
+        );
     }
 
     /// The number of differences that a read-only pass finds.

@@ -247,7 +247,7 @@ async fn a_restored_space_survives_an_unreadable_document_or_pass() {
         panic!("expected a free lease");
     };
     host.store
-        .schedule_restores(&lease, &[backed_up], false)
+        .schedule_restores(&lease, &[backed_up], store::SpacesToRestore::Unknown)
         .await
         .unwrap();
     host.store

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use backon::{ExponentialBuilder, Retryable};
 use futures::future::{BoxFuture, LocalBoxFuture};
-use store::postgres::{Migrated, migrate};
+use store::postgres::{MigrationOutcome, migrate};
 use store::{OpenError, PoolMetrics, SqliteReader, Store, StoreMetrics, lock_folder};
 
 use super::data_folder::{self, DataFolderError};
@@ -137,7 +137,7 @@ impl Database {
 pub fn migrate_schema(
     config: &Config,
     shards: Option<u32>,
-) -> LocalBoxFuture<'_, Result<Migrated, DatabaseError>> {
+) -> LocalBoxFuture<'_, Result<MigrationOutcome, DatabaseError>> {
     Box::pin(async move {
         let options = config.postgres()?.ok_or(DatabaseError::NoPostgres)?;
         Ok(migrate(&options, shards).await?)

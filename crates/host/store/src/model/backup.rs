@@ -19,6 +19,15 @@ pub struct BackedUpSpace {
     pub by_operator: bool,
 }
 
+/// Which spaces [`Store::schedule_restores`](crate::Store::schedule_restores) schedules for restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpacesToRestore {
+    /// Only the spaces that have no row in the database.
+    Unknown,
+    /// Also the spaces that the database already hosts, retains or has suspended.
+    UnknownAndKept,
+}
+
 /// A space whose metadata backup may be out of date.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingMetadata {

@@ -26,7 +26,7 @@ mod support;
 pub use audit::{AUDIT_RETENTION_SECONDS, AuditEntry, AuditedCall, CallOutcome};
 pub use backup::{
     BackedUpSpace, BackupLag, FlushBacklog, PendingMetadata, SegmentKey, SegmentReplacement,
-    SegmentRow, StoreWriter,
+    SegmentRow, SpacesToRestore, StoreWriter,
 };
 pub use clock::ClockState;
 pub use cluster::{
@@ -42,10 +42,12 @@ pub use lease::{AcquireOutcome, Holder, LeaderLease, Lease, Shard};
 pub use mailbox::{MailboxUsage, NewMail};
 pub use minca_hosting::review::Usage;
 pub use notification::{Listener, Topic};
-pub use payer::{PayerLoad, Resource, StorageRequest, StorageRoom};
+pub use payer::{AvailableStorage, PayerLoad, Resource, StorageRequest};
 pub use rate_limit::RateLimit;
 pub use recipient::{Enrollment, ListedRecipient, RecipientLimits, RecipientRow};
-pub use record::{PendingBackup, RecordKey, RecordKind, RecordScrub};
+pub use record::{
+    BackupFilter, BackupKind, BackupState, PendingBackup, RecordKey, RecordKind, RecordScrub,
+};
 pub use recovery::{IntegrityCheck, RollbackDetector, Watermark};
 pub use reference::{
     ChangedPass, HostingState, PassTarget, SpaceReferences, referencing_subscription,

@@ -31,7 +31,7 @@ pub struct StorageRequest<'a> {
 
 /// The bytes by which a space may grow under a payer's ceiling.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StorageRoom {
+pub struct AvailableStorage {
     /// The room beside the payer's current data.
     pub bytes: u64,
     /// The part of that room which the payer's retained data leaves. The rest fills at the minimum rate.

@@ -95,6 +95,33 @@ impl fmt::Display for RecordKey {
     }
 }
 
+/// Whether the bucket already has a host record that is being written to the database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupState {
+    /// The record was read from its backup, so no backup is queued.
+    BackedUp,
+    /// The bucket lacks the record, so a backup is queued.
+    NeedsBackup,
+}
+
+/// What the backup of a host record writes to the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupKind {
+    /// A revision of the record.
+    Revision,
+    /// The tombstone of the deleted record.
+    Deletion,
+}
+
+/// Which pending backups [`Store::pending_backups`](crate::Store::pending_backups) returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupFilter {
+    /// New revisions and deletions.
+    All,
+    /// Only new revisions.
+    WithoutDeletions,
+}
+
 /// A change of a host record that the bucket does not have yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingBackup {
@@ -104,6 +131,17 @@ pub struct PendingBackup {
     pub revision: u64,
     /// Whether the record was deleted.
     pub is_deletion: bool,
+}
+
+impl PendingBackup {
+    /// Returns what the backup must write to the bucket.
+    pub fn kind(&self) -> BackupKind {
+        if self.is_deletion {
+            BackupKind::Deletion
+        } else {
+            BackupKind::Revision
+        }
+    }
 }
 
 /// The result of a finished scrub of all host records.

@@ -32,7 +32,7 @@ END $$";
 
 /// The result of [`migrate`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Migrated {
+pub struct MigrationOutcome {
     /// The schema version before the run; 0 for an empty database.
     pub from: i64,
     /// The schema version after the run.
@@ -51,7 +51,7 @@ pub struct Migrated {
 pub fn migrate(
     options: &PostgresOptions,
     shards: Option<u32>,
-) -> LocalBoxFuture<'_, Result<Migrated, OpenError>> {
+) -> LocalBoxFuture<'_, Result<MigrationOutcome, OpenError>> {
     apply(&MIGRATIONS, options, shards)
 }
 
@@ -59,7 +59,7 @@ fn apply<'a>(
     migrations: &'a Migrator,
     options: &'a PostgresOptions,
     shards: Option<u32>,
-) -> LocalBoxFuture<'a, Result<Migrated, OpenError>> {
+) -> LocalBoxFuture<'a, Result<MigrationOutcome, OpenError>> {
     Box::pin(async move {
         // Without the timeouts, because a migration may be slow.
         let session = Session {
@@ -94,7 +94,7 @@ fn apply<'a>(
         connection.close().await.map_err(store_error)?;
         match shards {
             Some(requested) if requested != found => Err(OpenError::Shards { requested, found }),
-            _ => Ok(Migrated {
+            _ => Ok(MigrationOutcome {
                 from,
                 to,
                 shards: found,

@@ -49,7 +49,7 @@ use pool::{Pool, Traffic};
 use transaction::PgTransaction;
 
 pub use connect::has_password;
-pub use migrate::{DEFAULT_SHARDS, Migrated, migrate};
+pub use migrate::{DEFAULT_SHARDS, MigrationOutcome, migrate};
 pub use open::OpenError;
 pub use options::{PostgresOptions, RESERVED_CONNECTIONS};
 pub use reader::PostgresReader;

@@ -14,7 +14,7 @@ use minca_record::json::Object;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rows::{RowQuery, RowSet};
-use store::{BackedUpSpace, NewSpace, Shard};
+use store::{BackedUpSpace, NewSpace, Shard, SpacesToRestore};
 use testkit::flaky_bucket::{FlakyBucket, SeedGuard};
 use testkit::signer::{Draft, VersionSigner, key, space, version_id};
 use testkit::{eventually, eventually_eq};
@@ -90,7 +90,7 @@ async fn run(seed: u64) {
     assert!(is_flushed);
     store.close().await;
 
-    restore(&folder, &kept, &deleted, false).await;
+    restore(&folder, &kept, &deleted, SpacesToRestore::Unknown).await;
     provider.enable_faults();
     let mut host = start(folder, "new").await;
     for connection in 1.. {
@@ -104,7 +104,7 @@ async fn run(seed: u64) {
 
     // Segments that were corrupted on every read are still intact in the bucket.
     provider.disable_faults();
-    restore(&folder, &kept, &deleted, true).await;
+    restore(&folder, &kept, &deleted, SpacesToRestore::UnknownAndKept).await;
     let mut host = start(folder, "new").await;
     host.front.join(1, kept.id(), key(1).did()).await;
     eventually_eq!(
@@ -170,7 +170,7 @@ async fn restore(
     folder: &tempfile::TempDir,
     kept: &Constitution,
     deleted: &Constitution,
-    include_hosted: bool,
+    selection: SpacesToRestore,
 ) {
     let leftover = files(folder.path().join("bucket"))
         .into_iter()
@@ -193,7 +193,7 @@ async fn restore(
     let store = open(folder, "new").await;
     let lease = acquire_lease(&store).await;
     let lost: Vec<BackedUpSpace> = lost.collect();
-    let count = store.schedule_restores(&lease, &lost, include_hosted).await;
+    let count = store.schedule_restores(&lease, &lost, selection).await;
     assert_eq!(count.unwrap(), 1);
     store.release_lease(&lease).await.unwrap();
     store.close().await;

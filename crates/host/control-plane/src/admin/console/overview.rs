@@ -51,7 +51,9 @@ pub(super) async fn show(
     let lag = store.backup_lag(&shards, MAX_FILES as usize).await?;
     // The audit entry of the operator's own login may still be pending. Those entries sort first.
     let after = RecordKey::new(RecordKind::AuditEntry, "~");
-    let pending = store.pending_backups(Some(&after), 1, false).await?;
+    let pending = store
+        .pending_backups(Some(&after), 1, store::BackupFilter::WithoutDeletions)
+        .await?;
     let overview = OverviewPage {
         layout,
         has_subscriptions: admin.service.is_some(),

@@ -42,11 +42,15 @@ async fn scan(context: Context, (): ()) -> Result<Next, Error> {
     let store = &context.service.store;
     let control = &context.service.control;
     let find = |limit| async move {
-        let mut pending = store.pending_backups(None, limit, true).await?;
+        let mut pending = store
+            .pending_backups(None, limit, store::BackupFilter::All)
+            .await?;
         // Deletions stay pending while the bucket is paused.
         if pending.iter().any(|it| it.is_deletion) && control.maintenance_permit().await?.is_none()
         {
-            pending = store.pending_backups(None, limit, false).await?;
+            pending = store
+                .pending_backups(None, limit, store::BackupFilter::WithoutDeletions)
+                .await?;
         }
         Ok::<_, StoreError>(pending.into_iter().map(|it| it.key).collect())
     };

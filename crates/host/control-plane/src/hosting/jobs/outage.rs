@@ -72,7 +72,11 @@ impl SubscriptionService {
                 };
                 if is_affected {
                     self.store
-                        .merge_into_ledger(&subscription.id, &outage, false)
+                        .merge_into_ledger(
+                            &subscription.id,
+                            &outage,
+                            store::BackupState::NeedsBackup,
+                        )
                         .await?;
                 }
             }

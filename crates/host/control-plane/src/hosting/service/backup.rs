@@ -40,9 +40,11 @@ impl SubscriptionService {
         let mut outcome = Ok(());
         loop {
             // Deletions are left to the leader, which respects a pause of the bucket.
-            let batch = self
-                .store
-                .pending_backups(last.as_ref(), FLUSH_BATCH_SIZE, false);
+            let batch = self.store.pending_backups(
+                last.as_ref(),
+                FLUSH_BATCH_SIZE,
+                store::BackupFilter::WithoutDeletions,
+            );
             let mut batch = batch.await?;
             let backups = (batch.iter()).map(|it| with_timeout(self.back_up_record(&it.key)));
             let results = join_all(backups).await;
@@ -77,7 +79,7 @@ impl SubscriptionService {
             let mut last = ledger.clone();
             while let Some(next) = self
                 .store
-                .pending_backups(Some(&last), 1, false)
+                .pending_backups(Some(&last), 1, store::BackupFilter::WithoutDeletions)
                 .await?
                 .pop()
                 && next.key.kind == ledger.kind

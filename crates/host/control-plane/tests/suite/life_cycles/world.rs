@@ -481,7 +481,7 @@ impl World {
         };
         let spaces: Vec<_> = self.stored.keys().map(backed_up).collect();
         store
-            .schedule_restores(lease, &spaces, false)
+            .schedule_restores(lease, &spaces, store::SpacesToRestore::Unknown)
             .await
             .unwrap();
         let secret = secret();

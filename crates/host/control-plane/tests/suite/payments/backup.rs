@@ -25,7 +25,7 @@ async fn run_term(host: &Host, lease: LeaderLease) {
     eventually!(metrics.runs("billing_heartbeat", "ok") > 0);
     eventually!(
         host.store
-            .pending_backups(None, 1, false)
+            .pending_backups(None, 1, store::BackupFilter::WithoutDeletions)
             .await
             .unwrap()
             .is_empty()
@@ -53,7 +53,10 @@ async fn a_restore_brings_back_balances_and_spent_payments() {
         let report = host.recover(database).await;
         assert_eq!(report.ledger_entries, missing_entries);
         assert_eq!(
-            host.store.pending_backups(None, 1, false).await.unwrap(),
+            host.store
+                .pending_backups(None, 1, store::BackupFilter::WithoutDeletions)
+                .await
+                .unwrap(),
             []
         );
         let totals = host.store.totals(&host.policy, now()).await.unwrap();
@@ -109,7 +112,11 @@ async fn ledgers_that_cannot_be_backed_up_do_not_stop_the_flush_of_the_others() 
     }
     host.objects.release();
     let pending = async || {
-        let pending = host.store.pending_backups(None, 99, false).await.unwrap();
+        let pending = host
+            .store
+            .pending_backups(None, 99, store::BackupFilter::WithoutDeletions)
+            .await
+            .unwrap();
         let owner = |it: &store::PendingBackup| it.key.id.split('/').next().unwrap().to_owned();
         let mut ledgers: Vec<_> = pending.iter().map(owner).collect();
         ledgers.dedup();

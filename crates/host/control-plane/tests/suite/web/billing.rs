@@ -15,7 +15,11 @@ use crate::NOW;
 /// Only audit entries may wait for the leader to back them up.
 async fn assert_billing_is_backed_up(port: &AdminPort) {
     let store = &port.host.store;
-    for pending in store.pending_backups(None, 100, false).await.unwrap() {
+    for pending in store
+        .pending_backups(None, 100, store::BackupFilter::WithoutDeletions)
+        .await
+        .unwrap()
+    {
         assert_eq!(pending.key.kind, RecordKind::AuditEntry);
     }
 }

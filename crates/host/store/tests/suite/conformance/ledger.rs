@@ -4,7 +4,7 @@ use futures::future::join_all;
 use minca_hosting::billing::{Entry, Event, LedgerState, Money, Posting, Terms};
 use minca_hosting::policy::{FreeTier, Policy};
 use minca_hosting::subscription::SubscriptionId;
-use store::{Milestone, RecordKey, Store, StoreResult};
+use store::{BackupFilter, BackupKind, BackupState, Milestone, RecordKey, Store, StoreResult};
 
 use super::subscriptions::{at_revision, id, write};
 
@@ -124,7 +124,9 @@ pub(crate) async fn merging_inserts_missing_entries_at_their_own_times(store: &S
     pay(store, 2, "b", 50, NOW + 5 * DAY).await.unwrap();
     // The backup's entry `b` replaces the row that has the same key.
     for inserted in [3, 0] {
-        let merged = store.merge_into_ledger(&id(2), &backup, true).await;
+        let merged = store
+            .merge_into_ledger(&id(2), &backup, BackupState::BackedUp)
+            .await;
         assert_eq!(merged.unwrap(), inserted);
         assert_eq!(balance(store, 2, NOW + 10 * DAY).await, 140);
     }
@@ -138,7 +140,10 @@ pub(crate) async fn merging_inserts_missing_entries_at_their_own_times(store: &S
 }
 
 async fn pending_entries(store: &Store, id: &SubscriptionId) -> Vec<RecordKey> {
-    let pending = store.pending_backups(None, 99, false).await.unwrap();
+    let pending = store
+        .pending_backups(None, 99, BackupFilter::WithoutDeletions)
+        .await
+        .unwrap();
     let keys = pending.into_iter().map(|pending| pending.key);
     keys.filter(|key| key.id.starts_with(&format!("{id}/")))
         .collect()
@@ -166,7 +171,10 @@ pub(crate) async fn entries_are_pending_until_they_are_backed_up(store: &Store) 
             (pending.len() as u64, backlog().await),
             (remaining, remaining + 4)
         );
-        store.mark_backed_up(&pending[0], 0, false).await.unwrap();
+        store
+            .mark_backed_up(&pending[0], 0, BackupKind::Revision)
+            .await
+            .unwrap();
     }
     assert_eq!(pending_entries(store, &id(0)).await, []);
     assert_eq!(pending_entries(store, &id(1)).await.len(), 2);

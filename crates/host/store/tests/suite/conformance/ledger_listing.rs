@@ -2,7 +2,7 @@
 
 use minca_hosting::billing::{Entry, Event, LedgerState, Money};
 use minca_hosting::subscription::SubscriptionId;
-use store::{RecordKey, RecordKind, Store};
+use store::{BackupState, RecordKey, RecordKind, Store};
 
 use super::space;
 
@@ -20,7 +20,10 @@ pub(crate) async fn ledgers_without_a_subscription_are_listed_with_their_state(s
             store.ledger_state(id).await.unwrap(),
             LedgerState::default()
         );
-        store.merge_into_ledger(id, &entries, true).await.unwrap();
+        store
+            .merge_into_ledger(id, &entries, BackupState::BackedUp)
+            .await
+            .unwrap();
     }
     let keys = ids.map(|id| RecordKey::ledger_entry(&id, "card:1").id);
     let page = async |after| {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use store::{
-    LeaderLease, RateLimit, Shard, Store, StoreError, SubscriptionChange, are_references_known,
+    BackupKind, BackupState, LeaderLease, RateLimit, Shard, Store, StoreError, SubscriptionChange,
+    are_references_known,
 };
 
 use super::hosting_helpers::{apply_pass, attach_and_lease, changed_pass, pass_version};
@@ -33,11 +34,19 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &Store) {
                 .await
                 .map(drop),
             leader
-                .mark_backed_up(&store::RecordKey::subscription(&id(1)), 1, false)
+                .mark_backed_up(
+                    &store::RecordKey::subscription(&id(1)),
+                    1,
+                    BackupKind::Revision,
+                )
                 .await,
             leader.delete_subscription(&id(2), 1, NOW).await.map(drop),
             leader
-                .mark_backed_up(&store::RecordKey::subscription(&id(2)), 1, true)
+                .mark_backed_up(
+                    &store::RecordKey::subscription(&id(2)),
+                    1,
+                    BackupKind::Deletion,
+                )
                 .await,
             leader.admit_passes(&space(1), &[]).await,
             leader.change_passes(&space(1), &[], NOW).await,
@@ -51,7 +60,10 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &Store) {
                 .append_to_ledger(&id(3), TERMS, &[], NOW)
                 .await
                 .map(drop),
-            leader.merge_into_ledger(&id(3), &[], true).await.map(drop),
+            leader
+                .merge_into_ledger(&id(3), &[], BackupState::BackedUp)
+                .await
+                .map(drop),
             leader.orphan_unclaimed_spaces(NOW, 1).await.map(drop),
             leader.track_pass_backlog(Some(NOW)).await.map(drop),
             leader.prune_rate_limits(NOW).await.map(drop),

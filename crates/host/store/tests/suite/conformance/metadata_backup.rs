@@ -1,7 +1,7 @@
 //! Tracking which spaces need a new metadata backup.
 
 use minca_record::content_id::ContentId;
-use store::{BackedUpSpace, Lease, PendingMetadata, Store, StoreError};
+use store::{BackedUpSpace, Lease, PendingMetadata, SpacesToRestore, Store, StoreError};
 
 use super::model::did;
 use super::{holder, host_space, lease_for, lease_for_holder, new_space, space};
@@ -104,7 +104,7 @@ pub(crate) async fn restored_metadata_needs_no_new_backup(store: &Store) {
         by_operator: true,
     };
     store
-        .schedule_restores(&lease, &[backed_up], false)
+        .schedule_restores(&lease, &[backed_up], SpacesToRestore::Unknown)
         .await
         .unwrap();
     assert_eq!(pending_backups(store, &lease).await, []);

@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 use minca_record::content_id::ContentId;
-use store::{Enrollment, RecipientLimits, RecipientRow, RecordKey, Store};
+use store::{BackupKind, BackupState, Enrollment, RecipientLimits, RecipientRow, RecordKey, Store};
 
 use super::subscriptions::{at_revision, id, write};
 
@@ -72,7 +72,10 @@ pub(crate) async fn a_recipient_is_claimed_updated_restored_and_removed(store: &
             revision,
             ..row.clone()
         };
-        store.restore_recipient(&backup, true).await.unwrap();
+        store
+            .restore_recipient(&backup, BackupState::BackedUp)
+            .await
+            .unwrap();
     };
     store.add_recipient(&row, LIMITS).await.unwrap();
     assert!(claim(0, 0).await && claim(0, 3_600).await && !claim(0, 3_600).await);
@@ -82,10 +85,16 @@ pub(crate) async fn a_recipient_is_claimed_updated_restored_and_removed(store: &
         store.update_recipient(id, 0, &sealed).await.unwrap();
     }
     assert!(!claim(0, 3_600).await && claim(1, 3_600).await);
-    store.mark_backed_up(key, 0, false).await.unwrap();
+    store
+        .mark_backed_up(key, 0, BackupKind::Revision)
+        .await
+        .unwrap();
     restore(0).await;
     assert_eq!(read().await, Some((1, false, vec![2])));
-    store.mark_backed_up(key, 1, false).await.unwrap();
+    store
+        .mark_backed_up(key, 1, BackupKind::Revision)
+        .await
+        .unwrap();
     assert_eq!(read().await, Some((1, true, vec![2])));
     restore(5).await;
     assert_eq!(read().await, Some((5, true, vec![1])));
@@ -93,7 +102,10 @@ pub(crate) async fn a_recipient_is_claimed_updated_restored_and_removed(store: &
     let removed = store.remove_recipients(&row.unsubscribe_key).await;
     assert_eq!(removed.unwrap(), [*id]);
     store.update_recipient(id, 5, &[4]).await.unwrap();
-    store.mark_backed_up(key, 5, false).await.unwrap();
+    store
+        .mark_backed_up(key, 5, BackupKind::Revision)
+        .await
+        .unwrap();
     restore(9).await;
     let added = store.add_recipient(&row, LIMITS).await;
     assert_eq!(added.unwrap(), Enrollment::Removed);
@@ -101,7 +113,7 @@ pub(crate) async fn a_recipient_is_claimed_updated_restored_and_removed(store: &
     let removal = pending().await.unwrap();
     assert!(removal.is_deletion && removal.revision > 9);
     store
-        .mark_backed_up(key, removal.revision, true)
+        .mark_backed_up(key, removal.revision, BackupKind::Deletion)
         .await
         .unwrap();
     assert_eq!(pending().await, None);

@@ -2,7 +2,8 @@
 
 use minca_hosting::subscription::Subscription;
 use store::{
-    BackedUpSpace, NewSpace, PassTarget, Store, SubscriptionChange, SuspensionTarget, WriteOutcome,
+    BackedUpSpace, NewSpace, PassTarget, SpacesToRestore, Store, SubscriptionChange,
+    SuspensionTarget, WriteOutcome,
 };
 
 use super::hosting_helpers::{
@@ -37,7 +38,10 @@ pub(crate) async fn restored_spaces_stay_hosted_until_all_references_are_known(s
     let lease = lease_for(store, space(1)).await;
     let all = [1, 6, 7, 8].map(backed_up_space);
     assert_eq!(
-        store.schedule_restores(&lease, &all, false).await.unwrap(),
+        store
+            .schedule_restores(&lease, &all, SpacesToRestore::Unknown)
+            .await
+            .unwrap(),
         4
     );
     let restored = store
@@ -87,7 +91,11 @@ pub(crate) async fn restored_spaces_stay_hosted_until_all_references_are_known(s
 pub(crate) async fn nothing_is_orphaned_while_a_suspended_account_may_reference_it(store: &Store) {
     let lease = lease_for(store, space(1)).await;
     store
-        .schedule_restores(&lease, &[1, 7].map(backed_up_space), false)
+        .schedule_restores(
+            &lease,
+            &[1, 7].map(backed_up_space),
+            SpacesToRestore::Unknown,
+        )
         .await
         .unwrap();
     store
@@ -141,7 +149,7 @@ pub(crate) async fn a_carry_space_known_only_from_a_subscription_backup_is_resto
         .schedule_restores(
             &lease,
             &[super::reference_recovery::backed_up_space(1)],
-            false,
+            SpacesToRestore::Unknown,
         )
         .await
         .unwrap();

@@ -4,7 +4,7 @@
 use minca_hosting::pass::pass_key;
 use minca_hosting::subscription::{Carry, Subscription};
 use rows::{Batch, IngestMode, IngestPolicy};
-use store::{HostingState, Store, StoreError, SubscriptionChange};
+use store::{HostingState, SpacesToRestore, Store, StoreError, SubscriptionChange};
 
 use super::hosting_helpers::{
     add_pass, attach, attach_and_lease, detach, hosted_numbers, pass_target, record_key,
@@ -266,7 +266,7 @@ pub(crate) async fn a_space_is_found_by_the_record_key_of_its_pass(store: &Store
         by_operator: false,
     };
     store
-        .schedule_restores(&lease, &[backed_up], false)
+        .schedule_restores(&lease, &[backed_up], SpacesToRestore::Unknown)
         .await
         .unwrap();
     assert!(store.has_unclaimed_spaces().await.unwrap());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use minca_record::content_id::ContentId;
 use rows::{Batch, VersionRow};
-use store::{BackedUpSpace, Lease, NewSpace, SegmentRow, Store, StoreError};
+use store::{BackedUpSpace, Lease, NewSpace, SegmentRow, SpacesToRestore, Store, StoreError};
 
 use super::model::{commit, insert_batch, version};
 use super::{AN_HOUR, holder, host_space, lease_for, lease_for_holder, new_space, space};
@@ -36,11 +36,17 @@ pub(crate) async fn the_most_recently_written_space_is_restored_first(store: &St
         backed_up_space(numbers[3], 1, 4),
     ];
     assert_eq!(
-        store.schedule_restores(&lease, &all, false).await.unwrap(),
+        store
+            .schedule_restores(&lease, &all, SpacesToRestore::Unknown)
+            .await
+            .unwrap(),
         3
     );
     assert_eq!(
-        store.schedule_restores(&lease, &all, false).await.unwrap(),
+        store
+            .schedule_restores(&lease, &all, SpacesToRestore::Unknown)
+            .await
+            .unwrap(),
         0
     );
 
@@ -126,7 +132,11 @@ async fn flush_state(store: &Store, lease: &Lease) -> (Vec<ContentId>, bool) {
 pub(crate) async fn restored_versions_are_not_flushed_until_the_restore_completes(store: &Store) {
     let lease = lease_for(store, space(1)).await;
     store
-        .schedule_restores(&lease, &[backed_up_space(1, 1, 1)], false)
+        .schedule_restores(
+            &lease,
+            &[backed_up_space(1, 1, 1)],
+            SpacesToRestore::Unknown,
+        )
         .await
         .unwrap();
     let id = |number| version(number).id;
@@ -184,7 +194,11 @@ pub(crate) async fn restored_versions_are_not_flushed_until_the_restore_complete
     );
     // A second restore keeps them queued, even though they once came from the bucket.
     let again = store
-        .schedule_restores(&lease, &[backed_up_space(1, 1, 1)], true)
+        .schedule_restores(
+            &lease,
+            &[backed_up_space(1, 1, 1)],
+            SpacesToRestore::UnknownAndKept,
+        )
         .await;
     assert_eq!(again.unwrap(), 1);
     assert_eq!(
@@ -214,14 +228,19 @@ pub(crate) async fn a_restore_keeps_the_read_key_and_requires_a_current_lease(st
     };
     let lease = lease_for(store, space(1)).await;
     let all = [private];
-    store.schedule_restores(&lease, &all, false).await.unwrap();
+    store
+        .schedule_restores(&lease, &all, SpacesToRestore::Unknown)
+        .await
+        .unwrap();
     let policy = store.read_policy(&space(1)).await.unwrap().unwrap();
     assert_eq!(policy.read_key, read_key);
 
     store.release_lease(&lease).await.unwrap();
     let other = lease_for_holder(store, space(1), holder(2)).await;
     store.renew_lease(&other, AN_HOUR).await.unwrap();
-    let fenced = store.schedule_restores(&lease, &all, false).await;
+    let fenced = store
+        .schedule_restores(&lease, &all, SpacesToRestore::Unknown)
+        .await;
     assert!(matches!(fenced, Err(StoreError::Fenced)), "{fenced:?}");
     let fenced = store.mark_restored(&lease, &space(1), &[]).await;
     assert!(matches!(fenced, Err(StoreError::Fenced)), "{fenced:?}");

@@ -5,7 +5,7 @@ use minca_hosting::quota::PassState;
 use minca_hosting::review::PassChange;
 use minca_hosting::status::QuotaNotice;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use store::{Store, SubscriptionChange};
+use store::{BackupState, Store, SubscriptionChange};
 
 use super::hosting_helpers::{
     WITHHELD, account_of, add_pass, attach_and_lease, detach, hosted_numbers, pass_target,
@@ -66,7 +66,10 @@ pub(crate) async fn changes_request_reviews_of_the_affected_subscriptions(store:
     expect_due(store, 0, &all[..2]).await;
     remove_pass(store, &lease, 1, 7, 0).await;
     expect_due(store, 0, &all[..2]).await;
-    store.merge_into_ledger(&id(3), &[], true).await.unwrap();
+    store
+        .merge_into_ledger(&id(3), &[], BackupState::BackedUp)
+        .await
+        .unwrap();
     expect_due(store, 0, &[id(3)]).await;
     // The remaining subscription may have a smaller quota.
     detach(store, 2, 0).await;

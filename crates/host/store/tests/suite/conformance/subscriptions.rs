@@ -11,7 +11,10 @@ use minca_hosting::subscription::{
 use minca_record::hash::sha256;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use store::{AcceptedRequest, NewSpace, Store, StoreError, SubscriptionChange, WriteOutcome};
+use store::{
+    AcceptedRequest, BackupFilter, BackupKind, NewSpace, Store, StoreError, SubscriptionChange,
+    WriteOutcome,
+};
 
 use super::model::did;
 use super::space;
@@ -231,7 +234,10 @@ pub(crate) async fn subscriptions_are_paginated_by_id(store: &Store) {
 
 /// The subscriptions whose backups must be deleted, with their last revisions.
 pub(crate) async fn pending_deletions(store: &Store) -> Vec<(SubscriptionId, u64)> {
-    let pending = store.pending_backups(None, 99, true).await.unwrap();
+    let pending = store
+        .pending_backups(None, 99, BackupFilter::All)
+        .await
+        .unwrap();
     let deletions = pending.into_iter().filter(|pending| pending.is_deletion);
     deletions
         .map(|backup| {
@@ -255,7 +261,11 @@ pub(crate) async fn a_deleted_subscriptions_backup_is_deleted_unless_it_is_recre
             .await
             .unwrap();
         store
-            .mark_backed_up(&store::RecordKey::subscription(&id(number)), 4, false)
+            .mark_backed_up(
+                &store::RecordKey::subscription(&id(number)),
+                4,
+                BackupKind::Revision,
+            )
             .await
             .unwrap();
         let is_backed_up =
@@ -269,14 +279,28 @@ pub(crate) async fn a_deleted_subscriptions_backup_is_deleted_unless_it_is_recre
         assert_eq!(store.subscription(&id(number)).await.unwrap(), None);
     }
     assert_eq!(pending_deletions(store).await.len(), 3);
-    assert_eq!(store.pending_backups(None, 9, false).await.unwrap(), []);
+    assert_eq!(
+        store
+            .pending_backups(None, 9, BackupFilter::WithoutDeletions)
+            .await
+            .unwrap(),
+        []
+    );
     write(store, &at_revision(1, 6), None, None).await.unwrap();
     store
-        .mark_backed_up(&store::RecordKey::subscription(&id(2)), 5, true)
+        .mark_backed_up(
+            &store::RecordKey::subscription(&id(2)),
+            5,
+            BackupKind::Deletion,
+        )
         .await
         .unwrap();
     store
-        .mark_backed_up(&store::RecordKey::subscription(&id(3)), 4, true)
+        .mark_backed_up(
+            &store::RecordKey::subscription(&id(3)),
+            4,
+            BackupKind::Deletion,
+        )
         .await
         .unwrap();
     assert_eq!(pending_deletions(store).await, [(id(3), 5)]);
@@ -367,7 +391,9 @@ impl Model {
         let mut found = Vec::new();
         let mut after = None;
         loop {
-            let page = store.pending_backups(after.as_ref(), 3, false).await;
+            let page = store
+                .pending_backups(after.as_ref(), 3, BackupFilter::WithoutDeletions)
+                .await;
             let page = page.unwrap();
             after = page.last().map(|pending| pending.key.clone());
             found.extend(
@@ -434,7 +460,7 @@ pub(crate) async fn random_subscription_writes_match_the_model(store: &Store) {
                 .mark_backed_up(
                     &store::RecordKey::subscription(&subscription.id),
                     backed_up,
-                    false,
+                    BackupKind::Revision,
                 )
                 .await;
             marked.unwrap();

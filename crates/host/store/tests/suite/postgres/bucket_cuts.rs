@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use rows::Batch;
-use store::{BackedUpSpace, Lease, SegmentKey, SegmentReplacement, SegmentRow, Store, StoreError};
+use store::{
+    BackedUpSpace, Lease, SegmentKey, SegmentReplacement, SegmentRow, SpacesToRestore, Store,
+    StoreError,
+};
 
 use super::cuts::CutHarness;
 use crate::conformance::model::{commit, insert_batch, version};
@@ -75,7 +78,7 @@ async fn restore_and_quarantine_writes_are_atomic_when_cut() {
             async |store| lease_for(store, space(1)).await,
             async |store, lease| {
                 store
-                    .schedule_restores(lease, &backed_up_spaces(), false)
+                    .schedule_restores(lease, &backed_up_spaces(), SpacesToRestore::Unknown)
                     .await
                     .map(drop)
             },
@@ -87,7 +90,7 @@ async fn restore_and_quarantine_writes_are_atomic_when_cut() {
             async |store| {
                 let lease = lease_for(store, space(1)).await;
                 store
-                    .schedule_restores(&lease, &backed_up_spaces(), false)
+                    .schedule_restores(&lease, &backed_up_spaces(), SpacesToRestore::Unknown)
                     .await
                     .unwrap();
                 commit(store, &lease, space(1), insert_batch(vec![version(1)])).await;

@@ -17,8 +17,9 @@ use rows::{Batch, RowQuery};
 use sqlx::Row;
 use store::postgres::{PostgresOptions, migrate};
 use store::{
-    AUDIT_RETENTION_SECONDS, BackedUpSpace, Lease, PassTarget, SegmentKey, SegmentReplacement,
-    SegmentRow, Store, SuspensionTarget, WriteOutcome,
+    AUDIT_RETENTION_SECONDS, BackedUpSpace, BackupFilter, BackupKind, BackupState, Lease,
+    PassTarget, SegmentKey, SegmentReplacement, SegmentRow, SpacesToRestore, Store,
+    SuspensionTarget, WriteOutcome,
 };
 
 use super::{SqlSession, migrate_and_open, open_store};
@@ -98,7 +99,7 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
     };
     let restored_id = backed_up.space.space;
     store
-        .schedule_restores(lease, &[backed_up], false)
+        .schedule_restores(lease, &[backed_up], SpacesToRestore::Unknown)
         .await
         .unwrap();
     store.spaces_to_restore(lease.shard, 10).await.unwrap();
@@ -316,9 +317,16 @@ async fn exercise_subscriptions(store: &Store, from: u32, count: u32) {
         assert!(store.subscription(&id(number)).await.unwrap().is_some());
         store.subscriptions_to_sweep(1, None, 3).await.unwrap();
         store.subscriptions_with_renewal(None, 3).await.unwrap();
-        store.pending_backups(None, 3, false).await.unwrap();
         store
-            .mark_backed_up(&store::RecordKey::subscription(&id(number)), 1, false)
+            .pending_backups(None, 3, BackupFilter::WithoutDeletions)
+            .await
+            .unwrap();
+        store
+            .mark_backed_up(
+                &store::RecordKey::subscription(&id(number)),
+                1,
+                BackupKind::Revision,
+            )
             .await
             .unwrap();
     }
@@ -328,7 +336,7 @@ async fn exercise_subscriptions(store: &Store, from: u32, count: u32) {
 async fn exercise_recipients(store: &Store) {
     recipients::a_recipient_is_claimed_updated_restored_and_removed(store).await;
     store
-        .restore_recipient(&recipients::recipient(2), true)
+        .restore_recipient(&recipients::recipient(2), BackupState::BackedUp)
         .await
         .unwrap();
     store.recipients(None, 3).await.unwrap();
@@ -354,7 +362,10 @@ async fn exercise_ledgers(store: &Store, from: u32, count: u32) {
     for number in from..from + count {
         let id = id(number);
         let entries = pay(store, number, "card:1", 500, 1).await.unwrap();
-        store.merge_into_ledger(&id, &entries, true).await.unwrap();
+        store
+            .merge_into_ledger(&id, &entries, BackupState::BackedUp)
+            .await
+            .unwrap();
         for entry in entries {
             let key = store::RecordKey::ledger_entry(&id, &entry.key);
             store
@@ -365,8 +376,14 @@ async fn exercise_ledgers(store: &Store, from: u32, count: u32) {
                 .await
                 .unwrap();
             store.record_ids(key.kind, Some(&key.id), 3).await.unwrap();
-            store.pending_backups(Some(&key), 3, false).await.unwrap();
-            store.mark_backed_up(&key, 0, false).await.unwrap();
+            store
+                .pending_backups(Some(&key), 3, BackupFilter::WithoutDeletions)
+                .await
+                .unwrap();
+            store
+                .mark_backed_up(&key, 0, BackupKind::Revision)
+                .await
+                .unwrap();
         }
     }
 }
@@ -520,7 +537,7 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
         .mark_backed_up(
             &store::RecordKey::subscription(&existing.id),
             existing.revision,
-            true,
+            BackupKind::Deletion,
         )
         .await
         .unwrap();

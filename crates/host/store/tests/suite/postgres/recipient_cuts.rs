@@ -1,6 +1,6 @@
 //! Connection cuts (see `cuts`) during writes of reminder recipients.
 
-use store::Enrollment;
+use store::{BackupFilter, BackupState, Enrollment};
 
 use super::cuts::CutHarness;
 use crate::conformance::recipients::{LIMITS, recipient};
@@ -25,7 +25,12 @@ async fn recipient_writes_are_atomic_when_cut() {
         .await;
     harness
         .assert_atomic(
-            async |store| store.restore_recipient(&row, true).await.unwrap(),
+            async |store| {
+                store
+                    .restore_recipient(&row, BackupState::BackedUp)
+                    .await
+                    .unwrap()
+            },
             async |store, ()| store.update_recipient(&row.id, 0, &[2]).await,
             async |store, ()| {
                 let found = store.recipient(&row.id).await.unwrap().unwrap();
@@ -35,11 +40,22 @@ async fn recipient_writes_are_atomic_when_cut() {
         .await;
     harness
         .assert_atomic(
-            async |store| store.restore_recipient(&row, true).await.unwrap(),
+            async |store| {
+                store
+                    .restore_recipient(&row, BackupState::BackedUp)
+                    .await
+                    .unwrap()
+            },
             async |store, ()| store.remove_recipients(&row.id).await.map(drop),
             async |store, ()| {
                 assert_eq!(store.recipient(&row.id).await.unwrap(), None);
-                assert!(store.pending_backups(None, 1, true).await.unwrap()[0].is_deletion);
+                assert!(
+                    store
+                        .pending_backups(None, 1, BackupFilter::All)
+                        .await
+                        .unwrap()[0]
+                        .is_deletion
+                );
             },
         )
         .await;

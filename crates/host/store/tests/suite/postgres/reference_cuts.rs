@@ -1,7 +1,10 @@
 //! Connection cuts (see `cuts`) during changes to space references.
 
 use minca_hosting::subscription::Subscription;
-use store::{BackedUpSpace, Lease, Store, StoreError, SubscriptionChange, SuspensionTarget};
+use store::{
+    BackedUpSpace, BackupFilter, Lease, SpacesToRestore, Store, StoreError, SubscriptionChange,
+    SuspensionTarget,
+};
 
 use super::cuts::CutHarness;
 use crate::conformance::hosting_helpers::{
@@ -318,8 +321,11 @@ async fn restoring_references_is_atomic_when_cut() {
         .assert_atomic(
             async |store| {
                 let lease = lease_for(store, space(7)).await;
-                let written =
-                    store.schedule_restores(&lease, std::slice::from_ref(&backed_up), false);
+                let written = store.schedule_restores(
+                    &lease,
+                    std::slice::from_ref(&backed_up),
+                    SpacesToRestore::Unknown,
+                );
                 assert_eq!(written.await.unwrap(), 1);
             },
             async |store, ()| store.orphan_unclaimed_spaces(9, 9).await.map(drop),
@@ -402,7 +408,10 @@ async fn an_erasure_is_atomic_when_cut() {
                 deleting.sort_unstable();
                 expected.sort_unstable();
                 assert_eq!(deleting, expected);
-                let pending = store.pending_backups(None, 9, true).await.unwrap();
+                let pending = store
+                    .pending_backups(None, 9, BackupFilter::All)
+                    .await
+                    .unwrap();
                 let kinds: Vec<_> = pending
                     .iter()
                     .map(|backup| backup.key.kind.name())

@@ -1,7 +1,7 @@
 //! Opening and migrating a database: schema versions and required server settings.
 
 use minca_sync::shallow::Depth;
-use store::postgres::{Migrated, OpenError, PostgresOptions, migrate};
+use store::postgres::{MigrationOutcome, OpenError, PostgresOptions, migrate};
 use store::{PostgresReader, Store, StoreError};
 
 use super::{Fixture, SqlSession, open_store, options, setup};
@@ -142,7 +142,7 @@ async fn concurrent_and_repeated_migrations_are_idempotent() {
         assert_eq!((migrated.to, migrated.shards), (SCHEMA, 8));
     }
     let again = migrate(&options, None).await.unwrap();
-    let unchanged = Migrated {
+    let unchanged = MigrationOutcome {
         from: SCHEMA,
         to: SCHEMA,
         shards: 8,

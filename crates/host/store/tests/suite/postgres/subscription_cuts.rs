@@ -1,6 +1,6 @@
 //! Connection cuts (see `cuts`) during subscription, ledger, request and rate limit writes.
 
-use store::{RateLimit, WriteOutcome};
+use store::{BackupFilter, BackupKind, RateLimit, WriteOutcome};
 
 use super::cuts::CutHarness;
 use crate::conformance::ledger::{balance, pay};
@@ -66,11 +66,17 @@ async fn marking_a_subscription_backed_up_is_atomic_when_cut() {
             },
             async |store, ()| {
                 store
-                    .mark_backed_up(&store::RecordKey::subscription(&id(1)), 3, false)
+                    .mark_backed_up(
+                        &store::RecordKey::subscription(&id(1)),
+                        3,
+                        BackupKind::Revision,
+                    )
                     .await
             },
             async |store, ()| {
-                let pending = store.pending_backups(None, 9, false).await;
+                let pending = store
+                    .pending_backups(None, 9, BackupFilter::WithoutDeletions)
+                    .await;
                 assert_eq!(pending.unwrap(), []);
             },
         )

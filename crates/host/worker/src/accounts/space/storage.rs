@@ -10,7 +10,7 @@ use minca_hosting::allowances::{CEILING_FACTOR, Scope};
 use minca_hosting::references::MAX_CARRY_SPACE_BYTES;
 use minca_record::did::Did;
 use minca_record::files::{FileRef, file_refs};
-use store::{StorageRequest, StorageRoom, StoreError, remaining_quota};
+use store::{AvailableStorage, StorageRequest, StoreError, remaining_quota};
 use tokio::time::{Duration, sleep, timeout};
 
 use super::traffic::SlowdownCause;
@@ -429,12 +429,12 @@ impl SpaceAccount {
         membership: Membership,
     ) -> Result<u64, StoreError> {
         let store = &self.accounts.store;
-        let mut best = StorageRoom::default();
+        let mut best = AvailableStorage::default();
         for payer in &*self.current_payers(PAYERS_TTL).await? {
             let Some(request) = self.storage_request(payer, purpose, 0) else {
-                best = StorageRoom {
+                best = AvailableStorage {
                     bytes: u64::MAX,
-                    ..StorageRoom::default()
+                    ..AvailableStorage::default()
                 };
                 break;
             };

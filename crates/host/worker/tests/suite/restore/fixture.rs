@@ -129,7 +129,11 @@ pub(crate) async fn schedule_restore(folder: &tempfile::TempDir, lost: &LostData
     let lease = acquire_lease(&store).await;
     assert_eq!(
         store
-            .schedule_restores(&lease, &[backed_up_space(lost)], false)
+            .schedule_restores(
+                &lease,
+                &[backed_up_space(lost)],
+                store::SpacesToRestore::Unknown
+            )
             .await
             .unwrap(),
         1

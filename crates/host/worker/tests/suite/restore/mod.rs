@@ -76,7 +76,11 @@ async fn versions_that_depend_on_a_damaged_segment_stay_restorable() {
     let store = open(&folder, "new").await;
     let lease = acquire_lease(&store).await;
     let scheduled = store
-        .schedule_restores(&lease, &[backed_up_space(&lost)], true)
+        .schedule_restores(
+            &lease,
+            &[backed_up_space(&lost)],
+            store::SpacesToRestore::UnknownAndKept,
+        )
         .await;
     assert_eq!(scheduled.unwrap(), 1);
     store.release_lease(&lease).await.unwrap();

@@ -7,7 +7,7 @@ use minca_record::hash::sha256;
 
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
-use crate::model::{PendingBackup, RecordKey, RecordKind, RecordScrub};
+use crate::model::{BackupFilter, BackupKind, PendingBackup, RecordKey, RecordKind, RecordScrub};
 use crate::sql::Store;
 use crate::sql::param::{Params, id_cursor};
 use crate::sql::row::Row;
@@ -47,10 +47,11 @@ impl Store {
         &'a self,
         after: Option<&'a RecordKey>,
         limit: usize,
-        with_deletions: bool,
+        filter: BackupFilter,
     ) -> StoreFuture<'a, Vec<PendingBackup>> {
         self.run(operation("pending_backups"), async move {
             let after = after.map(ToString::to_string).unwrap_or_default();
+            let with_deletions = filter == BackupFilter::All;
             let params: Params = &[&after, &limit, &with_deletions];
             parse_pending(self.read_all(PENDING, params).await?)
         })
@@ -73,11 +74,12 @@ impl Store {
         &'a self,
         key: &'a RecordKey,
         revision: u64,
-        is_deletion: bool,
+        kind: BackupKind,
     ) -> StoreFuture<'a, ()> {
         self.run(operation("mark_backed_up"), async move {
             let mut tx = self.begin_hosting().await?;
             let key = key.to_string();
+            let is_deletion = kind == BackupKind::Deletion;
             if tx.execute(FINISH, &[&key, &revision, &is_deletion]).await? == 0 && !is_deletion {
                 tx.execute(ADVANCE, &[&key, &revision]).await?;
             }

@@ -6,7 +6,7 @@ use minca_record::content_id::ContentId;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Backup, Read, Space};
-use crate::model::{BackedUpSpace, Lease, Shard};
+use crate::model::{BackedUpSpace, Lease, Shard, SpacesToRestore};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
@@ -94,10 +94,11 @@ impl Store {
         &'a self,
         lease: &'a Lease,
         spaces: &'a [BackedUpSpace],
-        include_known: bool,
+        selection: SpacesToRestore,
     ) -> StoreFuture<'a, u64> {
         let op = Operation::new("schedule_restores", "recovery").with_kind(Space);
         self.run(op, async move {
+            let include_known = selection == SpacesToRestore::UnknownAndKept;
             let ids = column(spaces, |backup| backup.space.space);
             let kind = TransactionKind::ChangeReferences;
             let mut tx = self.begin_fenced(kind, lease, &ids).await?;

@@ -13,7 +13,7 @@ use minca_record::files::{FileId, FileRef};
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::Read;
-use crate::model::{StorageRequest, StorageRoom};
+use crate::model::{AvailableStorage, StorageRequest};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::param::Params;
@@ -108,7 +108,7 @@ impl Store {
     pub fn reserve_storage<'a>(
         &'a self,
         request: StorageRequest<'a>,
-    ) -> StoreFuture<'a, StorageRoom> {
+    ) -> StoreFuture<'a, AvailableStorage> {
         let op = Operation::new("reserve_storage", "subscriptions");
         self.run(op, async move {
             let StorageRequest {
@@ -262,7 +262,7 @@ impl PayerStorage {
         paid_plan_ended_at.map_or(0, |_| self.paid.unwrap_or(self.total))
     }
 
-    fn room(&self, request: &StorageRequest<'_>) -> StorageRoom {
+    fn room(&self, request: &StorageRequest<'_>) -> AvailableStorage {
         let paid = self.paid_bytes(request.paid_plan_ended_at);
         let limit = request
             .limit
@@ -273,7 +273,7 @@ impl PayerStorage {
             .max(limit.saturating_sub(self.pending))
             .saturating_sub(self.current);
         let at_full_speed = bytes.min(limit.saturating_sub(self.total));
-        StorageRoom {
+        AvailableStorage {
             bytes: if request.may_slow {
                 bytes
             } else {

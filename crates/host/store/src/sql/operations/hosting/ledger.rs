@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::{reviews, subscriptions};
 use crate::error::{StoreError, StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
-use crate::model::{Milestone, RecordKey};
+use crate::model::{BackupState, Milestone, RecordKey};
 use crate::sql::Store;
 use crate::sql::operations::backup::records;
 use crate::sql::param::Params;
@@ -66,13 +66,14 @@ impl Store {
         &'a self,
         id: &'a SubscriptionId,
         entries: &'a [Entry],
-        is_backed_up: bool,
+        backup: BackupState,
     ) -> StoreFuture<'a, u64> {
         let op = Operation::new("merge_into_ledger", "subscriptions");
         self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             lock_balance(&mut tx, id).await?;
-            let inserted = insert_entries(&mut tx, id, entries, is_backed_up).await?;
+            let inserted = insert_entries(&mut tx, id, entries, backup).await?;
+            let is_backed_up = backup == BackupState::BackedUp;
             match tx.fetch_all(ENTRIES, &[id]).await {
                 // Another row is damaged too. The repair of the last one updates the balance.
                 Err(StoreError::Corrupt(_)) if is_backed_up && inserted > 0 => tx.commit().await?,
@@ -169,7 +170,7 @@ pub(super) async fn append(
         subscriptions::create_or_revise(tx, id, now).await?;
     }
     let entries = state.append(terms.unwrap_or(state.terms()), new, now);
-    insert_entries(tx, id, &entries, false).await?;
+    insert_entries(tx, id, &entries, BackupState::NeedsBackup).await?;
     Ok((state, entries))
 }
 
@@ -184,8 +185,9 @@ async fn insert_entries(
     tx: &mut Transaction<'_>,
     id: &SubscriptionId,
     entries: &[Entry],
-    is_backed_up: bool,
+    backup: BackupState,
 ) -> StoreResult<u64> {
+    let is_backed_up = backup == BackupState::BackedUp;
     let mut inserted = 0;
     for entry in entries {
         let name = ContentId::of(entry.key.as_bytes()).to_string();

@@ -8,7 +8,9 @@ use minca_record::content_id::ContentId;
 use super::subscription_row::select_subscriptions;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
-use crate::model::{Enrollment, ListedRecipient, RecipientLimits, RecipientRow, RecordKey};
+use crate::model::{
+    BackupState, Enrollment, ListedRecipient, RecipientLimits, RecipientRow, RecordKey,
+};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
@@ -88,11 +90,13 @@ impl Store {
                 tx.roll_back().await?;
                 return Ok(outcome);
             }
-            Ok(if upsert_and_commit(tx, row, false).await? {
-                Enrollment::Listed(row.id)
-            } else {
-                Enrollment::Removed
-            })
+            Ok(
+                if upsert_and_commit(tx, row, BackupState::NeedsBackup).await? {
+                    Enrollment::Listed(row.id)
+                } else {
+                    Enrollment::Removed
+                },
+            )
         })
     }
 
@@ -101,12 +105,12 @@ impl Store {
     pub fn restore_recipient<'a>(
         &'a self,
         row: &'a RecipientRow,
-        is_backed_up: bool,
+        backup: BackupState,
     ) -> StoreFuture<'a, ()> {
         let op = operation("restore_recipient");
         self.run(op, async move {
             let tx = self.begin(TransactionKind::Plain).await?;
-            upsert_and_commit(tx, row, is_backed_up).await.map(drop)
+            upsert_and_commit(tx, row, backup).await.map(drop)
         })
     }
 
@@ -229,7 +233,7 @@ pub(in crate::sql) async fn remove(tx: &mut Transaction<'_>, id: &ContentId) -> 
 async fn upsert_and_commit(
     mut tx: Transaction<'_>,
     row: &RecipientRow,
-    is_backed_up: bool,
+    backup: BackupState,
 ) -> StoreResult<bool> {
     let key = RecordKey::recipient(&row.id);
     let is_written = tx.execute(UPSERT, &columns(row)).await? > 0;
@@ -238,7 +242,7 @@ async fn upsert_and_commit(
         tx.roll_back().await?;
         return Ok(false);
     }
-    if is_written && !is_backed_up {
+    if is_written && backup == BackupState::NeedsBackup {
         records::queue_backup(&mut tx, &key, row.revision, None).await?;
     }
     tx.commit().await?;
