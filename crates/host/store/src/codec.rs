@@ -73,7 +73,7 @@ pub(crate) fn item(timestamp: i64, id: &[u8]) -> StoreResult<Item> {
 pub(crate) fn span_bounds(span: &Span) -> ((i64, Vec<u8>), (i64, Vec<u8>)) {
     let bound = |item: Item| (to_integer(item.timestamp), item.id.to_vec());
     let from = span.from.map_or((0, Vec::new()), bound);
-    // Longer than any id, so it sorts after every item.
+    // This id is longer than any real id, so the bound sorts after every item.
     let to = span.to.map_or_else(|| (i64::MAX, vec![0xff; 33]), bound);
     (from, to)
 }

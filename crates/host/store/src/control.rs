@@ -18,12 +18,14 @@ use crate::model::{FlushStatus, HostedSpace, NewSpace, Scope, Topic};
 
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// For commands that wait for the bucket. Shorter than the admin client's timeout.
+/// How long a flush or a pause waits for the workers' bucket requests. It is shorter than the admin
+/// client's timeout.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(240);
 
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Covers a notification that was lost, or that a shard's new owner has not seen.
+/// How often a waiting operation repeats its notification, in case the notification was lost or a shard
+/// has a new owner that has not seen it.
 const REPUBLISH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why a control operation did not complete. Every operation can be repeated.
@@ -38,7 +40,8 @@ pub enum ControlError {
     /// A worker could not back up a space. It keeps retrying.
     #[error("the flush to the bucket is incomplete; see the workers' logs for the cause")]
     FlushFailed,
-    /// A running restore may have listed the bucket before the imported segments arrived.
+    /// The space is already being restored. That restore may have listed the bucket before the imported
+    /// segments arrived, so the import must be repeated later.
     #[error("the space is still being restored from the bucket: try again when that has finished")]
     Restoring,
     /// A repair was requested during a pause.
@@ -92,13 +95,14 @@ impl Control {
         }
     }
 
-    /// Waits until the committed changes in `scope` are applied. Other shards' owners may be down.
+    /// Waits until the workers have applied the committed changes in `scope`. Only the owners of the
+    /// affected shards need to be running.
     ///
     /// # Errors
     /// [`ControlError::Pending`] on timeout.
     pub async fn wait_applied(&self, scope: Scope) -> Result<(), ControlError> {
         let check = || async { Ok((!self.store.has_pending(scope).await?).then_some(())) };
-        // A repeated request must not wake every worker.
+        // Check before notifying, so that a repeated request does not wake every worker.
         if let Ok(Some(())) = check().await {
             return Ok(());
         }
@@ -179,8 +183,8 @@ impl Control {
         is_flushed.then_some(()).ok_or(ControlError::FlushFailed)
     }
 
-    /// Has the workers scrub and repair `spaces` now, or everything if that is empty. Returns the time
-    /// of the request, for [`Store::scrub_status`].
+    /// Asks the workers to scrub and repair `spaces` now, or all spaces and host records if `spaces` is
+    /// empty. Returns the time of the request, for [`Store::scrub_status`].
     ///
     /// # Errors
     /// [`ControlError::Paused`], [`ControlError::UnknownSpace`], or [`ControlError::Store`].
@@ -226,7 +230,8 @@ impl Control {
         let Ok(permit) = store.maintenance_lock().try_read() else {
             return Ok(None);
         };
-        // Never cached: a pause does not wait for a worker whose registration has expired.
+        // Read the pause state from the database every time. A pause does not wait for a worker whose
+        // registration has expired, so a cached state could be out of date.
         let is_refused = store.detector().is_unverified() || store.pause_state().await?.is_paused;
         Ok((!is_refused).then_some(permit))
     }

@@ -1,5 +1,5 @@
-//! The store's errors. Their messages are fixed, because a database's own could contain a path, a
-//! login or a value.
+//! The store's errors. They never repeat a database's own message, because that message could contain a
+//! path, a login or a value.
 
 /// The result of a store operation.
 pub type StoreResult<T> = Result<T, StoreError>;
@@ -45,8 +45,8 @@ pub enum BatchError {
     /// The space is not hosted.
     #[error("the space is not hosted here")]
     NotHosted,
-    /// [`try_commit`](crate::Store::try_commit) could not lock the space's row, because
-    /// another transaction holds it or there is none.
+    /// [`try_commit`](crate::Store::try_commit) could not lock the space's row, because another
+    /// transaction has locked the row or the row does not exist.
     #[error("the space is locked by another transaction")]
     Busy,
     /// The batch contradicts the stored state. None of it was written.

@@ -5,11 +5,11 @@ use futures::future::BoxFuture;
 
 use crate::error::StoreResult;
 
-/// The class of an operation, for outage tracking. The order is such that a success implies that
-/// the earlier classes work too.
+/// The class of an operation, for outage tracking. The classes are ordered: if an operation succeeds,
+/// operations of all earlier classes are assumed to work too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OperationKind {
-    /// A read.
+    /// Reading rows, without any write.
     Read,
     /// Acquiring, renewing or releasing a lease.
     Lease,
@@ -28,7 +28,7 @@ pub struct Operation {
     pub name: &'static str,
     /// The `operation` label in metrics.
     pub group: &'static str,
-    /// Set for the operations by which a worker detects an outage.
+    /// The operation's class, if workers use the operation to detect an outage of the database.
     pub kind: Option<OperationKind>,
 }
 
@@ -44,8 +44,9 @@ impl Operation {
     }
 }
 
-/// The rest of the chain: the inner middleware and the operation, which starts when this is first
-/// polled. The operation's value bypasses the middleware.
+/// The rest of a middleware chain: the inner middleware and the operation itself. The operation starts
+/// when this future is first polled. The future yields only success or failure; the operation's value is
+/// passed to the caller separately.
 pub type Next<'a> = BoxFuture<'a, StoreResult<()>>;
 
 /// A hook installed with [`Store::with_middleware`](crate::Store::with_middleware).

@@ -9,19 +9,22 @@
 
 use std::ops::Range;
 
-/// Followed by a byte that stands for itself.
+/// The opcode that is followed by one literal byte, which would otherwise be read as an opcode.
 const ESCAPE: u8 = 0;
-/// Followed by the number of an earlier run.
+/// The opcode that repeats an earlier run. It is followed by the number of that run.
 const REPEAT: u8 = 1;
-/// Each is followed by a run's length in characters (LEB128), and by the characters' bits.
+/// The opcodes of a run of characters from one of the [`ALPHABETS`]. Each opcode is followed by the run's
+/// length in characters (LEB128), and by the characters' bits.
 const RUNS: Range<u8> = 2..5;
-/// Each stands for an entry of the context.
+/// The opcodes that each stand for one entry of the [`Context`].
 const CONTEXT: Range<u8> = 5..10;
-/// The opcodes of [`FRAGMENTS`]. UTF-8 has no byte above 0xF4.
+/// The opcodes of the first [`FRAGMENTS`]. The remaining fragments use the bytes from 0xF5 up, which
+/// never occur in UTF-8.
 const LOW_FRAGMENTS: Range<u8> = 10..32;
 const FIRST_HIGH_FRAGMENT: u8 = 0xf5;
 
-/// Of two fragments with a common start, the longer comes first.
+/// Common pieces of JSON that are each packed into one byte. If one fragment is a prefix of another, the
+/// longer one comes first.
 const FRAGMENTS: [&[u8]; 33] = [
     b"{\"author\":\"",
     b"\",\"bodyHash\":\"",
@@ -58,20 +61,22 @@ const FRAGMENTS: [&[u8]; 33] = [
     b"\"}",
 ];
 
-/// A longer text is packed only if it is ciphertext. Otherwise packing costs up to twenty times as
-/// much per byte, and saves little.
+/// A text over this length is packed only if it is ciphertext. Packing other long text costs up to twenty
+/// times as much per byte, and saves little.
 const MAX_SEARCHED_BYTES: usize = 16 << 10;
-/// Ciphertext has at most this many bytes outside base64url.
+/// A text counts as ciphertext if at most this many of its bytes are not base64url characters.
 const MAX_CIPHERTEXT_PUNCTUATION: usize = 64;
 
-/// Shorter runs save nothing.
+/// The shortest run that is packed, in characters. Packing a shorter run would save nothing.
 const MIN_RUN: usize = 10;
-/// Only the first runs can be repeated, which bounds the search.
+/// Only this many runs of a text can be repeated with [`REPEAT`], which bounds the search for a match.
 const MAX_REPEATABLE: usize = 16;
-/// Longer runs are never repeated, so that corrupt input cannot expand without bound.
+/// The longest run that can be repeated, in characters. The limit keeps corrupt input from expanding
+/// without bound.
 const MAX_REPEATED_LENGTH: usize = 64;
 
-/// In the order of [`RUNS`]: times and numbers, base32, and base64url, which contains base58.
+/// The alphabets of runs, in the order of the opcodes in [`RUNS`]: times and numbers, base32, and
+/// base64url, which contains base58.
 static ALPHABETS: [Alphabet; 3] = [
     Alphabet::new(b"0123456789-:.TZ+"),
     Alphabet::new(b"abcdefghijklmnopqrstuvwxyz234567"),
@@ -80,17 +85,19 @@ static ALPHABETS: [Alphabet; 3] = [
 const BASE32: usize = 1;
 const BASE64: usize = 2;
 
-/// Begins a packed key of the form `<26 base32 characters>.<26 base32 characters>`, which is what
-/// clients generate. It sorts after every other key.
+/// The first byte of a packed record key of the form `<26 base32 characters>.<26 base32 characters>`,
+/// which is the form that clients generate. Such a packed key sorts after every other key.
 const GENERATED_KEY: u8 = 0xff;
 const KEY_HALF: usize = 26;
 
-/// Text that is stored elsewhere. Packing and unpacking need the same context.
+/// Strings that a version's row stores elsewhere, so that the packed text can refer to each with one
+/// byte. Packing and unpacking need the same context.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Context<'a>([&'a [u8]; 5]);
 
 impl<'a> Context<'a> {
-    /// The context of an envelope. Its author is normally the audience of its note.
+    /// Returns the context of an envelope. The context includes the audience of the note, because the
+    /// audience is normally the envelope's author.
     pub(crate) fn of_envelope(
         id: &'a str,
         space: &'a str,
@@ -105,8 +112,8 @@ impl<'a> Context<'a> {
     }
 }
 
-/// Packs `text`, in time proportional to its length. It is stored as it is if it is long and not
-/// ciphertext, or if [`unpack`] would not reproduce it.
+/// Packs `text`, in time proportional to its length. The text is only escaped, and not compressed, if it
+/// is long and not ciphertext, or if [`unpack`] would not reproduce it.
 pub(crate) fn pack(text: &[u8], context: Context<'_>) -> Vec<u8> {
     let mut punctuation = text
         .iter()
@@ -125,7 +132,8 @@ pub(crate) fn pack(text: &[u8], context: Context<'_>) -> Vec<u8> {
     raw
 }
 
-/// [`pack`] without its check, for tests of the round trip.
+/// Packs `text` without checking that [`unpack`] reproduces it. Tests of the round trip call this
+/// function directly.
 pub(crate) fn pack_unchecked(text: &[u8], context: Context<'_>) -> Vec<u8> {
     let mut packed = Vec::with_capacity(text.len());
     let mut runs: Vec<&[u8]> = Vec::new();
@@ -191,7 +199,8 @@ fn try_unpack(mut rest: &[u8], context: Context<'_>) -> Option<Vec<u8>> {
     Some(text)
 }
 
-/// Packs a record key. Different keys stay different, and all but generated ones stay UTF-8.
+/// Packs a record key. Different keys have different packed forms. Only a key of the form that clients
+/// generate is changed, and any other key stays UTF-8.
 pub(crate) fn pack_key(key: &str) -> Vec<u8> {
     let alphabet = &ALPHABETS[BASE32];
     let is_half =
@@ -319,7 +328,8 @@ impl Alphabet {
         &text[..end.unwrap_or(text.len())]
     }
 
-    /// Eight characters fill `bits` bytes, starting at the lowest bit.
+    /// Appends the packed form of `run`. Each group of eight characters fills `bits` bytes, starting at
+    /// the lowest bit.
     fn pack(&self, run: &[u8], packed: &mut Vec<u8>) {
         for chunk in run.chunks(8) {
             let word = chunk.iter().rfold(0, |word, byte| {

@@ -25,8 +25,9 @@ pub async fn quota_usage(
     Ok((usage, report))
 }
 
-/// The bytes of new files that the most generous quota among a space's payers allows at `now`. `None`
-/// is unlimited, for example if the operator references the space, or a payer is billed by size.
+/// Returns how many bytes of new files a space may add at `now`, under the most generous quota among its
+/// payers. `None` means no limit, for example if the operator references the space or a payer is billed
+/// by size.
 pub async fn remaining_quota(
     store: &Store,
     policy: &Policy,
@@ -50,8 +51,8 @@ pub async fn remaining_quota(
     Ok(max)
 }
 
-/// The use of its limits by a subscription that is billed for `bytes`, at `now`. `None` if it has no
-/// limits, or is not in service.
+/// Reports how much of its limits a subscription uses at `now`. `bytes` is the size for which the
+/// subscription is billed. Returns `None` if the subscription has no limits or is not in service.
 pub async fn limits_report(
     store: &Store,
     policy: &Policy,
@@ -70,7 +71,8 @@ pub async fn limits_report(
         let mut report = store
             .storage_report(subscription, ceiling, ended_at)
             .await?;
-        // Shared spaces get only a part of the ceiling, so files may wait from its half.
+        // Shared spaces may use only a part of the ceiling, so files may have to wait once half of the
+        // ceiling is used.
         let room = match Limits::new(std::slice::from_ref(subscription), policy, now).file_quota() {
             Some(quota) => quota.saturating_sub(bytes),
             None => (report.limit - ceiling / 2).saturating_sub(report.used),

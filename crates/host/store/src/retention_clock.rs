@@ -1,8 +1,8 @@
 //! The retention clock: the time that deletion deadlines are compared with (decision 0011).
 //!
-//! It advances with the time the host has been running and never passes the system clock. A forward
-//! jump, which looks the same as downtime, is accepted only after it has lasted a full confirmation
-//! period.
+//! The retention clock advances with the time for which the host has been running, and never passes the
+//! system clock. A forward jump of the system clock looks the same as downtime, and is accepted only
+//! after it has lasted a full confirmation period.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,17 +16,19 @@ use crate::codec::to_integer;
 use crate::error::StoreResult;
 use crate::model::ClockState;
 
-/// How long pending passes can delay deletions, in seconds. Passes are applied in order, so those
-/// pending after that are newer. Without a bound, one busy account could block all deletions.
+/// The longest time for which a backlog of unprocessed passes delays deletions, in seconds. Passes are
+/// processed in order, so any pass that is still pending after this time is newer than the backlog's
+/// start. Without a bound, one busy account could block all deletions.
 const MAX_BACKLOG_SECONDS: u64 = 60 * 60;
 
-/// The minimum lag to report, in seconds. Anything smaller is ordinary downtime.
+/// The smallest lag of the retention clock that is reported as a problem, in seconds. A smaller lag is
+/// ordinary downtime.
 const REPORTED_LAG: u64 = 3_600;
 
 /// A reason to doubt the system clock. Amounts are in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClockProblem {
-    /// The host and the database disagree.
+    /// The clocks of the host and the database differ by this amount.
     #[error(
         "the clocks of the host and the database differ by {0} s, so the subscription sweep is \
          paused: check time synchronization on both machines"
@@ -115,8 +117,9 @@ impl UptimeCount {
     fn next(previous: Option<UptimeCount>, shared: i64, running: i64) -> UptimeCount {
         let uptime = previous.map_or(shared, |previous| {
             let elapsed = (running - previous.running).clamp(0, ClockState::TOLERANCE);
-            // A lead of one second is rounding, because processes tick out of phase. Adopting it
-            // would count that second once per process.
+            // If the shared count is only one second ahead, the difference comes from rounding, because
+            // processes tick out of phase. Adopting the shared count would add that second once per
+            // process.
             (previous.uptime.min(shared) + elapsed).max(shared - 1)
         });
         UptimeCount { uptime, running }
@@ -136,7 +139,7 @@ impl RetentionClock {
     /// How often [`RetentionClock::read`] must be called for all running time to count.
     pub const TICK: Duration = Duration::from_secs(60);
 
-    /// `system_clock` returns seconds since 1970.
+    /// Creates a handle on the retention clock in `store`. `system_clock` returns seconds since 1970.
     pub fn new(store: Arc<Store>, system_clock: fn() -> u64) -> RetentionClock {
         RetentionClock {
             store,
@@ -163,8 +166,8 @@ impl RetentionClock {
             let count = UptimeCount::next(previous.map(|(_, count)| count), state.uptime, running);
             let status = ClockStatus::new(state, (self.system_clock)(), database_now, count.uptime);
             let next = status.state;
-            // Also clamp once per period, in case the clock jumped and returned between two
-            // readings.
+            // Clamp the stored timestamps when the clock was set back. Also clamp them once per period,
+            // in case the clock jumped forward and back between two readings.
             let needs_clamp = next.observed < state.observed - ClockState::TOLERANCE
                 || next.period_end != state.period_end;
             if needs_clamp && status.skew <= MAX_CLOCK_SKEW_SECONDS {

@@ -22,7 +22,8 @@ use crate::sql::row::Row;
 
 type Checksum = [u8; 4];
 
-/// Includes each part's length, so that bytes cannot move between parts unnoticed.
+/// Computes the CRC-32C of `parts`. Each part's length is included, so that bytes cannot move between
+/// parts unnoticed.
 fn checksum<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Checksum {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     for part in parts {
@@ -40,7 +41,7 @@ fn append_checksum(mut packed: Vec<u8>, covered: &[&[u8]]) -> Vec<u8> {
     packed
 }
 
-/// The inverse of [`append_checksum`]. `None` if the checksum does not match.
+/// The inverse of [`append_checksum`]. Returns `None` if the checksum does not match.
 fn strip_checksum<'a>(column: &'a [u8], covered: &[&[u8]]) -> Option<&'a [u8]> {
     let (packed, stored) = column.split_last_chunk()?;
     (checksum(covered.iter().copied().chain([packed])) == *stored).then_some(packed)
@@ -112,7 +113,7 @@ fn encode_body(id: &ContentId, body: &[u8]) -> Vec<u8> {
     append_checksum(pack(body, Context::default()), &[id.digest()])
 }
 
-/// The inverse of [`encode_body`]. `None` if the column is damaged.
+/// The inverse of [`encode_body`]. Returns `None` if the column is damaged.
 pub(crate) fn decode_body(id: &ContentId, column: &[u8]) -> Option<Vec<u8>> {
     let packed = strip_checksum(column, &[id.digest()])?;
     Some(unpack(packed, Context::default()))
@@ -128,7 +129,8 @@ pub(crate) fn decode_note(column: &[u8]) -> Vec<u8> {
     unpack(column, Context::default())
 }
 
-/// The value of `versions.checksum`. It omits `whole`, which changes with the body.
+/// Computes the value of `versions.checksum`. The checksum omits `whole`, which changes when the body is
+/// added or dropped.
 pub(crate) fn meta_checksum(meta: &VersionMeta) -> i32 {
     let genesis = meta.genesis.as_ref().map(|id| &id.digest()[..]);
     i32::from_le_bytes(checksum([
@@ -143,7 +145,7 @@ pub(crate) fn meta_checksum(meta: &VersionMeta) -> i32 {
 }
 
 /// Decodes a version's id, collection, key, seq, genesis, account, `retain`, `deleted`, `whole` and
-/// checksum, starting at column `first`. `None` if the row is damaged.
+/// checksum, starting at column `first`. Returns `None` if the row is damaged.
 pub(crate) fn decode_meta(row: &Row, first: usize, dids: &mut DidCache) -> Option<VersionMeta> {
     let meta = VersionMeta {
         id: row.get(first).ok()?,
@@ -194,7 +196,7 @@ pub(crate) struct VersionColumns<'a> {
     pub(crate) body_bytes: u64,
 }
 
-/// Unpacks a version. `None` if a checksum does not match, or if its body is missing.
+/// Unpacks a version. Returns `None` if a checksum does not match, or if its body is missing.
 pub(crate) fn decode_intact(
     space: &ContentId,
     columns: VersionColumns<'_>,

@@ -35,9 +35,10 @@ pub struct CallOutcome {
 pub struct AuditEntry {
     /// The entry's number. Later calls have higher numbers.
     pub number: u64,
-    /// The call.
+    /// Who made the call, when, and with which arguments.
     pub call: AuditedCall,
-    /// `None` while the call is in progress, or if the host stopped before it finished.
+    /// How the call ended. `None` while the call is in progress, or if the host stopped before the call
+    /// finished.
     pub outcome: Option<CallOutcome>,
 }
 

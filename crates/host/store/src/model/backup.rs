@@ -57,9 +57,9 @@ pub struct FlushBacklog {
 pub struct StoreWriter {
     /// The id, which appears in the bucket as 32 hex digits.
     pub id: [u8; 16],
-    /// The counter of its last segment; 0 before the first.
+    /// The counter of the store writer's last segment, or 0 before its first segment.
     pub last_counter: u64,
-    /// Whether `host/writers/…` in the bucket lists it.
+    /// Whether the bucket has the store writer's marker in `host/writers/…`.
     pub announced: bool,
 }
 
@@ -108,7 +108,7 @@ pub struct BackupLag {
     pub compaction: Duration,
     /// The longest time that a file has been waiting for a device to upload it, in whole seconds.
     pub file_fetch: Duration,
-    /// The number of such files, up to the requested limit.
+    /// The number of files that wait for a device to upload them, up to the requested limit.
     pub files_to_fetch: u64,
 }
 

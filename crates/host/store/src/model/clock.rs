@@ -2,7 +2,7 @@
 
 use crate::codec::to_integer;
 
-/// The persistent state, shared by all processes. Times are in seconds.
+/// The stored state of the retention clock, which all processes share. Times are in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockState {
     pub(crate) version: i64,
@@ -21,17 +21,19 @@ pub struct ClockState {
 }
 
 impl ClockState {
-    /// The confirmation period, in seconds. A deadline stamped by a slow clock still gets this much
-    /// delay when the clock is corrected.
+    /// The running time for which a jump of the system clock must last before it is accepted, in seconds.
+    /// A deadline that was computed from a slow clock still gets this much delay when the clock is
+    /// corrected.
     pub(crate) const PERIOD: i64 = 7 * 86_400;
 
-    /// Steps up to this many seconds are accepted at once. Also the most running time that one
-    /// reading can add, because the monotonic clock can jump too, as when a virtual machine
-    /// resumes.
+    /// A step of the system clock of up to this many seconds is accepted at once. This is also the most
+    /// running time that one reading can add, because the monotonic clock can jump too, as when a virtual
+    /// machine resumes.
     pub(crate) const TOLERANCE: i64 = 120;
 
-    /// The state of a database that has never served. If it has subscriptions it was restored, and
-    /// the newest one is the only evidence of the time besides the clock.
+    /// Returns the state for a database that has never been served. Such a database has subscriptions
+    /// only if it was restored. The creation time of the newest subscription is then the only evidence of
+    /// the time besides the system clock.
     pub(crate) fn initial(now: u64, newest_subscription: Option<i64>) -> ClockState {
         let now = to_integer(now);
         let trusted = newest_subscription.unwrap_or(now).min(now);

@@ -10,11 +10,11 @@ use super::{Holder, Lease, Shard};
 /// A worker's identity, fixed for the life of its process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerInfo {
-    /// The holder of its leases.
+    /// The worker's id, which is also the holder in each of its leases.
     pub id: Holder,
     /// A name for operators, such as the host name. Not necessarily unique.
     pub name: String,
-    /// The address of its link listener, if it has one.
+    /// The address on which the worker accepts links from front-ends, if it listens for any.
     pub address: Option<String>,
     /// The program's version.
     pub version: String,
@@ -34,53 +34,53 @@ pub struct WorkerLoad {
 /// How well a worker serves, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
-    /// It has no known fault.
+    /// The worker has no known fault.
     Healthy,
-    /// It syncs records, but can neither back them up nor transfer files.
+    /// The worker syncs records, but can neither back them up nor transfer files.
     NoBucket,
-    /// It cannot sync records.
+    /// The worker cannot sync records.
     NoSync,
 }
 
 /// A worker whose heartbeat has not expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerStatus {
-    /// Its identity.
+    /// The worker's id, name, address and version.
     pub info: WorkerInfo,
-    /// Its load.
+    /// The worker's load at its last heartbeat.
     pub load: WorkerLoad,
-    /// Whether it should hand over its shards and acquire none.
+    /// Whether the worker should hand over its shards and acquire none.
     pub is_draining: bool,
-    /// The rank that it has published. It follows the worker's faults with a delay.
+    /// The rank that the worker has published. The rank follows the worker's faults with a delay.
     pub rank: Rank,
-    /// Whether it takes no shards, because a worker that is not draining has a better rank.
+    /// Whether the worker takes no shards, because another worker that is not draining has a better rank.
     pub is_unhealthy: bool,
-    /// Time until its heartbeat expires.
+    /// The time until the worker's heartbeat expires.
     pub expires_in: Duration,
 }
 
 impl WorkerStatus {
-    /// Whether shards are assigned to it.
+    /// Whether shards are assigned to the worker: it is neither draining nor unhealthy.
     pub fn is_active(&self) -> bool {
         !self.is_draining && !self.is_unhealthy
     }
 }
 
-/// What a process has found out about itself. It is written through the connections that commits
-/// use, so a current report also shows that the process can commit.
+/// A process's report on its own health. The report is written through the connections that commits use,
+/// so a current report also shows that the process can commit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcessReport {
     /// A name for operators, such as the host name. Not necessarily unique.
     pub name: String,
-    /// The ids, in hex, of the workers that its front-end is connected to. `None` without a
-    /// front-end.
+    /// The ids, in hex, of the workers that the process's front-end is connected to. `None` if the
+    /// process has no front-end.
     pub links: Option<BTreeSet<String>>,
-    /// Why it cannot sync records.
+    /// Why the process cannot sync records, or `None` if it can.
     pub fault: Option<String>,
-    /// Whether it can use the bucket.
+    /// Whether the process can use the bucket.
     pub bucket: BucketHealth,
-    /// The names of the shared settings in which another process differs from it.
+    /// The names of the shared settings for which another process has a different value.
     pub differing_settings: BTreeSet<String>,
 }
 
@@ -97,7 +97,8 @@ pub enum BucketHealth {
 }
 
 impl ProcessReport {
-    /// The process's worst fault, as the rank that it leads to and its cause.
+    /// Returns the rank that the process's worst fault leads to, and the cause of that fault. Returns
+    /// `None` if the process has no fault.
     pub fn worst_fault(&self) -> Option<(Rank, String)> {
         match (&self.fault, &self.bucket) {
             (Some(cause), _) => Some((Rank::NoSync, cause.clone())),
@@ -106,7 +107,7 @@ impl ProcessReport {
         }
     }
 
-    /// Whether its front-end is connected to `worker`.
+    /// Whether the process's front-end is connected to `worker`.
     pub fn reaches(&self, worker: Holder) -> bool {
         self.links
             .as_ref()
@@ -114,24 +115,24 @@ impl ProcessReport {
     }
 }
 
-/// What tells a Postgres database from its copies. All fields are empty or 0 on SQLite.
+/// The values that distinguish a Postgres database from its copies. All fields are empty or 0 on SQLite.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerIdentity {
     /// The cluster's system identifier, and the names of the database and the schema. Standbys and
     /// file-level copies share it, and dumps do not.
     pub lineage: String,
-    /// Increases with each promotion of a standby.
+    /// The Postgres timeline, which increases each time a standby is promoted.
     pub timeline: u64,
-    /// When the server was started. No copy shares it.
+    /// When the server was started. Every copy of the database has a different start time.
     pub started_at: String,
 }
 
 /// An unexpired lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseStatus {
-    /// The lease.
+    /// The lease's shard, holder and term.
     pub lease: Lease,
-    /// Time until it expires.
+    /// The time until the lease expires, unless it is renewed.
     pub expires_in: Duration,
 }
 
@@ -140,7 +141,7 @@ pub struct LeaseStatus {
 pub struct ClusterSnapshot {
     /// The live workers, sorted by id.
     pub workers: Vec<WorkerStatus>,
-    /// Indexed by shard. `None` if the lease is free or expired.
+    /// The lease of each shard, indexed by shard. An entry is `None` if the lease is free or has expired.
     pub shards: Vec<Option<LeaseStatus>>,
     /// The lease of [`Shard::LEADER`].
     pub leader: Option<LeaseStatus>,
@@ -162,7 +163,8 @@ impl ClusterSnapshot {
         }
     }
 
-    /// The live worker that owns `shard`. `None` also while a command holds the lease.
+    /// Returns the live worker that owns `shard`. Returns `None` if no worker does, which includes a
+    /// lease that a command-line process holds.
     pub fn owner(&self, shard: Shard) -> Option<&WorkerStatus> {
         self.worker(self.lease(shard)?.lease.holder)
     }
@@ -179,11 +181,11 @@ impl ClusterSnapshot {
         found.map(|(_, report)| report)
     }
 
-    /// The workers that are expected to be reachable. At least one front-end reaches them all, unless
-    /// no front-end reaches any. A broken link to one of them is the front-end's fault, and a broken
-    /// link to another worker is that worker's fault.
+    /// Returns the workers that every front-end is expected to reach. At least one front-end reaches all
+    /// of them, unless no front-end reaches any worker. A broken link to one of these workers is the
+    /// front-end's fault, and a broken link to any other worker is that worker's fault.
     pub fn reachable_workers(&self) -> Vec<Holder> {
-        // Applies a condition, unless no worker meets it.
+        // Keeps only the preferred workers, or all workers if none is preferred.
         fn prefer(workers: &mut Vec<Holder>, is_preferred: impl Fn(&Holder) -> bool) {
             if workers.iter().any(&is_preferred) {
                 workers.retain(is_preferred);
@@ -200,7 +202,8 @@ impl ClusterSnapshot {
         prefer(&mut workers, |id| {
             2 * fronts.iter().filter(|front| front.reaches(*id)).count() >= fronts.len()
         });
-        // In a partition, the best side wins. The order of the reports breaks a tie.
+        // In a network partition, choose the front-end that reaches a healthy worker, then the most
+        // workers, then the most shards. The order of the reports breaks a tie.
         let best = fronts.into_iter().max_by_key(|front| {
             let reached = || workers.iter().filter(|id| front.reaches(**id));
             let shards: usize = reached().map(|id| self.shards_of(*id).count()).sum();
@@ -216,8 +219,9 @@ impl ClusterSnapshot {
         workers
     }
 
-    /// A worker's worst fault at this instant, as the rank that it leads to and its cause. `None` if it
-    /// has none, or if no process reports at all.
+    /// Returns the rank that a worker's worst fault leads to, and the cause of that fault. Being
+    /// unreachable by front-ends counts as a fault. Returns `None` if the worker has no fault, or if no
+    /// process has a report.
     pub fn worker_fault(&self, worker: Holder) -> Option<(Rank, String)> {
         let own = self.own_fault(worker);
         let cut_off = self.fronts().filter(|front| !front.reaches(worker)).count();
@@ -234,7 +238,8 @@ impl ClusterSnapshot {
         Some((Rank::NoSync, cause))
     }
 
-    /// Like [`ClusterSnapshot::worker_fault`] for any process, and without its links.
+    /// Like [`ClusterSnapshot::worker_fault`], but for any process, and regardless of whether front-ends
+    /// reach it.
     pub fn own_fault(&self, process: Holder) -> Option<(Rank, String)> {
         let cause = "it cannot write to the database; check the limit on connections";
         match self.report(process) {
@@ -243,8 +248,9 @@ impl ClusterSnapshot {
         }
     }
 
-    /// The rank that a process with this `fault` has proven. An idle process does not notice an outage of
-    /// the bucket, so it counts as having the bucket only after a test.
+    /// Returns the best rank for which there is evidence, given the process's worst `fault`. An idle
+    /// process does not notice an outage of the bucket, so a process counts as healthy only after it has
+    /// tested the bucket.
     pub fn proven_rank(&self, process: Holder, fault: Option<(Rank, String)>) -> Rank {
         match fault {
             Some((rank, _)) => rank,

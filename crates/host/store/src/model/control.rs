@@ -31,26 +31,26 @@ pub enum ChangeKind {
 /// An outbox row, with the current state of its space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpaceChange {
-    /// Identifies the row. Never reused.
+    /// The id of the outbox row. An id is never reused.
     pub id: i64,
     /// The changed space.
     pub space: ContentId,
-    /// How it changed.
+    /// How the space changed.
     pub kind: ChangeKind,
-    /// `None` if the space is not hosted.
+    /// The space's current hosting state, or `None` if the space is not hosted.
     pub state: Option<HostingState>,
 }
 
 /// The progress of a shard's flush requests, which are numbered from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FlushStatus {
-    /// The shard.
+    /// The shard whose spaces must be flushed.
     pub shard: Shard,
-    /// The latest request.
+    /// The number of the latest request.
     pub requested: i64,
-    /// The latest request that an owner has finished, successfully or not.
+    /// The number of the latest request that the shard's owner has finished, successfully or not.
     pub attempted: i64,
-    /// The latest request that succeeded.
+    /// The number of the latest request that succeeded.
     pub succeeded: i64,
 }
 
@@ -59,6 +59,7 @@ pub struct FlushStatus {
 pub struct PauseState {
     /// Whether bucket maintenance is paused.
     pub is_paused: bool,
-    /// Incremented by every pause and resume.
+    /// The version of this state, which every pause and resume increments. Workers acknowledge a pause by
+    /// its version.
     pub version: i64,
 }

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 /// A decision that is in force.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
-    /// Incremented by every change.
+    /// The revision of the decision's host record, which increases with every change.
     pub revision: u64,
-    /// The name of the operator who made it.
+    /// The name of the operator who made the decision.
     pub by: String,
-    /// When it was made, in seconds since 1970.
+    /// When the decision was made, in seconds since 1970.
     pub at: u64,
     /// What was decided.
     pub content: DecisionContent,
@@ -47,8 +47,9 @@ pub enum SuspensionTarget {
     Space(#[serde(with = "text")] ContentId),
     /// A client address: its connections are refused.
     Address(IpAddr),
-    /// One subscription, by its key. Anyone with an invite can attach a space in its founder's name,
-    /// so a subscription does not prove that its account is at fault.
+    /// One subscription, identified by its key. Anyone with an invite can attach a space in the name of
+    /// the space's founder, so an abusive subscription does not prove that the account which it names is
+    /// at fault.
     Subscription(#[serde(with = "text")] Did),
 }
 
@@ -92,8 +93,9 @@ impl Role {
     }
 }
 
-/// What a restore needs to repeat an erasure. Of each item, it covers the revisions below the given
-/// one, so it never affects what was created under the same id later.
+/// The list of erased data, from which a restore repeats the erasure. Each subscription and space is
+/// listed with a revision. Later revisions are not erased, so the erasure never affects data that was
+/// created under the same id afterwards.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Erasure {
     pub(crate) subscriptions: Vec<ErasedSubscription>,
@@ -114,9 +116,9 @@ pub(crate) struct ErasedRecipient(#[serde(with = "text")] pub(crate) ContentId);
 /// Identifies a space without revealing its id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ErasedSpace {
-    /// The start of the id, which finds the space's row in the index.
+    /// The first bytes of the space's id, by which an index finds the candidate rows.
     pub(crate) prefix: [u8; 4],
-    /// The key of its tombstone.
+    /// The hash of the space's id, which is also the key of the space's tombstone.
     #[serde(with = "text")]
     pub(crate) digest: ContentId,
     pub(crate) revision: u64,

@@ -41,7 +41,8 @@ pub struct DroppedFile {
 pub struct FetchingSpace {
     /// The space's id.
     pub space: ContentId,
-    /// When its oldest pending file became wanted, and the space's number.
+    /// The space's sort key in the list: when its oldest file to fetch became wanted, and the space's
+    /// number.
     pub(crate) position: (i64, i64),
 }
 
@@ -50,6 +51,7 @@ pub struct FetchingSpace {
 pub struct KeptFile {
     /// The file and its store writer.
     pub file: StoredFile,
-    /// Whether it has failed a check since. It is then not served, and is fetched from devices.
+    /// Whether the file has failed a check since its upload. A lost file is not served, and is fetched
+    /// from devices again.
     pub is_lost: bool,
 }

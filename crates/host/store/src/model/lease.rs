@@ -27,18 +27,19 @@ impl fmt::Display for Holder {
 pub struct Lease {
     /// The leased shard.
     pub shard: Shard,
-    /// The owner.
+    /// The process that holds the lease.
     pub holder: Holder,
-    /// Incremented by every takeover; fences every write.
+    /// A counter that every takeover of the shard increments. Every write checks the term, so a former
+    /// owner cannot write.
     pub term: u64,
 }
 
-/// The right to run the singleton jobs.
+/// The leader's lease: the right to run the host-wide jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderLease(Lease);
 
 impl LeaderLease {
-    /// `None` unless `lease` is for [`Shard::LEADER`].
+    /// Wraps `lease` if it is the lease of [`Shard::LEADER`], and returns `None` otherwise.
     pub fn new(lease: Lease) -> Option<LeaderLease> {
         (lease.shard == Shard::LEADER).then_some(LeaderLease(lease))
     }
@@ -48,7 +49,7 @@ impl LeaderLease {
         &self.0
     }
 
-    /// Increases with every change of leader.
+    /// Returns the lease's term, which increases with every change of leader.
     pub fn term(&self) -> u64 {
         self.0.term
     }
@@ -59,7 +60,7 @@ impl LeaderLease {
 pub enum AcquireOutcome {
     /// The caller holds the lease.
     Acquired(Lease),
-    /// Another process holds it.
+    /// Another process holds the lease.
     HeldByOther {
         /// Time to expiry by the database's clock, unless the lease is renewed or released.
         expires_in: Duration,

@@ -3,13 +3,15 @@
 use limits::Share;
 use minca_sync::relay::{MAX_BLOBS_PER_TOPIC, Post, Refusal};
 
-/// Bytes charged for a blob in addition to its length. This bounds the number of rows.
+/// The bytes that each blob is charged in addition to its length. The charge bounds the number of rows
+/// that tiny blobs can create.
 const ROW_OVERHEAD: usize = 512;
 
-/// One source may use this fraction of an empty mailbox, and less as others fill it.
+/// One source may use an empty mailbox's capacity divided by this number, and less as other sources fill
+/// the mailbox.
 const SOURCES_PER_MAILBOX: usize = 64;
 
-/// Filling a topic takes eight sources.
+/// The most blobs that one source may store in one topic. It takes eight sources to fill a topic.
 const MAX_BLOBS_PER_SOURCE_AND_TOPIC: usize = MAX_BLOBS_PER_TOPIC / 8;
 
 /// A blob to store.

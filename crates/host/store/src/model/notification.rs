@@ -26,7 +26,8 @@ pub enum Topic {
 }
 
 impl Topic {
-    /// The notification's payload. Must stay the same across releases.
+    /// Returns the payload of the topic's Postgres notification. The names must not change, because
+    /// processes of different releases notify each other.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Topic::Cluster => "cluster",
@@ -73,7 +74,8 @@ impl Notifier {
         }
     }
 
-    /// Call only after the commit.
+    /// Wakes this process's listeners of `topic`. Call this method only after the change is committed, or
+    /// a listener may read the old state.
     pub(crate) fn wake(&self, topic: Topic) {
         self.wake_if(|other| other == topic);
     }

@@ -3,40 +3,43 @@
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 
-/// A request for room under a payer's ceiling.
+/// A request to reserve storage for a space under a payer's ceiling.
 #[derive(Clone, Copy, Debug)]
 pub struct StorageRequest<'a> {
-    /// The payer.
+    /// The subscription toward which the usage counts.
     pub payer: &'a Subscription,
     /// The space that is about to grow.
     pub space: ContentId,
-    /// The most that the current data of the payer's spaces may take together.
+    /// The limit on the total current data of the payer's spaces, in bytes.
     pub limit: u64,
-    /// If set, `limit` starts from what the payer kept when its paid plan ended at this time.
+    /// The time at which the payer's paid plan ended, if it had one. The size that the payer stored at
+    /// that time is added to `limit`.
     pub paid_plan_ended_at: Option<u64>,
-    /// Files that are still to be fetched count as stored, except that the current data may always
-    /// grow to this size.
+    /// The size in bytes to which the current data may grow regardless of the files that are still to be
+    /// fetched. Above this size, those files count as if they were stored.
     pub ignores_pending_files_below: u64,
-    /// Whether to reserve even if the payer's retained data leaves no room.
+    /// Whether to reserve even if the payer's retained data fills the rest of the ceiling. Such bytes are
+    /// uploaded at the minimum rate.
     pub may_slow: bool,
-    /// The bytes that each of its spaces may add without a reservation.
+    /// The bytes that each of the payer's spaces may add without a reservation.
     pub slack: u64,
     /// The bytes to reserve, including those of earlier reservations that are not stored yet.
     pub bytes: u64,
-    /// Allows deletes above the limit. Together they may add 1/32 of the limit, or of the payer's
-    /// stored bytes if that is more. A payer can therefore delete even if it is far over its ceiling,
-    /// for example after its paid plan has ended.
+    /// Whether the request is for deletes, which may exceed the limit. All such requests together may add
+    /// 1/32 of the limit, or of the payer's stored bytes if that is more. A payer can therefore delete
+    /// even if it is far over its ceiling, for example after its paid plan has ended.
     pub may_overdraw: bool,
 }
 
 /// The bytes by which a space may grow under a payer's ceiling.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AvailableStorage {
-    /// The room beside the payer's current data.
+    /// The bytes that the payer's current data leaves free under the ceiling.
     pub bytes: u64,
-    /// The part of that room which the payer's retained data leaves. The rest fills at the minimum rate.
+    /// The part of `bytes` that is free even when the payer's retained data is counted. The remainder can
+    /// be filled only at the minimum rate.
     pub at_full_speed: u64,
-    /// The payer's files that are still to be fetched.
+    /// The size of the payer's files that are still to be fetched, in bytes.
     pub pending_files: u64,
 }
 
@@ -45,9 +48,9 @@ pub struct AvailableStorage {
 pub enum Resource {
     /// Bytes stored, including retained and superseded data under a ceiling.
     Storage,
-    /// Bytes of open spaces.
+    /// The memory that open spaces use, in bytes.
     Memory,
-    /// Estimated microseconds in about 30 days.
+    /// The estimated CPU time in about the last 30 days, in microseconds.
     Cpu,
     /// Open sockets.
     Sockets,
@@ -57,13 +60,13 @@ pub enum Resource {
     Egress,
 }
 
-/// What one payer holds on one worker.
+/// The memory and sockets that one payer's spaces use on one worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PayerLoad {
-    /// The payer.
+    /// The subscription toward which the usage counts.
     pub payer: SubscriptionId,
-    /// Bytes of its open spaces.
+    /// The memory that the payer's open spaces use, in bytes.
     pub memory: u64,
-    /// The sockets of its open spaces.
+    /// The number of sockets that are connected to the payer's open spaces.
     pub sockets: u64,
 }

@@ -17,7 +17,7 @@ pub struct RateLimit {
 }
 
 impl RateLimit {
-    /// `count` requests an hour, and at least one.
+    /// Allows `count` requests an hour. A count of 0 is treated as 1.
     pub fn per_hour(count: u32) -> RateLimit {
         RateLimit {
             count,
@@ -25,7 +25,7 @@ impl RateLimit {
         }
     }
 
-    /// `count` requests a day, and at least one.
+    /// Allows `count` requests a day. A count of 0 is treated as 1.
     pub fn per_day(count: u32) -> RateLimit {
         RateLimit { count, period: DAY }
     }

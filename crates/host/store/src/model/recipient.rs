@@ -22,21 +22,21 @@ pub struct RecipientRow {
     pub sealed: Vec<u8>,
 }
 
-/// A recipient, with the row that determines whether a mail is due.
+/// A recipient with its subscription, which determines whether a mail is due.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListedRecipient {
-    /// The recipient.
+    /// The recipient's stored row.
     pub row: RecipientRow,
-    /// Its subscription, if that exists.
+    /// The recipient's subscription, or `None` if the subscription does not exist.
     pub subscription: Option<Subscription>,
 }
 
 /// How many addresses a subscription may have.
 #[derive(Clone, Copy, Debug)]
 pub struct RecipientLimits {
-    /// In total.
+    /// The most addresses that the subscription may have in total.
     pub total: u64,
-    /// With the same [`RecipientRow::source`].
+    /// The most addresses that the subscription may have with the same [`RecipientRow::source`].
     pub per_source: u64,
 }
 
@@ -45,8 +45,8 @@ pub struct RecipientLimits {
 pub enum Enrollment {
     /// The address is on the list under this id, perhaps from an earlier confirmation.
     Listed(ContentId),
-    /// A limit is reached.
+    /// The address was not added, because the subscription has reached one of its [`RecipientLimits`].
     Full,
-    /// The recipient with this id was removed.
+    /// The address was not added, because a recipient with the same id was removed earlier.
     Removed,
 }

@@ -10,19 +10,21 @@ use minca_record::content_id::ContentId;
 pub enum RecordKind {
     /// An operator's decision. Its id is [`DecisionKey::id`](super::DecisionKey::id).
     Decision,
-    /// Its id is the subscription's id, a slash, and the content id of the entry's key.
+    /// An entry of a ledger. The record's id is the subscription's id, a slash, and the content id of the
+    /// entry's key.
     LedgerEntry,
-    /// Its id is a [`SubscriptionId`].
+    /// A subscription. The record's id is a [`SubscriptionId`].
     Subscription,
     /// A reminder address. Its id is a [`ContentId`].
     Recipient,
-    /// Its id is the entry's number.
+    /// An entry of the audit log. The record's id is the entry's number.
     AuditEntry,
 }
 
 impl RecordKind {
-    /// All kinds, in the order of their restore. Erasures come before everything that they exclude,
-    /// and a subscription comes after its balance.
+    /// All kinds, in the order in which a restore reads them. Decisions come first, because an erasure
+    /// excludes records of other kinds. Ledger entries come before subscriptions, which need their
+    /// balances.
     pub const ALL: [RecordKind; 5] = [
         Self::Decision,
         Self::LedgerEntry,
@@ -125,7 +127,7 @@ pub enum BackupFilter {
 /// A change of a host record that the bucket does not have yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingBackup {
-    /// The record.
+    /// The key of the changed record.
     pub key: RecordKey,
     /// The record's current revision, or the revision at which it was deleted.
     pub revision: u64,
@@ -149,8 +151,8 @@ impl PendingBackup {
 pub struct RecordScrub {
     /// When the scrub began, in seconds since 1970 by the database's clock.
     pub started_at: u64,
-    /// Records in which a second check, after the repair, found no difference.
+    /// The number of records that were repaired, as confirmed by a second check.
     pub repaired: u64,
-    /// Records that could not be repaired, or whose check failed.
+    /// The number of records that could not be repaired, or whose check failed.
     pub damaged: u64,
 }

@@ -17,14 +17,16 @@ use crate::error::{StoreResult, unavailable};
 pub enum IntegrityCheck {
     /// The structure of every page.
     Pages,
-    /// Also that each index matches its table, which takes several times as long.
+    /// The structure of every page, and that each index matches its table. This check takes several times
+    /// as long.
     PagesAndIndexes,
 }
 
 /// The position of a database in its history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watermark {
-    /// Incremented before each change to the bucket. 0 if the database has never been served.
+    /// A counter that is incremented before each change to the bucket. It is 0 if the database has never
+    /// been served.
     pub checkpoint: u64,
     /// The number of recoveries begun.
     pub epoch: u64,
@@ -32,7 +34,8 @@ pub struct Watermark {
     pub is_recovering: bool,
 }
 
-/// Remembers the committed counters that one store has seen.
+/// Detects a rollback of the database, by remembering the highest committed counters that this store has
+/// seen.
 #[derive(Debug, Default)]
 pub struct RollbackDetector {
     seen: Mutex<Counters>,
@@ -117,20 +120,21 @@ impl RollbackDetector {
         self.ensure(is_current && seen.writes.is_empty())
     }
 
-    /// The lowest write count that a query started after this call may find.
+    /// Returns the highest write count that this store has committed for `shard`. If a query that starts
+    /// after this call finds a lower count, the database was rolled back.
     pub(crate) fn writes(&self, shard: Shard) -> i64 {
         let seen = self.seen.lock();
         seen.writes.get(&shard.0.into()).copied().unwrap_or(0)
     }
 
-    /// Call only after the commit.
+    /// Remembers a shard's write count. Call this method only after the count is committed.
     pub(crate) fn record_writes(&self, shard: Shard, writes: i64) {
         let mut seen = self.seen.lock();
         let highest = seen.writes.entry(shard.0.into()).or_default();
         *highest = writes.max(*highest);
     }
 
-    /// Call only after the commit.
+    /// Remembers a checkpoint. Call this method only after the checkpoint is committed.
     pub(crate) fn record_checkpoint(&self, checkpoint: i64) {
         let mut seen = self.seen.lock();
         seen.checkpoint = checkpoint.max(seen.checkpoint);

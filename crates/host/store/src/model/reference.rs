@@ -28,12 +28,14 @@ pub struct PassTarget {
     /// withheld, or if the space was restored and is still unclaimed. A new pass for a space that
     /// the shared-space limit has stopped always waits.
     pub is_waiting: bool,
-    /// Whether it must wait even if the space is stored but offline, which otherwise resumes.
+    /// Whether the space exceeds the payer's ceiling. The pass must then wait even if the space is stored
+    /// but offline. Without this flag, a pass for such a space does not wait for quota.
     pub exceeds_ceiling: bool,
     /// The read key that the account held when it wrote the pass.
     pub reader_key: Option<Did>,
-    /// The current time in seconds since 1970, if the host charges for the time offline. A pass for
-    /// a space that is offline then hosts nothing until a review has charged for that.
+    /// The current time in seconds since 1970 if the host charges for time offline, and `None` otherwise.
+    /// If it is set, a pass for an offline space hosts nothing until a review has charged for the time
+    /// offline.
     pub unpaid_at: Option<u64>,
 }
 

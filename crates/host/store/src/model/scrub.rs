@@ -27,14 +27,14 @@ pub struct KeptSpace {
     pub needs_restore: bool,
     /// Whether a rebuild has closed the space and has not finished.
     pub is_damaged: bool,
-    /// The size of its versions and files, in bytes.
+    /// The size of the space's versions and files, in bytes.
     pub bytes: u64,
-    /// The number of references from its versions to files.
+    /// The number of references from the space's versions to files.
     pub file_refs: u64,
     /// The names of the segments that the last restore could not store completely. `None` if the
     /// number of versions has changed since, so that another restore may get further.
     pub unrestorable_segments: Option<Vec<String>>,
-    /// The state of its scrubs.
+    /// The state of the space's scrubs.
     pub schedule: ScrubSchedule,
 }
 
@@ -52,11 +52,11 @@ pub struct ScrubSchedule {
 /// A collection and its recorded sums.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CollectionRow {
-    /// Its number within the space.
+    /// The collection's number within its space.
     pub number: i64,
-    /// Its name.
+    /// The collection's name.
     pub name: String,
-    /// The count and sum of its ids.
+    /// The count and sum of the ids of the collection's versions.
     pub sums: Sums,
 }
 
@@ -71,24 +71,24 @@ pub struct QuarantineCursor {
     pub(crate) pending: VecDeque<(i64, u64)>,
 }
 
-/// How far the scrubs have come that a request asked for.
+/// The progress of the scrubs that one request has started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrubStatus {
-    /// The spaces that the request covers.
+    /// The number of spaces that the request covers.
     pub spaces: u64,
-    /// The spaces whose scrub has not finished.
+    /// The number of spaces whose scrub has not finished.
     pub pending_spaces: u64,
-    /// The shards that have yet to look for spaces that only the bucket has.
+    /// The number of shards that have yet to search the bucket for spaces that the database lacks.
     pub pending_shards: u64,
-    /// The spaces that only the bucket has, and that could not be restored.
+    /// The number of spaces that only the bucket has, and that could not be restored.
     pub unknown_spaces: u64,
     /// Whether the scrub of the host records has yet to finish.
     pub are_records_pending: bool,
-    /// The host records that were repaired.
+    /// The number of host records that were repaired.
     pub repaired_records: u64,
-    /// The host records that could not be repaired.
+    /// The number of host records that could not be repaired.
     pub damaged_records: u64,
-    /// Changes whenever an unfinished scrub or restore advances.
+    /// An opaque number that changes whenever an unfinished scrub or restore advances.
     pub activity: u64,
     /// The id and result (JSON) of each space that was not intact. Empty while spaces are pending.
     pub results: Vec<(String, String)>,
@@ -104,10 +104,11 @@ impl ScrubStatus {
 /// How a scrub ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScrubEnd {
-    /// What it found, as JSON. `None` if the space was intact.
+    /// The scrub's findings, as JSON. `None` if the space was intact.
     pub result: Option<String>,
-    /// Whether its last check found anything. The next scrub is then not skipped.
+    /// Whether the scrub's final check still found damage. If so, the space's next scrub is not skipped.
     pub is_damaged: bool,
-    /// Whether the quarantined copies may have something that the space lacks. If not, they are deleted.
+    /// Whether the space's quarantined copies may have data that the space lacks. If not, the copies are
+    /// deleted.
     pub needs_copies: bool,
 }

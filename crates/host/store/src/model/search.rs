@@ -9,7 +9,7 @@ pub struct SubscriptionSearch<'a> {
     /// the subscriptions that reference the space. Other text matches the start of an id, with or
     /// without `did:key:` or `space:`.
     pub text: &'a str,
-    /// `None` matches every state.
+    /// The state that a subscription must be in. `None` matches every state.
     pub state: Option<State>,
     /// The last id of the previous page.
     pub after: Option<SubscriptionId>,
@@ -18,8 +18,8 @@ pub struct SubscriptionSearch<'a> {
 /// A search result.
 #[derive(Clone, Debug)]
 pub struct SubscriptionMatch {
-    /// The subscription.
+    /// The subscription that matched.
     pub subscription: Subscription,
-    /// The size of its spaces at its last review.
+    /// The size of the subscription's spaces at its last review, in bytes.
     pub bytes: u64,
 }

@@ -21,8 +21,8 @@ pub enum UserAction {
     Read,
     /// A member's version was committed.
     Write,
-    /// A member's version that is dated before the window was committed. It is ignored during the
-    /// space's first catch-up.
+    /// A member's version was committed, but is dated before the period in which writers are counted. The
+    /// event is ignored while a new space is still uploading its history.
     WriteHistory,
     /// The account is not a member, so it no longer counts as a writer.
     Remove,
@@ -33,8 +33,8 @@ pub enum UserAction {
 pub struct SharedSpaceStatus {
     /// The space's id.
     pub space: ContentId,
-    /// Its usage; all zero for an unknown space.
+    /// The space's writers, readers and size. All are zero for an unknown space.
     pub activity: Activity,
-    /// Its limit, if it is or recently was over the limits.
+    /// The state of the space's limit, if the space is or recently was over the shared-space limit.
     pub limit: Option<SharedSpaceLimit>,
 }

@@ -65,7 +65,7 @@ pub struct ReadPolicy {
 pub enum PendingDeletion {
     /// A space, with its objects in the bucket.
     Space,
-    /// The former rows of a rebuilt space. They have no objects of their own.
+    /// The former rows of a rebuilt space. These rows have no objects of their own in the bucket.
     QuarantinedCopy,
 }
 
@@ -74,14 +74,15 @@ pub enum PendingDeletion {
 pub struct SpaceBatch {
     /// The space to write to.
     pub space: ContentId,
-    /// The changes.
+    /// The versions and other changes to commit.
     pub batch: Arc<Batch>,
     pub(crate) encoded: Arc<EncodedBatch>,
 }
 
 impl SpaceBatch {
-    /// Packs the versions, so that the transaction need not. That takes time in proportion to their
-    /// size: call it off the async threads for a large batch.
+    /// Packs the batch's versions in advance, so that the commit's transaction does not have to. Packing
+    /// takes time in proportion to the versions' size, so call this function on a blocking thread for a
+    /// large batch.
     pub fn new(space: ContentId, batch: impl Into<Arc<Batch>>) -> SpaceBatch {
         let batch = batch.into();
         let encoded = Arc::new(EncodedBatch::new(&space, &batch));
@@ -118,9 +119,9 @@ pub struct SpaceCounters {
 pub struct Totals {
     /// Spaces in the database, including those that await deletion.
     pub spaces: u64,
-    /// Bytes of their versions.
+    /// The size of all spaces' versions, in bytes.
     pub record_bytes: u64,
-    /// Bytes of their files.
+    /// The size of all spaces' files, in bytes.
     pub file_bytes: u64,
     /// Subscriptions that are paid or free.
     pub active: u64,
@@ -144,6 +145,6 @@ pub struct Totals {
     pub stopped_shared_spaces: u64,
     /// Hosted spaces in which members' versions have waited for a dependency for over a minute.
     pub stalled_spaces: u64,
-    /// Those of `stalled_spaces` in which the host refused the dependency.
+    /// The stalled spaces in which the host has refused the dependency that the versions wait for.
     pub spaces_behind_refusal: u64,
 }

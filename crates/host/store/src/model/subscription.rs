@@ -21,19 +21,20 @@ pub struct AcceptedRequest {
 pub struct SubscriptionChange<'a> {
     /// The new state of the subscription.
     pub subscription: &'a Subscription,
-    /// The revision that it replaces, which must be lower. `None` for a new subscription.
+    /// The stored revision that the change replaces, which must be lower than the new revision. `None`
+    /// for a new subscription.
     pub replaces: Option<u64>,
     /// The signed request that caused the change, if any.
     pub request: Option<&'a AcceptedRequest>,
-    /// The space that the subscription references directly: its carry space, or a self-funded
-    /// space. Required when the carry space or pass changes. Otherwise harmless: the carry space's
-    /// passes are processed again.
+    /// The space that the subscription references directly: its carry space, or a self-funded space. The
+    /// space is required when the carry space or the pass changes. Giving it at other times is harmless,
+    /// and only makes the host process the carry space's passes again.
     pub space: Option<&'a NewSpace>,
     /// Whether the change comes from a backup. The space is then restored, unless it already has a
     /// row.
     pub is_from_bucket: bool,
-    /// When spaces that lose their last reference may be deleted, in seconds since 1970. The latest
-    /// date that the subscription was given is a lower bound.
+    /// When spaces that lose their last reference may be deleted, in seconds since 1970. If the
+    /// subscription was given a later deletion date, that date applies instead.
     pub delete_at: u64,
 }
 
@@ -71,27 +72,31 @@ pub struct DueReview {
     pub id: SubscriptionId,
     /// The shard whose owner runs the review.
     pub shard: super::Shard,
-    /// Identifies the last request that the review covers.
+    /// The number of requests for this review when it was read. A higher stored number shows that the
+    /// review was requested again in the meantime.
     pub(crate) requests: u64,
 }
 
-/// The last completion of a recurring billing job.
+/// A host property that records the progress of a recurring job. Its value is normally a time, in seconds
+/// since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Milestone {
-    /// The heartbeat, up to which all outages are recorded.
+    /// The time of the billing job's last heartbeat. All outages of the host before this time are
+    /// recorded.
     Heartbeat,
-    /// The comparison of the ledgers with the payment provider's records.
+    /// The time of the last comparison of the ledgers with the payment provider's records.
     Reconciliation,
     /// The last request to scrub everything, by the operator or because the bucket was outdated.
     ScrubRequest,
     /// The start of the current interval between scrubs of the host records.
     RecordScrub,
-    /// Not a time: a recent checkpoint that is known to have reached the bucket.
+    /// A recent checkpoint that is known to have reached the bucket. This value is a counter and not a
+    /// time.
     BucketCheckpoint,
 }
 
 impl Milestone {
-    /// Its name in `host_properties`.
+    /// Returns the milestone's name in `host_properties`.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Milestone::Heartbeat => "billing_heartbeat",

@@ -6,11 +6,11 @@ use minca_record::content_id::ContentId;
 /// The state of a space's data. Times are in seconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpaceFacts {
-    /// Whether reading it needs a key.
+    /// Whether the space is private, so that reading it needs a key.
     pub is_private: bool,
     /// The number of stored versions.
     pub versions: u64,
-    /// The size of its versions and files.
+    /// The size of the space's versions and files, in bytes.
     pub bytes: u64,
     /// When a device last added a version.
     pub written_at: Option<u64>,
@@ -18,17 +18,17 @@ pub struct SpaceFacts {
     pub connected_at: Option<u64>,
     /// The number of versions that wait for a dependency.
     pub waiting_versions: u64,
-    /// Whether some of those versions are by members.
+    /// Whether any of the waiting versions was written by a member.
     pub is_stalled: bool,
-    /// Whether the bucket lacks some of its versions.
+    /// Whether the bucket lacks some of the space's versions.
     pub is_backup_pending: bool,
-    /// Whether it references files that no device has uploaded.
+    /// Whether the space references files that no device has uploaded.
     pub lacks_files: bool,
-    /// Whether it is being restored from the bucket, or rebuilt after damage.
+    /// Whether the space is being restored from the bucket, or rebuilt after damage.
     pub is_restoring: bool,
-    /// Whether its data is being deleted.
+    /// Whether the space's data is being deleted.
     pub is_deleting: bool,
-    /// Whether its last scrub found a difference between the database and the bucket.
+    /// Whether the space's last scrub found a difference between the database and the bucket.
     pub has_scrub_findings: bool,
 }
 
@@ -39,9 +39,9 @@ pub struct StalledSpace {
     pub space: ContentId,
     /// The number of waiting versions.
     pub versions: u64,
-    /// When the oldest of them arrived, in seconds since 1970.
+    /// When the oldest waiting version arrived, in seconds since 1970.
     pub since: u64,
-    /// Whether the host refused a version that they depend on.
+    /// Whether the host has refused a version that the waiting versions depend on.
     pub is_behind_refusal: bool,
 }
 
@@ -51,11 +51,11 @@ pub struct ErasurePlan {
     /// The ids of the subscriptions, in order. An address or a retained space can outlive its
     /// subscription.
     pub ids: Vec<SubscriptionId>,
-    /// Those of the subscriptions that exist.
+    /// The subscriptions in `ids` that still exist.
     pub subscriptions: Vec<Subscription>,
-    /// The ids of their reminder addresses.
+    /// The ids of the subscriptions' reminder addresses.
     pub recipients: Vec<ContentId>,
-    /// The spaces that they host or retain, ordered by id.
+    /// The spaces that the subscriptions host or retain, ordered by id.
     pub spaces: Vec<PlannedSpace>,
 }
 
@@ -64,7 +64,7 @@ pub struct ErasurePlan {
 pub struct PlannedSpace {
     /// The space's id.
     pub space: ContentId,
-    /// The size of its versions and files.
+    /// The size of the space's versions and files, in bytes.
     pub bytes: u64,
     /// Until when the space must be retained for references that have ended, in seconds since 1970.
     /// 0 if none has.

@@ -58,8 +58,9 @@ fn heartbeat_sql() -> String {
     )
 }
 
-/// A new term needs the shard's exclusive lock. If a transaction holds the lock, the old lease is
-/// only revoked, so that no further transaction passes the fence.
+/// Returns the statement that acquires or renews the shards `$2` for the holder `$1`, for `$3`
+/// milliseconds. A new term needs the shard's exclusive advisory lock. If a transaction holds the lock,
+/// the old lease is only revoked, so that no further transaction passes the fence.
 fn acquire_sql() -> String {
     let notify = notify_sql(Topic::Cluster);
     let try_lock = format!("pg_try_advisory_xact_lock({SHARD_LOCKS}, shard)");
@@ -98,9 +99,9 @@ fn acquire_sql() -> String {
     )
 }
 
-/// Terminates the sessions that block the takeover of unowned shards, through the shard's lock or
-/// the lease's row. No server timeout covers a client that froze in a COPY or in mid-statement.
-/// Young transactions are spared: after a planned handover they end by themselves.
+/// Terminates the sessions that block the takeover of unowned shards, through the shard's lock or the
+/// lease's row. No server timeout covers a client that froze in a COPY or in mid-statement. Transactions
+/// younger than a second are spared, because after a planned handover they end by themselves.
 fn terminate_blockers_sql() -> String {
     format!(
         "WITH unowned AS MATERIALIZED (
@@ -169,7 +170,8 @@ impl Coordinator for PostgresBackend {
             let mut current = leases.to_vec();
             current.retain(|lease| renewed.contains(&(lease.shard, lease.term)));
             if current.len() < leases.len() {
-                // Distinguishes a rollback from a takeover.
+                // A lease can be lost through a takeover or through a rollback of the database. Fail in
+                // the second case.
                 check_counters(connection, self.pool.detector()).await?;
             }
             Ok(current)

@@ -15,7 +15,7 @@ const END: i16 = -1;
 /// The length that encodes NULL.
 const NULL: i32 = -1;
 
-/// Takes two round trips.
+/// Inserts the rows of `list` into `table`. A `COPY` takes two round trips.
 pub(super) async fn insert(
     connection: &mut PgConnection,
     table: &str,

@@ -11,8 +11,9 @@ use tokio::time::Instant;
 
 use crate::error::{StoreError, StoreResult};
 
-/// Writes nothing unless the server has a synchronous standby. It locks a row, so that sessions
-/// time out behind one that waits for a lost standby, instead of piling up.
+/// The barrier: a write that waits until the synchronous standby has all earlier WAL. It writes nothing
+/// if the server has no such standby. The write locks a row, so that if the standby is lost, other
+/// sessions time out on that lock instead of all waiting for the standby.
 pub(super) const BARRIER: &str = "INSERT INTO host_properties (name, value)
     SELECT 'barrier', '' WHERE current_setting('synchronous_standby_names') <> ''
     ON CONFLICT (name) DO UPDATE SET value = '' RETURNING true";
@@ -21,13 +22,16 @@ pub(super) const BARRIER: &str = "INSERT INTO host_properties (name, value)
 pub(super) struct Durability {
     /// How long the server may keep executing a write that its client has abandoned.
     max_write_time: Duration,
-    /// Set until a barrier that begins after this time succeeds.
+    /// The latest time at which a write of unknown outcome may commit. It is cleared when a barrier that
+    /// began after this time succeeds.
     in_doubt_until: Mutex<Option<Instant>>,
-    /// When the last successful barrier began. Locked during a barrier, which callers share.
+    /// When the last successful barrier began. The mutex is held during a barrier, so that concurrent
+    /// callers can share one barrier.
     confirmed_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
-/// A write in flight. Its outcome is unknown if it is dropped.
+/// A guard for a write in flight. If the guard is dropped without [`PendingWrite::finish`], the write's
+/// outcome counts as unknown.
 pub(super) struct PendingWrite<'a>(Option<&'a Durability>);
 
 impl Durability {
@@ -54,7 +58,7 @@ impl Durability {
         self.in_doubt_until.lock().is_some()
     }
 
-    /// Runs `barrier`, unless another one succeeds that began after this call.
+    /// Runs `barrier`, unless another caller's barrier both begins after this call and succeeds.
     pub(super) async fn confirm(
         &self,
         barrier: impl Future<Output = StoreResult<()>>,
@@ -74,7 +78,8 @@ impl Durability {
 }
 
 impl PendingWrite<'_> {
-    /// Any error but [`StoreError::Unavailable`] is the server's report of a rollback.
+    /// Ends the write with its result. The outcome stays unknown after [`StoreError::Unavailable`]. Any
+    /// other error is the server's report that the write was rolled back.
     pub(super) fn finish<T>(mut self, result: StoreResult<T>) -> StoreResult<T> {
         if !matches!(result, Err(StoreError::Unavailable(_))) {
             self.0 = None;

@@ -34,8 +34,9 @@ enum Kind {
     Data,
 }
 
-/// SQLSTATE prefix, fragment of the server's message, kind and text. The first match applies.
-/// See <https://www.postgresql.org/docs/current/errcodes-appendix.html>.
+/// The rules that translate a server error. Each rule has a SQLSTATE prefix and a fragment of the
+/// server's message to match, and the kind and text of the result. The first matching rule applies. See
+/// <https://www.postgresql.org/docs/current/errcodes-appendix.html>.
 #[rustfmt::skip]
 const STATES: &[(&str, &str, Kind, &str)] = &[
     // PgBouncer reports all of its own errors as 08P01.

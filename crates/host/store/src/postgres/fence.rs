@@ -55,7 +55,8 @@ pub(super) async fn begin<'a>(
     // Each lock statement returns one row.
     let rows = rows.split_off(lock_count.min(rows.len()));
     if rows.is_empty() {
-        // Distinguishes a rollback from a takeover.
+        // The fence can fail after a takeover or after a rollback of the database. Report a rollback as
+        // such.
         transaction
             .run(async move |connection| check_counters(connection, pool.detector()).await)
             .await?;

@@ -11,10 +11,11 @@ use crate::sql::list::{Binding, ListStatement, ROWS, names};
 use crate::sql::param::SqlType;
 use crate::sql::row::Row;
 
-/// `COPY` inserts rows at half the cost but needs two round trips of its own, each of which costs
-/// about as much as this many rows.
+/// The number of rows from which an insert uses `COPY`. `COPY` halves the cost per row, but needs two
+/// round trips of its own, and each costs about as much as this many rows.
 const MIN_COPY_ROWS: usize = 100;
-/// Postgres spills a list to disk once it exceeds `work_mem`, by default four times this size.
+/// The size of byte strings from which an insert uses `COPY`. Postgres spills an array parameter's rows
+/// to disk once they exceed `work_mem`, which by default is four times this size.
 const MIN_COPY_BYTES: usize = 1 << 20;
 
 pub(super) async fn fetch(
@@ -66,7 +67,8 @@ fn blob_bytes(statement: &ListStatement<'_>) -> usize {
         .sum()
 }
 
-/// The statement's text, with its parameters numbered after the `parameters` before it.
+/// Returns the statement's text with `$rows` expanded. `parameters` counts the parameters of the
+/// preceding statements. This statement's parameters are numbered after them, and added to the count.
 fn text(statement: &ListStatement<'_>, binding: Binding, parameters: &mut usize) -> String {
     let columns = statement.columns.iter().map(|column| {
         *parameters += 1;

@@ -61,7 +61,7 @@ fn apply<'a>(
     shards: Option<u32>,
 ) -> LocalBoxFuture<'a, Result<MigrationOutcome, OpenError>> {
     Box::pin(async move {
-        // Without the timeouts, because a migration may be slow.
+        // Connect without the session's timeouts, because a migration may be slow.
         let session = Session {
             settings: Vec::new(),
             ..options.session()

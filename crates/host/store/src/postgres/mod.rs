@@ -54,8 +54,9 @@ pub use open::OpenError;
 pub use options::{PostgresOptions, RESERVED_CONNECTIONS};
 pub use reader::PostgresReader;
 
-/// Takes the table locks of a commit, then writes a row that needs new pages. A lease renewal
-/// reuses its page, so it succeeds even on a full disk.
+/// Tests whether a commit would succeed: takes the table locks of a commit, then writes a row that needs
+/// new pages. A lease renewal is no such test, because it reuses its page and so succeeds even on a full
+/// disk.
 const PROBE: &str = "LOCK spaces, collections, runs, versions, records IN ROW EXCLUSIVE MODE;
     SELECT FROM spaces, collections, runs, versions, records WHERE false;
     INSERT INTO host_properties (name, value)
@@ -67,7 +68,7 @@ struct PostgresBackend {
     pool: Arc<Pool>,
     notifications: Notifications,
     operation_timeout: Duration,
-    /// Fixed by the first migration.
+    /// The number of shards, which is fixed when the database is first migrated.
     shards: u32,
 }
 
@@ -81,13 +82,13 @@ impl Backend for PostgresBackend {
         self.pool.detector()
     }
 
-    /// The server times out each statement sooner, so the time limit expires only if the server is
-    /// unreachable or waits for its standby.
+    /// The server's own statement timeout is shorter than the operation's time limit. The limit therefore
+    /// expires only if the server is unreachable or waits for its standby.
     fn supervise<'a>(&'a self, operation: Operation, body: Next<'a>) -> Next<'a> {
         let confirmed = async move {
             body.await?;
-            // Nothing is acknowledged on the strength of a lease or a shard map, and neither may wait
-            // for a general connection.
+            // Cluster operations skip the barrier. No acknowledgement to a client depends on a lease or a
+            // shard map being durable, and these operations must not wait for a general connection.
             if operation.group != "cluster" && self.pool.is_in_doubt() {
                 Box::pin(self.pool.confirm_durable()).await?;
             }

@@ -1,4 +1,5 @@
-//! LISTEN/NOTIFY on one connection per store, which also watches over the pool's [sessions](super::sessions).
+//! Receives notifications with LISTEN, on one connection per store. The same connection periodically
+//! checks the pool's [sessions](super::sessions).
 //!
 //! Postgres serializes the commits of all transactions that notify, so ordinary commits must not.
 
@@ -39,7 +40,7 @@ pub(super) struct Notifications {
     options: PostgresOptions,
     pool: Arc<Pool>,
     notifier: Notifier,
-    /// `None` once closed. Dropping the set aborts the task.
+    /// The background tasks, or `None` once the store is closed. Dropping the set aborts the tasks.
     task: Mutex<Option<JoinSet<()>>>,
 }
 
@@ -84,8 +85,9 @@ fn unchecked_session(options: &PostgresOptions) -> Session {
     }
 }
 
-/// Opens a connection in every lease period, to see where it leads. A former primary may keep
-/// answering the existing ones as if nothing had happened.
+/// Opens a new connection once per lease period, to find out whether it reaches a different server than
+/// the existing connections. After a failover, the former primary may keep answering existing connections
+/// as if nothing had happened.
 async fn follow_primary(options: PostgresOptions, pool: Arc<Pool>) {
     let keepalive = keepalive(&options);
     loop {
@@ -93,7 +95,7 @@ async fn follow_primary(options: PostgresOptions, pool: Arc<Pool>) {
         let connect = options
             .connector
             .connect_to_latest(unchecked_session(&options));
-        // The operations that need a connection report why there is none.
+        // Ignore a failure to connect: the operations that need a connection report the cause.
         if let Ok(mut connection) = connect.await {
             let _ = timeout(keepalive, pool.sessions().register(&mut connection)).await;
             let _ = timeout(keepalive, connection.close()).await;
@@ -115,7 +117,8 @@ async fn run(options: PostgresOptions, pool: Arc<Pool>, notifier: Notifier) {
             .await
         {
             Ok((connection, session)) => {
-                // Notifications sent while disconnected are lost.
+                // Wake every listener, because notifications that were sent during the disconnection are
+                // lost.
                 notifier.wake_if(|_| true);
                 let Err(error) =
                     forward(connection, &session, sessions, &notifier, keepalive).await;
@@ -155,8 +158,8 @@ async fn forward(
     notifier: &Notifier,
     keepalive: Duration,
 ) -> StoreResult<Infallible> {
-    // A silent request is then abandoned before a lease period is over, even if this connection is
-    // silent too.
+    // With this interval, a request that gets no answer is abandoned within one lease period, even if the
+    // listening connection gets no answer either.
     let interval = keepalive / 2;
     loop {
         let check_at = Instant::now() + interval;

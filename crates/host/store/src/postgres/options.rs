@@ -12,9 +12,10 @@ use crate::metrics::PoolMetrics;
 /// notifications.
 pub const RESERVED_CONNECTIONS: u32 = 3;
 
-/// A statement that takes this long is assumed to be stuck.
+/// The server's time limit for one statement. A statement that takes this long is assumed to be stuck.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
-/// An operation has only a few statements, so a longer one means that the server is unreachable.
+/// The longest time limit for one operation. An operation has only a few statements, so exceeding this
+/// limit means that the server is unreachable.
 const MAX_OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The operation timeout as a multiple of the lease duration, up to [`MAX_OPERATION_TIMEOUT`].
 const LEASES_PER_OPERATION: u32 = 4;
@@ -99,14 +100,15 @@ impl PostgresOptions {
             ),
         ];
         let fixed = [
-            // sqlx would log notices verbatim. The pool catches warnings, and enables them.
+            // sqlx would log the server's notices verbatim. The pool enables warnings on its own
+            // connections later, because it intercepts them.
             ("client_min_messages", "error"),
             // Frees the slots and locks of a vanished machine after a minute instead of hours.
             ("tcp_keepalives_idle", "30"),
             ("tcp_keepalives_interval", "10"),
             ("tcp_keepalives_count", "3"),
             ("jit", "off"),
-            // The only text form of `bytea` that sqlx decodes.
+            // Hex is the only text form of `bytea` that sqlx decodes.
             ("bytea_output", "hex"),
             // Every statement looks rows up by key. Going by estimates, the planner would scan a
             // table of 100,000 rows for 1,000 keys, and commits would slow down as it grows.

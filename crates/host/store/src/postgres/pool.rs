@@ -1,7 +1,7 @@
 //! The connection pool. A connection is reused only after its work has completed successfully.
 //!
-//! sqlx's pool waits without a timeout when a connection is returned to it, and reports a refused
-//! login as a timeout.
+//! sqlx's own pool is not used, because it waits without a timeout when a connection is returned to it,
+//! and reports a refused login as a timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,19 +31,22 @@ const CHECKOUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection that has been idle this long is pinged before use.
 const PING_AFTER: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
-/// Both limits are enforced whenever an unreserved connection is returned.
+/// How long a connection may stay idle. This limit and [`MAX_LIFETIME`] are enforced whenever an
+/// unreserved connection is returned.
 const MAX_IDLE: Duration = Duration::from_secs(600);
 const MAX_LIFETIME: Duration = Duration::from_secs(1_800);
 /// The initial backoff after a failure to connect.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 /// For this long after a pooler has mixed up sessions, new connections check its mode.
 const POOLER_CHECK_PERIOD: Duration = Duration::from_secs(60);
-/// The setting by which a connection recognises its own session.
+/// The name of a session setting that holds a random number. A connection reads the number to check that
+/// a pooler has not given it another client's session.
 const SESSION_TOKEN: &str = "holdfast.session";
 const POOL_EXHAUSTED: &str =
     "all connections to Postgres are busy; check the server's load, then raise `store.connections`";
 
-/// The class of a request. The last two have a reserved connection, and may also use general ones.
+/// The class of a request. `Coordination` and `Heartbeat` each have a reserved connection, and may also
+/// use the general connections.
 #[derive(Clone, Copy)]
 pub(super) enum Traffic {
     /// A statement that changes nothing.
@@ -59,12 +62,15 @@ pub(super) struct Pool {
     session: Session,
     /// How long the first failure to connect is retried.
     retry_for: Duration,
-    /// Set while connecting fails: the cause, and the earliest time for another attempt.
+    /// The cause of the last failure to connect, and the earliest time for another attempt. `None` if the
+    /// last attempt succeeded.
     last_failure: Mutex<Option<(String, Instant)>>,
     general: Partition,
-    /// Reserved for the registry, snapshots, and lease acquisition and release.
+    /// The connection that is reserved for the worker registry, cluster snapshots, and acquiring and
+    /// releasing leases.
     coordination: Partition,
-    /// Reserved separately, because clients can trigger snapshots.
+    /// The connection that is reserved for heartbeats. It is separate from `coordination`, because
+    /// clients can keep that connection busy by triggering snapshots.
     heartbeat: Partition,
     sessions: Sessions,
     durability: Durability,
@@ -75,14 +81,14 @@ pub(super) struct Pool {
     metrics: Option<PoolMetrics>,
 }
 
-/// The connections of one class of traffic. A permit alone would reserve nothing once the server
-/// refuses new connections.
+/// The connections of one class of traffic. Each partition keeps its own open connections, because a
+/// permit alone would reserve nothing once the server refuses new connections.
 struct Partition {
     /// The `pool` label in metrics.
     name: &'static str,
     size: u32,
     permits: Semaphore,
-    /// The most recently used connection is last.
+    /// The idle connections, with the most recently used one last.
     idle: Mutex<Vec<IdleConnection>>,
 }
 
@@ -100,7 +106,7 @@ impl Partition {
     }
 }
 
-/// An open connection.
+/// A connection that is logged in, with its server session.
 struct OpenConnection {
     connection: PgConnection,
     session: Arc<ServerSession>,
@@ -136,8 +142,9 @@ impl OpenConnection {
         } else {
             String::new()
         };
-        // A stricter default isolation would use one snapshot, older than the locks it waits for.
-        // No READ WRITE: it would override the setting that fences a demoted primary.
+        // Set the isolation level explicitly: a stricter default would read from one snapshot, taken
+        // before the transaction has its locks. Do not add READ WRITE, which would override the read-only
+        // setting that fences a demoted primary.
         let sql = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {check} {setup}");
         let mut rows = self.run_text(sql).await?.into_iter();
         if is_behind_pooler {
@@ -162,7 +169,8 @@ impl Pool {
         Pool {
             connector: options.connector.clone(),
             session: options.session(),
-            // Shorter than the renewal timeout, so that a failed renewal reports the cause.
+            // Retry for less time than a lease renewal may take, so that a failed renewal reports the
+            // cause instead of a timeout.
             retry_for: (options.lease / 5).clamp(PING_TIMEOUT, CHECKOUT_TIMEOUT),
             last_failure: Mutex::default(),
             general: partition("general", options.connections - RESERVED_CONNECTIONS),
@@ -196,7 +204,7 @@ impl Pool {
     }
 
     async fn barrier(&self) -> StoreResult<()> {
-        // Its own outcome does not matter to any reader.
+        // The barrier counts as a read, because no reader depends on whether its own write is durable.
         let mut pooled = self.checkout(Traffic::Read).await?;
         let open = &mut pooled.open;
         let has_standby = !open.run_text(BARRIER.to_owned()).await?.is_empty();
@@ -270,7 +278,7 @@ impl Pool {
             }
         };
         let metrics = self.metrics.as_ref();
-        // Also records a wait that the caller abandons.
+        // The timer records on drop, so it also covers a wait that the caller abandons.
         let timer = metrics.map(|metrics| {
             metrics
                 .wait_duration
@@ -290,7 +298,7 @@ impl Pool {
         let open = match self.take_idle(partition).await {
             Some(idle) => idle,
             None => {
-                // A new connection may lead to a different server.
+                // A new connection may reach a different server, so check that no commits were lost.
                 let mut new = self.connect().await?;
                 let check = check_counters(&mut new.connection, &self.detector);
                 new.session.run(check).await?;
@@ -314,7 +322,8 @@ impl Pool {
         [&self.general, &self.coordination, &self.heartbeat]
     }
 
-    /// A reserved partition without a connection takes over an unreserved one, never the reverse.
+    /// Takes an idle connection, and pings it first unless it was used recently. A reserved partition
+    /// without an idle connection takes one from the general partition, but never the reverse.
     async fn take_idle(&self, partition: &Partition) -> Option<OpenConnection> {
         let pop = |partition: &Partition| {
             let mut idle = partition.idle.lock();
@@ -433,7 +442,8 @@ impl PoolConnection<'_> {
         let now = Instant::now();
         let mut idle = self.partition.idle.lock();
         idle.retain(|entry| now - entry.idle_since < MAX_IDLE);
-        // A full server would give a reserved connection's slot to another client.
+        // A reserved connection has no maximum lifetime: if it were closed, a server at its connection
+        // limit could give the slot to another client.
         if self.is_reserved || now - self.open.created_at < MAX_LIFETIME {
             idle.push(IdleConnection {
                 open: self.open,
@@ -445,15 +455,16 @@ impl PoolConnection<'_> {
 
 /// An open transaction. Dropping it closes its connection, which rolls it back.
 ///
-/// sqlx's transaction is not rolled back if it is dropped while it begins. Its connection would be
-/// reused inside the open transaction, and later writes would never be committed.
+/// sqlx's own transaction type is not used, because it is not rolled back if it is dropped while it
+/// begins. Its connection would be reused inside the open transaction, and later writes would never be
+/// committed.
 pub(super) struct PooledTransaction<'pool> {
     pooled: PoolConnection<'pool>,
     pool: &'pool Pool,
 }
 
 impl PooledTransaction<'_> {
-    /// An error does not imply that the transaction was rolled back.
+    /// Commits the transaction. After an error, the transaction may still have been committed.
     pub(super) async fn commit(self) -> StoreResult<()> {
         self.commit_after("").await.map(drop)
     }
@@ -495,7 +506,8 @@ pub(super) async fn check_counters(
     detector: &RollbackDetector,
 ) -> StoreResult<()> {
     let query = async {
-        // Not prepared, because a new connection runs it outside a transaction.
+        // The query is not prepared, because a new connection runs it outside a transaction, where a
+        // pooler may switch sessions.
         let rows = sqlx::raw_sql(COUNTERS).fetch_all(connection).await?;
         rows.iter().map(FromRow::from_row).collect::<Result<_, _>>()
     };

@@ -59,8 +59,8 @@ pub(super) async fn execute_pooled(
     .await
 }
 
-/// Every integer but an `i32` is sent as a `bigint`. Postgres compares it with narrower indexed
-/// columns, and casts it on assignment.
+/// Binds the parameters of a statement. Every integer but an `i32` is sent as a `bigint`. Postgres can
+/// compare a `bigint` with narrower indexed columns, and casts it on assignment.
 fn build(sql: Sql, params: Params<'_>) -> PgQuery {
     let query = sqlx::query(sql.for_postgres());
     params

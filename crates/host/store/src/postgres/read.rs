@@ -26,7 +26,8 @@ const RUNS: &str = "SELECT requested.position - 1, r.first, r.items, r.sum, r.sh
     JOIN runs r ON r.space = c.space AND r.collection = c.collection
     WHERE s.id = $1";
 
-/// Followed by [`postgres_span_items`].
+/// The start of the statement that selects the items of each span. [`postgres_span_items`] supplies the
+/// rest.
 const ITEMS: &str = "SELECT requested.position - 1, v.timestamp, v.id
     FROM (
         SELECT c.space, c.collection, spans.*
@@ -37,7 +38,8 @@ const ITEMS: &str = "SELECT requested.position - 1, v.timestamp, v.id
         WHERE s.id = $1
     ) requested";
 
-/// The requested versions that fit into `$3` bytes, in order, and always the first.
+/// Selects the versions `$2` in order, as long as they fit into `$3` bytes. The first version is selected
+/// even if it does not fit.
 const VERSIONS: &str = "WITH ids AS MATERIALIZED (
         SELECT s.space, requested.id, requested.position
         FROM spaces s CROSS JOIN unnest($2::bytea[]) WITH ORDINALITY AS requested (id, position)
@@ -56,7 +58,7 @@ const VERSIONS: &str = "WITH ids AS MATERIALIZED (
     WHERE measured.bytes <= $3 OR measured.nth = 1
     ORDER BY measured.position";
 
-/// The number of versions that one statement measures.
+/// The most versions whose sizes one execution of [`UNFLUSHED`] adds up.
 const UNFLUSHED_PAGE: i64 = 1_000;
 
 /// Selects up to `$4` unflushed versions after number `$2` that fit into `$3` bytes. The very first

@@ -5,8 +5,8 @@ use sqlx::{AssertSqlSafe, PgConnection, Row};
 use super::error::store_error;
 use crate::error::StoreResult;
 
-/// Every identity column. Those with an index come last: they show whether any sequence lags, so
-/// they must be the last to be advanced.
+/// Every identity column, with its table. The indexed columns come last. Only they are cheap to check, so
+/// they serve as the sign that any sequence lags, and must be advanced last.
 const COLUMNS: [(&str, &str); 4] = [
     ("passes", "pass"),
     ("changed_passes", "change"),

@@ -19,7 +19,9 @@ use crate::error::{StoreError, StoreResult, unavailable};
 const ABANDONED: &str = "a connection to Postgres went silent, or its server is no longer the \
     primary; if this persists, check the network and any proxy";
 
-/// A pooler logs in by itself, so the startup parameters of its sessions do not come from the client.
+/// Selects the server's start time, the session's process id, and whether the connection goes through a
+/// pooler. A pooler logs in by itself, so it shows in startup parameters that do not come from the
+/// client.
 const DESCRIBE: &str = "SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1e6)::bigint,
     pg_backend_pid(),
     EXISTS (SELECT FROM pg_settings WHERE name IN ('TimeZone', 'DateStyle') AND source <> 'client')";
@@ -110,9 +112,9 @@ impl Sessions {
         Ok(session)
     }
 
-    /// Asks the server of `connection` about the requests that have been in flight for `silence`,
-    /// and abandons those whose session is gone or waits for its client. A statement that is still
-    /// transferring data gets twice as long.
+    /// Asks the server of `connection` about the requests that have been in flight for at least
+    /// `silence`. Abandons a request's session if the server no longer has that session, or is itself
+    /// waiting for the client. A statement that is still transferring data gets twice as long.
     ///
     /// # Errors
     /// The server has become read-only, in which case all its sessions are abandoned.

@@ -15,7 +15,7 @@ use crate::sql::list::ListStatement;
 use crate::sql::param::{Params, column};
 use crate::sql::row::{self, FromRow, Row};
 
-/// Every transaction locks spaces in id order, to avoid deadlocks.
+/// Locks the rows of the spaces `$1`. Every transaction locks spaces in id order, to avoid deadlocks.
 const LOCK_SPACES: &str = "SELECT s.id FROM unnest($1::bytea[]) AS requested (id)
     JOIN spaces s USING (id) ORDER BY s.id FOR UPDATE OF s";
 

@@ -17,8 +17,9 @@ tokio::task_local! {
     static HAS_WARNED: Cell<bool>;
 }
 
-/// The second is never used. With only one subscriber in a process, `tracing` would disable the
-/// event for good if it first occurred outside a request.
+/// Two subscribers, of which only the first is used. The second exists because, with only one subscriber
+/// in a process, `tracing` would permanently disable the warning event if it first occurred outside a
+/// request.
 static SUBSCRIBERS: LazyLock<[Dispatch; 2]> =
     LazyLock::new(|| [(); 2].map(|()| Dispatch::new(WarningSubscriber)));
 

@@ -21,7 +21,7 @@ use crate::model::{
     Holder, IntegrityCheck, Lease, Listener, RollbackDetector, Shard, Topic, WorkerInfo, WorkerLoad,
 };
 
-/// The connection that a single statement needs.
+/// The kind of connection on which a statement outside a transaction runs.
 #[derive(Clone, Copy)]
 pub(crate) enum Access {
     Read,
@@ -41,7 +41,7 @@ pub(crate) enum Access {
 /// 4. the rows of the affected spaces ([`BackendTransaction::lock_spaces`]);
 /// 5. the rows of the reviews that it requests.
 ///
-/// Everything that it reads afterwards stays current until the transaction ends.
+/// Everything that the transaction reads after taking these locks stays current until it ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TransactionKind {
     Plain,
@@ -49,9 +49,10 @@ pub(crate) enum TransactionKind {
     Commit,
     /// Takes the reference lock in shared mode.
     ChangeReferences,
-    /// Takes the reference lock exclusively, so it needs no locks on carry spaces.
+    /// Takes the reference lock exclusively, so the transaction needs no locks on carry spaces.
     ChangeAllReferences,
-    /// Deletes versions. SQLite does not check foreign keys then, so delete referring rows first.
+    /// Deletes versions. SQLite does not check foreign keys in such a transaction, so the caller must
+    /// first delete the rows that refer to the versions.
     DeleteVersions,
 }
 
@@ -67,7 +68,7 @@ pub(crate) struct Fence<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LockPolicy {
     Wait,
-    /// Treats it as missing.
+    /// Treats the space as if it had no row, instead of waiting for the lock.
     Skip,
 }
 
@@ -77,15 +78,16 @@ pub(crate) struct LockedSpace {
     pub(crate) id: ContentId,
     pub(crate) space: i64,
     pub(crate) shard: Shard,
-    /// Whether it is hosted, or kept and being restored.
+    /// Whether the space may be opened: it is hosted, or it is a kept space that is being restored.
     pub(crate) may_open: bool,
     pub(crate) is_carry_space: bool,
-    /// Upper bounds of the allocated numbers.
+    /// No version of the space has a higher number. The next three fields do the same for the numbers of
+    /// collections, accounts and notes.
     pub(crate) last_version: i64,
     pub(crate) last_collection: i32,
     pub(crate) last_account: i32,
     pub(crate) last_note: i32,
-    /// The number of its rows in `file_refs`.
+    /// The number of the space's rows in `file_refs`.
     pub(crate) file_refs: i64,
 }
 
@@ -112,7 +114,7 @@ impl FromRow for LockedSpace {
 
 /// The failure of [`BackendTransaction::write_lists`].
 pub(crate) enum WriteError {
-    /// The rows were at fault, for this reason.
+    /// The database rejected one of the rows. The text gives the reason.
     Rejected(&'static str),
     Store(StoreError),
 }
@@ -130,13 +132,13 @@ impl From<StoreError> for WriteError {
     }
 }
 
-/// A database.
+/// The connections, transactions and bulk reads of one database, SQLite or Postgres.
 #[async_trait]
 pub(crate) trait Backend: Coordinator + Send + Sync {
     fn shards(&self) -> u32;
     fn detector(&self) -> &RollbackDetector;
-    /// Applies the time limit for one operation, and withholds a result that may rest on one of this
-    /// process's writes until that is durable.
+    /// Wraps an operation in the backend's time limit. If the operation may have read a write of this
+    /// process that is not durable yet, its result is delayed until that write is durable.
     fn supervise<'a>(&'a self, operation: Operation, body: Next<'a>) -> Next<'a>;
     /// See [`Store::confirm_durable`](crate::Store::confirm_durable).
     async fn confirm_durable(&self) -> StoreResult<()>;
@@ -156,7 +158,7 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
         true
     }
 
-    // These implement the store methods of the same names.
+    // The remaining methods implement the `Store` methods of the same names.
 
     async fn reclaim_disk(&self) -> StoreResult<()> {
         Ok(())
@@ -225,17 +227,18 @@ pub(crate) trait Coordinator {
     /// Returns whether any of the leases was current.
     async fn release_leases(&self, leases: &[Lease], kind: ReleaseKind) -> StoreResult<bool>;
     /// Runs a statement on `workers`, and notifies [`Topic::Cluster`] if it changes a row. Returns
-    /// whether it did.
+    /// whether a row changed.
     async fn update_registry(&self, sql: &'static str, params: Params<'_>) -> StoreResult<bool>;
     /// An SQL expression for the milliseconds until a row of `leases` or `workers` expires.
     fn remaining_ttl_sql(&self) -> &'static str;
-    /// The upsert of process `$1`'s report `$2` and settings `$3`, which expire in `$4` milliseconds.
+    /// Returns the statement that inserts or updates a row of `processes`. `$1` is the process's id, `$2`
+    /// its report and `$3` its settings. The row expires in `$4` milliseconds.
     fn report_sql(&self) -> Sql;
     async fn notify(&self, topic: Topic) -> StoreResult<()>;
     fn listen(&self, topic: Topic, poll_interval: Duration) -> Listener;
 }
 
-/// An open transaction. Dropping it rolls it back, but on Postgres also closes its connection.
+/// An open transaction. Dropping it rolls it back, and on Postgres also closes its connection.
 #[async_trait]
 pub(crate) trait BackendTransaction: Send {
     async fn fetch(&mut self, sql: Sql, params: Params<'_>) -> StoreResult<Vec<Row>>;
@@ -245,18 +248,19 @@ pub(crate) trait BackendTransaction: Send {
     /// with the arrays. SQLite runs its statement once per row, with one element of each array.
     async fn execute_batch(&mut self, sql: Sql, params: Params<'_>) -> StoreResult<u64>;
     async fn fetch_list(&mut self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>>;
-    /// Runs the statements whose lists are not empty. SQLite runs them in order and Postgres all at
-    /// once, so none may read or change a row that another writes.
+    /// Runs the statements whose lists are not empty. SQLite runs them in order, but Postgres runs them
+    /// all at once, so no statement may read or change a row that another statement writes.
     async fn write_lists(&mut self, statements: &[ListStatement<'_>]) -> Result<(), WriteError>;
 
-    /// The rows of the [`Fence`]'s `spaces`. Call this before changing them.
+    /// Returns the rows of the spaces that the transaction's [`Fence`] names. Call this method before
+    /// changing those rows, because Postgres returns them as they were when the transaction began.
     async fn fenced_spaces(&mut self, spaces: &[ContentId]) -> StoreResult<LockedSpaces>;
     /// Locks the rows of spaces in id order, and returns those that were locked. SQLite locks none.
     async fn lock_spaces(&mut self, spaces: &[ContentId]) -> StoreResult<HashSet<ContentId>>;
     /// Locks carry spaces, whether or not they are attached.
     async fn lock_carry_spaces(&mut self, carry_spaces: &[ContentId]) -> StoreResult<()>;
 
-    /// An error does not imply that the transaction was rolled back.
+    /// Commits the transaction. After an error, the transaction may still have been committed.
     async fn commit(self: Box<Self>) -> StoreResult<()>;
     /// Increments the write counts of the leases' shards, and commits.
     async fn commit_counted(self: Box<Self>, leases: &[Lease]) -> StoreResult<()>;

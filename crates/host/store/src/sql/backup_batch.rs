@@ -1,8 +1,8 @@
 //! Backup batches: the changes to the backup state that are waiting at one time share a transaction.
 //!
-//! No change waits for others to arrive. A batch takes those that accumulated during the previous
-//! one. A change that cannot take part, because its space is locked or because the batch failed for a
-//! reason that may concern another change, is repeated by its caller in a separate transaction.
+//! A change never waits for more changes to arrive: each batch takes the changes that were queued while
+//! the previous batch ran. A change cannot take part if its space is locked, or if the batch fails for a
+//! reason that may concern another change. The caller then repeats that change in a separate transaction.
 
 use std::collections::HashSet;
 
@@ -19,11 +19,12 @@ use crate::error::{StoreError, StoreResult};
 use crate::middleware::{Operation, OperationKind};
 use crate::model::Lease;
 
-/// The number of version ids after which a batch takes no more changes. It bounds how long the spaces
-/// of a batch are locked.
+/// A batch takes no more changes once it has this many version ids. The limit bounds how long the batch
+/// keeps its spaces locked.
 const MAX_VERSIONS: usize = 10_000;
 
-/// The reply gives the request back if it must be repeated alone.
+/// A request and the channel for its outcome. The channel returns the request itself as the error if the
+/// caller must repeat the request in a separate transaction.
 type QueuedRequest = (Request, oneshot::Sender<Result<Outcome, Request>>);
 
 /// The changes that wait for the next batch. `None` while no task runs batches.
@@ -31,7 +32,7 @@ type QueuedRequest = (Request, oneshot::Sender<Result<Outcome, Request>>);
 pub(super) struct BackupBatchQueue(Mutex<Option<Vec<QueuedRequest>>>);
 
 impl BackupBatchQueue {
-    /// Returns whether the caller must start the task.
+    /// Queues a request. Returns whether the caller must start the task that runs the batches.
     fn push(&self, waiting: QueuedRequest) -> bool {
         let mut queue = self.0.lock();
         let is_idle = queue.is_none();
@@ -39,7 +40,8 @@ impl BackupBatchQueue {
         is_idle
     }
 
-    /// Takes at most one change per space, so that they are independent. `None` ends the task.
+    /// Takes the requests for the next batch, at most one per space so that they are independent. Returns
+    /// `None` if no request is left, and the task that runs the batches must then end.
     fn take(&self) -> Option<Vec<QueuedRequest>> {
         let mut queue = self.0.lock();
         let mut waiting = queue.take()?;
@@ -60,7 +62,8 @@ impl BackupBatchQueue {
     }
 }
 
-/// Lets the next change start a new task if this one panics or its runtime ends.
+/// Resets the queue if the task that runs the batches panics or is aborted, so that the next change
+/// starts a new task.
 struct ResetOnDrop<'a>(Option<&'a BackupBatchQueue>);
 
 impl Drop for ResetOnDrop<'_> {
@@ -86,7 +89,8 @@ impl Store {
         };
         let (reply, outcome) = oneshot::channel();
         if self.backup_batches.push((request, reply)) {
-            // In a task, so that a caller that is cancelled does not fail the others.
+            // The batches run in their own task, so that cancelling one caller does not fail the other
+            // callers.
             tokio::spawn(self.clone().run_backup_batches());
         }
         let aborted = || crate::error::unavailable("the transaction of a backup batch was aborted");

@@ -1,5 +1,5 @@
-//! The statements of a [backup batch](super::backup_batch). Their number does not depend on the number of
-//! spaces.
+//! The statements of a [backup batch](super::backup_batch). A batch needs the same number of statements
+//! for any number of spaces.
 
 use std::collections::BTreeMap;
 
@@ -25,22 +25,23 @@ pub(super) struct Request {
     pub(super) change: BackupChange,
 }
 
-/// A change to one space's backup state. Each is described at the store method that requests it.
+/// A change to one space's backup state. The `Store` method that requests each change documents its
+/// effect.
 pub(super) enum BackupChange {
-    /// `store_writer`, with the id for a new one.
+    /// Finds or creates the store writer, for `Store::store_writer`. A new store writer gets this id.
     Writer([u8; 16]),
-    /// `mark_writer_announced`.
+    /// Records that the bucket lists the store writer with this id, for `Store::mark_writer_announced`.
     Announced([u8; 16]),
-    /// `record_segment`.
+    /// Records an uploaded segment, for `Store::record_segment`.
     Flushed(SegmentRow),
-    /// `replace_segments`.
+    /// Records new segments in place of old ones, for `Store::replace_segments`.
     Replaced(SegmentReplacement),
-    /// `mark_compacted`.
+    /// Records that a compaction has deleted the replaced segments, for `Store::mark_compacted`.
     Compacted,
 }
 
 impl BackupChange {
-    /// The number of version ids that it writes or looks up.
+    /// Returns the number of version ids that the change writes or looks up.
     pub(super) fn versions(&self) -> usize {
         match self {
             Self::Flushed(segment) => segment.versions.len(),
@@ -55,7 +56,8 @@ impl BackupChange {
         }
     }
 
-    /// The store writer and the counter to look up.
+    /// Returns the store writer and the segment counter that [`LOOKUP`] must search for, if the change
+    /// has them.
     fn key(&self) -> (Option<[u8; 16]>, Option<u64>) {
         match self {
             Self::Announced(writer) => (Some(*writer), None),
@@ -65,8 +67,9 @@ impl BackupChange {
     }
 }
 
-/// Whether the term of `requested` may go on using `w`, the store writer of an earlier term. A row in
-/// `replaced_segments`, or a file that is being deleted, shows a request that may still take effect.
+/// An SQL condition: whether the lease term in `requested` may continue to use `w`, the store writer of
+/// an earlier term. It may not while a request of the earlier term could still take effect in the bucket.
+/// A row in `replaced_segments`, or a file that is being deleted, indicates such a request.
 macro_rules! may_inherit_writer {
     () => {
         "w.announced AND NOT w.is_closed
@@ -78,7 +81,8 @@ macro_rules! may_inherit_writer {
 }
 pub(crate) use may_inherit_writer;
 
-/// Joins `w`: the last store writer up to the term of `requested`.
+/// An SQL join that adds `w`, the space's newest store writer whose term is at most the term in
+/// `requested`.
 macro_rules! join_last_writer {
     () => {
         " LEFT JOIN store_writers w ON w.space = requested.space AND w.term = (
@@ -88,8 +92,9 @@ macro_rules! join_last_writer {
 }
 pub(crate) use join_last_writer;
 
-/// The last store writer, whether the term may use it, whether the requested writer exists, the name of
-/// the requested segment, and whether the space had an earlier store writer.
+/// For each request, selects the space's newest store writer, whether the lease's term may use that
+/// writer, whether the requested writer exists, the name of the requested segment, whether an earlier
+/// term had a store writer, and the term of the newest writer.
 const LOOKUP: &str = concat!(
     "SELECT requested.position, w.writer, w.last_counter, w.announced,
         CASE WHEN w.term = requested.term THEN true ELSE ",
@@ -116,8 +121,9 @@ const INHERIT_WRITERS: &str = "UPDATE store_writers AS w SET term = requested.te
 const CLOSE_WRITERS: &str = "UPDATE store_writers AS w SET is_closed = true
     FROM $rows WHERE w.space = requested.space AND w.term < requested.term AND NOT w.is_closed";
 
-/// Closes the store writers before the given term of each space. It must accompany the removal of the rows
-/// that show an unfinished request.
+/// Closes each space's store writers of earlier terms than the given one, so that no term inherits them.
+/// Run this statement in any transaction that removes the evidence of an unfinished bucket request; see
+/// [`may_inherit_writer`].
 pub(super) fn close_writers(spaces: &[(i64, u64)]) -> ListStatement<'_> {
     List::of(spaces)
         .with("space", |(space, _)| *space)
@@ -166,7 +172,8 @@ const CLEAR_DROPPED: Sql = Sql::PerDatabase {
         )",
 };
 
-/// A compaction leaves only the bodies that were dropped while it ran.
+/// Updates the times since which each space has needed a flush and a compaction. After a compaction, a
+/// space needs another one only for the data that was dropped or removed while the compaction ran.
 const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
         unflushed_since = CASE WHEN NOT requested.is_flushed THEN s.unflushed_since ELSE (
             SELECT since FROM flush_queue
@@ -187,20 +194,20 @@ const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
 /// A space's number and a store writer's id.
 type WriterKey = (i64, [u8; 16]);
 
-/// The rows to write. A tuple starts with the space's number.
+/// The rows that one backup batch writes. Each tuple starts with the space's number.
 #[derive(Default)]
 struct Writes<'a> {
     new_writers: Vec<(i64, u64, [u8; 16])>,
     inherited_writers: Vec<(i64, u64, [u8; 16])>,
-    /// The highest new counter of each store writer, and whether it has been announced.
+    /// The highest new segment counter of each store writer, and whether the bucket now lists the writer.
     writers: Vec<(WriterKey, (u64, bool))>,
     segments: Vec<(i64, &'a SegmentRow)>,
-    /// The keys of `segments`, whose pending deletions are cancelled.
+    /// The keys of the rows in `segments`. A pending deletion of such a key is cancelled.
     uploaded: Vec<(i64, SegmentKey)>,
     retired: Vec<(i64, SegmentKey)>,
     flushed: Vec<(i64, ContentId)>,
     dropped: Vec<(i64, ContentId)>,
-    /// With the lease's term.
+    /// The spaces whose compaction has finished, each with the term of its lease.
     compacted: Vec<(i64, u64)>,
     spaces: Vec<SpaceWrite>,
 }
@@ -250,7 +257,8 @@ fn lookup<'a>(requests: &'a [(i64, &'a Request)]) -> ListStatement<'a> {
 }
 
 impl<'a> Writes<'a> {
-    /// Adds a request, given its row of [`LOOKUP`]. Adds nothing if it fails.
+    /// Adds the writes of a request, given the request's row of [`LOOKUP`]. A request that fails adds
+    /// nothing.
     fn add(&mut self, (space, request): (i64, &'a Request), found: &Row) -> Outcome {
         let unchanged = SpaceWrite {
             space,
@@ -294,7 +302,8 @@ impl<'a> Writes<'a> {
                 return Err(corrupt("the space has no such store writer"));
             }
             BackupChange::Flushed(segment) => match found.get::<Option<&str>>(6)? {
-                // A retry. The versions may have changed since, so they must not be dequeued again.
+                // The segment is already recorded, so this request is a retry. The versions may have
+                // changed since, so they must not be dequeued again.
                 Some(name) if name == segment.name => {}
                 Some(_) => {
                     return Err(corrupt(
@@ -340,7 +349,7 @@ impl<'a> Writes<'a> {
         self.writers.extend(writers);
     }
 
-    /// The statements of which none reads a row that another writes.
+    /// Returns the statements that can run together, because none reads a row that another writes.
     fn statements(&self) -> [ListStatement<'_>; 10] {
         [
             writer_list(&self.new_writers).insert_into("store_writers"),
@@ -375,7 +384,7 @@ impl<'a> Writes<'a> {
         ]
     }
 
-    /// The statements that run one at a time afterwards.
+    /// Returns the statements that must run one at a time, after [`Writes::statements`].
     fn later_statements(&self) -> [ListStatement<'_>; 3] {
         [
             id_list(&self.flushed).statement(DEQUEUE),

@@ -26,14 +26,15 @@ const SQLITE_REWRITES: &[(&str, &str)] = &[
     // The current time: a `timestamptz` is milliseconds since 1970 in SQLite.
     ("clock_timestamp()", "CAST(unixepoch('subsec') * 1000 AS INTEGER)"),
     ("extract(epoch FROM now())::bigint", "unixepoch()"),
-    // The arguments must not be NULL, which Postgres skips and SQLite propagates.
+    // No argument of these functions may be NULL: Postgres ignores a NULL, but SQLite returns it.
     ("greatest(", "max("),
     ("least(", "min("),
-    // Both databases then join the tables in the order written.
+    // `CROSS JOIN` makes SQLite join the tables in the written order, as the store's Postgres sessions
+    // do.
     ("INNER JOIN", "CROSS JOIN"),
-    // Only the Postgres planner needs this barrier.
+    // Only the Postgres planner needs `MATERIALIZED`, which keeps it from inlining a `WITH` query.
     (" AS MATERIALIZED", " AS"),
-    // SQLite has a single writer.
+    // SQLite has a single writer, so it needs no row locks.
     (" FOR UPDATE", ""),
     // Array parameters, which SQLite receives as JSON. The first form takes a `Repeated` as `$1`.
     ("unnest($1::bigint[], $2::bytea[]) AS requested (space, id)", "(SELECT $1 AS space, unhex(value) AS id FROM json_each($2)) AS requested"),
@@ -53,8 +54,9 @@ const SQLITE_REWRITES: &[(&str, &str)] = &[
 /// The SQLite text of each constant statement that has been used, by the constant's address and length.
 static SQLITE_TEXTS: RwLock<BTreeMap<(usize, usize), &str>> = RwLock::new(BTreeMap::new());
 
-/// Joins the items of each span in `requested` with three index-only range scans: the first second,
-/// the seconds in between, and the last second.
+/// A Postgres join that adds the items of each span in `requested`, as `v`. It uses three index-only
+/// range scans: one for the span's first second, one for the seconds in between, and one for its last
+/// second.
 ///
 /// With a single row comparison, Postgres would scan to the end of a second, which can contain
 /// thousands of imported versions. The subquery must not sort, or Postgres scans the whole space
@@ -89,8 +91,9 @@ pub(crate) enum Sql {
     Portable(Cow<'static, str>),
     /// Text that both databases understand as it is.
     Standard(String),
-    /// Both receive the same parameters and return the same columns. The SQLite text may have
-    /// several statements, in place of a Postgres `WITH` that writes to several tables.
+    /// A separate text for each database. Both texts receive the same parameters and return the same
+    /// columns. The SQLite text may have several statements, in place of a Postgres `WITH` that writes to
+    /// several tables.
     PerDatabase {
         postgres: &'static str,
         sqlite: &'static str,

@@ -20,8 +20,8 @@ pub(crate) enum Binding {
 }
 
 impl Binding {
-    /// Scalars if no list has several rows. A choice per list would multiply the combined statements
-    /// that a connection keeps prepared.
+    /// Chooses scalars if every list has exactly one row, and arrays otherwise. Choosing separately for
+    /// each list would multiply the combined statements that a connection keeps prepared.
     pub(crate) fn of<'s, 'a: 's>(
         statements: impl IntoIterator<Item = &'s ListStatement<'a>>,
     ) -> Binding {
@@ -42,7 +42,7 @@ pub(crate) struct List<'a, R> {
 /// A statement and its list.
 pub(crate) struct ListStatement<'a> {
     pub(crate) sql: Sql,
-    /// The table, if the statement inserts the rows as they are.
+    /// The target table, if the statement only inserts the rows unchanged. Postgres can then use `COPY`.
     pub(crate) inserts_into: Option<&'static str>,
     pub(crate) len: usize,
     pub(crate) columns: Vec<Column<'a>>,
@@ -77,7 +77,7 @@ impl<'a, R> List<'a, R> {
         List { rows, columns }
     }
 
-    /// Adds a column.
+    /// Adds the column `name`, whose value in each row is the result of `project`.
     pub(crate) fn with<T: Scalar + Send + 'a>(
         self,
         name: &'static str,
@@ -102,7 +102,7 @@ impl<'a, R> List<'a, R> {
         self
     }
 
-    /// A statement that has no other parameter than `$rows`.
+    /// Pairs the list with a statement. The statement must have no parameter other than `$rows`.
     pub(crate) fn statement(self, sql: impl Into<Sql>) -> ListStatement<'a> {
         ListStatement {
             sql: sql.into(),

@@ -36,13 +36,13 @@ use transaction::Transaction;
 #[derive(Clone)]
 pub struct Store {
     backend: Arc<dyn Backend>,
-    /// Innermost first.
+    /// The middleware that wraps every operation, innermost first.
     middleware: Vec<Arc<dyn Middleware>>,
     maintenance_lock: Arc<RwLock<()>>,
     backup_batches: Arc<backup_batch::BackupBatchQueue>,
-    /// See [`Store::fenced`].
+    /// The lease that fences writes to the hosting tables, if [`Store::fenced`] created this handle.
     fence: Option<Lease>,
-    /// See [`Store::with_clock`].
+    /// The clock that replaces the database's clock, if [`Store::with_clock`] has set one.
     clock: Option<fn() -> u64>,
 }
 
@@ -77,7 +77,8 @@ impl Store {
         self.run_boxed(operation, Box::pin(body))
     }
 
-    /// Compiled once per result type instead of once per operation.
+    /// The body of [`Store::run`]. It takes a boxed future, so that it is compiled once per result type
+    /// instead of once per operation.
     fn run_boxed<'a, T: Send + 'a>(
         &'a self,
         operation: Operation,
@@ -111,8 +112,9 @@ impl Store {
         row::all(self.backend.fetch(Access::Read, sql, params).await?)
     }
 
-    /// Like [`Store::read_all`], but leaves out the rows that cannot be decoded, so that one damaged
-    /// row does not fail a list. Not for reads on which a deletion depends.
+    /// Like [`Store::read_all`], but leaves out the rows that cannot be decoded, so that one damaged row
+    /// does not fail a list. Do not use this method to decide what to delete, because a skipped row would
+    /// look like a missing one.
     async fn read_intact<T: FromRow>(
         &self,
         sql: impl Into<Sql>,
@@ -142,7 +144,7 @@ impl Store {
         row::required(self.read_optional(sql, params).await?)
     }
 
-    /// Returns the number of affected rows.
+    /// Runs a statement that writes, and returns the number of affected rows.
     async fn write(&self, sql: impl Into<Sql>, params: Params<'_>) -> StoreResult<u64> {
         self.backend.execute(sql.into(), params).await
     }

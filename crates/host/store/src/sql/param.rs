@@ -43,8 +43,8 @@ pub(crate) enum Param<'a> {
 
 /// A space's number, once for each element of another array parameter. SQLite receives it once.
 ///
-/// Given a constant, a Postgres plan made for an empty table would search all rows of the space
-/// rather than look up each whole key.
+/// If Postgres received the number as a single value, a plan that it made for an empty table would search
+/// all rows of the space instead of looking up each whole key.
 #[derive(Clone, Copy)]
 pub(crate) struct Repeated {
     pub(crate) space: i64,
@@ -157,7 +157,8 @@ pub(crate) fn column<'a, R, T>(rows: &'a [R], project: impl Fn(&'a R) -> T) -> V
     rows.iter().map(project).collect()
 }
 
-/// The cursor of a page of ids. The first page starts after the empty string.
+/// Returns the parameter for `id > $n` that selects a page of ids. For the first page it is the empty
+/// string, which sorts before every id.
 pub(crate) fn id_cursor(after: Option<&ContentId>) -> &[u8] {
     after.map_or(&[], |id| id.digest())
 }

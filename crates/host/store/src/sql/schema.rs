@@ -6,7 +6,8 @@ use sqlx::migrate::{MigrateError, Migration, MigrationType, Migrator};
 
 use crate::error::{StoreError, corrupt, unavailable};
 
-/// Whether every migration after `$1` declares that a program at version `$1` still works.
+/// Selects whether every migration after version `$1` declares that a program at version `$1` still
+/// works.
 pub(crate) const IS_COMPATIBLE: &str = "SELECT NOT EXISTS (
     SELECT 1 FROM _sqlx_migrations m LEFT JOIN schema_compatibility c ON c.version = m.version
     WHERE m.version > $1 AND coalesce(c.oldest_program, m.version) > $1)";

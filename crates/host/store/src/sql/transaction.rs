@@ -18,7 +18,7 @@ use crate::model::{Lease, Shard};
 pub(super) struct Transaction<'a> {
     inner: Box<dyn BackendTransaction + 'a>,
     shards: u32,
-    /// See [`Store::with_clock`].
+    /// The clock that replaces the database's clock, if [`Store::with_clock`] has set one.
     pub(super) clock: Option<fn() -> u64>,
 }
 
@@ -59,7 +59,7 @@ impl<'a> Transaction<'a> {
         row::required(self.fetch_optional(sql, params).await?)
     }
 
-    /// Makes no call for an empty list.
+    /// Runs a list statement and returns its rows. If the list is empty, the database is not called.
     pub(super) async fn fetch_rows(
         &mut self,
         statement: &ListStatement<'_>,
@@ -70,7 +70,7 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Returns the number of affected rows.
+    /// Runs a statement, and returns the number of affected rows.
     pub(super) async fn execute(
         &mut self,
         sql: impl Into<Sql>,

@@ -42,7 +42,7 @@ const RELEASE: &str =
     WHERE shard = $1 AND holder = $2 AND term = $3";
 
 impl SqliteBackend {
-    /// Returns whether the lease was current.
+    /// Renews a lease for `ttl`. Returns whether the lease was current.
     async fn renew(
         &self,
         executor: impl SqliteExecutor<'_>,

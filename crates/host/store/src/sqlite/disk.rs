@@ -16,16 +16,20 @@ use crate::error::StoreResult;
 
 const PAGE_BYTES: u64 = 4_096;
 
-/// The pages that one step of the vacuum frees. It writes several pages to the WAL for each.
+/// The fewest and the most pages that one step of the vacuum frees. A step writes several pages to the
+/// WAL for each page that it frees, so steps shrink as the disk fills.
 const VACUUM_PAGES: std::ops::RangeInclusive<u64> = 16..=2_048;
 
-/// Writers wait while a checkpoint waits for readers, so it gives up early and is tried again later.
+/// How long a checkpoint waits for readers. Writers are blocked during that wait, so the checkpoint gives
+/// up early and is tried again later.
 const CHECKPOINT_WAIT: Duration = Duration::from_millis(100);
 
-/// An idle host's leases and heartbeats delete nothing, so they are checkpointed only this often.
+/// How often the WAL of an idle host is checkpointed. The leases and heartbeats of an idle host delete
+/// nothing, so there is nothing to erase sooner.
 const IDLE_INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// When the disk needs reclaiming.
+/// The state that determines when deleted contents must next be erased and their pages returned to the
+/// disk.
 #[derive(Debug)]
 pub(super) struct DiskState {
     wal: std::path::PathBuf,
@@ -35,7 +39,8 @@ pub(super) struct DiskState {
 }
 
 impl DiskState {
-    /// The previous process may have crashed before it reclaimed.
+    /// Creates a state in which a reclaim is due, because the previous process may have crashed before
+    /// its last reclaim.
     pub(super) fn new(folder: &std::path::Path) -> DiskState {
         DiskState {
             wal: folder.join(format!("{}-wal", super::DATABASE_FILE)),
@@ -44,14 +49,16 @@ impl DiskState {
         }
     }
 
-    /// Call it while holding the writer, so that a concurrent reclaim cannot miss the change.
+    /// Records that a transaction may delete something. Call this method while holding the writer
+    /// connection, so that a concurrent reclaim cannot miss the change.
     pub(super) fn record_change(&self) {
         self.has_changes.store(true, Ordering::Relaxed);
     }
 }
 
 impl SqliteBackend {
-    /// The bytes that new data may take. A checkpoint may add the whole WAL to the database file.
+    /// Returns the bytes of disk space that new data may take. The WAL's size is subtracted, because a
+    /// checkpoint may add the whole WAL to the database file.
     fn room(&self) -> u64 {
         let room = self
             .lock
@@ -67,13 +74,13 @@ impl SqliteBackend {
         if self.room() > needed {
             return true;
         }
-        // The caller's own write reports a failure of the database.
+        // Ignore an error: if the database is failing, the caller's own write reports that.
         let _ = self.reclaim_step().await;
         self.room() > needed
     }
 
-    /// Empties the WAL if it has reached the reserve. Call it before any write: the automatic checkpoint
-    /// comes too late for a small volume, and needs room itself.
+    /// Empties the WAL if it has grown into the disk's reserve. Call this method before any write:
+    /// SQLite's automatic checkpoint comes too late for a small volume, and needs free space itself.
     pub(super) async fn protect_reserve(&self) {
         self.has_room_after_reclaim(0).await;
     }
@@ -103,7 +110,7 @@ impl SqliteBackend {
             .execute(&mut *writer)
             .await
         {
-            // The connection still has the short timeout.
+            // Close the connection, because it still has the short busy timeout.
             writer.close_on_drop();
             return Err(store_error(error));
         }

@@ -41,7 +41,8 @@ pub(super) async fn write(
         })
 }
 
-/// The statement's text, with its parameters numbered after the `parameters` before it.
+/// Returns the statement's text with `$rows` expanded. `parameters` counts the parameters of the
+/// preceding statements. This statement's parameters are numbered after them, and added to the count.
 ///
 /// With arrays, the first parameter is the JSON array. A string takes two of its elements: its 1-based
 /// offset in the second parameter, and its length.

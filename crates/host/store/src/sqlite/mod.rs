@@ -43,8 +43,8 @@ use transaction::SqliteTransaction;
 pub use open::{DATABASE_FILE, LOCK_FILE, OpenError, is_folder_locked, lock_folder};
 pub use reader::SqliteReader;
 
-/// Commits the row before deleting it, so that its pages must reach the disk. A row left by a crash
-/// is replaced by the next probe.
+/// The statements that test whether a commit would succeed. The test row is committed before it is
+/// deleted, so that its pages must reach the disk. A row left by a crash is replaced by the next probe.
 const PROBE: [&str; 3] = [
     "SELECT 1 FROM versions LIMIT 1",
     "REPLACE INTO host_properties (name, value) VALUES ('probe', hex(randomblob(64 * 1024)))",
@@ -58,7 +58,7 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const RECLAIM_TIMEOUT_AT_CLOSE: Duration = Duration::from_secs(2);
 
 struct SqliteBackend {
-    /// A single connection.
+    /// The pool with the single connection that writes.
     writer: SqlitePool,
     /// A single connection that does not check foreign keys, for deleting versions. `records` has
     /// no index on its versions, so each check would scan that table.
@@ -66,7 +66,9 @@ struct SqliteBackend {
     readers: SqlitePool,
     /// The data folder's lock. `None` in a [`SqliteReader`].
     lock: Option<File>,
-    /// See [`Store::open_sqlite_quiet`](crate::Store::open_sqlite_quiet). At least a millisecond.
+    /// The expiry times of renewed leases and reports are rounded up to a multiple of this duration,
+    /// which is at least a millisecond. See
+    /// [`Store::open_sqlite_quiet`](crate::Store::open_sqlite_quiet).
     expiry_step: Duration,
     disk: disk::DiskState,
     detector: RollbackDetector,
@@ -129,7 +131,7 @@ impl Backend for SqliteBackend {
     }
 
     async fn is_file_intact(&self, depth: IntegrityCheck) -> StoreResult<bool> {
-        // Both stop at the first fault.
+        // The argument 1 makes either check stop at the first fault.
         let check = sqlx::query_scalar::<_, String>(match depth {
             IntegrityCheck::Pages => "PRAGMA quick_check(1)",
             IntegrityCheck::PagesAndIndexes => "PRAGMA integrity_check(1)",
@@ -191,9 +193,9 @@ impl Backend for SqliteBackend {
     }
 
     async fn close(&self) {
-        // The next start continues after a failure or a timeout.
+        // Ignore a failure or a timeout: the next process finishes reclaiming the disk.
         let _ = tokio::time::timeout(RECLAIM_TIMEOUT_AT_CLOSE, self.reclaim_if_due()).await;
-        // Readers first, because the last connection to close checkpoints the WAL.
+        // Close the readers first, because the last connection to close checkpoints the WAL.
         self.readers.close().await;
         self.unchecked_writer.close().await;
         self.writer.close().await;

@@ -33,10 +33,12 @@ pub const DATABASE_FILE: &str = "holdfast.sqlite";
 const READERS: u32 = 8;
 /// Statements each connection keeps prepared. The store has about 150.
 const PREPARED_STATEMENTS: usize = 256;
-/// The rows buffered ahead of a reader. One row can be a version of 15 MiB.
+/// The number of result rows that a read connection buffers. The buffer is small because one row can be a
+/// version of 15 MiB.
 pub(super) const ROWS_READ_AHEAD: usize = 16;
-/// The rows buffered ahead of the writer. Its rows are short, and splitting a run reads many, so a
-/// small buffer would wake the two threads for every row.
+/// The number of result rows that the writer connection buffers. The writer's rows are short, and
+/// splitting a run reads many of them. With a small buffer, the connection's thread and the caller would
+/// wake each other for every row.
 const WRITER_ROWS_READ_AHEAD: usize = 2 * MAX_RUN_ITEMS;
 /// The writer's page cache. A negative value is in KiB.
 const WRITER_CACHE: &str = "-16384";
@@ -80,9 +82,9 @@ impl Store {
         Box::pin(async move { SqliteBackend::open(folder).await.map(Store::new) })
     }
 
-    /// Like [`Store::open_sqlite`], but renewed leases and reports last until the next full ten minutes.
-    /// Most renewals then write nothing to the disk. For a process with one worker, whose leases the
-    /// folder's lock makes exclusive.
+    /// Like [`Store::open_sqlite`], but the expiry of renewed leases and reports is rounded up to the
+    /// next full ten minutes. Most renewals then write nothing to the disk. Use this only in a process
+    /// with one worker, whose leases are already exclusive through the folder's lock.
     pub fn open_sqlite_quiet(folder: &Path) -> BoxFuture<'_, Result<Store, OpenError>> {
         Box::pin(async move {
             let mut backend = SqliteBackend::open(folder).await?;
@@ -117,7 +119,7 @@ impl SqliteBackend {
             .pragma("journal_size_limit", WAL_SIZE_LIMIT)
             // A container may have no writable temporary directory.
             .pragma("temp_store", "MEMORY")
-            // Where flushing a file does not flush the drive (macOS), ask for both.
+            // On macOS, flushing a file does not flush the drive's cache unless this pragma is set.
             .pragma("fullfsync", "1");
         // Connect once directly, because the pools would retry a failure until they time out.
         // `auto_vacuum` can be chosen only for an empty file, and setting it later would write.
@@ -163,8 +165,8 @@ impl SqliteBackend {
     }
 }
 
-/// Removes the previous process's registration and leases: the folder lock proves that it has
-/// exited. The terms stay, so that the next ones are higher.
+/// Removes the previous process's registration and leases, because holding the folder's lock proves that
+/// the process has exited. Each lease keeps its term, so that the next term is higher.
 async fn end_leases(writer: &SqlitePool) -> Result<(), sqlx::Error> {
     sqlx::query(
         "UPDATE leases SET holder = NULL, expires_at = 0, writer_term = term + 1 WHERE holder IS NOT NULL;

@@ -30,8 +30,9 @@ pub(super) const RUNS: &str = "SELECT requested.key, (
     CROSS JOIN collections c ON c.space = s.space AND c.name = requested.value
     WHERE s.id = ?1";
 
-/// If `?4` is true, this selects the full set and only the index is read. An item that cannot be
-/// decoded counts as a missing row.
+/// Selects the items of each span in `?3`, as one list per span. If `?4` is true, the statement selects
+/// the full set instead of the shallow set, and reads only the index. An item that cannot be decoded is
+/// left out, like a missing row.
 pub(super) const ITEMS: &str =
     "WITH requested (position, from_time, from_id, to_time, to_id) AS MATERIALIZED (
         SELECT key, value ->> 0, unhex(value ->> 1), value ->> 2, unhex(value ->> 3)
@@ -51,9 +52,10 @@ pub(super) const ITEMS: &str =
     CROSS JOIN requested
     WHERE s.id = ?1";
 
-/// The requested versions that fit into `?3` bytes, and always the first. The first column lists
-/// [`LAYOUT_FIELDS`] numbers for each version: its position, `body_bytes`, and the lengths of its values
-/// in the other columns, or -1 for NULL. Those columns concatenate the values in the same order.
+/// Selects, in a single row, the requested versions that fit into `?3` bytes, and the first version even
+/// if it does not fit. The first column lists [`LAYOUT_FIELDS`] numbers for each version: its position,
+/// `body_bytes`, and the lengths of its values in the other columns, or -1 for NULL. Those columns
+/// concatenate the values in the same order.
 pub(super) const VERSIONS: &str =
     "SELECT group_concat(concat_ws(',', measured.position, v.body_bytes,
             ifnull(octet_length(c.name), -1), length(v.key), length(v.envelope),
@@ -76,7 +78,8 @@ pub(super) const VERSIONS: &str =
 
 const LAYOUT_FIELDS: usize = 7;
 
-/// During a restore, skips the versions that were read from the bucket.
+/// Selects the unflushed versions of the space `?1` in commit order. During a restore, skips the versions
+/// that were read from the bucket.
 pub(super) const UNFLUSHED: &str =
     "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes, v.no
     FROM spaces s

@@ -25,8 +25,8 @@ use crate::sql::operations::spaces::lifecycle;
 use crate::sql::row::{FromRow, Row};
 use crate::version_codec::decode_version;
 
-/// Sorts only the version numbers, which come from an index, then looks up each version. SQLite
-/// would drop an inner `ORDER BY` that has no limit.
+/// Selects all versions of a space in commit order. Sorts only the version numbers, which come from an
+/// index, then looks up each version. SQLite would drop an inner `ORDER BY` that has no limit.
 const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes
     FROM (
         SELECT no FROM versions INDEXED BY versions_by_item WHERE space = ?1

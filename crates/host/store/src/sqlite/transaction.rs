@@ -38,7 +38,8 @@ pub(super) const BEGIN_COMMIT: &str = concat!(
     ON CONFLICT (shard) DO UPDATE SET writes = writes + 1 RETURNING writes"
 );
 
-/// Takes the write lock at once. Upgrading a read transaction would fail after any other write.
+/// Begins a transaction and takes the write lock at once. Upgrading a read transaction later would fail
+/// if another connection had written in the meantime.
 pub(super) async fn begin(writer: &SqlitePool) -> StoreResult<Transaction<'static, Sqlite>> {
     writer
         .begin_with("BEGIN IMMEDIATE")
@@ -103,7 +104,8 @@ impl<'a> SqliteTransaction<'a> {
         let mut fenced_spaces = None;
         let mut writes = None;
         let mut leases = fence.map_or(&[][..], |fence| fence.leases);
-        // One call instead of three, because each call wakes the connection's thread.
+        // Check the lease, read the spaces and increment the write count in one call, because each call
+        // wakes the connection's thread.
         if let (TransactionKind::Commit, Some(fence), [lease]) = (kind, fence, leases) {
             let params: Params = &[&fence.spaces, &lease.shard, &lease.holder, &lease.term];
             let mut rows = query::fetch(&mut *inner, BEGIN_COMMIT.into(), params).await?;
@@ -171,7 +173,7 @@ impl BackendTransaction for SqliteTransaction<'_> {
         Ok(())
     }
 
-    /// SQLite has one shard.
+    /// Increments only the first lease's write count, because SQLite has one shard.
     async fn commit_counted(self: Box<Self>, leases: &[Lease]) -> StoreResult<()> {
         let detector = self.detector;
         match (leases.first(), self.writes) {

@@ -91,7 +91,7 @@ impl ConnInfo {
                 return Err(invalid(name, problem));
             }
         }
-        // libpq would ignore the variable, but sqlx always sends it.
+        // libpq would ignore PGOPTIONS when `options` is set, but sqlx always sends the variable's value.
         if values.contains_key("options") && variable("PGOPTIONS")?.is_some() {
             return Err(invalid("options", "conflicts with PGOPTIONS; set only one"));
         }
@@ -121,7 +121,7 @@ impl ConnInfo {
     }
 }
 
-/// Whether a connection string contains a password. False if it cannot be parsed.
+/// Whether a connection string contains a password. Returns false if it cannot be parsed.
 pub fn has_password(text: &str) -> bool {
     pairs(text.trim()).is_some_and(|values| values.contains_key("password"))
 }
@@ -140,7 +140,8 @@ pub(super) fn variable(name: &str) -> Result<Option<String>, OpenError> {
         .map_err(|_| invalid(name, "must be UTF-8"))
 }
 
-/// `source` is the parameter or variable that supplied the value.
+/// Fails if `value` is not supported for the parameter `name`. The error names `source`, which is the
+/// parameter or environment variable that supplied the value.
 fn check(name: &str, source: &str, value: &str, support: &Support) -> Result<(), OpenError> {
     let problem = match support {
         Only(values) if !values.contains(&value) => {

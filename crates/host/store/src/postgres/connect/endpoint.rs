@@ -16,8 +16,8 @@ use super::{combine, relay, tls};
 use crate::postgres::OpenError;
 use crate::postgres::error::connect_failed;
 
-/// Statements each connection keeps prepared. The store has about 150, plus the combinations of
-/// writes in recent commits.
+/// The number of statements that each connection keeps prepared. The store has about 150 statements, plus
+/// the combinations of writes in recent commits.
 const PREPARED_STATEMENTS: usize = 256;
 const NO_TLS: &str =
     "`sslmode` requires TLS, but the server does not offer it; enable `ssl` on the server";
@@ -139,8 +139,8 @@ impl Endpoint {
     }
 }
 
-/// libpq's default is set at build time: distributions use `/var/run/postgresql`, upstream uses
-/// `/tmp`.
+/// Returns the directory of the server's Unix socket when no host is given. libpq's default is set at
+/// build time: distributions use `/var/run/postgresql`, and upstream uses `/tmp`.
 fn default_socket_directory() -> &'static str {
     let directory = "/var/run/postgresql";
     if Path::new(directory).is_dir() {

@@ -22,7 +22,8 @@ pub(super) fn read(parameter: &str, path: &Path) -> Result<Vec<u8>, OpenError> {
     })
 }
 
-/// Unlike libpq, allows access by the group: Kubernetes grants it to every mounted secret.
+/// Reads a secret file, unless every user can access it. Unlike libpq, this function allows access by the
+/// file's group, because Kubernetes grants that to every mounted secret.
 pub(super) fn read_secret(parameter: &str, path: &Path) -> Result<Vec<u8>, OpenError> {
     if path
         .metadata()

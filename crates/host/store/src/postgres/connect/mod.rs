@@ -59,11 +59,12 @@ impl Source {
 /// Requirements for a new connection.
 #[derive(Clone)]
 pub(super) struct Session {
-    /// Applied after the login, because poolers reject or drop startup parameters.
+    /// The session's settings. They are applied after the login, because poolers reject or drop startup
+    /// parameters.
     pub(super) settings: Vec<(&'static str, String)>,
-    /// Skips standbys and read-only servers.
+    /// Whether to skip standbys and read-only servers.
     pub(super) writable: bool,
-    /// Refuses a pooler in transaction mode. Briefly takes a second connection.
+    /// Whether to refuse a pooler in transaction mode. The check briefly opens a second connection.
     pub(super) check_pooler: bool,
 }
 
@@ -71,7 +72,8 @@ pub(super) struct Session {
 #[derive(Clone)]
 pub(super) struct Connector {
     source: Source,
-    /// The host that last worked is tried first, so a dead one does not delay every connection.
+    /// The index of the host that last worked. That host is tried first, so that a dead host does not
+    /// delay every connection.
     first_host: Arc<AtomicUsize>,
 }
 

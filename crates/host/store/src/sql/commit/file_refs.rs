@@ -17,12 +17,13 @@ use crate::sql::transaction::Transaction;
 /// The file references that batches change.
 #[derive(Default)]
 pub(super) struct FileLookup {
-    /// A space, with either a version whose body is dropped or a newly referenced file.
+    /// Each entry has a space's number, and either the number of a version whose body is dropped or a
+    /// newly referenced file.
     changes: Vec<(i64, Option<i64>, Option<FileRef>)>,
 }
 
-/// For each added or removed reference: the file, its row, and whether its id is stored with a
-/// different size.
+/// For each added or removed reference, selects the file, the file's row, and whether the same id is
+/// stored with a different size.
 const AFFECTED_FILES: &str = "WITH touched AS MATERIALIZED (
         SELECT requested.space, coalesce(n.id, requested.id) AS id,
             coalesce(n.size, requested.size) AS size, n.id IS NULL AS is_added

@@ -42,7 +42,7 @@ impl Stage {
         })
     }
 
-    /// The stage after the upload completes.
+    /// Returns the stage that a file in this stage enters when its upload completes.
     pub(crate) fn after_upload(self) -> Stage {
         match self {
             Stage::ToFetch | Stage::WrongSize | Stage::Stored => Stage::Stored,
@@ -51,7 +51,7 @@ impl Stage {
         }
     }
 
-    /// The column value.
+    /// Returns the value of `files.stage` for this stage.
     pub(crate) fn number(self) -> i16 {
         self as i16
     }
@@ -63,9 +63,9 @@ pub(crate) struct FileRow {
     /// The number of versions that reference the file.
     pub(crate) ref_count: i64,
     pub(crate) stage: Stage,
-    /// The upload is complete.
+    /// Whether the file's upload is complete.
     pub(crate) is_complete: bool,
-    /// The bucket may contain objects of the file.
+    /// Whether an upload has begun, so that the bucket may contain objects of the file.
     pub(crate) is_upload_started: bool,
     /// Bytes of the uploaded parts of an incomplete upload.
     pub(crate) part_bytes: i64,
@@ -134,7 +134,8 @@ impl TouchedFile {
         match row.stage {
             Stage::Deleting => Some(Stage::Deleting),
             _ if ref_count == 0 => row.is_upload_started.then_some(Stage::Dropped),
-            // Deletion has not started, so the objects are intact. A lost file may have uploaded parts.
+            // Deletion has not started, so the objects are intact. A file with uploaded parts was lost
+            // and is being replaced, so it must be fetched again.
             Stage::Dropped if row.is_complete && row.part_bytes == 0 => Some(Stage::Stored),
             Stage::Dropped => Some(Stage::ToFetch),
             stage => Some(stage),

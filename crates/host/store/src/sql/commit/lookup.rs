@@ -23,8 +23,8 @@ use crate::version_codec::decode_note;
 /// A note's SHA-256, by which notes are deduplicated.
 pub(super) type NoteHash = [u8; 32];
 
-/// Up to one key of each kind in a space. The keys are unrelated: they share a row so that a batch
-/// with one version needs only one.
+/// One row of the list for [`LOOKUP`], with up to one key of each kind in a space. The keys are
+/// unrelated: they share a row so that a batch with one version needs only one row.
 struct Keys<'a> {
     space: i64,
     collection: Option<&'a str>,
@@ -60,7 +60,8 @@ pub(super) struct VersionState {
     pub(super) deleted: bool,
     /// The length of the body, if there is one.
     pub(super) body: Option<u64>,
-    /// Its collection and item, unless it is always shallow.
+    /// The version's collection and item. `None` if the version is always in the shallow set, so that a
+    /// change of its body affects no sum.
     pub(super) location: Option<(String, Item)>,
     pub(super) is_withheld: bool,
 }

@@ -46,7 +46,8 @@ pub(super) async fn commit(
         spaces: &column(batches, |batch| batch.space),
         lock_policy,
     };
-    // A batch that frees bodies by deleting their records may use the disk's reserve.
+    // A batch that only deletes records and frees their bodies may use the disk space that is reserved
+    // for deletions.
     let only_deletes = |batch: &Batch| {
         let is_paired = batch.inserts.len() <= batch.drop_bodies.len();
         is_paired && !batch.inserts.is_empty() && batch.inserts.iter().all(|row| row.deleted)
@@ -201,7 +202,7 @@ async fn write_wave(
     Ok(results)
 }
 
-/// The checks that need no stored state besides the space's row.
+/// Runs the checks of a batch that need no stored state besides the space's row.
 fn check(fence: Fence<'_>, space: Option<&LockedSpace>, batch: &SpaceBatch) -> BatchResult {
     if space.is_none() && fence.lock_policy == LockPolicy::Skip {
         return Err(BatchError::Busy);

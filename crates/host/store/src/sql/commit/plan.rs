@@ -21,11 +21,12 @@ use crate::model::SpaceBatch;
 use crate::sql::backend::LockedSpace;
 use crate::version_codec::EncodedBatch;
 
-/// The rows to write for one wave. A tuple starts with the space's number, and a pair of numbers is
-/// a version.
+/// The rows to write for one wave, which is a group of batches for distinct spaces. Each tuple starts
+/// with the space's number. A pair of two numbers identifies a version, by its space's number and its
+/// own.
 #[derive(Default)]
 pub(super) struct Writes<'a> {
-    /// The last version number allocated. The spaces share it, because SQLite numbers versions
+    /// The last version number allocated. All spaces share this counter, because SQLite numbers versions
     /// across spaces.
     pub(super) last_version: i64,
     pub(super) new_collections: Vec<CollectionWrite<'a>>,
@@ -70,7 +71,7 @@ pub(super) struct VersionWrite<'a> {
     pub(super) account: i32,
     pub(super) note: Option<i32>,
     pub(super) row: &'a VersionRow,
-    /// The stored forms.
+    /// The envelope in its stored form: packed, and with a checksum. `body` is in its stored form too.
     pub(super) envelope: &'a [u8],
     pub(super) body: Option<&'a [u8]>,
     pub(super) in_bucket: bool,
@@ -288,7 +289,8 @@ fn add_file_changes(
     space.file_refs += changed.refs;
 }
 
-/// Adds the changes to the waiting versions. A deletion overrides a put.
+/// Adds the changes to the waiting versions. If the batch both stores and deletes a waiting version, the
+/// deletion wins.
 fn add_waiting_changes<'a>(writes: &mut Writes<'a>, space: i64, batch: &'a Batch) {
     let deleted: HashSet<_> = batch.waiting.delete.iter().collect();
     let put = batch.waiting.put.iter();
@@ -402,8 +404,8 @@ fn insert_versions<'a>(
     }
 }
 
-/// Allocates the next number. It saturates at 2^31 − 1, and the schema rejects the resulting
-/// duplicate.
+/// Allocates the number after `last`. The counter saturates at 2^31 − 1, and the schema rejects the
+/// resulting duplicate.
 fn allocate_number(last: &mut i32) -> i32 {
     *last = last.saturating_add(1);
     *last

@@ -22,7 +22,8 @@ pub(super) type CollectionNumber = (i64, i32);
 /// Items, each with its contribution to the sums or a change to that contribution.
 pub(super) type ItemSums = BTreeMap<Item, Sums>;
 
-/// A row of `runs`. The full set determines the boundaries, and the shallow set shares them.
+/// A row of `runs`. The full set of items determines a run's boundaries, and the shallow set uses the
+/// same boundaries.
 #[derive(Clone, Copy)]
 pub(super) struct StoredRun {
     first: Item,
@@ -39,8 +40,8 @@ impl StoredRun {
     }
 }
 
-/// The runs that contain the items, each with whether it is its collection's first and the start
-/// of the next.
+/// Selects the runs that contain the requested items. The last two columns say whether the run is its
+/// collection's first, and where the next run starts.
 const CONTAINING_RUNS: &str = "SELECT r.space, r.collection, r.first, r.items, r.sum, r.shallow,
         (SELECT b.first FROM runs b
          WHERE b.space = r.space AND b.collection = r.collection AND b.first < r.first
@@ -85,7 +86,7 @@ const UPDATE: &str = "UPDATE runs AS r
 /// The changes to the runs in one wave.
 #[derive(Default)]
 pub(super) struct RunWrites {
-    /// The existing collections, until [`RunWrites::resolve`].
+    /// The changes to existing collections, which [`RunWrites::resolve`] turns into rows to write.
     pending: BTreeMap<CollectionNumber, PendingCollection>,
     /// The items whose runs are not known yet.
     to_locate: Vec<(CollectionNumber, Item)>,
@@ -96,7 +97,8 @@ pub(super) struct RunWrites {
 
 struct PendingCollection {
     items: ItemSums,
-    /// The runs that contain the items, by their start. A span is known if the run can overflow.
+    /// The sums of the runs that contain the items, by each run's first item. A run's span is set
+    /// whenever the run could exceed [`MAX_RUN_ITEMS`].
     runs: BTreeMap<Item, (Sums, Option<Span>)>,
 }
 
@@ -114,7 +116,8 @@ impl RunWrites {
         self.inserted.extend(runs.map(|run| (collection, run)));
     }
 
-    /// Adds changes to an existing collection, whose last run may be known.
+    /// Adds changes to an existing collection. `last` is the collection's last run, if the commit's
+    /// lookup has read it.
     pub(super) fn add_items(
         &mut self,
         collection: CollectionNumber,

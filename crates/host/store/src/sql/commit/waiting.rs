@@ -27,7 +27,8 @@ pub(crate) fn encode(row: &WaitingRow) -> Vec<u8> {
     metadata.to_string().into_bytes()
 }
 
-/// `None` if the metadata is malformed.
+/// Decodes the value of `waiting.metadata` for the version `id`. Returns `None` if the value is
+/// malformed.
 pub(crate) fn decode(id: ContentId, metadata: &[u8], dids: &mut DidCache) -> Option<WaitingRow> {
     let metadata: Metadata<'_> = serde_json::from_slice(metadata).ok()?;
     let missing = metadata.missing.into_iter().map(ContentId::parse);

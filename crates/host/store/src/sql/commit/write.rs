@@ -96,8 +96,8 @@ const QUEUE_PASSES: Sql = Sql::PerDatabase {
 };
 
 impl Writes<'_> {
-    /// The statements, none of which reads a row that another writes. A table comes after those
-    /// that it refers to.
+    /// Returns the statements that can run together, because none reads a row that another writes. A
+    /// table is written after the tables that it refers to.
     pub(super) fn statements(&self) -> Vec<ListStatement<'_>> {
         let mut statements = Vec::from(self.numbering_statements());
         statements.extend(self.runs.statements());
@@ -246,7 +246,8 @@ impl Writes<'_> {
     }
 }
 
-/// The unpacked size of a piece. No message is large enough to saturate it.
+/// Returns the length of an unpacked envelope, note or body, or 0 for `None`. No message is large enough
+/// to exceed `i32::MAX`.
 fn length(piece: Option<&[u8]>) -> i32 {
     i32::try_from(piece.map_or(0, <[u8]>::len)).unwrap_or(i32::MAX)
 }

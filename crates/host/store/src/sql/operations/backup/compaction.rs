@@ -14,7 +14,8 @@ use crate::sql::backup_writes::{BackupChange, join_last_writer, may_inherit_writ
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 
-/// `$2` is the minimum age in milliseconds.
+/// Selects up to `$3` spaces of the shard `$1` that have needed compaction for at least `$2`
+/// milliseconds.
 pub(crate) const TO_COMPACT: Sql = Sql::PerDatabase {
     postgres: "SELECT id FROM spaces
         WHERE shard = $1 AND is_hosted AND restore_priority IS NULL
@@ -39,7 +40,9 @@ const REPLACED_SEGMENTS: &str = "SELECT g.writer, g.counter, g.name
     FROM spaces s INNER JOIN replaced_segments g ON g.space = s.space
     WHERE s.id = $1 ORDER BY g.writer, g.counter, g.name";
 
-/// Until a term has its own store writer, nothing has recorded that it is a takeover.
+/// Selects whether compaction must list the segments of the space `$1` in the bucket. A takeover sets
+/// `needs_listing` only when the new term `$2` creates its store writer, so the result is also true while
+/// the term neither has nor may inherit an announced store writer.
 const NEEDS_LISTING: &str = concat!(
     "SELECT needs_listing OR NOT coalesce(CASE WHEN w.term = requested.term THEN w.announced ELSE ",
     may_inherit_writer!(),
@@ -50,8 +53,8 @@ const NEEDS_LISTING: &str = concat!(
 
 /// Rewriting segments (05 §16.4).
 impl Store {
-    /// At most `limit` spaces that have needed compaction for at least `min_age`, oldest first. The
-    /// causes are a dropped body, many small segments, or writes by an earlier owner.
+    /// Returns at most `limit` spaces that have needed compaction for at least `min_age`, oldest first.
+    /// The causes are a dropped body, many small segments, or writes by an earlier owner.
     pub fn spaces_to_compact(
         &self,
         shard: Shard,
@@ -65,8 +68,9 @@ impl Store {
         })
     }
 
-    /// Whether the space's segments may differ from their rows: after a takeover or a restore, or
-    /// because a scrub found so. [`Self::mark_compacted`] resets this.
+    /// Whether the space's segments in the bucket may differ from their rows in the database. That is the
+    /// case after a takeover or a restore, and when a scrub has found a difference.
+    /// [`Self::mark_compacted`] clears this state.
     pub fn needs_listing<'a>(
         &'a self,
         lease: &'a Lease,
@@ -81,7 +85,7 @@ impl Store {
         })
     }
 
-    /// Versions whose dropped bodies a segment may still contain.
+    /// Returns versions whose dropped bodies a segment may still contain.
     pub fn dropped_bodies<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
         let op = Operation::new("dropped_bodies", "maintenance").with_kind(Read);
         self.run(
@@ -90,8 +94,7 @@ impl Store {
         )
     }
 
-    /// Pruned versions ([`Store::prune`](crate::Store::prune)) that a segment may
-    /// still contain.
+    /// Returns pruned versions ([`Store::prune`](crate::Store::prune)) that a segment may still contain.
     pub fn removed_versions<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
         let op = Operation::new("removed_versions", "maintenance").with_kind(Read);
         self.run(op, async move {
@@ -99,8 +102,8 @@ impl Store {
         })
     }
 
-    /// Atomically records uploaded segments in place of others, which become
-    /// [`Self::replaced_segments`].
+    /// Atomically records uploaded segments in place of old ones. [`Self::replaced_segments`] then
+    /// returns the old segments, so that they can be deleted.
     pub fn replace_segments<'a>(
         &'a self,
         lease: &'a Lease,
@@ -114,7 +117,7 @@ impl Store {
         })
     }
 
-    /// Segments that compaction has superseded and that must be deleted from the bucket.
+    /// Returns segments that compaction has superseded and that must be deleted from the bucket.
     pub fn replaced_segments<'a>(
         &'a self,
         space: &'a ContentId,

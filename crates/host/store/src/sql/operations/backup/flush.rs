@@ -19,7 +19,8 @@ use crate::sql::dialect::Sql;
 use crate::sql::operations::spaces::lifecycle::select_spaces;
 use crate::sql::row::{FromRow, Row, impl_from_row, required};
 
-/// Whether the space `s` must have a metadata backup.
+/// An SQL condition: whether the space `s` must have a metadata backup, because it is hosted or something
+/// references it.
 macro_rules! is_referenced {
     () => {
         "s.is_hosted OR s.deleting_since IS NULL AND (s.by_operator OR s.is_carry_space
@@ -44,8 +45,9 @@ pub(crate) const PENDING_METADATA_OF_SHARD: &str = select_pending_metadata!(
 const PENDING_METADATA_OF_SPACE: &str =
     select_pending_metadata!("s.id = $1 AND s.backup_revision <> s.revision");
 
-/// A former owner may just have overwritten a newer backup, so the current owner must rewrite it.
-/// SQLite has no other owner.
+/// Marks a space's metadata backup as out of date, if the space's revision is above `$2`. A worker that
+/// has lost its lease may just have overwritten a newer backup, so the current owner must rewrite the
+/// backup. SQLite has only one worker and needs no statement.
 const INVALIDATE_METADATA: Sql = Sql::PerDatabase {
     postgres: "WITH outdated AS (
             UPDATE spaces SET revision = revision + 1 WHERE id = $1 AND revision > $2
@@ -55,13 +57,15 @@ const INVALIDATE_METADATA: Sql = Sql::PerDatabase {
     sqlite: "",
 };
 
-/// Includes spaces that are only retained, because their data must survive a restore too.
+/// Selects the spaces of the shard `$1` that have unflushed versions. Retained spaces are included,
+/// because their data must survive a restore too.
 pub(crate) const TO_FLUSH: &str = "SELECT id FROM spaces
     WHERE shard = $1 AND deleting_since IS NULL AND unflushed_since IS NOT NULL
     ORDER BY unflushed_since, space LIMIT $2";
 
-/// Reads the first entry of three indexes in each shard, and counts up to `$2` files to fetch. The
-/// inner limits make Postgres use an index for each space's files. SQLite has only shard 0.
+/// Selects the [`BackupLag`] of the shards `$1`. Reads the first entry of three indexes in each shard,
+/// and counts up to `$2` files to fetch. The inner limits make Postgres use an index for each space's
+/// files. SQLite has only shard 0.
 pub(crate) const LAG: Sql = Sql::PerDatabase {
     postgres: "WITH requested AS MATERIALIZED (SELECT unnest($1::integer[]) AS shard)
         SELECT
@@ -124,7 +128,8 @@ pub(crate) const LAG: Sql = Sql::PerDatabase {
         WHERE 0 IN (SELECT value FROM json_each($1))",
 };
 
-/// During a restore, versions that were read from the bucket are not part of the backlog.
+/// Selects the [`FlushBacklog`] of the space `$1`. During a restore, versions that were read from the
+/// bucket are not part of the backlog.
 const BACKLOG: Sql = Sql::PerDatabase {
     postgres: "SELECT v.no,
             (SELECT version FROM flush_queue WHERE space = s.space
@@ -169,7 +174,7 @@ const SEGMENT_KEYS: &str = "SELECT g.writer, g.counter, g.name
 
 /// Metadata backups, and flushing versions to segments.
 impl Store {
-    /// At most `limit` spaces whose metadata backups must be written or deleted.
+    /// Returns at most `limit` spaces whose metadata backups must be written or deleted.
     pub fn pending_metadata_backups(
         &self,
         shard: Shard,
@@ -182,7 +187,7 @@ impl Store {
         })
     }
 
-    /// The space's row, if its metadata backup must be written or deleted.
+    /// Returns the space's row, if its metadata backup must be written or deleted.
     pub fn pending_metadata_backup<'a>(
         &'a self,
         space: &'a ContentId,
@@ -214,7 +219,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` spaces with unflushed versions or bodies, oldest first.
+    /// Returns at most `limit` spaces with unflushed versions or bodies, oldest first.
     pub fn spaces_to_flush(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
         let op = Operation::new("spaces_to_flush", "backup").with_kind(Read);
         self.run(op, async move {
@@ -222,8 +227,8 @@ impl Store {
         })
     }
 
-    /// The backup lag of these shards. The cost does not depend on the backlog, except that it
-    /// counts up to `max_files` files to fetch.
+    /// Returns the backup lag of `shards`. The query counts at most `max_files` files to fetch, and
+    /// otherwise its cost does not depend on the backlog.
     pub fn backup_lag<'a>(
         &'a self,
         shards: &'a [Shard],
@@ -236,8 +241,8 @@ impl Store {
         })
     }
 
-    /// Unflushed versions in commit order: at least one, and otherwise up to `max_bytes`. Some may be
-    /// [damaged](StoredVersion::is_damaged), so a flush uses [`Store::versions_to_flush`].
+    /// Returns unflushed versions in commit order: at least one, and otherwise up to `max_bytes`. Some
+    /// may be [damaged](StoredVersion::is_damaged), so a flush uses [`Store::versions_to_flush`].
     pub fn unflushed_versions<'a>(
         &'a self,
         space: &'a ContentId,
@@ -251,7 +256,7 @@ impl Store {
     }
 
     /// Like [`Store::unflushed_versions`], but takes damaged versions out of the flush queue, so that
-    /// they block no others. Calls `on_damage` before it does so.
+    /// they do not block the intact ones. Calls `on_damage` before removing any.
     pub fn versions_to_flush<'a>(
         &'a self,
         lease: &'a Lease,
@@ -263,7 +268,7 @@ impl Store {
         self.run(op, async move {
             loop {
                 let numbered = self.backend.unflushed_versions(space, max_bytes).await?;
-                // By number, because the id may be the damaged column.
+                // Identify the damaged versions by number, because the id may be the damaged column.
                 let damaged = numbered.iter().filter(|(_, version)| version.is_damaged());
                 let damaged: Vec<i64> = damaged.map(|(no, _)| *no).collect();
                 if damaged.is_empty() {
@@ -278,7 +283,8 @@ impl Store {
         })
     }
 
-    /// The extent of [`Self::unflushed_versions`], without reading them. `None` if there are none.
+    /// Returns the range of a space's unflushed versions, without reading the versions. Returns `None` if
+    /// every version is flushed.
     pub fn flush_backlog<'a>(
         &'a self,
         space: &'a ContentId,
@@ -290,9 +296,10 @@ impl Store {
         )
     }
 
-    /// The space's store writer for this lease's term. After a [handover](Self::hand_over_leases), that
-    /// is the previous term's, unless one of its requests may still take effect. Otherwise a new one is
-    /// created with `new_id`.
+    /// Returns the space's store writer for this lease's term. After a
+    /// [handover](Self::hand_over_leases), the term inherits the previous term's store writer, unless a
+    /// bucket request of that term may still take effect. A term that has no store writer and inherits
+    /// none gets a new one with the id `new_id`.
     pub fn store_writer<'a>(
         &'a self,
         lease: &'a Lease,
@@ -306,7 +313,7 @@ impl Store {
         })
     }
 
-    /// The ids of the space's store writers, for all terms known to this database.
+    /// Returns the ids of the space's store writers, for all terms known to this database.
     pub fn store_writers<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<[u8; 16]>> {
         let op = Operation::new("store_writers", "backup").with_kind(Read);
         self.run(op, async move { self.read_all(WRITERS, &[space]).await })
@@ -341,7 +348,7 @@ impl Store {
         })
     }
 
-    /// A space's recorded segments, ordered by store writer and counter.
+    /// Returns a space's recorded segments, ordered by store writer and counter.
     pub fn segments<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<SegmentRow>> {
         let op = Operation::new("segments", "backup").with_kind(Read);
         self.run(op, async move { self.read_all(SEGMENTS, &[space]).await })

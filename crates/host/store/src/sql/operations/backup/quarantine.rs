@@ -1,5 +1,6 @@
-//! Quarantined copies: the former rows of a space that is rebuilt. The restore that replaces them also
-//! reads them, so a rebuild loses no version that is intact in the database or in the bucket.
+//! Quarantined copies, which are the former rows of a space that is being rebuilt. The restore of the
+//! space reads these rows as well as the bucket, so a rebuild loses no version that is intact in either
+//! place.
 
 use minca_record::content_id::ContentId;
 use minca_record::hash::sha256;
@@ -22,20 +23,22 @@ use crate::version_codec::decode_version;
 /// The length of the id prefix that determines a space's shard.
 const SHARD_PREFIX_BYTES: usize = 8;
 
-/// The quarantined versions that one query compares with the space.
+/// The number of quarantined versions that one query compares with the rebuilt space.
 const PAGE_VERSIONS: usize = 20_000;
 
 /// One batch of versions has at most this many versions and bytes, or else one version.
 const BATCH_VERSIONS: usize = 1_000;
 const BATCH_BYTES: u64 = 4 << 20;
 
-/// Other tables refer to the space by number, so changing its id moves all of its rows at once.
+/// Turns the space with the number `$1` into a quarantined copy with the id `$2`. Other tables refer to
+/// the space by number, so changing its id moves all of its rows at once.
 const MOVE_TO_QUARANTINE: &str = "UPDATE spaces
     SET id = $2, quarantine_of = id, is_hosted = false, backup_revision = revision,
         unflushed_since = NULL
     WHERE space = $1";
 
-/// The restore must not bring these back from segments that have yet to be compacted.
+/// Moves the list of pruned versions from the quarantined copy `$1` to the new space `$2`. The restore
+/// must not bring those versions back from segments that have yet to be compacted.
 const KEEP_REMOVED: &str = "UPDATE removed_versions SET space = (SELECT space FROM spaces WHERE id = $2)
     WHERE space = $1
         AND (SELECT true FROM versions v WHERE v.space = $1 AND same_id(v.id, removed_versions.id)) IS NULL";
@@ -67,7 +70,8 @@ const RECREATE: Sql = Sql::PerDatabase {
         FROM spaces WHERE space = $1",
 };
 
-/// `$2` is the tombstone's digest. The restored space is unclaimed until a subscription references it.
+/// Raises a space's revision to the revision of its tombstone, whose digest is `$2`. Changes no row if
+/// the revision is already that high. The restored space is unclaimed until a subscription references it.
 const RAISE_TO_TOMBSTONE: &str = "UPDATE spaces
     SET revision = (SELECT t.revision FROM tombstones t WHERE t.digest = $2), is_unclaimed = true
     WHERE space = $1 AND revision < (SELECT t.revision FROM tombstones t WHERE t.digest = $2)";
@@ -77,7 +81,8 @@ const CLEAR_REFERENCES: &str = "UPDATE spaces
         last_payer = NULL
     WHERE space = $1";
 
-/// They identify the host's own objects, even if their markers are lost.
+/// Moves the store writers from the quarantined copy `$1` to the new space `$2`. The store writers
+/// identify the host's own objects in the bucket, even if the writer markers are lost.
 const KEEP_WRITERS: &str =
     "UPDATE store_writers SET space = (SELECT space FROM spaces WHERE id = $2)
     WHERE space = $1";
@@ -89,16 +94,18 @@ pub(crate) const DELETE_COPIES: &str = "UPDATE spaces
 const NEXT_COPY: &str = "SELECT space FROM spaces
     WHERE quarantine_of = $1 AND deleting_since IS NULL AND space > $2 ORDER BY space LIMIT 1";
 
-/// Whether a copy counted more versions than the space has. A damaged counter may be too high, so the
-/// lower of two counts applies.
+/// Selects true if a quarantined copy counted more versions than the rebuilt space has stored or pruned.
+/// A damaged counter may be too high, so the copy's count is the lower of its counter and the sum over
+/// its collections.
 const HAS_FEWER_VERSIONS: &str = "SELECT true FROM spaces s INNER JOIN spaces q ON q.quarantine_of = s.id
     WHERE s.id = $1 AND q.deleting_since IS NULL
         AND least(q.versions, (SELECT coalesce(sum(items), 0) FROM collections WHERE space = q.space))
             > s.versions + (SELECT count(*) FROM removed_versions WHERE space = s.space)
     LIMIT 1";
 
-/// The number and size of the versions after `$3` in the copy `$2`, and whether the space `$1` has
-/// each of them. It may have a version as a stub only if it needs no body.
+/// Selects the number and size of the versions after number `$3` in the copy `$2`, and whether the space
+/// `$1` has each of them. A stub in the space counts only if the version needs no body there, or if the
+/// copy has no body either.
 const COMPARE: &str = "SELECT q.no, q.stub_bytes + q.body_bytes, coalesce((
         SELECT q.body IS NULL OR v.body IS NOT NULL OR v.deleted OR NOT v.retain AND coalesce(
             (SELECT r.current <> v.no FROM records r WHERE r.space = v.space AND r.key = v.key), true)
@@ -143,7 +150,8 @@ const SEGMENT: &str = "SELECT g.writer, g.counter, g.name, g.bytes, g.versions
 
 /// Rebuilding a space.
 impl Store {
-    /// Sets the mark that keeps a space from being opened until it is quarantined; see [`rows::LoadSize::is_damaged`].
+    /// Marks a space as damaged, which keeps it from being opened until it is quarantined. See
+    /// [`rows::LoadSize::is_damaged`].
     pub fn set_damaged<'a>(
         &'a self,
         lease: &'a Lease,
@@ -158,8 +166,8 @@ impl Store {
         })
     }
 
-    /// Schedules a full restore of a kept space. Its current rows move to a synthetic id that is
-    /// not hosted, and stay there until a scrub finds that the restored space has them all.
+    /// Schedules a full restore of a kept space. Its current rows move to a synthetic id that is not
+    /// hosted, and stay there until a scrub finds that the restored space has all of their versions.
     pub fn quarantine<'a>(&'a self, lease: &'a Lease, space: &'a ContentId) -> StoreFuture<'a, ()> {
         let op = Operation::new("quarantine", "maintenance").with_kind(Space);
         self.run(op, async move {
@@ -169,8 +177,9 @@ impl Store {
         })
     }
 
-    /// Limits the deletion of a space to its rows, if those are older than its tombstone, and schedules
-    /// a restore of the space that was hosted after that tombstone. Returns whether it did.
+    /// Handles a space that was erased and then hosted again, but whose rows are from before the erasure.
+    /// If the rows are older than the space's tombstone, they are quarantined, so that their deletion
+    /// spares the bucket, and the space is scheduled for restore. Returns whether the rows were older.
     pub fn restore_after_erasure<'a>(
         &'a self,
         lease: &'a Lease,
@@ -190,7 +199,7 @@ impl Store {
         })
     }
 
-    /// The number of a space's quarantined copies that are not being deleted.
+    /// Returns the number of a space's quarantined copies that are not being deleted.
     pub fn quarantined_copies<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
         let op = Operation::new("quarantined_copies", "maintenance").with_kind(Read);
         self.run(op, async move {
@@ -200,8 +209,9 @@ impl Store {
         })
     }
 
-    /// The pruned versions that the restore after [`Store::quarantine`] must skip. After a rollback
-    /// there are none, because a device may have sent such a version again since.
+    /// Returns the pruned versions that the restore after [`Store::quarantine`] must skip. A restore
+    /// after a rollback has no quarantined copy and skips none, because a device may have sent such a
+    /// version again since.
     pub fn removed_before_rebuild<'a>(
         &'a self,
         space: &'a ContentId,
@@ -212,8 +222,8 @@ impl Store {
         })
     }
 
-    /// The next versions, in commit order, that a quarantined copy has and the space lacks. Damaged rows
-    /// are left out, so a batch may be empty. `None` at the end.
+    /// Returns the next versions, in commit order, that a quarantined copy has and the space lacks.
+    /// Damaged rows are left out, so a batch may be empty. Returns `None` at the end.
     pub fn next_quarantined<'a>(
         &'a self,
         space: &'a ContentId,
@@ -241,7 +251,8 @@ impl Store {
         })
     }
 
-    /// Queues the next page's missing versions in `cursor`. False after the last copy.
+    /// Compares the next page of quarantined versions with the space, and queues the missing ones in
+    /// `cursor`. Returns false once all copies are compared.
     async fn compare_page(
         &self,
         space: &ContentId,
@@ -286,7 +297,7 @@ impl Store {
         })
     }
 
-    /// A segment's row in the space or in one of its quarantined copies.
+    /// Returns a segment's row in the space or in one of its quarantined copies.
     pub fn segment_row<'a>(
         &'a self,
         space: &'a ContentId,

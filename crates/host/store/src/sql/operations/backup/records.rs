@@ -15,7 +15,8 @@ use crate::sql::transaction::Transaction;
 
 const SCRUB_PROPERTY: &str = "record_scrub";
 
-/// If a backup is already pending, the bucket still has the revision that is recorded there.
+/// Queues the backup of a record. If a backup of the record is already pending, its `backup_revision` is
+/// kept, because the bucket still has that revision.
 const QUEUE: &str = "INSERT INTO pending_backups (key, revision, backup_revision, is_deletion)
     VALUES ($1, $2, $3, $4)
     ON CONFLICT (key) DO UPDATE SET revision = excluded.revision, is_deletion = excluded.is_deletion,
@@ -41,8 +42,7 @@ pub(crate) const LEDGER_ENTRY_IDS: &str = "SELECT id || '/' || name FROM ledger_
 
 /// The backups of host records.
 impl Store {
-    /// At most `limit` pending backups after `after`, ordered by the text of their keys. Deletions are
-    /// included only if `with_deletions` is set.
+    /// Returns at most `limit` pending backups after `after`, ordered by the text of their keys.
     pub fn pending_backups<'a>(
         &'a self,
         after: Option<&'a RecordKey>,
@@ -57,7 +57,7 @@ impl Store {
         })
     }
 
-    /// The pending backup of one record, if there is one.
+    /// Returns the pending backup of one record, if there is one.
     pub fn pending_backup<'a>(
         &'a self,
         key: &'a RecordKey,
@@ -68,8 +68,8 @@ impl Store {
         })
     }
 
-    /// Records that the bucket has a record's `revision`, or its tombstone if `is_deletion` is set.
-    /// Any other change of the record stays pending.
+    /// Records that the bucket has a record's `revision`, or the tombstone for that revision, depending
+    /// on `kind`. Any other change of the record stays pending.
     pub fn mark_backed_up<'a>(
         &'a self,
         key: &'a RecordKey,
@@ -87,15 +87,15 @@ impl Store {
         })
     }
 
-    /// The revision at which this host last deleted a record. The record may exist again, at a higher
-    /// revision.
+    /// Returns the revision at which this host last deleted a record. The record may exist again, at a
+    /// higher revision.
     pub fn deleted_revision<'a>(&'a self, key: &'a RecordKey) -> StoreFuture<'a, Option<u64>> {
         self.run(operation("deleted_revision"), async move {
             self.read_optional(TOMBSTONE, &[&digest(key)]).await
         })
     }
 
-    /// The ids of at most `limit` records of one kind that follow the id `after`. No record is
+    /// Returns the ids of at most `limit` records of one kind that follow the id `after`. No record is
     /// decoded, so a damaged row cannot fail the page.
     pub fn record_ids<'a>(
         &'a self,
@@ -138,7 +138,7 @@ impl Store {
         })
     }
 
-    /// The result of the last finished scrub of the host records, if there was one.
+    /// Returns the result of the last finished scrub of the host records, if there was one.
     pub async fn record_scrub(&self) -> StoreResult<Option<RecordScrub>> {
         let text = self.host_property(SCRUB_PROPERTY).await?;
         let numbers = text.and_then(|text| serde_json::from_str::<[u64; 3]>(&text).ok());
@@ -195,7 +195,8 @@ pub(in crate::sql) fn digest(key: &RecordKey) -> [u8; 32] {
     sha256(key.to_string().as_bytes())
 }
 
-/// Skips the kinds that only a newer release knows.
+/// Decodes rows of `pending_backups`. Skips the records of unknown kinds, which a newer release may have
+/// queued.
 fn parse_pending(rows: Vec<Row>) -> StoreResult<Vec<PendingBackup>> {
     let mut pending = Vec::new();
     for row in rows {

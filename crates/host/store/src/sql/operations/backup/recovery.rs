@@ -19,28 +19,31 @@ pub(crate) const COUNTERS: &str = "SELECT w.checkpoint, w.epoch, CAST(l.shard AS
 const ADVANCE: &str =
     "UPDATE watermark SET checkpoint = checkpoint + 1 WHERE one RETURNING checkpoint";
 
-/// An upsert needs the primary key, which `pg_restore` creates only after loading the data. So a
-/// recovery cannot begin on a half-loaded dump.
+/// Starts the epoch after `$1`, and raises the checkpoint to at least `$2`. The statement is an upsert so
+/// that it fails without the primary key, which `pg_restore` creates only after loading the data. A
+/// recovery therefore cannot begin on a half-loaded dump.
 const BEGIN_RECOVERY: &str = "INSERT INTO watermark AS w (one, checkpoint, epoch, recovering)
     VALUES (true, $2, $1 + 1, true)
     ON CONFLICT (one) DO UPDATE SET epoch = excluded.epoch, recovering = true,
         checkpoint = CASE WHEN w.checkpoint > $2 THEN w.checkpoint ELSE $2 END
     WHERE w.epoch = $1";
 
-/// The next holder gets a new term, and with it store writers whose counters were never used.
-/// The condition makes Postgres lock the rows in shard order, as heartbeats do.
+/// Revokes all leases. The next holder gets a new term, and with it new store writers whose counters were
+/// never used. The condition `shard >= 0` makes Postgres lock the rows in shard order, as heartbeats do.
 const REVOKE_LEASES: &str =
     "UPDATE leases SET holder = NULL, writer_term = term + 1 WHERE shard >= 0";
 
-/// Includes spaces that are not hosted, in case they are hosted again.
+/// Schedules every space of the shard `$1` for restore, and cancels the pending deletions of their
+/// segments. Spaces that are not hosted are included, in case they are hosted again.
 const INVALIDATE_SHARD: [&str; 2] = [
     "UPDATE spaces SET restore_priority = 0 WHERE shard = $1 AND restore_priority IS NULL",
     "DELETE FROM replaced_segments WHERE space IN (SELECT space FROM spaces WHERE shard = $1)",
 ];
 
-/// A backup that exists after its deletion was recorded is newer, whatever its revision.
-/// The operator's reference is compared with the last backup, because repeating the operators'
-/// decisions may have raised the row's revision.
+/// Updates a space's row from its metadata backup, which has the revision `$2`, if the backup is newer.
+/// If the row says that the backup was deleted, an existing backup is newer whatever its revision. A
+/// backup with the operator's reference (`$4`) is compared with `backup_revision` instead of `revision`,
+/// because repeating the operators' decisions may have raised `revision`.
 const UPDATE_STALE_SPACE: &str = "UPDATE spaces SET
         revision = $2, backup_revision = $2, read_key = $3, by_operator = $4, is_unclaimed = NOT $4,
         restore_priority = coalesce(restore_priority, 0)
@@ -50,7 +53,7 @@ const UPDATE_STALE_SPACE: &str = "UPDATE spaces SET
 
 /// The store operations that detect a rollback and recover from it.
 impl Store {
-    /// The detector that tracks the counters this store has seen.
+    /// Returns the detector that tracks the counters this store has seen.
     pub fn detector(&self) -> &RollbackDetector {
         self.backend.detector()
     }

@@ -15,8 +15,8 @@ use crate::sql::operations::spaces::tombstones;
 use crate::sql::param::{Params, Repeated, column};
 use crate::sql::transaction::Transaction;
 
-/// Inserts the rows of unknown spaces, and with `$2` also schedules kept ones. Affects one row
-/// per scheduled space.
+/// Inserts the rows of unknown spaces, and schedules them for restore. If `$2` is true, also schedules
+/// the kept spaces that already have rows. Affects one row per scheduled space.
 const SCHEDULE: Sql = Sql::PerDatabase {
     postgres: "WITH written AS (
             INSERT INTO spaces AS s (id, shard, is_hosted, by_operator, is_unclaimed, pass_key,
@@ -63,8 +63,9 @@ pub(crate) const RECORD_DROPPED_BODIES: &str = "WITH selected AS MATERIALIZED (
     SELECT space, no, clock_timestamp() FROM selected WHERE true
     ON CONFLICT (space, version) DO NOTHING";
 
-/// Queues a compaction, to clean up after earlier terms. The contents of restored files are still
-/// unverified, so their space's last scrub is backdated by a week, which makes the next one due.
+/// Marks a space as restored, and queues a compaction to clean up the segments of earlier terms. The
+/// contents of restored files are still unverified, so their space's last scrub is backdated by a week,
+/// which makes the next one due.
 const MARK_RESTORED: &str = "UPDATE spaces SET restore_priority = NULL, needs_listing = true,
         skipped_scrubs = NULL, needs_compaction_since = clock_timestamp(),
         restored_at = extract(epoch FROM now())::bigint, restored_versions = versions,
@@ -85,11 +86,11 @@ impl Store {
         })
     }
 
-    /// Hosts spaces of the lease's shard that were found in the bucket, and schedules them for
-    /// restore, atomically. Until a space is restored, versions read from the bucket
-    /// ([`in_bucket`](rows::Batch::in_bucket)) are not flushed. A space that already has a
-    /// row is left unchanged, unless it is kept and `include_known` is set. Returns the number
-    /// of spaces scheduled.
+    /// Hosts spaces of the lease's shard that were found in the bucket, and schedules them for restore,
+    /// atomically. Until a space is restored, versions read from the bucket
+    /// ([`in_bucket`](rows::Batch::in_bucket)) are not flushed. A space that already has a row is left
+    /// unchanged, unless it is a kept space and `selection` includes those. Returns the number of spaces
+    /// scheduled.
     pub fn schedule_restores<'a>(
         &'a self,
         lease: &'a Lease,
@@ -142,7 +143,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` spaces that need a restore, most recently written first.
+    /// Returns at most `limit` spaces that need a restore, most recently written first.
     pub fn spaces_to_restore(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
         let op = Operation::new("spaces_to_restore", "recovery").with_kind(Read);
         self.run(op, async move {

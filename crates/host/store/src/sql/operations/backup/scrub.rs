@@ -35,7 +35,8 @@ pub(crate) const KEPT_SPACE: &str = concat!(
 pub(crate) const KEPT_SPACES: &str =
     "SELECT id FROM spaces WHERE id > $1 AND is_kept ORDER BY id LIMIT $2";
 
-/// One row with the space's counters, and one per unflushed version.
+/// Selects one row with the counters of the space `$1`, and one row with the id of each unflushed
+/// version.
 pub(crate) const COUNTERS: &str =
     "SELECT bytes, versions, NULL FROM spaces WHERE id = $1 AND is_hosted
     UNION ALL
@@ -44,8 +45,9 @@ pub(crate) const COUNTERS: &str =
     INNER JOIN versions v ON v.space = q.space AND v.no = q.version
     WHERE s.id = $1 AND s.is_hosted";
 
-/// Counts in one snapshot, so concurrent commits cause no difference. A version whose item cannot be
-/// decoded counts as missing. The bytes of a large space are not summed, because no index has them.
+/// Selects whether the rows of the space `$1` contradict its counters, its references or each other. One
+/// statement reads one snapshot, so concurrent commits cause no difference. A version whose item cannot
+/// be decoded counts as missing. The bytes of a large space are not summed, because no index has them.
 const LACKS_ROWS: &str = concat!(
     "SELECT ",
     lacks_sampled_rows!(),
@@ -80,7 +82,8 @@ pub(crate) const RUN_PAGE: &str = "SELECT first, items, sum, shallow FROM runs
     WHERE space = (SELECT space FROM spaces WHERE id = $1) AND collection = $2 AND first >= $3
     ORDER BY first LIMIT $4";
 
-/// Postgres indexes only the first bytes of an id.
+/// Selects a page of a space's version ids. Postgres indexes only the first seven bytes of an id, so its
+/// statement filters and sorts by that prefix first.
 pub(crate) const VERSION_IDS: Sql = Sql::PerDatabase {
     postgres: "SELECT id FROM versions WHERE space = (SELECT space FROM spaces WHERE id = $1)
             AND substr(id, 1, 7) >= substr($2, 1, 7) AND id > $2
@@ -115,7 +118,8 @@ pub(crate) const REQUEUE: &str = "WITH selected AS MATERIALIZED (
 
 /// Verifying spaces against the bucket, and repairing them.
 impl Store {
-    /// The row of a hosted, suspended or retained space. `None` if it is unknown or being deleted.
+    /// Returns the row of a hosted, suspended or retained space. Returns `None` if it is unknown or being
+    /// deleted.
     pub fn kept_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<KeptSpace>> {
         let op = Operation::new("kept_space", "maintenance").with_kind(Read);
         self.run(
@@ -124,7 +128,7 @@ impl Store {
         )
     }
 
-    /// At most `limit` kept spaces with ids after `after`, ordered by digest.
+    /// Returns at most `limit` kept spaces with ids after `after`, ordered by digest.
     pub fn kept_spaces(
         &self,
         after: Option<ContentId>,
@@ -137,7 +141,7 @@ impl Store {
         })
     }
 
-    /// A space's counters and unflushed versions, or `None` if the space is not hosted.
+    /// Returns a space's counters and unflushed versions, or `None` if the space is not hosted.
     pub fn space_counters<'a>(
         &'a self,
         space: &'a ContentId,
@@ -179,7 +183,7 @@ impl Store {
         })
     }
 
-    /// The first collection whose number is at least `number`.
+    /// Returns the first collection whose number is at least `number`.
     pub fn next_collection<'a>(
         &'a self,
         space: &'a ContentId,
@@ -191,7 +195,7 @@ impl Store {
         })
     }
 
-    /// The first item and the sums of at most `limit` runs of a collection, beginning at `from`.
+    /// Returns the first item and the sums of at most `limit` runs of a collection, beginning at `from`.
     pub fn run_page<'a>(
         &'a self,
         space: &'a ContentId,
@@ -210,7 +214,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` ids of a space's versions after `after`, ordered by digest.
+    /// Returns at most `limit` ids of a space's versions after `after`, ordered by digest.
     pub fn version_ids<'a>(
         &'a self,
         space: &'a ContentId,
@@ -224,7 +228,7 @@ impl Store {
         })
     }
 
-    /// Those of `versions` that are queued for a flush.
+    /// Returns the subset of `versions` that is queued for a flush.
     pub fn unflushed_among<'a>(
         &'a self,
         space: &'a ContentId,
@@ -236,7 +240,7 @@ impl Store {
         })
     }
 
-    /// The first recorded segment whose store writer and counter are at least these.
+    /// Returns the space's first recorded segment at or after the position `(writer, counter)`.
     pub fn next_segment<'a>(
         &'a self,
         space: &'a ContentId,
@@ -276,7 +280,8 @@ impl Store {
         })
     }
 
-    /// The constitutions of a space that its passes and its attachment as a carry space contain.
+    /// Returns the copies of a space's constitution that are stored with the passes for the space, and
+    /// with its attachment as a carry space.
     pub fn constitution_copies<'a>(
         &'a self,
         space: &'a ContentId,
@@ -330,7 +335,8 @@ impl Store {
 impl FromRow for KeptSpace {
     fn from_row(row: Row) -> StoreResult<KeptSpace> {
         let split = |names: &str| names.split_whitespace().map(str::to_owned).collect();
-        // A negative counter is damage, which the scrub must get far enough to find.
+        // A negative counter is damage. Decode it anyway, so that the scrub gets far enough to find the
+        // damage.
         let counter = |index| row.get::<i64>(index).map(i64::unsigned_abs);
         Ok(KeptSpace {
             constitution: row.get::<Option<_>>(0)?.unwrap_or_default(),

@@ -1,7 +1,8 @@
 //! When each space is scrubbed, where its scrub resumes, and what it found.
 //!
-//! A scrub is identified by the second in which it began. It serves the requests of earlier seconds.
-//! A new request replaces the scrub in progress, whose later writes then change nothing.
+//! A scrub is identified by the second in which it began, and satisfies every request from an earlier
+//! second. A new request replaces the scrub in progress, and the later writes of the replaced scrub
+//! change nothing.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -41,7 +42,8 @@ const RECORD_LISTING: &str = "INSERT INTO bucket_listings (shard, started_at, un
     VALUES ($1, $2, $3) ON CONFLICT (shard) DO UPDATE
     SET started_at = excluded.started_at, unknown_spaces = excluded.unknown_spaces";
 
-/// Selects from the kept spaces `$2`, or from all if `$3`. `$1` is the time of the request.
+/// Selects `$columns` from the kept spaces whose ids are in `$2`, or from all kept spaces if `$3` is
+/// true. `$1` is the time at which the scrub was requested.
 macro_rules! select_requested {
     ($columns:literal, $rest:literal) => {
         concat!(
@@ -64,7 +66,8 @@ const ACTIVITY: &str = select_requested!(
     LIMIT 1000"
 );
 
-/// The limit bounds the size of the answer. Results that end in damage come first.
+/// Selects the findings of the scrubs that have finished since the request. The limit bounds the size of
+/// the response, so the spaces that are still damaged come first.
 const RESULTS: &str = select_requested!(
     "id, scrub_result",
     "AND scrubbed_at > $1 AND scrub_result IS NOT NULL ORDER BY skipped_scrubs IS NOT NULL, space LIMIT 1000"
@@ -72,7 +75,7 @@ const RESULTS: &str = select_requested!(
 
 /// The schedule of scrubs. Times are in seconds since 1970, by the database's clock.
 impl Store {
-    /// At most `limit` kept spaces with the start of their last scrub, oldest first. A new space
+    /// Returns at most `limit` kept spaces with the start of their last scrub, oldest first. A new space
     /// counts as scrubbed when it was added.
     pub fn spaces_to_scrub(
         &self,
@@ -85,7 +88,7 @@ impl Store {
         })
     }
 
-    /// The spaces of all shards whose scrub was requested or has begun.
+    /// Returns the spaces of all shards whose scrub was requested or has begun.
     pub fn spaces_in_scrub(&self) -> StoreFuture<'_, Vec<ContentId>> {
         let op = Operation::new("spaces_in_scrub", "maintenance").with_kind(Read);
         self.run(op, async move { self.read_all(IN_SCRUB, &[]).await })
@@ -98,8 +101,9 @@ impl Store {
         Ok(now)
     }
 
-    /// Begins a scrub of a space at `started_at`, in place of an unfinished one. The space counts as
-    /// last scrubbed no later than `due_since`. False if it is not kept.
+    /// Begins a scrub of a space at `started_at`, replacing any unfinished scrub. The time of the space's
+    /// last scrub is lowered to `due_since` if it is later. Returns false if the space is not a kept
+    /// space.
     pub fn begin_scrub<'a>(
         &'a self,
         space: &'a ContentId,
@@ -116,9 +120,9 @@ impl Store {
         })
     }
 
-    /// Marks a space as scrubbed at `now` if it was found intact with the same `digest`, and fewer than
-    /// `max_skipped` scrubs have been skipped since. Otherwise records `digest` for the scrub that must
-    /// follow, and returns false.
+    /// Skips a scrub and marks the space as scrubbed at `now`, if the last scrub found the space intact
+    /// with the same `digest` and fewer than `max_skipped` scrubs have been skipped since. Returns
+    /// whether the scrub was skipped. If not, records `digest` for the scrub that must follow.
     pub fn skip_scrub<'a>(
         &'a self,
         lease: &'a Lease,
@@ -156,8 +160,8 @@ impl Store {
         })
     }
 
-    /// Ends the scrub that began at `started_at`. False if another scrub has replaced it, or if the
-    /// space awaits a restore.
+    /// Ends the scrub that began at `started_at`. Returns false if another scrub has replaced it, or if
+    /// the space awaits a restore.
     pub fn finish_scrub<'a>(
         &'a self,
         lease: &'a Lease,
@@ -179,8 +183,8 @@ impl Store {
         })
     }
 
-    /// The shards whose spaces were compared with the bucket's listing after `time`, each with its
-    /// number of unknown spaces.
+    /// Returns the shards whose spaces were compared with the bucket's listing after `time`, each with
+    /// its number of unknown spaces.
     pub fn listings_after(&self, time: u64) -> StoreFuture<'_, Vec<(Shard, u64)>> {
         let op = Operation::new("listings_after", "maintenance").with_kind(Read);
         self.run(op, async move {
@@ -204,7 +208,7 @@ impl Store {
         })
     }
 
-    /// The progress of a request to scrub `spaces`, or everything if that is empty.
+    /// Returns the progress of a request to scrub `spaces`, or everything if that is empty.
     pub fn scrub_status<'a>(
         &'a self,
         requested_at: u64,
@@ -213,7 +217,7 @@ impl Store {
         let op = Operation::new("scrub_status", "maintenance").with_kind(Read);
         self.run(op, async move {
             let mut status = ScrubStatus::default();
-            // Read first, because a listing adds pending spaces.
+            // Read the listings before counting the spaces, because a listing can add pending spaces.
             if spaces.is_empty() {
                 let listed = self.listings_after(requested_at).await?;
                 status.pending_shards =
@@ -248,7 +252,7 @@ impl Store {
     }
 }
 
-/// Small enough to be summed, and to be exact in JSON.
+/// Returns a 32-bit hash. A sum of many such hashes neither overflows nor loses precision in JSON.
 fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);

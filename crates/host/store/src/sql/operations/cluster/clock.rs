@@ -61,7 +61,7 @@ impl Store {
         }
     }
 
-    /// The clock's state, and the database's time in seconds since 1970.
+    /// Returns the clock's state, and the database's time in seconds since 1970.
     pub fn read_clock(&self) -> StoreFuture<'_, (ClockState, u64)> {
         let op = Operation::new("read_clock", "maintenance");
         self.run(op, async move {
@@ -75,7 +75,8 @@ impl Store {
         })
     }
 
-    /// Stores the successor of the state last read. False if another process stored one first.
+    /// Stores the successor of the state last read. Returns false if another process has stored a newer
+    /// state first.
     pub fn swap_clock<'a>(&'a self, next: &'a ClockState) -> StoreFuture<'a, bool> {
         let op = Operation::new("swap_clock", "maintenance");
         self.run(op, async move {
@@ -93,8 +94,9 @@ impl Store {
         })
     }
 
-    /// Clamps the timestamps written by a clock that was ahead of `now` (seconds since 1970).
-    /// Deletion dates stay, because subscribers may have been given them.
+    /// Lowers the stored timestamps that are later than `now` (seconds since 1970), which a clock that
+    /// was ahead has written. Deletion dates are not changed, because subscribers may have been told
+    /// them.
     pub fn clamp_timestamps(&self, now: i64) -> StoreFuture<'_, ()> {
         let op = Operation::new("clamp_timestamps", "maintenance");
         self.run(op, async move {

@@ -1,4 +1,5 @@
-//! Operator changes without a lease, the outbox, flush requests and the pause.
+//! The operator's changes to spaces that need no lease, the outbox, flush requests, and the pause of
+//! bucket maintenance.
 
 use minca_record::content_id::ContentId;
 use tokio::sync::RwLock;
@@ -19,7 +20,8 @@ use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
-/// `$1` is the owner and `$2` the limit. With `is_for_one_space`, `$3` is the space.
+/// Selects up to `$2` outbox rows of the shards that the worker `$1` owns. If `space` is given, it must
+/// be bound as `$3`, and only that space's rows are selected.
 fn pending_changes_sql(space: Option<ContentId>) -> Sql {
     let filter = if space.is_some() {
         "AND o.space = $3"
@@ -40,7 +42,8 @@ const COMPLETE_CHANGES: Sql = Sql::PerDatabase {
     sqlite: "DELETE FROM outbox WHERE id IN (SELECT value FROM json_each($1))",
 };
 
-/// Exactly one parameter is set: a space, an account or a subscription.
+/// Selects whether a leased shard has outbox rows for a [`Scope`]. Exactly one parameter is not NULL: the
+/// space `$1`, the account `$2` or the subscription `$3`.
 const HAS_PENDING: &str = "WITH attached AS (
         SELECT carry_space FROM carry_spaces WHERE account = $2
         UNION ALL SELECT carry_space FROM subscriptions WHERE id = $3
@@ -104,7 +107,8 @@ impl Store {
         })
     }
 
-    /// Removes a space and marks it for deletion. False if it is unknown or still hosted.
+    /// Removes the operator's reference to a space, and marks the space for deletion. Returns false if
+    /// the space is unknown or still hosted.
     pub fn delete_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
         let op = Operation::new("delete_space", "control");
         self.run(op, async move {
@@ -119,8 +123,8 @@ impl Store {
         })
     }
 
-    /// Adds a space unless it is hosted, and schedules it for restore. False if it already was
-    /// scheduled. `now` is in seconds since 1970.
+    /// Hosts a space for the operator unless it is already hosted, and schedules it for restore. Returns
+    /// false if a restore was already scheduled. `now` is in seconds since 1970.
     pub fn import_space<'a>(&'a self, space: &'a NewSpace, now: u64) -> StoreFuture<'a, bool> {
         let op = Operation::new("import_space", "control");
         self.run(op, async move {
@@ -144,7 +148,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` outbox rows of the shards that `owner` has leased, optionally of one space
+    /// Returns at most `limit` outbox rows of the shards that `owner` has leased, optionally of one space
     /// only.
     pub fn pending_changes(
         &self,
@@ -192,7 +196,7 @@ impl Store {
         )
     }
 
-    /// The status of every shard for which a flush was ever requested.
+    /// Returns the status of every shard for which a flush was ever requested.
     pub fn flush_status(&self) -> StoreFuture<'_, Vec<FlushStatus>> {
         let op = Operation::new("flush_status", "control");
         self.run(op, async move {
@@ -215,7 +219,7 @@ impl Store {
         })
     }
 
-    /// Reads the pause state.
+    /// Returns whether bucket maintenance is paused, with the version of that state.
     pub fn pause_state(&self) -> StoreFuture<'_, PauseState> {
         let op = Operation::new("pause_state", "control");
         self.run(op, async move {
@@ -225,7 +229,7 @@ impl Store {
         })
     }
 
-    /// Pauses or resumes, and returns the new version.
+    /// Pauses or resumes bucket maintenance, and returns the new version of the pause state.
     pub fn set_paused(&self, is_paused: bool) -> StoreFuture<'_, i64> {
         let op = Operation::new("set_paused", "control");
         self.run(op, async move {
@@ -246,7 +250,7 @@ impl Store {
         })
     }
 
-    /// The registered workers, live or not, that have yet to acknowledge `version`.
+    /// Returns the registered workers, live or not, that have yet to acknowledge `version`.
     pub fn workers_pending_pause_ack(&self, version: i64) -> StoreFuture<'_, Vec<Holder>> {
         let op = Operation::new("workers_pending_pause_ack", "control");
         self.run(op, async move {
@@ -255,7 +259,8 @@ impl Store {
         })
     }
 
-    /// The lock that this process's maintenance steps hold for reading.
+    /// Returns the lock that each compaction or deletion step in this process holds for reading. Taking
+    /// the lock for writing waits for the steps in progress.
     pub fn maintenance_lock(&self) -> &RwLock<()> {
         &self.maintenance_lock
     }
@@ -271,7 +276,7 @@ impl FromRow for SpaceChange {
         let kind = match row.get::<i64>(6)? {
             0 => ChangeKind::Hosting,
             1 => ChangeKind::ReadKey,
-            // Also the safe response to a kind that a newer release added.
+            // A reset is also the safe response to an unknown kind, which a newer release may have added.
             _ => ChangeKind::Reset,
         };
         Ok(SpaceChange {

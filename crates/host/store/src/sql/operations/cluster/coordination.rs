@@ -24,7 +24,8 @@ const STILL_LOCKED: &str = "a transaction of the shard's previous owner is still
 
 const MALFORMED_REPORT: &str = "a process's report is malformed";
 
-/// A row with a shard is a lease, one with a term of -1 is a report, and the others are workers.
+/// Selects the workers, leases and process reports in one statement. A row with a shard is a lease, a row
+/// with a term of -1 is a report, and any other row is a worker.
 fn snapshot_sql(remaining_ttl: &str) -> Sql {
     let text = format!(
         "SELECT id, {remaining_ttl}, NULL AS shard, 0 AS term,
@@ -43,12 +44,12 @@ fn snapshot_sql(remaining_ttl: &str) -> Sql {
 
 /// Coordination between the processes that share a database.
 ///
-/// Expiry is by the database's clock. Unless noted, a method fails only if the database does, and
-/// may have taken effect even so. Changes of membership or ownership notify [`Topic::Cluster`];
-/// expiry does not.
+/// Leases and registrations expire by the database's clock. Unless noted, a method fails only if the
+/// database does, and a failed method may still have taken effect. Changes of membership or ownership
+/// notify [`Topic::Cluster`]; expiry does not.
 impl Store {
-    /// Registers `worker` and renews `leases`, both for `ttl`. Returns the renewed leases; the
-    /// others are lost. An expired lease can be renewed until a takeover starts.
+    /// Registers `worker` and renews `leases`, both for `ttl`. Returns the renewed leases. The worker has
+    /// lost any lease that is not returned. An expired lease can be renewed until a takeover starts.
     pub fn heartbeat<'a>(
         &'a self,
         worker: &'a WorkerInfo,
@@ -63,8 +64,9 @@ impl Store {
     /// Acquires the free and expired `shards` under a new term, and renews those that `holder`
     /// already has. Returns the leases in shard order.
     ///
-    /// Does not wait. If the previous owner has a transaction open, its lease is revoked and the
-    /// shard is omitted: retry shortly. Transactions older than a second are terminated.
+    /// This method does not wait. If a shard's previous owner has a transaction open, that owner's lease
+    /// is revoked and the shard is left out of the result, so retry shortly. A blocking transaction that
+    /// is older than a second is terminated.
     pub fn acquire_leases<'a>(
         &'a self,
         holder: Holder,
@@ -99,9 +101,9 @@ impl Store {
         })
     }
 
-    /// Like [`Self::acquire_leases`] for one shard, but waits for the previous owner's
-    /// transactions to end. [`StoreError::Aborted`](crate::StoreError::Aborted) if that takes over
-    /// ten seconds.
+    /// Like [`Self::acquire_leases`] for one shard, but waits for the previous owner's transactions to
+    /// end. Fails with [`StoreError::Aborted`](crate::StoreError::Aborted) if that takes over ten
+    /// seconds.
     pub fn acquire_lease(
         &self,
         shard: Shard,
@@ -130,8 +132,8 @@ impl Store {
         })
     }
 
-    /// Renews a lease for `ttl`. [`StoreError::Fenced`](crate::StoreError::Fenced) if it was taken
-    /// over.
+    /// Renews a lease for `ttl`. Fails with [`StoreError::Fenced`](crate::StoreError::Fenced) if it was
+    /// taken over.
     pub fn renew_lease<'a>(&'a self, lease: &'a Lease, ttl: Duration) -> StoreFuture<'a, ()> {
         let op = Operation::new("renew_lease", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
@@ -140,7 +142,7 @@ impl Store {
         })
     }
 
-    /// Releases a lease. [`StoreError::Fenced`](crate::StoreError::Fenced) if it is no longer
+    /// Releases a lease. Fails with [`StoreError::Fenced`](crate::StoreError::Fenced) if it is no longer
     /// current.
     pub fn release_lease<'a>(&'a self, lease: &'a Lease) -> StoreFuture<'a, ()> {
         let op = Operation::new("release_lease", "cluster").with_kind(OperationKind::Lease);
@@ -163,7 +165,7 @@ impl Store {
         })
     }
 
-    /// Sets whether a worker should hand over its shards. False if it is not registered.
+    /// Sets whether a worker should hand over its shards. Returns false if the worker is not registered.
     pub fn set_draining(&self, worker: Holder, is_draining: bool) -> StoreFuture<'_, bool> {
         let op = Operation::new("set_draining", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
@@ -216,7 +218,7 @@ impl Store {
         })
     }
 
-    /// The distinct shared settings of the processes whose reports are unexpired.
+    /// Returns the distinct shared settings of the processes whose reports are unexpired.
     pub fn process_settings(&self) -> StoreFuture<'_, Vec<String>> {
         let op = Operation::new("process_settings", "cluster");
         self.run(op, async move {
@@ -236,7 +238,7 @@ impl Store {
         })
     }
 
-    /// The live workers, reports and unexpired leases, read at one instant.
+    /// Returns the live workers, reports and unexpired leases, read at one instant.
     pub fn cluster_snapshot(&self) -> StoreFuture<'_, ClusterSnapshot> {
         let op = Operation::new("cluster_snapshot", "cluster").with_kind(Read);
         self.run(op, async move {
@@ -263,7 +265,8 @@ impl Store {
         self.run(op, self.backend.notify(topic))
     }
 
-    /// Subscribes to `topic`; call it before reading the state to watch. Needs a Tokio runtime.
+    /// Subscribes to `topic`. Call this method before reading the state to watch, so that no change is
+    /// missed. Needs a Tokio runtime.
     pub fn listen(&self, topic: Topic, poll_interval: Duration) -> Listener {
         self.backend.listen(topic, poll_interval)
     }

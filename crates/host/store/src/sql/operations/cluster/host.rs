@@ -20,12 +20,14 @@ const PROBE_BYTES: u64 = 128 << 10;
 const DISK_FULL: &str = "the data folder's disk is full, except for a reserve for reads and deletions; \
     free space, delete a space, or grow the volume";
 
-/// The no-op update makes `RETURNING` yield an existing row.
+/// Inserts a property unless it exists, and returns the stored value. The no-op update makes `RETURNING`
+/// yield an existing row.
 const INIT_PROPERTY: &str = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
     ON CONFLICT (name) DO UPDATE SET value = host_properties.value
     RETURNING value";
 
-/// Keeps the earlier time, which also corrects one recorded by a clock that was ahead.
+/// Records that passes are pending at the time `$1`, and returns when the backlog began. The earlier of
+/// `$1` and the stored time is kept, which also corrects a time that a fast clock recorded.
 const RECORD_BACKLOG: &str = "INSERT INTO host_properties (name, value)
     VALUES ('pass_backlog_since', CAST($1 AS text))
     ON CONFLICT (name) DO UPDATE SET value = CASE
@@ -35,13 +37,15 @@ const RECORD_BACKLOG: &str = "INSERT INTO host_properties (name, value)
 
 const CLEAR_BACKLOG: &str = "DELETE FROM host_properties WHERE name = 'pass_backlog_since'";
 
-/// The rows that one statement of the totals reads, so that none approaches the statement timeout.
+/// The most rows that one statement of [`Store::totals`] reads, so that no statement approaches the
+/// statement timeout.
 const TOTALS_PAGE: usize = 100_000;
 
-/// A shorter wait for a dependency is normal during an upload.
+/// A space counts as stalled once a version has waited this long for a dependency. A shorter wait is
+/// normal during an upload.
 const STALL_SECONDS: u64 = 60;
 
-/// The totals of the `$2` spaces after number `$1`, and the last number.
+/// Selects the last number, the count and the sizes of the next `$2` spaces after the number `$1`.
 const SPACE_TOTALS: &str = "SELECT max(space), count(*), CAST(coalesce(sum(bytes), 0) AS bigint),
         CAST(coalesce(sum(file_bytes), 0) AS bigint)
     FROM (SELECT space, bytes, file_bytes FROM spaces WHERE space > $1 ORDER BY space LIMIT $2) AS counted";
@@ -67,7 +71,8 @@ const SUBSCRIPTION_TOTALS: &str = "SELECT max(id), count(*) FILTER (WHERE is_act
         ) terms
     ) states";
 
-/// The lengths of queues. `$1` is the current time.
+/// Counts the quota notices, the reviews that are due at the time `$1`, the ledger entries without a
+/// backup, and the spaces that are over the shared-space limit or stopped by it.
 const QUEUE_TOTALS: &str = "SELECT (SELECT count(*) FROM quota_notices),
         (SELECT count(*) FROM reviews WHERE due_at <= $1),
         (SELECT count(*) FROM pending_backups WHERE key > 'ledger_entry/' AND key < 'ledger_entry0'),
@@ -75,7 +80,8 @@ const QUEUE_TOTALS: &str = "SELECT (SELECT count(*) FROM quota_notices),
         count(*) FILTER (WHERE is_stopped)
     FROM shared_space_limits";
 
-/// Aurora has no WAL position to ask for, and its failovers lose nothing.
+/// Selects a [`ServerIdentity`]. The timeline is left empty on Amazon Aurora, which exposes no WAL
+/// position and loses no commits in a failover.
 const SERVER_IDENTITY: Sql = Sql::PerDatabase {
     postgres: "SELECT concat_ws(' ', system_identifier, current_database(), current_schema()),
             CASE WHEN to_regproc('aurora_version') IS NULL
@@ -85,8 +91,9 @@ const SERVER_IDENTITY: Sql = Sql::PerDatabase {
     sqlite: "SELECT '', '', ''",
 };
 
-/// Host-wide tables, each with rows that exist only while that table has some. Tables of a space's
-/// contents are not listed, because those are rebuilt from the bucket.
+/// The host-wide tables that [`Store::missing_table`] checks. Each entry has the table's name, a `FROM`
+/// clause for its rows, and a `FROM` clause for other rows that can exist only if the table is not empty.
+/// Tables of a space's contents are not listed, because they are rebuilt from the bucket.
 const DEPENDENT_ROWS: [(&str, &str, &str); 7] = [
     ("spaces", "spaces", "collections"),
     // SQLite has no such table: it keeps the constitution in `spaces`.
@@ -115,7 +122,7 @@ const DEPENDENT_ROWS: [(&str, &str, &str); 7] = [
 ];
 
 impl Store {
-    /// Identifies the server that this store is connected to now, and the database in it.
+    /// Returns the identity of the server and the database that this store is connected to now.
     pub fn server_identity(&self) -> StoreFuture<'_, ServerIdentity> {
         let op = Operation::new("server_identity", "cluster");
         self.run(op, async move {
@@ -128,7 +135,7 @@ impl Store {
         })
     }
 
-    /// The name of a host-wide table that is empty although other rows depend on it, as after
+    /// Returns the name of a host-wide table that is empty although other rows depend on it, as after
     /// loading a dump in which that table failed.
     pub fn missing_table(&self) -> StoreFuture<'_, Option<&'static str>> {
         let op = Operation::new("missing_table", "recovery");
@@ -164,15 +171,15 @@ impl Store {
         })
     }
 
-    /// A handle on the same connections whose operations also pass through `middleware`, which runs
-    /// outside any middleware that this handle already has.
+    /// Returns a handle on the same connections whose operations also pass through `middleware`, which
+    /// runs outside any middleware that this handle already has.
     pub fn with_middleware(&self, middleware: Arc<dyn Middleware>) -> Arc<Store> {
         let mut store = self.clone();
         store.middleware.push(middleware);
         Arc::new(store)
     }
 
-    /// A host-wide property, such as the host's DID.
+    /// Returns a host-wide property, such as the host's DID.
     pub fn host_property<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<String>> {
         let op = Operation::new("host_property", "control").with_kind(Read);
         self.run(op, async move {
@@ -213,8 +220,9 @@ impl Store {
             .ok_or_else(|| StoreError::Unavailable(DISK_FULL.to_owned()))
     }
 
-    /// On SQLite, removes deleted contents from the files and returns their space to the disk. It does
-    /// little if nothing has changed, so call it often. Postgres has its own vacuum.
+    /// On SQLite, erases deleted contents from the database's files and returns the freed pages to the
+    /// disk. The method is cheap if nothing has changed, so call it often. It does nothing on Postgres,
+    /// which has its own vacuum.
     pub fn reclaim_disk(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("reclaim_disk", "maintenance");
         self.run(op, self.backend.reclaim_disk())
@@ -226,9 +234,9 @@ impl Store {
         self.run(op, self.backend.is_file_intact(depth))
     }
 
-    /// Waits until everything that was read so far is as durable as the database is configured for.
-    /// Call it before confirming to anyone what another process may have written: a commit that was
-    /// interrupted is visible before it has reached the synchronous standby.
+    /// Waits until all rows that were read so far are as durable as the database is configured to make
+    /// them. Call this method before acknowledging data that another process may have written: an
+    /// interrupted commit is visible before it has reached the synchronous standby.
     pub fn confirm_durable(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("confirm_durable", "probe");
         self.run(op, self.backend.confirm_durable())
@@ -244,18 +252,19 @@ impl Store {
 
 /// Support for the leader's jobs.
 impl Store {
-    /// A handle on the same connections for the leader's jobs. These writes check the term inside
-    /// their transaction and fail with [`StoreError::Fenced`](crate::StoreError::Fenced) once it is
-    /// over: `write_subscription`, `delete_subscription`, `mark_backed_up`,
-    /// `append_to_ledger`, `merge_into_ledger`,
-    /// `admit_passes`, `change_passes`, `renew_quota_notice`, `request_all_reviews`,
-    /// `record_usage`, `finish_review`, `prune_reviews`, `orphan_unclaimed_spaces`,
-    /// `write_shared_space_limit`, `set_milestone`, `track_pass_backlog` and `prune_rate_limits`.
+    /// Returns a handle on the same connections for the leader's jobs. On that handle, the following
+    /// writes check the leader's term inside their transaction, and fail with
+    /// [`StoreError::Fenced`](crate::StoreError::Fenced) once the term is over: `write_subscription`,
+    /// `delete_subscription`, `mark_backed_up`, `append_to_ledger`, `merge_into_ledger`, `admit_passes`,
+    /// `change_passes`, `renew_quota_notice`, `request_all_reviews`, `record_usage`, `finish_review`,
+    /// `prune_reviews`, `orphan_unclaimed_spaces`, `write_shared_space_limit`, `set_milestone`,
+    /// `track_pass_backlog` and `prune_rate_limits`.
     pub fn fenced(&self, leader: LeaderLease) -> Arc<Store> {
         self.fenced_by(*leader.lease())
     }
 
-    /// Like [`Store::fenced`], for work that belongs to any shard.
+    /// Like [`Store::fenced`], but the writes are fenced by the lease of any shard instead of the
+    /// leader's lease.
     pub fn fenced_by(&self, lease: crate::model::Lease) -> Arc<Store> {
         Arc::new(Store {
             fence: Some(lease),
@@ -263,8 +272,9 @@ impl Store {
         })
     }
 
-    /// Records that passes were pending at `seen_at`, or that none are. Returns the start of the
-    /// current unbroken backlog. Times are in seconds since 1970.
+    /// Records that changed passes were waiting to be processed at the time `seen_at` or, with `None`,
+    /// that no pass is waiting. Returns the time since which passes have been waiting without a break.
+    /// Times are in seconds since 1970.
     pub fn track_pass_backlog(&self, seen_at: Option<u64>) -> StoreFuture<'_, Option<u64>> {
         let op = Operation::new("track_pass_backlog", "maintenance");
         self.run(op, async move {

@@ -13,7 +13,7 @@ const ENQUEUE: &str = "INSERT INTO outbox (shard, space, kind)
 const TAG_DETACHED: &str = "INSERT INTO outbox (shard, space, kind, detached_by)
     SELECT DISTINCT shard, space, 0, $2 FROM outbox WHERE space = ANY ($1)";
 
-/// Adds a row for each space.
+/// Adds an outbox row of the given kind for each of `spaces`.
 pub(in crate::sql) async fn enqueue(
     tx: &mut Transaction<'_>,
     spaces: &[ContentId],
@@ -25,8 +25,9 @@ pub(in crate::sql) async fn enqueue(
     Ok(())
 }
 
-/// Keeps the spaces that have pending changes in the [`Scope`](crate::Scope) of the subscription
-/// that detached them.
+/// Tags the pending changes of `spaces` with the subscription that has just detached them. The
+/// subscription no longer references the spaces, so without the tag its [`Scope`](crate::Scope) would not
+/// cover those changes.
 pub(in crate::sql) async fn tag_detached(
     tx: &mut Transaction<'_>,
     spaces: &[ContentId],

@@ -1,4 +1,5 @@
-//! GCRA state that all processes share. Stored times are in microseconds.
+//! The state of the rate limits that all processes share, which use the generic cell rate algorithm
+//! (GCRA). Stored times are in microseconds.
 
 use std::time::Duration;
 
@@ -9,13 +10,15 @@ use crate::sql::Store;
 
 const SELECT: &str = "SELECT refilled_at FROM rate_limits WHERE key = $1";
 
-/// Changes no row if the key is throttled. `$2` to `$5` are [`RateLimit::parameters`].
+/// Counts one request for the key `$1`. Changes no row if the key is throttled. `$2` to `$5` are
+/// [`RateLimit::parameters`].
 const CHARGE: &str = "INSERT INTO rate_limits (key, refilled_at) VALUES ($1, $2 + $3)
     ON CONFLICT (key) DO UPDATE SET refilled_at = $3 + CASE
         WHEN rate_limits.refilled_at BETWEEN $2 AND $5 THEN rate_limits.refilled_at ELSE $2 END
     WHERE rate_limits.refilled_at <= $4 OR rate_limits.refilled_at > $5";
 
-/// `$1` is in seconds. A row over two days ahead was written by a wrong clock.
+/// Deletes the keys that have fully refilled at the time `$1`, in seconds. Also deletes keys that refill
+/// over two days later, which only a wrong clock can have written.
 const PRUNE: &str =
     "DELETE FROM rate_limits WHERE refilled_at / 1000000 NOT BETWEEN $1 AND $1 + 2 * 86400";
 

@@ -22,20 +22,23 @@ use crate::sql::transaction::Transaction;
 /// The key of a self-funded space's row in `passes`. No pass record has this key.
 const SELF_FUNDED_PASS: &str = "own";
 
-/// As in [`PauseChange::prepare`], the pause for a suspended account waits for the end of a restore.
+/// Inserts a carry space unless it is already attached. The carry space starts paused if its account is
+/// suspended, except during a restore, for the reason given at [`PauseChange::prepare`].
 const INSERT_CARRY_SPACE: &str = "INSERT INTO carry_spaces
         (carry_space, account, is_paused, read_key, constitution)
     VALUES ($1, $2, EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = $2)
         AND NOT EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring'), $3, $4)
     ON CONFLICT (carry_space) DO NOTHING";
 
-/// Selects nothing if a subscription other than `$2` has attached the carry space too.
+/// Selects the carry space `$1` and the spaces of its passes. Selects nothing if a subscription other
+/// than `$2` has attached the carry space too.
 const EXCLUSIVE_SPACES: &str = "SELECT selected.space FROM (
         SELECT $1 AS space UNION SELECT space FROM passes WHERE carry_space = $1
     ) AS selected
     WHERE NOT EXISTS (SELECT 1 FROM subscriptions WHERE carry_space = $1 AND id <> $2)";
 
-/// Deletes a carry space's rows, and retains it and the spaces that its passes retain until `$2`.
+/// Deletes the rows of the carry space `$1`. The carry space itself, and the spaces that its passes host
+/// or retain, are retained until `$2`.
 pub(crate) const DETACH: Sql = Sql::PerDatabase {
     postgres: "WITH ended AS (
             DELETE FROM passes WHERE carry_space = $1 RETURNING space, key, is_waiting, ended_at
@@ -70,8 +73,8 @@ pub(crate) const DETACH: Sql = Sql::PerDatabase {
         DELETE FROM carry_spaces WHERE carry_space = $1",
 };
 
-/// Whether the carry space `$1` is paused, whether a subscription other than `$2` is in service,
-/// whether its account is suspended, and whether a restore is in progress.
+/// Selects whether the carry space `$1` is paused, whether it has a subscription in service other than
+/// `$2`, whether its account is suspended, and whether a restore is in progress.
 pub(crate) const PAUSE_INPUTS: &str = "SELECT c.is_paused,
         EXISTS (SELECT 1 FROM subscriptions WHERE carry_space = $1 AND id <> $2 AND NOT is_ended),
         EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = c.account),
@@ -79,7 +82,7 @@ pub(crate) const PAUSE_INPUTS: &str = "SELECT c.is_paused,
     FROM carry_spaces c WHERE c.carry_space = $1";
 
 /// Hosts `space`, which is the subscription's carry space or its self-funded space. With
-/// `needs_restore`, a space that has no row yet is scheduled for restore.
+/// [`InitialContents::FromBucket`], a space that has no row yet is scheduled for restore.
 ///
 /// # Errors
 /// [`StoreError::NotHosted`] if `space` is missing or wrong and the carry space is not attached
@@ -129,7 +132,7 @@ pub(super) async fn attach(
     }
     hosting_state::recompute(tx, &[id], locked).await?;
     if subscription.carry.is_some() {
-        // A new invite may open passes that the previous one did not.
+        // A new invite may decrypt passes that the previous invite could not.
         passes::queue_all(tx, id).await?;
         outbox::enqueue(tx, &[id], ChangeKind::Hosting).await?;
     }
@@ -145,7 +148,8 @@ pub(super) struct Detachment {
 }
 
 impl Detachment {
-    /// `None` if another subscription has attached the carry space too.
+    /// Finds the spaces that detaching the carry space from `subscription` affects. Returns `None` if
+    /// another subscription has attached the carry space too.
     pub(super) async fn prepare(
         tx: &mut Transaction<'_>,
         subscription: SubscriptionId,
@@ -184,9 +188,11 @@ pub(in crate::sql) struct PauseChange {
 }
 
 impl PauseChange {
-    /// `None` if nothing changes. `written` is a subscription that the transaction has yet to write.
+    /// Determines whether the carry space must be paused or resumed, and returns `None` if it stays as it
+    /// is. `written` is the new state of a subscription that the transaction has not written yet.
     ///
-    /// A restore reads the passes of hosted carry spaces only, so pausing waits for its end.
+    /// A carry space is never paused during a restore, because a restore reads only the passes of hosted
+    /// carry spaces.
     pub(in crate::sql) async fn prepare(
         tx: &mut Transaction<'_>,
         carry_space: ContentId,

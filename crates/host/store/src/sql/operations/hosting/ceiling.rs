@@ -1,7 +1,7 @@
 //! What counts toward a payer's storage ceiling, and reservations under it (08 §17.2).
 //!
-//! *Current* data is what the payer can free: the versions and files of the spaces that it hosts.
-//! Everything else that the host keeps for it only slows its uploads.
+//! *Current* data is what the payer can free: the versions and files of the spaces that it hosts. Any
+//! other data that the host keeps for the payer, such as retained spaces, only slows the payer's uploads.
 
 use std::collections::BTreeSet;
 
@@ -19,19 +19,22 @@ use crate::sql::backend::TransactionKind;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
 
-/// A reservation outlasts the commit or upload that it is for, and needs no release.
+/// How long a reservation lasts. That is longer than the commit or upload that needs the reservation, so
+/// reservations expire instead of being released.
 const RESERVATION_SECONDS: u64 = 120;
 
-/// A file that no device supplies holds its room for this long.
+/// How long a file that no device has uploaded counts toward the ceiling.
 const PENDING_SECONDS: u64 = 24 * 3_600;
 
-/// The fields of [`PayerStorage`] for the payer `$1` with the carry space `$2`, as seen from the space `$3`.
-/// Reservations count until `$4`, and files to fetch if they were wanted after `$5` and fit `$7`
-/// on their own. `$6` is the end of the paid plan. Segments contain
-/// superseded bodies until compaction.
+/// Selects the [`PayerStorage`] of the payer `$1`, whose carry space is `$2`, for a request by the space
+/// `$3`. A reservation counts if it lasts beyond the time `$4`. A file to fetch counts if it became
+/// wanted after the time `$5`, and fits into the limit `$7` together with its space's stored data. `$6`
+/// is the time at which the paid plan ended. A space that awaits compaction counts with the size of its
+/// segments if that is larger, because segments keep superseded bodies until then.
 ///
-/// A space counts toward the payer that last made room for it, even after that one has left it. If
-/// none has, as after a restore, it counts toward a payer that alone references it.
+/// A space counts toward the payer that last reserved storage for it, even after that payer has stopped
+/// hosting it. If no payer has reserved any, as after a restore, the space counts toward a payer only if
+/// no other payer references it.
 ///
 /// Versions can claim any number and size of files, so the sum over files is bounded in both. `OFFSET`
 /// keeps the planner from repeating the subqueries for each use of their results.
@@ -88,7 +91,8 @@ const PAYER_STORAGE: &str = "SELECT count(*),
 const LOCK_USAGE: &str = "INSERT INTO payer_usage (id) VALUES ($1)
     ON CONFLICT (id) DO UPDATE SET hour = payer_usage.hour RETURNING overdrawn_bytes";
 
-/// If this reservation exceeds the ceiling (`$5`), keeps charging the space to its previous payer.
+/// Records a space's reservation, and makes the space count toward the payer `$2`. If the reservation
+/// exceeds the ceiling (`$5`), a space that has a previous payer keeps counting toward that payer.
 const RESERVE: &str = "UPDATE spaces SET reserved_bytes = $3, reserved_until = $4,
         last_payer = CASE WHEN $5 THEN coalesce(last_payer, $2) ELSE $2 END
     WHERE id = $1";
@@ -96,15 +100,17 @@ const RESERVE: &str = "UPDATE spaces SET reserved_bytes = $3, reserved_until = $
 const RECORD_USAGE: &str = "UPDATE payer_usage
     SET kept_bytes = $2, overdrawn_bytes = $3, paid_bytes = $4, paid_plan_ended_at = $5 WHERE id = $1";
 
-/// The files among `$2` that are stored, or that have held their room since after `$3`.
+/// Selects the files among `$2` that already count toward the ceiling: stored files, and files to fetch
+/// that became wanted after the time `$3`.
 const COUNTED_FILES: &str =
     "SELECT f.id, f.size FROM spaces s INNER JOIN files f ON f.space = s.space
     WHERE s.id = $1 AND f.id = ANY ($2) AND (f.stage = 1 OR (f.stage = 0 AND f.since > $3))";
 
 /// Storage under a payer's ceiling.
 impl Store {
-    /// Returns the room for a space under a payer's ceiling. If that covers the request, reserves it
-    /// and makes the space count toward that payer. A request for no bytes writes nothing.
+    /// Returns the storage that is available to a space under a payer's ceiling. If enough is available,
+    /// reserves the requested bytes and makes the space count toward that payer. A request for zero bytes
+    /// writes nothing.
     pub fn reserve_storage<'a>(
         &'a self,
         request: StorageRequest<'a>,
@@ -119,7 +125,8 @@ impl Store {
                 ..
             } = request;
             let now = self.now().await?;
-            // What was paid for adds to the limit, and only the query knows it.
+            // After a paid plan, the size that was paid for adds to the limit. That size is known only
+            // after the query, so the query gets no limit.
             let limit = paid_plan_ended_at.map_or(request.limit, |_| u64::MAX);
             let referrer = payer.referrer_id();
             let wanted_after = now.saturating_sub(PENDING_SECONDS);
@@ -172,8 +179,8 @@ impl Store {
         })
     }
 
-    /// What counts toward a payer's `ceiling`, without reservations. `waiting_files` has all files
-    /// that are still to be fetched, and `is_full` is false.
+    /// Reports the storage that counts toward a payer's `ceiling`, ignoring reservations. In the report,
+    /// `waiting_files` covers all files that are still to be fetched, and `is_full` is always false.
     pub(crate) fn storage_report<'a>(
         &'a self,
         payer: &'a Subscription,
@@ -203,7 +210,7 @@ impl Store {
         })
     }
 
-    /// Those of `files` that do not count toward the size of `space` yet.
+    /// Returns the subset of `files` that does not count toward the size of `space` yet.
     pub fn uncounted_files<'a>(
         &'a self,
         space: &'a ContentId,
@@ -226,7 +233,8 @@ impl Store {
         })
     }
 
-    /// Makes a space count toward `payer`, whose plan has no ceiling, instead of another one.
+    /// Makes a space count toward `payer`, whose plan has no ceiling, so that it stops counting toward
+    /// its previous payer's ceiling.
     pub fn take_over_storage<'a>(
         &'a self,
         payer: &'a SubscriptionId,
@@ -240,7 +248,7 @@ impl Store {
     }
 }
 
-/// The row of [`PAYER_STORAGE`], in bytes.
+/// A payer's use of storage, as selected by [`PAYER_STORAGE`]. Sizes are in bytes.
 struct PayerStorage {
     /// The number of the payer's spaces.
     spaces: u64,
@@ -248,16 +256,18 @@ struct PayerStorage {
     total: u64,
     /// The part of `total` that the payer can free.
     current: u64,
-    /// The files to fetch for the current data.
+    /// The size of the files that are still to be fetched for the payer's current spaces.
     pending: u64,
     /// The size of the requesting space, with its files to fetch.
     own: u64,
-    /// What was kept when the paid plan ended, if a reservation has recorded that.
+    /// The payer's stored size when its paid plan ended, if a reservation has recorded that size.
     paid: Option<u64>,
 }
 
 impl PayerStorage {
-    /// Under a ceiling nothing grows without a reservation, so the first one finds the size that was paid for.
+    /// Returns the payer's stored size when its paid plan ended, or 0 if no paid plan has ended. If that
+    /// size is not recorded yet, it equals the present total, because nothing grows under a ceiling
+    /// without a reservation.
     fn paid_bytes(&self, paid_plan_ended_at: Option<u64>) -> u64 {
         paid_plan_ended_at.map_or(0, |_| self.paid.unwrap_or(self.total))
     }

@@ -22,13 +22,13 @@ use crate::sql::transaction::Transaction;
 
 // The values of `spaces.ingest_mode`.
 const ALL: i16 = 0;
-/// Only `sys.*`, because the space is hosted just as a carry space.
+/// The space accepts only `sys.*` collections, because it is hosted just as a carry space.
 const SYSTEM_ONLY: i16 = 1;
 
-/// Creates the missing rows of referenced spaces, and schedules them for restore if `$3`, or
-/// during a restore, when the bucket may have lost only their metadata. The
-/// revision starts at the current time, as it does when the operator adds a space. The referrer of
-/// a self-funded space has no account, and is not a space.
+/// Creates the missing rows of the referenced spaces among `$1`. A new space is scheduled for restore if
+/// `$3` is true, and also while the host is being restored, because the bucket may have lost only the
+/// space's metadata backup. The revision starts at the current time, as it does when the operator adds a
+/// space. The synthetic carry space of a self-funded space has no account, and gets no row.
 const CREATE_ROWS: Sql = Sql::PerDatabase {
     postgres: "WITH missing AS MATERIALIZED (
             SELECT requested.id, requested.shard, reference.read_key, reference.constitution
@@ -128,20 +128,22 @@ pub(crate) const WRITE_STATES: Sql = Sql::PerDatabase {
 #[derive(PartialEq, Eq)]
 struct DerivedState {
     is_hosted: bool,
-    /// Attached as a carry space, whether or not it is hosted.
+    /// Whether the space is attached as a carry space, even if it is not hosted.
     is_carry_space: bool,
     ingest_mode: i16,
-    /// Hosted only because it was restored: no subscription has referenced it since.
+    /// Whether the space is hosted only because it was restored, and no subscription has referenced it
+    /// since.
     is_unclaimed: bool,
     /// When the space may be deleted or, if it is hosted just as a carry space, pruned. In seconds
     /// since 1970. `None` while the data is referenced, or if no retention period was ever set.
     delete_at: Option<i64>,
-    /// When the space went offline, unless the operator caused that or its deletion has begun.
+    /// When the space stopped being hosted, in seconds since 1970. `None` while the space is hosted,
+    /// suspended or being deleted.
     offline_since: Option<u64>,
 }
 
 impl DerivedState {
-    /// The part that the shard's owner and the metadata backup depend on.
+    /// Returns the fields whose change must reach the shard's owner and the metadata backup.
     fn visible(&self) -> (bool, bool, i16) {
         (self.is_hosted, self.is_carry_space, self.ingest_mode)
     }
@@ -157,16 +159,17 @@ struct References {
     retain_until: Option<i64>,
     is_being_deleted: bool,
     is_suspended: bool,
-    /// `None` unless the space is attached as a carry space. False if that is paused.
+    /// Whether the space's attachment as a carry space is active rather than paused. `None` if the space
+    /// is not attached.
     attachment_is_active: Option<bool>,
-    /// Whether it has an active pass, or a withheld one that still retains it.
+    /// Whether the space has an active pass, or a withheld pass that still retains it.
     has_pass: bool,
-    /// Whether it has an active pass in a carry space that is not paused.
+    /// Whether the space has an active pass in a carry space that is not paused.
     is_hosted_by_pass: bool,
 }
 
 impl References {
-    /// `now` is in seconds since 1970.
+    /// Computes the space's new state at the time `now`, in seconds since 1970.
     fn derive(&self, now: u64) -> DerivedState {
         let is_carry_space = self.attachment_is_active.is_some();
         let by_subscription = is_carry_space || self.has_pass;
@@ -178,7 +181,8 @@ impl References {
             as_carry_space
         };
         let is_hosted = ingest_mode.is_some() && !self.is_suspended && !self.is_being_deleted;
-        // Only the sweep ends a subscription's references, so those of paused carry spaces count.
+        // The references of a paused carry space still retain the space, because only the sweep ends a
+        // subscription's references.
         let is_retained = by_subscription || is_unclaimed || self.by_operator || self.is_suspended;
         let may_delete = !is_retained && !self.is_being_deleted;
         let may_prune = is_hosted && ingest_mode == Some(SYSTEM_ONLY) && !self.has_pass;
@@ -227,7 +231,7 @@ pub(super) enum InitialContents {
     FromBucket,
 }
 
-/// Creates rows for those of `spaces` that are referenced and have none.
+/// Creates a row for each of `spaces` that is referenced and has no row yet.
 pub(super) async fn create_rows(
     tx: &mut Transaction<'_>,
     spaces: &[ContentId],
@@ -245,8 +249,8 @@ pub(super) async fn create_rows(
     Ok(())
 }
 
-/// Updates the state of `spaces` after their references have changed, and notifies their owners.
-/// `locked` contains those whose rows the transaction locked before the change.
+/// Updates the state of `spaces` after their references have changed, and notifies their shards' owners.
+/// `locked` has the spaces whose rows the transaction locked before the change.
 pub(in crate::sql) async fn recompute(
     tx: &mut Transaction<'_>,
     spaces: &[ContentId],
@@ -256,7 +260,7 @@ pub(in crate::sql) async fn recompute(
     unlocked.retain(|space| !locked.contains(space));
     if !unlocked.is_empty() {
         create_rows(tx, &unlocked, InitialContents::Empty).await?;
-        // A concurrent transaction may have created them first.
+        // Lock the rows, because a concurrent transaction may have created them first.
         tx.lock_spaces(&unlocked).await?;
     }
     recompute_locked(tx, spaces).await

@@ -16,11 +16,13 @@ use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
 
-/// The no-op update locks an existing row and makes `RETURNING` yield it.
+/// Creates a balance's row if necessary, and returns its state. The no-op update locks an existing row
+/// and makes `RETURNING` yield it.
 const LOCK_BALANCE: &str = "INSERT INTO balances (id, state) VALUES ($1, $2)
     ON CONFLICT (id) DO UPDATE SET state = balances.state RETURNING state";
 
-/// An entry from the bucket (`$5`) replaces a row that differs from it.
+/// Inserts a ledger entry unless its key exists. An entry that comes from the bucket (`$5`) also replaces
+/// an existing row that differs from it.
 const INSERT_ENTRY: &str = "INSERT INTO ledger_entries AS old (id, key, name, entry)
     VALUES ($1, $2, $3, $4)
     ON CONFLICT (id, key) DO UPDATE SET name = excluded.name, entry = excluded.entry
@@ -59,9 +61,9 @@ impl Store {
         })
     }
 
-    /// Atomically inserts the entries whose keys are new, at their own times, and folds the whole
-    /// ledger again. If `is_backed_up`, the entries come from the bucket, and also replace the rows
-    /// that differ from them. Returns the number of rows written.
+    /// Atomically inserts the entries whose keys are new, with their original times, and recomputes the
+    /// balance from the whole ledger. Entries that are [`BackupState::BackedUp`] come from the bucket,
+    /// and also replace the rows that differ from them. Returns the number of rows written.
     pub fn merge_into_ledger<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -75,7 +77,8 @@ impl Store {
             let inserted = insert_entries(&mut tx, id, entries, backup).await?;
             let is_backed_up = backup == BackupState::BackedUp;
             match tx.fetch_all(ENTRIES, &[id]).await {
-                // Another row is damaged too. The repair of the last one updates the balance.
+                // Another entry is damaged too, so the balance cannot be computed yet. Repairing the last
+                // damaged entry will update the balance.
                 Err(StoreError::Corrupt(_)) if is_backed_up && inserted > 0 => tx.commit().await?,
                 all => save_and_commit(tx, id, &LedgerState::fold(all?)).await?,
             }
@@ -100,13 +103,14 @@ impl Store {
         })
     }
 
-    /// All entries of a ledger, in no order.
+    /// Returns all entries of a ledger, in no order.
     pub fn ledger_entries<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Vec<Entry>> {
         let op = Operation::new("ledger_entries", "subscriptions");
         self.run(op, async move { self.read_all(ENTRIES, &[id]).await })
     }
 
-    /// The stored fold of a ledger, which is the default if it has no entries.
+    /// Returns the stored state that a ledger's entries add up to, or the default state if the ledger has
+    /// no entries.
     pub fn ledger_state<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, LedgerState> {
         let op = Operation::new("ledger_state", "subscriptions");
         self.run(op, async move {
@@ -115,7 +119,7 @@ impl Store {
         })
     }
 
-    /// The entry of a ledger whose key has the content id `name`.
+    /// Returns the entry of a ledger whose key has the content id `name`.
     pub fn ledger_entry<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -127,7 +131,7 @@ impl Store {
         })
     }
 
-    /// The time of a milestone, in seconds since 1970. `None` if it was never reached.
+    /// Returns the time of a milestone, in seconds since 1970. Returns `None` if it was never reached.
     pub fn milestone(&self, milestone: Milestone) -> StoreFuture<'_, Option<u64>> {
         let op = Operation::new("milestone", "maintenance");
         self.run(op, async move {
@@ -150,7 +154,8 @@ impl Store {
     }
 }
 
-/// [`Store::append_to_ledger`] without [`save_and_commit`]. Without `terms`, the current ones stay.
+/// Implements [`Store::append_to_ledger`] within a transaction. The caller must pass the returned state
+/// to [`save_and_commit`]. If `terms` is `None`, the ledger keeps its current terms.
 pub(super) async fn append(
     tx: &mut Transaction<'_>,
     id: &SubscriptionId,
@@ -174,13 +179,15 @@ pub(super) async fn append(
     Ok((state, entries))
 }
 
-/// Returns the row without decoding it, so that a damaged balance can be replaced.
+/// Locks a balance's row, creating it if necessary. Returns the row without decoding it, so that a
+/// damaged balance can be replaced.
 async fn lock_balance(tx: &mut Transaction<'_>, id: &SubscriptionId) -> StoreResult<Row> {
     let empty = encode(&LedgerState::default())?;
     tx.fetch_one(LOCK_BALANCE, &[id, &empty]).await
 }
 
-/// Returns the number of rows written.
+/// Inserts ledger entries, and queues their backups if the bucket lacks them. Returns the number of rows
+/// written.
 async fn insert_entries(
     tx: &mut Transaction<'_>,
     id: &SubscriptionId,

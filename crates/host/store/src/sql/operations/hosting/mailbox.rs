@@ -20,7 +20,8 @@ const EXPIRY_BATCH: usize = 256;
 const USAGE: &str = "SELECT bytes, last_seq FROM mailbox WHERE id = 1";
 const LOCK: &str = "SELECT bytes FROM mailbox WHERE id = 1 FOR UPDATE";
 
-/// Sequence numbers follow the clock, so that they still increase after a database is restored.
+/// Allocates a blob's sequence number, and adds its size `$1` to the mailbox's size. The number is at
+/// least 1,000 times the current time `$2`, so that numbers still increase after a database is restored.
 const ALLOCATE: &str = "UPDATE mailbox
     SET last_seq = greatest(last_seq + 1, $2 * 1000), bytes = bytes + $1
     WHERE id = 1 RETURNING last_seq";
@@ -39,7 +40,8 @@ pub(crate) const TOPIC_BLOBS: &str = "SELECT id = $2, source = $3 FROM mail
 pub(crate) const SOURCE_BYTES: &str =
     "SELECT coalesce(sum(size), 0) FROM mail WHERE source = $1 AND size > 0";
 
-/// With `topic = $1`, Postgres could scan the primary key for its order.
+/// Selects a page of a topic's stored blobs. The topic is compared as a range, because with `topic = $1`
+/// Postgres could scan the primary key to get the order by `seq`.
 pub(crate) const FETCH: &str = "SELECT seq, blob FROM mail
     WHERE (topic, seq) > ($1, $2) AND topic <= $1 AND id IS NOT NULL AND expires_at - $4 > 0
     ORDER BY topic, seq LIMIT $3";
@@ -53,7 +55,7 @@ pub(crate) const HOSTED_LINK: &str = "SELECT l.blob FROM hosted_links l
 pub(crate) const AFTER: &str = "SELECT seq, id IS NOT NULL, sender, topic, blob FROM mail
     WHERE seq > $1 AND expires_at - $3 > 0 ORDER BY seq LIMIT $2";
 
-/// Deletes the published blob that has `$1` newer ones.
+/// Deletes the oldest published blob once there are more than `$1` published blobs.
 const TRIM_PUBLISHED: &str = "DELETE FROM mail WHERE seq = (
     SELECT seq FROM mail WHERE id IS NULL ORDER BY seq DESC LIMIT 1 OFFSET $1)";
 
@@ -139,7 +141,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` stored blobs of a topic with `seq > after`, oldest first. If `after` is 0,
+    /// Returns at most `limit` stored blobs of a topic with `seq > after`, oldest first. If `after` is 0,
     /// the topic's hosted link precedes them.
     pub fn fetch_mail<'a>(
         &'a self,
@@ -166,7 +168,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` stored or published blobs of all topics with a sequence number above
+    /// Returns at most `limit` stored or published blobs of all topics with a sequence number above
     /// `after`, each with that number. Blobs are committed in this order, so none is skipped.
     pub fn mail_after(
         &self,
@@ -198,13 +200,13 @@ impl Store {
     pub fn expire_mail(&self, now: u64) -> StoreFuture<'_, bool> {
         let op = Operation::new("expire_mail", "mailbox");
         self.run(op, async move {
-            // An idle mailbox takes no lock.
+            // Read first, so that the mailbox is not locked when nothing has expired.
             let expired: Option<u64> = self.read_optional(HAS_EXPIRED, &[&now]).await?;
             Ok(expired.is_some() && self.delete_mail(EXPIRE, &[&now, &EXPIRY_BATCH]).await? > 0)
         })
     }
 
-    /// The mailbox's size and last sequence number.
+    /// Returns the mailbox's size and last sequence number.
     pub fn mailbox_usage(&self) -> StoreFuture<'_, MailboxUsage> {
         let op = Operation::new("mailbox_usage", "mailbox");
         self.run(op, async move { self.read_one(USAGE, &[]).await })
@@ -212,7 +214,7 @@ impl Store {
 }
 
 impl Store {
-    /// Begins a write. Also returns the mailbox's size in bytes.
+    /// Begins a transaction that locks the mailbox. Also returns the mailbox's size in bytes.
     async fn lock_mailbox(&self) -> StoreResult<(Transaction<'_>, u64)> {
         let mut tx = self.begin(TransactionKind::Plain).await?;
         let bytes = tx.fetch_one(LOCK, &[]).await?;

@@ -12,10 +12,12 @@ use crate::sql::Store;
 use crate::sql::param::{Params, column};
 use crate::sql::row::Row;
 
-/// A payment also covers this much of the future, in which the spaces go online.
+/// A payment for time offline also covers this many seconds after the payment, during which the spaces go
+/// online again.
 const PREPAID_SECONDS: u64 = 5 * 60;
 
-/// The number of outages that are remembered. Each lasts over an hour, and a retention about a month.
+/// The most outages of the host that are recorded. An outage lasts over an hour and a space is retained
+/// for about a month, so this number covers a whole retention period.
 const MAX_OUTAGES: usize = 1_000;
 
 /// The space `$1`, and the spaces of its passes, that have been offline since `$2` or longer. Columns 4
@@ -58,10 +60,10 @@ pub(crate) const OFFLINE: &str = "SELECT s.id, s.bytes + s.file_bytes - s.outsid
 const MARK_PAID: &str =
     "UPDATE spaces SET offline_since = $3 WHERE id = ANY ($1) AND offline_since <= $2";
 
-/// Times are in seconds since 1970.
+/// The time for which spaces were offline, and its payment. Times are in seconds since 1970.
 impl Store {
-    /// Of `space` and, if it is a carry space, the spaces of its passes: those whose time offline is
-    /// unpaid at `now`.
+    /// Returns the spaces that have unpaid time offline at `now`. The candidates are `space` and, if it
+    /// is a carry space, the spaces of its passes.
     pub fn offline_spaces<'a>(
         &'a self,
         space: &'a ContentId,
@@ -91,9 +93,9 @@ impl Store {
         })
     }
 
-    /// Excludes an outage of the host from every space's time offline. It replaces what is recorded
-    /// from `start` on, so it is safe to repeat, and corrects an outage that a clock jump caused.
-    /// Only the leader may call it.
+    /// Records an outage of the host, which is excluded from every space's time offline. The outage
+    /// replaces whatever is recorded from `start` on. The call is therefore safe to repeat, and corrects
+    /// an outage that a clock jump caused. Only the leader may call this method.
     pub fn record_outage(&self, start: u64, end: u64) -> StoreFuture<'_, ()> {
         let op = Operation::new("record_outage", "maintenance");
         self.run(op, async move {
@@ -123,8 +125,9 @@ impl Store {
             .map_err(|_| corrupt("the list of outages is malformed"))
     }
 
-    /// Atomically marks the time offline of `spaces` as paid, and appends the `postings` whose keys
-    /// are new. False, with no change, if one of them was paid for or hosted in the meantime.
+    /// Atomically marks the time offline of `spaces` as paid, and appends the `postings` whose keys are
+    /// new. Returns false, and changes nothing, if one of the spaces was paid for or hosted in the
+    /// meantime.
     pub fn pay_offline_time<'a>(
         &'a self,
         id: &'a SubscriptionId,

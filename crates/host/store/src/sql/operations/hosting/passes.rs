@@ -67,7 +67,8 @@ const HAS_UNRECORDED: &str = "SELECT EXISTS (
             AND p.key = /*postgres*/ encode(v.key, 'escape') /*sqlite CAST(v.key AS TEXT)*/) IS NULL
 )";
 
-/// Skips carry spaces that are not hosted, because they cannot be opened.
+/// Selects the first `$2` queued passes of the shard `$1`. Skips carry spaces that are not hosted,
+/// because they cannot be opened.
 pub(crate) const CHANGED_IN_SHARD: Sql = Sql::PerDatabase {
     postgres: "SELECT queued.carry_space, queued.key, queued.version
         FROM changed_passes queued JOIN spaces s ON s.id = queued.carry_space
@@ -93,13 +94,13 @@ pub(crate) const UNCLAIMED_BY_KEY: &str =
     "SELECT s.id, constitution FROM spaces s /*postgres*/ JOIN constitutions USING (space) /*end*/
     WHERE pass_key = $1 AND is_unclaimed AND deleting_since IS NULL AND quarantine_of IS NULL";
 
-/// The space that a record currently references or NULL, and whether it was deleted. No row
-/// unless the carry space is attached.
+/// Selects the space that the pass `$2` references, which is NULL if the pass has no row, and whether the
+/// pass was deleted. Selects no row unless the carry space `$1` is attached.
 const CURRENT_TARGET: &str = "SELECT p.space, coalesce(p.is_withdrawn, false) FROM carry_spaces c
     LEFT JOIN passes p ON p.carry_space = c.carry_space AND p.key = $2 WHERE c.carry_space = $1";
 
-/// Keeps the row of a deleted pass until its notice comes due, if it retains a space that no other
-/// pass hosts. A pass that is deleted again keeps its notice.
+/// Marks a pass as deleted at the time `$3`, if the pass retains a space that no other pass hosts. The
+/// row then stays until its notice comes due. A pass that is deleted again keeps its first notice.
 const WITHDRAW_PASS: &str = "UPDATE passes
     SET is_waiting = true, withheld_bytes = 0, is_withdrawn = true, end_cause = 'passDeleted',
         ended_at = CASE WHEN end_cause = 'passDeleted' THEN ended_at ELSE $3 END
@@ -120,14 +121,16 @@ pub(crate) const SHARED_SPACE: &str = "SELECT space FROM passes
             WHERE other.space = passes.space AND other.is_waiting = false AND other.carry_space <> $1
         )";
 
-/// Rewrites a deleted pass. It keeps its notice if its space has been offline since `$3` or longer.
+/// Marks a deleted pass as written again, if its space has been offline since the time `$3` or longer.
+/// The pass keeps its notice.
 const UNDO_WITHDRAWAL: &str = "UPDATE passes SET is_withdrawn = false
     WHERE carry_space = $1 AND key = $2
         AND (SELECT offline_since <= $3 FROM spaces WHERE id = passes.space)";
 
-/// Withholds a new pass whose space has been offline since `$3` or longer. If the account's previous
-/// carry space left the space without a reference, nobody would be warned of its deletion, so the pass
-/// retains it, unless that has gone on since before `$4`.
+/// Withholds a new pass whose space has been offline since the time `$3` or longer. If the account's
+/// previous carry space left the space without a reference, nobody would be warned of the space's
+/// deletion. The withheld pass then retains the space, unless the space went offline at or before the
+/// time `$4`.
 const WITHHOLD_UNPAID: &str = "UPDATE passes
     SET is_waiting = true, withheld_bytes = 0, end_cause = 'passDeleted', ended_at = (
         SELECT offline_since FROM spaces WHERE id = passes.space AND delete_at > $3
@@ -137,14 +140,16 @@ const WITHHOLD_UNPAID: &str = "UPDATE passes
         AND (SELECT NOT is_paused FROM carry_spaces WHERE carry_space = $1)
         AND (SELECT offline_since <= $3 FROM spaces WHERE id = passes.space)";
 
-/// See [`WITHHOLD_UNPAID`].
+/// A withheld new pass retains its space only if the space has been offline for less than this long. See
+/// [`WITHHOLD_UNPAID`].
 const MAX_UNCLAIMED_SECONDS: u64 = 45 * 86_400;
 
 const KEPT_UNTIL: &str =
     "SELECT coalesce(max(kept_until), 0) FROM subscriptions WHERE carry_space = $1";
 
-/// A space that is not hosted cannot learn that the account was added again. A pass that is
-/// rewritten or attached again therefore hosts it until its history is checked once more.
+/// Forgets that the account of the carry space `$1` was removed from the space `$2`, if that space is not
+/// hosted. Such a space cannot learn that the account was added again. A pass that is rewritten or
+/// attached again therefore hosts the space until its access history is checked once more.
 const FORGET_REMOVAL: &str = "DELETE FROM readers
     WHERE space = $2 AND did = (SELECT account FROM carry_spaces WHERE carry_space = $1) AND is_removed
         AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $2 AND is_hosted)";
@@ -171,18 +176,19 @@ const DEQUEUE: Sql = Sql::PerDatabase {
         )",
 };
 
-/// Returns whether the pass retained its space.
+/// Deletes a pass's row, and returns whether the pass hosted or retained its space.
 const DELETE_PASS: &str = "DELETE FROM passes WHERE carry_space = $1 AND key = $2
     RETURNING NOT is_waiting OR ended_at IS NOT NULL";
 
 pub(super) const RETAIN_SPACE: &str = "UPDATE spaces
     SET retain_until = greatest(coalesce(retain_until, 0), $2), pass_key = $3 WHERE id = $1";
 
-/// An existing pass keeps its position, never returns to waiting, and stays withheld. An account's
-/// new pass for a stopped space waits. A pass for a restored space never does while the space is
-/// unclaimed or the restore lasts: it may have retained the space before, so only a review may
-/// withhold it. For the same reason, a space that is stored but offline does not wait for quota,
-/// unless `$7`.
+/// Inserts or updates a pass. An existing pass keeps its position in the order of passes, never returns
+/// to waiting, and stays withheld if it is withheld. A new pass waits if it needs quota (`$4`), or if it
+/// belongs to an account and the shared-space limit has stopped its space. There are two exceptions,
+/// because the pass may have retained the space before, and then only a review may withhold it. No pass
+/// waits while its space is unclaimed or the host is being restored. And a pass for a space that is
+/// stored but offline waits for quota only if the space exceeds the ceiling (`$7`).
 const UPSERT_PASS: &str = "INSERT INTO passes AS p
         (carry_space, key, space, is_waiting, read_key, constitution)
     VALUES ($1, $2, $3,
@@ -195,14 +201,15 @@ const UPSERT_PASS: &str = "INSERT INTO passes AS p
     ON CONFLICT (carry_space, key) DO UPDATE
     SET is_waiting = p.is_waiting AND (excluded.is_waiting OR p.withheld_bytes IS NOT NULL)";
 
-/// Deletes a link unless it is unchanged. The key determines the topic and the blob.
+/// Deletes a hosted link if its times differ from `$3` and `$4`. The topic and the blob need no
+/// comparison, because the key determines them.
 const DELETE_CHANGED_LINK: &str = "DELETE FROM hosted_links WHERE carry_space = $1 AND key = $2
     AND (written_at IS DISTINCT FROM $3 OR until IS DISTINCT FROM $4)";
 
 const DELETE_EXPIRED_LINKS: &str =
     "DELETE FROM hosted_links WHERE carry_space = $1 AND until <= $2";
 
-/// Inserts nothing unless the carry space is attached and has fewer than `$7` newer links.
+/// Inserts a hosted link, if the carry space is attached and has fewer than `$7` newer links.
 const INSERT_LINK: &str =
     "INSERT INTO hosted_links (carry_space, key, written_at, until, topic, blob)
     SELECT carry_space, $2, $3, $4, $5, $6 FROM carry_spaces
@@ -219,9 +226,9 @@ const TRIM_LINKS: &str = "DELETE FROM hosted_links WHERE carry_space = $1 AND ke
 
 /// The passes in attached carry spaces.
 impl Store {
-    /// At most `limit` unprocessed passes in a shard's hosted carry spaces, oldest first. A commit
-    /// queues the passes it changes. An access change or attaching a carry space queues all of that
-    /// space's passes.
+    /// Returns at most `limit` unprocessed passes in a shard's hosted carry spaces, oldest first. A
+    /// commit queues the passes it changes. An access change or attaching a carry space queues all of
+    /// that space's passes.
     pub fn changed_passes(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ChangedPass>> {
         let op = Operation::new("changed_passes", "subscriptions");
         self.run(op, async move {
@@ -242,8 +249,8 @@ impl Store {
         })
     }
 
-    /// Queues a carry space's passes again if one of them has no row. Such a pass is either invalid or
-    /// has lost its row, which only the carry space's worker can tell.
+    /// Queues all passes of a carry space again if one of its pass records has no row in `passes`. Such a
+    /// pass is either invalid or has lost its row, and only the carry space's worker can tell which.
     pub fn queue_unrecorded_passes<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -265,13 +272,14 @@ impl Store {
         })
     }
 
-    /// Records the `target` of a processed pass, or `None` if the key has no valid pass, and
-    /// dequeues it. `lease` is the carry space's. Does nothing if the record has a newer version
-    /// or the carry space is not attached.
+    /// Records the `target` of a processed pass, or `None` if the key has no valid pass, and dequeues it.
+    /// `lease` must be the lease of the carry space's shard. Does nothing if the record has a newer
+    /// version or the carry space is not attached.
     ///
-    /// If a deleted pass was the last to host its space, it retains the space until it is
-    /// [released](Self::change_passes). Otherwise the space is retained until `delete_at` (seconds
-    /// since 1970), or until the latest date that the carry space's subscriptions were given.
+    /// If a deleted pass was the last one to host its space, the pass retains the space until the pass is
+    /// [released](Self::change_passes). Otherwise the space is retained until `delete_at` (seconds since
+    /// 1970), or until the latest deletion date that the carry space's subscriptions were given, if that
+    /// is later.
     pub fn apply_pass<'a>(
         &'a self,
         lease: &'a Lease,
@@ -405,8 +413,9 @@ impl Store {
         Ok(())
     }
 
-    /// Dequeues passes of one carry space whose effect has not changed, in one transaction. If they
-    /// `are_recorded`, one whose row has since been deleted stays in the queue.
+    /// Dequeues passes of one carry space whose effect has not changed, in one transaction.
+    /// `are_recorded` says whether the passes are expected to have rows in `passes`. If so, a pass whose
+    /// row has since been deleted stays in the queue.
     pub fn dequeue_passes<'a>(
         &'a self,
         lease: &'a Lease,
@@ -431,9 +440,9 @@ impl Store {
         })
     }
 
-    /// Like [`Self::apply_pass`], for records of one carry space at short links' keys, in one
-    /// transaction. Those share the queue of passes. Only the newest links that have not expired by
-    /// `now` (seconds since 1970) are kept, and unchanged ones are not rewritten.
+    /// Like [`Self::apply_pass`], but for the short links of one carry space, in one transaction. Changed
+    /// links are queued together with changed passes. Only the newest links that have not expired by
+    /// `now` (seconds since 1970) are kept, and an unchanged link is not rewritten.
     pub fn apply_links<'a>(
         &'a self,
         lease: &'a Lease,
@@ -464,7 +473,7 @@ impl Store {
                 tx.execute(DELETE_CHANGED_LINK, params).await?;
                 inserts.extend(link.map(|link| (key, link)));
             }
-            // After the deletions, which may make room.
+            // Insert after all deletions, because those may bring the number of links below the limit.
             for (key, link) in inserts {
                 let HostedLink {
                     topic,
@@ -481,7 +490,8 @@ impl Store {
         })
     }
 
-    /// The read key in each pass of a carry space that has one, as text, by the pass's record key.
+    /// Returns the record key and the read key, as text, of each pass in a carry space that has a read
+    /// key.
     pub fn reader_keys<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -492,10 +502,10 @@ impl Store {
         self.run(op, async move { self.read_all(sql, &[carry_space]).await })
     }
 
-    /// Replaces what is known of a space's readers, and requests reviews of the accounts with a pass
-    /// for it. `true` marks a removed account or a replaced read key, and `false` a member. A pass
-    /// hosts nothing if its account is removed, or if its key is and its account is not a member.
-    /// Writes nothing if the readers are unchanged.
+    /// Replaces the recorded readers of a space, and requests reviews of the accounts with a pass for the
+    /// space. In `readers`, `true` marks a removed account or a replaced read key, and `false` marks a
+    /// member. A pass hosts nothing if its account was removed, or if its read key was replaced and its
+    /// account is not a member. Writes nothing if the readers are unchanged.
     pub fn set_readers<'a>(
         &'a self,
         space: &'a ContentId,
@@ -539,7 +549,7 @@ impl Store {
         })
     }
 
-    /// The space that a pass at record key `key` names, for when the pass itself is unreadable.
+    /// Returns the space that a pass at record key `key` names, for when the pass itself is unreadable.
     /// Finds only spaces that have a pass in `carry_space`, were restored, or once lost a pass.
     pub fn space_by_pass_key<'a>(
         &'a self,
@@ -553,8 +563,9 @@ impl Store {
     }
 }
 
-/// The unclaimed space that a deleted pass named, and the time of the deletion, if the
-/// subscription was ever given a notice about a deleted pass.
+/// Finds a pass that was deleted before the database was restored. Returns the unclaimed space that the
+/// pass named and the time of the deletion, but only if one of the carry space's subscriptions has a
+/// notice about a deleted pass.
 async fn withdrawn_before_restore(
     tx: &mut Transaction<'_>,
     carry_space: &ContentId,

@@ -14,8 +14,9 @@ use crate::sql::backend::TransactionKind;
 use crate::sql::param::Params;
 use crate::sql::row::Row;
 
-/// The first to have asked for the space comes first, and then those that have paid, so that other
-/// accounts' passes cannot crowd out a space's owner.
+/// Selects up to 16 subscriptions in service that host the space `$1`. The subscription with the oldest
+/// pass for the space comes first, followed by those that are paid furthest ahead. Other accounts' passes
+/// therefore cannot crowd out a space's owner.
 const PAYERS: &str = select_subscriptions!(where
     "NOT is_ended AND carry_space IN (
         SELECT p.carry_space FROM spaces s INNER JOIN passes p ON p.space = s.id
@@ -60,7 +61,8 @@ const LIMITED_PAYERS: &str = "SELECT id, slowed_at, refused_at FROM payer_usage
     WHERE (slowed_at > 0 OR refused_at > 0) AND id > $1 AND greatest(slowed_at, refused_at) >= $2
     ORDER BY id LIMIT $3";
 
-/// Ranks payers by an amount in `payer_usage`, decayed to the hour `$2`.
+/// Selects the `$1` payers with the largest `$amount` in `payer_usage`, after decaying each amount to the
+/// hour `$2`.
 macro_rules! top_recent {
     ($amount:literal) => {
         concat!(
@@ -93,7 +95,8 @@ macro_rules! top_current {
     };
 }
 
-/// A payer's amount is the greater of two, so the largest are among the largest of either.
+/// Selects the `$1` payers with the most storage. A payer's storage is the greater of its billed size and
+/// its size under a ceiling, so the query needs only the top `$1` payers by each size.
 const TOP_STORAGE: &str = "SELECT id, max(bytes) AS amount FROM (
         SELECT * FROM (SELECT id, bytes FROM subscriptions WHERE bytes > 0 ORDER BY bytes DESC LIMIT $1) billed
         UNION ALL
@@ -104,14 +107,14 @@ const TOP_STORAGE: &str = "SELECT id, max(bytes) AS amount FROM (
 
 /// The payers of spaces, and what they use.
 impl Store {
-    /// At most 16 of the subscriptions in service that host `space`. Empty if the operator
-    /// references it.
+    /// Returns at most 16 of the subscriptions in service that host `space`. Returns none if the operator
+    /// references the space.
     pub fn payers<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<SubscriptionMatch>> {
         let op = Operation::new("payers", "subscriptions").with_kind(Read);
         self.run(op, async move { self.read_intact(PAYERS, &[space]).await })
     }
 
-    /// The bytes of a space's versions and files, whether or not it is hosted.
+    /// Returns the bytes of a space's versions and files, whether or not it is hosted.
     pub fn stored_size<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
         let op = Operation::new("stored_size", "subscriptions").with_kind(Read);
         self.run(op, async move {
@@ -120,7 +123,7 @@ impl Store {
         })
     }
 
-    /// A payer's usage as recorded by all workers, decayed to the present.
+    /// Returns a payer's usage as recorded by all workers, decayed to the present.
     pub fn recent_usage<'a>(&'a self, payer: &'a SubscriptionId) -> StoreFuture<'a, RecentUsage> {
         let op = Operation::new("recent_usage", "subscriptions").with_kind(Read);
         self.run(op, async move {
@@ -130,7 +133,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` payers after `after` that have met a limit since `since`, in seconds since
+    /// Returns at most `limit` payers after `after` that have met a limit since `since`, in seconds since
     /// 1970. They are ordered by id.
     pub fn limited_payers(
         &self,
@@ -189,7 +192,8 @@ impl Store {
         })
     }
 
-    /// Replaces a worker's heaviest payers, and deletes those of workers that have gone.
+    /// Replaces the loads that a worker has reported for its heaviest payers. Also deletes the loads of
+    /// workers that are no longer registered.
     pub fn report_payer_loads<'a>(
         &'a self,
         worker: Holder,
@@ -211,8 +215,8 @@ impl Store {
         })
     }
 
-    /// At most `limit` payers that use the most of a resource across the cluster, with the amounts,
-    /// largest first.
+    /// Returns at most `limit` payers that use the most of a resource across the cluster, with the
+    /// amounts, largest first.
     pub fn heaviest_payers(
         &self,
         resource: Resource,

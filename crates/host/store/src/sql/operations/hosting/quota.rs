@@ -17,7 +17,8 @@ use crate::sql::Store;
 use crate::sql::param::{Params, column};
 use crate::sql::row::Row;
 
-/// One row per pass. Column 7 mirrors `Subscription::unpaid_from` for a self-funded space.
+/// Selects the size and state of each pass of the carry space `$1`. Column 7 computes the same as
+/// `Subscription::unpaid_from`, for the space's own subscription if the space is self-funded.
 pub(crate) const PASS_USAGE: &str = "SELECT p.pass, p.space,
         greatest(
             coalesce(s.bytes + s.file_bytes - s.outsider_bytes, 0),
@@ -44,7 +45,7 @@ pub(crate) const PASS_USAGE: &str = "SELECT p.pass, p.space,
     FROM passes p LEFT JOIN spaces s ON s.id = p.space
     WHERE p.carry_space = $1";
 
-/// The size of the carry space itself, and its account's notice.
+/// Selects the size of the carry space `$1` itself, and the dates of its account's quota notice.
 pub(crate) const CARRY_SPACE: &str = "SELECT coalesce(s.bytes + s.file_bytes, 0), n.since, n.until
     FROM carry_spaces c LEFT JOIN spaces s ON s.id = c.carry_space
     LEFT JOIN quota_notices n ON n.account = c.account
@@ -61,13 +62,15 @@ pub(crate) const AFFECTED_SPACES: &str = "SELECT space FROM passes
 pub(crate) const ADMIT_PASSES: &str = "UPDATE passes SET is_waiting = false
     WHERE carry_space = $1 AND is_waiting AND withheld_bytes IS NULL AND NOT (space = ANY ($2))";
 
-// The next statements implement `PassChange`. Each has no effect in any other state.
+// The next statements implement the variants of `PassChange`. Each statement changes a pass only if the
+// pass is in the state that the change starts from.
 
 pub(crate) const WITHHOLD: &str =
     "UPDATE passes SET is_waiting = true, withheld_bytes = $3, ended_at = $4, end_cause = $5
     WHERE carry_space = $1 AND space = $2 AND NOT is_waiting";
 
-/// The first statement is for a deleted pass, and the second for any other.
+/// Makes a pass stop retaining its space. The first statement removes the row of a deleted pass, and the
+/// second keeps the row of any other pass.
 const RELEASE: [&str; 2] = [
     "DELETE FROM passes WHERE carry_space = $1 AND space = $2 AND is_withdrawn
     RETURNING key",
@@ -85,7 +88,7 @@ const RENEW_NOTICE: &str = "INSERT INTO quota_notices (account, since, until, cl
 
 /// The storage usage and quota state of carry spaces (08 §17.1).
 impl Store {
-    /// The usage of a carry space, from the counters that commits maintain.
+    /// Returns the usage of a carry space, from the counters that commits maintain.
     pub fn usage<'a>(&'a self, carry_space: &'a ContentId) -> StoreFuture<'a, Usage> {
         let op = Operation::new("usage", "subscriptions");
         self.run(op, async move {
@@ -135,7 +138,7 @@ impl Store {
         })
     }
 
-    /// Admits the waiting passes of a carry space, except those for `waiting`.
+    /// Admits the waiting passes of a carry space, except the passes for the spaces in `waiting`.
     pub fn admit_passes<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -199,8 +202,8 @@ impl Store {
         })
     }
 
-    /// Stores an account's notice unless it has one, and keeps it until at least `clears_at`
-    /// (seconds since 1970).
+    /// Stores an account's quota notice unless the account already has one. The stored notice is kept
+    /// until at least `clears_at` (seconds since 1970).
     pub fn renew_quota_notice<'a>(
         &'a self,
         account: &'a Did,
@@ -215,8 +218,8 @@ impl Store {
         })
     }
 
-    /// Records whether a carry space is at its quota at `now`, and returns when that was first
-    /// recorded; `None` if it is not. Times are in seconds since 1970.
+    /// Records whether a carry space is at its quota at `now`. Returns the time since which the carry
+    /// space has been at its quota, or `None` if it is not. Times are in seconds since 1970.
     pub fn track_quota_reached<'a>(
         &'a self,
         carry_space: &'a ContentId,

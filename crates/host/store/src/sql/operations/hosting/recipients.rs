@@ -39,7 +39,8 @@ pub(crate) const SUBSCRIPTIONS: &str = select_subscriptions!(where
     "id IN (SELECT subscription FROM recipients WHERE recipients.id > $1 AND recipients.id <= $2)"
 );
 
-/// Serializes additions to one list. The subscription may have no row to lock.
+/// Serializes additions to the recipients of the subscription `$1`. Postgres uses an advisory lock,
+/// because the subscription may have no row to lock.
 const LOCK_LIST: Sql = Sql::PerDatabase {
     postgres: "SELECT pg_advisory_xact_lock(hashtextextended($1, 0))",
     sqlite: "SELECT $1",
@@ -53,11 +54,12 @@ const UPSERT: &str = "INSERT INTO recipients
         address_key = $7
     WHERE recipients.revision <= $5";
 
-/// The revision of every removal. It exceeds all others, so that not even a database rollback can
-/// revive an unsubscribed address. Ids are never reused.
+/// The revision at which every removed recipient is deleted. It exceeds all other revisions, so that not
+/// even a database rollback can revive an unsubscribed address. A recipient's id is never reused.
 const FINAL_REVISION: u64 = i64::MAX.unsigned_abs();
 
-/// A claim further ahead than a day was made under a wrong clock.
+/// Claims a recipient for `$3` seconds, unless an earlier claim has not expired. A claim that expires
+/// over a day from now was made under a wrong clock, and is ignored.
 const CLAIM: &str = "UPDATE recipients SET claimed_until = extract(epoch FROM now())::bigint + $3
     WHERE id = $1 AND revision = $2
         AND claimed_until - extract(epoch FROM now())::bigint NOT BETWEEN 1 AND 86400";
@@ -66,7 +68,8 @@ const UPDATE: &str = "UPDATE recipients
     SET sealed = $3, revision = revision + 1, claimed_until = 0
     WHERE id = $1 AND revision = $2";
 
-/// An `OR` would need a bitmap scan, which is disabled.
+/// Deletes the recipients whose id or unsubscribe key is `$1`. The statement uses `UNION ALL` because
+/// `OR` would need a bitmap scan, which the store's Postgres sessions disable.
 pub(crate) const REMOVE: &str = "DELETE FROM recipients
     WHERE id IN (SELECT id FROM recipients WHERE id = $1
             UNION ALL SELECT id FROM recipients WHERE unsubscribe_key = $1)
@@ -100,8 +103,8 @@ impl Store {
         })
     }
 
-    /// Stores a recipient, unless it was removed or has a later revision. `is_backed_up` is whether
-    /// the bucket has the recipient in this host's layout.
+    /// Stores a recipient, unless it was removed or its row has a later revision. `backup` says whether
+    /// the bucket already has the recipient in this host's layout.
     pub fn restore_recipient<'a>(
         &'a self,
         row: &'a RecipientRow,
@@ -114,7 +117,7 @@ impl Store {
         })
     }
 
-    /// One recipient.
+    /// Returns the recipient with this id, or `None` if there is none.
     pub fn recipient<'a>(&'a self, id: &'a ContentId) -> StoreFuture<'a, Option<RecipientRow>> {
         let op = operation("recipient");
         self.run(op, async move {
@@ -123,7 +126,7 @@ impl Store {
         })
     }
 
-    /// The recipients of one subscription.
+    /// Returns the recipients of one subscription.
     pub fn recipients_of<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -135,7 +138,7 @@ impl Store {
         )
     }
 
-    /// At most `limit` recipients after `after`, ordered by id.
+    /// Returns at most `limit` recipients after `after`, ordered by id.
     pub fn recipients<'a>(
         &'a self,
         after: Option<&'a ContentId>,
@@ -229,7 +232,8 @@ pub(in crate::sql) async fn remove(tx: &mut Transaction<'_>, id: &ContentId) -> 
     records::queue_deletion(tx, &RecordKey::recipient(id), FINAL_REVISION).await
 }
 
-/// Returns false, having written nothing, if the recipient was removed.
+/// Writes a recipient, queues its backup if necessary, and commits. Returns false, and writes nothing, if
+/// the recipient was removed.
 async fn upsert_and_commit(
     mut tx: Transaction<'_>,
     row: &RecipientRow,
@@ -237,7 +241,8 @@ async fn upsert_and_commit(
 ) -> StoreResult<bool> {
     let key = RecordKey::recipient(&row.id);
     let is_written = tx.execute(UPSERT, &columns(row)).await? > 0;
-    // Read after the write, which waits for a concurrent removal.
+    // Check for a tombstone only after the write, because the write waits for a concurrent removal to
+    // commit.
     if records::deleted_revision(&mut tx, &key).await?.is_some() {
         tx.roll_back().await?;
         return Ok(false);

@@ -30,8 +30,9 @@ use crate::sql::row::Row;
 pub(crate) const HOSTING_STATES: &str = "SELECT id, read_key, is_carry_space, ingest_mode
     FROM spaces WHERE id = ANY ($1) AND is_hosted";
 
-/// One row about the space itself, whose first column is NULL, and one per subscription that
-/// references it. In the subscription rows, columns 1 and 2 are `is_carry_space` and `is_waiting`.
+/// Selects one row about the space `$1` itself, whose first column is NULL, and one row per subscription
+/// that references the space. In a subscription's row, columns 1 and 2 say whether the reference is a
+/// carry space, and whether it is a waiting pass.
 pub(crate) const REFERENCES: &str = "SELECT CAST(NULL AS text), false, false,
         s.space IS NOT NULL, coalesce(s.is_hosted, false), coalesce(s.by_operator, false),
         EXISTS (SELECT 1 FROM decisions WHERE suspended_space = $1),
@@ -49,7 +50,8 @@ pub(crate) const REFERENCES: &str = "SELECT CAST(NULL AS text), false, false,
 pub(crate) const ORPHANED: &str = "SELECT id FROM spaces
     WHERE shard = $1 AND delete_at <= $2 AND NOT is_hosted ORDER BY delete_at, space LIMIT $3";
 
-/// Both dates must be due, so that damage to one of them deletes nothing.
+/// Marks an orphaned space for deletion if its retention has ended at the time `$2`. Both `delete_at` and
+/// `retain_until` must have passed, so that damage to one of the two deletes nothing.
 const BEGIN_DELETING_ORPHAN: &str = "UPDATE spaces
     SET delete_at = NULL, deleting_since = coalesce(deleting_since, clock_timestamp()),
         is_deletion_confirmed = true
@@ -69,8 +71,9 @@ pub(crate) const ARE_REFERENCES_CURRENT: &str = "SELECT NOT EXISTS (
         WHERE s.is_hosted
     )";
 
-/// Selects nothing while any carry space is unprocessed. A suspended account's carry space is
-/// processed only when the suspension ends, and its spaces must not be deleted in the meantime.
+/// Selects up to `$1` unclaimed spaces, but none while any carry space awaits a restore or has
+/// unprocessed passes. A suspended account's carry space is processed only when the suspension ends, and
+/// its spaces must not be deleted in the meantime.
 pub(crate) const UNCLAIMED: &str = "SELECT id FROM spaces
     WHERE is_unclaimed AND NOT EXISTS (SELECT 1 FROM changed_passes queued) AND NOT EXISTS (
         SELECT 1 FROM spaces
@@ -84,7 +87,7 @@ pub(crate) const ORPHAN_UNCLAIMED: &str = "UPDATE spaces
 
 /// The references to spaces, and the cleanup of spaces that have lost them.
 impl Store {
-    /// The state of each space, in order, or `None` for one that is not hosted. Costs one index
+    /// Returns the state of each space, in order, or `None` for one that is not hosted. Costs one index
     /// lookup per space.
     pub fn hosting_states<'a>(
         &'a self,
@@ -100,7 +103,7 @@ impl Store {
         })
     }
 
-    /// The references to a space, or `None` if the host knows nothing about it.
+    /// Returns the references to a space, or `None` if the host knows nothing about it.
     pub fn references<'a>(
         &'a self,
         space: &'a ContentId,
@@ -142,8 +145,9 @@ impl Store {
     /// their number. Does nothing while any carry space needs a restore or has unprocessed passes.
     /// Unlike [`Self::are_references_current`], that includes paused carry spaces.
     ///
-    /// The spaces are retained until `delete_at` (seconds since 1970). Their former subscribers are
-    /// unknown, so the latest date that any subscription was given is a lower bound.
+    /// The spaces are retained until `delete_at` (seconds since 1970), or until the latest deletion date
+    /// that any subscription was given, if that is later. Every subscription counts, because the spaces'
+    /// former subscribers are unknown.
     pub fn orphan_unclaimed_spaces(&self, delete_at: u64, limit: usize) -> StoreFuture<'_, u64> {
         let op = Operation::new("orphan_unclaimed_spaces", "subscriptions");
         self.run(op, async move {
@@ -159,7 +163,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` unreferenced spaces whose retention has ended at `now`, oldest first.
+    /// Returns at most `limit` unreferenced spaces whose retention has ended at `now`, oldest first.
     pub fn orphaned_spaces(
         &self,
         shard: Shard,
@@ -173,8 +177,8 @@ impl Store {
     }
 
     /// Marks an orphaned space for deletion, like
-    /// [`Store::begin_deleting`](crate::Store::begin_deleting). False if it is referenced
-    /// again or its retention has not ended.
+    /// [`Store::begin_deleting`](crate::Store::begin_deleting). Returns false if it is referenced again
+    /// or its retention has not ended.
     pub fn begin_deleting_orphan<'a>(
         &'a self,
         lease: &'a Lease,
@@ -194,7 +198,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` spaces that are hosted only as carry spaces and have collections outside
+    /// Returns at most `limit` spaces that are hosted only as carry spaces and have collections outside
     /// `sys.*` whose retention has ended at `now`, oldest first.
     pub fn spaces_to_prune(
         &self,
@@ -209,8 +213,9 @@ impl Store {
         })
     }
 
-    /// Removes a few thousand versions outside `sys.*` from such a space (05 §10.1). True once none
-    /// are left, or if they must be kept.
+    /// Removes one run of versions outside `sys.*` from a space that [`Self::spaces_to_prune`] has
+    /// returned (05 §10.1). Returns true once no such version is left, or if the versions must be kept
+    /// after all.
     pub fn prune<'a>(
         &'a self,
         lease: &'a Lease,

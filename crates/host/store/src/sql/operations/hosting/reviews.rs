@@ -22,17 +22,20 @@ const DAY: u64 = 86_400;
 const HISTORY_SECONDS: u64 = 400 * DAY;
 const HISTORY_ROWS_PER_PRUNE: usize = 5_000;
 
-/// Resized spaces per write. Commits to them wait for it.
+/// The most resized spaces that one transaction marks as reviewed. The number is small because commits to
+/// those spaces wait for the transaction.
 const RESIZED_PER_WRITE: usize = 100;
 
-/// The end of the queue of changes; see `reviews.due_at`.
+/// The value of `reviews.due_at` for a review that a change requests now: the current time minus 2^40.
+/// Such reviews are due at once, and are ordered by the time of their request.
 macro_rules! changed_now {
     () => {
         "extract(epoch FROM now())::bigint - 1099511627776"
     };
 }
 
-/// Makes the reviews of the ids that `$select` yields due at `$due_at`, or leaves them earlier.
+/// Requests a review at `$due_at` for each subscription id that `$select` yields. A review that is
+/// already due earlier keeps its time.
 macro_rules! request {
     ($due_at:expr, $select:literal) => {
         concat!(
@@ -47,7 +50,8 @@ macro_rules! request {
     };
 }
 
-/// The subscription `$1` and those that have attached the carry space `$2`. Either may be NULL.
+/// Requests reviews of the subscription `$1`, and of the subscriptions that have attached the carry space
+/// `$2`. Either parameter may be NULL.
 const REQUEST: &str = request!(
     changed_now!(),
     "SELECT CAST($1 AS text) AS id WHERE $1 IS NOT NULL
@@ -90,8 +94,9 @@ const MARK_REVIEWED: Sql = Sql::PerDatabase {
     sqlite: "UPDATE spaces SET reviewed_bytes = $2 WHERE id = $1",
 };
 
-/// The first `$2` reviews of the shards `$4` that are due at `$1`, from each of the three queues. A hash
-/// of the id assigns a review to one of the `$3` shards. The last column numbers the queues.
+/// Selects the first `$2` reviews of the shards `$4` that are due at the time `$1`, from each of three
+/// queues: changes (0), deadlines (1) and changes of policy (2). The last column is the queue. A hash of
+/// the subscription's id assigns a review to one of the `$3` shards.
 pub(crate) const DUE: Sql = Sql::PerDatabase {
     postgres: "SELECT due.*, queue FROM (VALUES (0, -1099511627776, 0), (1, 2, $1), (2, 1, least($1, 1)))
             AS queues (queue, first, last)
@@ -107,7 +112,8 @@ pub(crate) const DUE: Sql = Sql::PerDatabase {
         SELECT * FROM (SELECT id, requests, 0, 2 FROM reviews WHERE due_at = 1 AND $1 > 0 LIMIT $2) AS counted",
 };
 
-/// A subscription that keeps changing must not stay at the front of the queue.
+/// Moves a review to the end of the queue of changes, so that a subscription that keeps changing does not
+/// stay at the front.
 const REQUEUE: &str = concat!(
     "UPDATE reviews SET due_at = ",
     changed_now!(),
@@ -126,14 +132,15 @@ pub(crate) const PRUNE_HISTORY: Sql = Sql::PerDatabase {
         WHERE (id, day) IN (SELECT id, day FROM usage_history WHERE day < $1 LIMIT $2)",
 };
 
-/// A due review may be about to renew its account's notice.
+/// Deletes the quota notices that have cleared at the time `$1`. A notice stays while its account has a
+/// review due, because that review may be about to renew the notice.
 const PRUNE_NOTICES: &str = "DELETE FROM quota_notices WHERE clears_at <= $1 AND NOT EXISTS (
     SELECT 1 FROM carry_spaces c INNER JOIN subscriptions u ON u.carry_space = c.carry_space
     WHERE c.account = quota_notices.account
         AND (SELECT due_at FROM reviews r WHERE r.id = u.id) <= $1)";
 
-/// Postpones the idle deadlines of the accounts that `$filter` selects to `$2`. Returns each with
-/// whether it may have a notice.
+/// Postpones the idle deadlines of the subscriptions that `$filter` selects to the time `$2`. Returns
+/// each changed subscription's id, and whether the subscription may have a notice.
 macro_rules! postpone_idle {
     ($filter:literal) => {
         concat!(
@@ -171,9 +178,9 @@ impl Store {
         })
     }
 
-    /// Requests reviews of all subscriptions that reference one of a page of spaces whose size has
-    /// changed since the previous call. Returns the next `cursor`, or `None` after the last page. The
-    /// first is 0.
+    /// Reads one page of the spaces whose size has changed since their last review, and requests reviews
+    /// of all subscriptions that reference those spaces. Pass 0 as the first `cursor`. Returns the next
+    /// cursor, or `None` after the last page.
     pub fn request_reviews_for_resized(&self, cursor: u64) -> StoreFuture<'_, Option<u64>> {
         let op = Operation::new("request_reviews_for_resized", "maintenance");
         self.run(op, async move {
@@ -191,8 +198,8 @@ impl Store {
                 .iter()
                 .map(|row| row.get(1))
                 .collect::<Result<_, _>>()?;
-            // Separate transactions, so that no space is locked while the requests are written.
-            // A crash between them only repeats the requests.
+            // Use two transactions, so that no space is locked while the requests are written. A crash
+            // between the two only repeats the requests.
             self.write(REQUEST_FOR_RESIZED, &[&ids]).await?;
             let mut tx = self.begin(TransactionKind::Plain).await?;
             tx.lock_spaces(&ids).await?;
@@ -231,7 +238,7 @@ impl Store {
         })
     }
 
-    /// The policy for which reviews of all subscriptions were last requested.
+    /// Returns the policy for which reviews of all subscriptions were last requested.
     pub fn reviewed_policy(&self) -> StoreFuture<'_, Option<String>> {
         let op = Operation::new("reviewed_policy", "maintenance");
         self.run(op, async move {
@@ -240,10 +247,11 @@ impl Store {
         })
     }
 
-    /// Clears the reviewed policy, all quota notices and all shared-space limits. After a rollback their dates, and
-    /// the idle deadlines, may be earlier than those that users were given.
+    /// Clears the reviewed policy, all quota notices and all shared-space limits. After a rollback, the
+    /// stored dates of notices, limits and idle deadlines may be earlier than the dates that users were
+    /// given.
     ///
-    /// The host then [is restoring](Self::is_restoring).
+    /// Afterwards, [`Self::is_restoring`] returns true until [`Self::finish_restoring`] is called.
     pub fn reset_reviews(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("reset_reviews", "maintenance");
         self.run(op, async move {
@@ -279,13 +287,13 @@ impl Store {
         })
     }
 
-    /// At most `limit` reviews that are due at `now`. Changes, deadlines and changes of policy take
-    /// turns, so that no backlog of one kind delays the others.
+    /// Returns at most `limit` reviews that are due at `now`. Changes, deadlines and changes of policy
+    /// take turns, so that no backlog of one kind delays the others.
     pub fn due_reviews(&self, now: u64, limit: usize) -> StoreFuture<'_, Vec<DueReview>> {
         self.due_reviews_in((0..self.backend.shards()).map(Shard).collect(), now, limit)
     }
 
-    /// Like [`Self::due_reviews`], for those that belong to `shards`.
+    /// Like [`Self::due_reviews`], but returns only the reviews that belong to `shards`.
     pub fn due_reviews_in(
         &self,
         shards: Vec<Shard>,
@@ -310,8 +318,8 @@ impl Store {
         })
     }
 
-    /// Dequeues a review or moves it to `next_at`. If it was requested again in the meantime, it moves
-    /// to the end of the queue of changes instead.
+    /// Finishes a review: makes it due again at `next_at`, or dequeues it if `next_at` is `None`. A
+    /// review that was requested again while it ran moves to the end of the queue of changes instead.
     pub fn finish_review<'a>(
         &'a self,
         review: &'a DueReview,
@@ -335,8 +343,9 @@ impl Store {
         })
     }
 
-    /// Records a subscription's size at `now` and when the sweep must look at it, and gives it the
-    /// idle deadline `idle_at` unless it has one. If the subscription was deleted, deletes its history instead.
+    /// Records a subscription's size at `now`, and the time `sweep_at` at which the sweep must check the
+    /// subscription. Sets the idle deadline to `idle_at` unless the subscription already has one. If the
+    /// subscription was deleted, deletes its usage history instead.
     pub fn record_usage<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -369,7 +378,7 @@ impl Store {
         })
     }
 
-    /// The start of each UTC day on which a subscription's size changed, with its last size that
+    /// Returns the start of each UTC day on which a subscription's size changed, with its last size that
     /// day in bytes. Oldest first, for the last 400 days.
     pub fn usage_history<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Vec<(u64, u64)>> {
         let op = Operation::new("usage_history", "subscriptions");
@@ -391,7 +400,8 @@ impl Store {
         })
     }
 
-    /// When an account is idle unless it syncs or signs a request. `None` if it has no such deadline.
+    /// Returns the time at which an account becomes idle unless it syncs or signs a request first.
+    /// Returns `None` if the account has no such deadline.
     pub fn idle_deadline<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Option<u64>> {
         let op = Operation::new("idle_deadline", "subscriptions");
         self.run(op, async move {
@@ -422,7 +432,8 @@ impl Store {
         })
     }
 
-    /// Also requests the reviews that withdraw idle notices.
+    /// Runs a statement that postpones idle deadlines. Also requests a review of each changed
+    /// subscription that may have a notice, because the review withdraws an idle notice.
     async fn postpone_idle(&self, sql: &'static str, params: Params<'_>) -> StoreResult<()> {
         let mut tx = self.begin(TransactionKind::ChangeReferences).await?;
         let mut postponed: Vec<(SubscriptionId, bool)> = tx.fetch_all(sql, params).await?;

@@ -16,7 +16,7 @@ use crate::sql::backend::TransactionKind;
 use crate::sql::param::{Params, id_cursor};
 use crate::sql::row::{FromRow, Row};
 
-/// Indexed by `shared_space_limits.stage`.
+/// The stages of a limit. The column `shared_space_limits.stage` is an index into this array.
 const STAGES: [Stage; 4] = [
     Stage::Notice,
     Stage::Stopped,
@@ -24,8 +24,9 @@ const STAGES: [Stage; 4] = [
     Stage::Forgotten,
 ];
 
-/// `$5` is the most rows per space and role. `$6`, unless NULL, is the latest creation time of a
-/// space whose catch-up is over.
+/// Records that a user wrote to (`$1`) or read the space `$2` on the day `$4`. A new user is ignored if
+/// the space already has `$5` users in that role. Unless `$6` is NULL, the event is also ignored if the
+/// space was created after the time `$6`, because the space is then still catching up on its history.
 pub(crate) const RECORD_USER: &str = "INSERT INTO space_users (is_writer, space, hash, day)
     SELECT $1, $2, $3, $4
     WHERE (SELECT count(*) FROM space_users WHERE is_writer = $1 AND space = $2 AND hash <> $3) < $5
@@ -36,7 +37,8 @@ pub(crate) const RECORD_USER: &str = "INSERT INTO space_users (is_writer, space,
 pub(crate) const REMOVE_WRITER: &str =
     "DELETE FROM space_users WHERE is_writer = true AND space = $1 AND hash = $2";
 
-/// The outer condition spares a row that was refreshed concurrently.
+/// Deletes up to `$3` users whose last activity is outside the days `$1` to `$2`. The outer `WHERE`
+/// repeats the condition, to spare a row that was refreshed concurrently.
 const EXPIRE_USERS: &str = "DELETE FROM space_users
     WHERE day NOT BETWEEN $1 AND $2 AND (is_writer, space, hash) IN (
         SELECT is_writer, space, hash FROM space_users WHERE day < $1
@@ -117,7 +119,8 @@ impl Store {
         })
     }
 
-    /// A page of the spaces that have a limit or several writers, ordered by the bytes of their ids.
+    /// Returns a page of the spaces that have a limit or several writers, ordered by the bytes of their
+    /// ids.
     pub fn shared_space_candidates<'a>(
         &'a self,
         after: Option<&'a ContentId>,
@@ -130,7 +133,8 @@ impl Store {
         })
     }
 
-    /// The status of each of `spaces`, in no particular order, counting from `first_day`.
+    /// Returns the status of each of `spaces`, in no particular order. Only the writers and readers that
+    /// were active on or after `first_day` are counted.
     pub fn shared_space_statuses<'a>(
         &'a self,
         spaces: &'a [ContentId],
@@ -142,7 +146,7 @@ impl Store {
         })
     }
 
-    /// The limits of the spaces that a carry space has passes for.
+    /// Returns the limits of the spaces that a carry space has passes for.
     pub fn shared_space_limits_for<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -155,8 +159,9 @@ impl Store {
         })
     }
 
-    /// Replaces or deletes a space's limit. A forgotten limit also resets its writers. Requests
-    /// reviews of the accounts with a pass for the space, which apply the change.
+    /// Replaces a space's limit, or deletes it if `limit` is `None`. A limit at [`Stage::Forgotten`] also
+    /// deletes the space's recorded writers. Requests reviews of the accounts with a pass for the space,
+    /// and those reviews apply the change.
     pub fn write_shared_space_limit<'a>(
         &'a self,
         space: &'a ContentId,
@@ -191,7 +196,7 @@ impl Store {
     }
 }
 
-/// Decodes columns 1 to 8.
+/// Decodes the columns of `shared_space_limits`, which are columns 1 to 8 of the row.
 fn decode_limit(row: &Row) -> StoreResult<SharedSpaceLimit> {
     let stage = STAGES.get(row.get::<u32>(1)? as usize);
     Ok(SharedSpaceLimit {

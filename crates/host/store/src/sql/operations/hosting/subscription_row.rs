@@ -39,7 +39,7 @@ struct Details {
     unknown: Vec<(Box<str>, String, bool)>,
 }
 
-/// [`write_backed_up`], and then queues the backup of the new revision.
+/// Writes a subscription like [`write_backed_up`], and then queues the backup of the new revision.
 pub(in crate::sql) async fn write(
     tx: &mut Transaction<'_>,
     sql: &'static str,
@@ -54,9 +54,10 @@ pub(in crate::sql) async fn write(
     Ok(is_written)
 }
 
-/// Runs a statement whose `$1` to `$8` are the columns of `subscription`, in the order of
-/// [`select_subscriptions`], whose `$9` is `replaces`, and whose `$10` to `$14` are `kept_until`,
-/// `is_ended`, `has_renewal`, `excused_until` and `charged_until`. Returns whether it wrote a row.
+/// Writes a subscription with the statement `sql`, without queueing a backup. Returns whether a row was
+/// written. In the statement, `$1` to `$8` are the subscription's columns in the order of
+/// [`select_subscriptions`], and `$9` is `replaces`. `$10` to `$14` are `kept_until`, `is_ended`,
+/// `has_renewal`, `excused_until` and `charged_until`.
 pub(super) async fn write_backed_up(
     tx: &mut Transaction<'_>,
     sql: &'static str,

@@ -59,7 +59,8 @@ pub(crate) const UPDATE: &str = "UPDATE subscriptions
 const DELETE: &str =
     "DELETE FROM subscriptions WHERE id = $1 AND revision = $2 RETURNING carry_space, kept_until";
 
-/// A subscription without a pending backup is backed up at its current revision.
+/// Selects whether the backup of the subscription `$1` has at least the revision `$2`. A subscription
+/// without a pending backup is backed up at its current revision.
 const IS_BACKED_UP: &str = "SELECT EXISTS (
     SELECT 1 FROM subscriptions s WHERE id = $1 AND $2 <= coalesce(
         (SELECT coalesce(backup_revision, -1) FROM pending_backups WHERE key = $3), s.revision))";
@@ -80,13 +81,15 @@ pub(crate) const DELETE_EXPIRED_REQUESTS: Sql = Sql::PerDatabase {
         ORDER BY expires_at LIMIT $2)",
 };
 
-/// An expired row counts as absent. Waits for a concurrent write of the same request.
+/// Records a signed request, and changes no row if the request is already recorded. An expired row counts
+/// as absent. Waits for a concurrent write of the same request.
 const INSERT_REQUEST: &str = "INSERT INTO accepted_requests (key, expires_at) VALUES ($1, $2)
     ON CONFLICT (key) DO UPDATE SET expires_at = excluded.expires_at
     WHERE accepted_requests.expires_at < $3";
 
-/// The property `$3` is `free`, or the time `$2` at which that ended. There is no row if it never
-/// was `free`.
+/// Records in the host property `$3` whether a free mode is on (`$1`). The value is `free` while the mode
+/// is on, and afterwards the time `$2` at which it was turned off. The property has no row if the mode
+/// was never on.
 const RECORD_BILLING_MODE: &str = "INSERT INTO host_properties (name, value)
     SELECT $3, 'free'
     WHERE $1 OR EXISTS (SELECT 1 FROM host_properties WHERE name = $3)
@@ -109,7 +112,7 @@ impl Store {
         self.run(op, async move { self.read_optional(BY_ID, &[id]).await })
     }
 
-    /// At most `limit` subscriptions with ids after `after`, ordered by id.
+    /// Returns at most `limit` subscriptions with ids after `after`, ordered by id.
     pub fn subscriptions<'a>(
         &'a self,
         after: Option<&'a SubscriptionId>,
@@ -122,7 +125,7 @@ impl Store {
         })
     }
 
-    /// The subscriptions that have attached a carry space, ordered by id.
+    /// Returns the subscriptions that have attached a carry space, ordered by id.
     pub fn subscriptions_for<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -133,7 +136,7 @@ impl Store {
         })
     }
 
-    /// The subscriptions that have attached any of an account's carry spaces, in no order.
+    /// Returns the subscriptions that have attached any of an account's carry spaces, in no order.
     pub fn subscriptions_of<'a>(&'a self, account: &'a Did) -> StoreFuture<'a, Vec<Subscription>> {
         let op = Operation::new("subscriptions_of", "subscriptions");
         self.run(
@@ -142,7 +145,7 @@ impl Store {
         )
     }
 
-    /// The subscriptions behind at most `limit` of the passes that host or retain `space`.
+    /// Returns the subscriptions whose passes host or retain `space`. Considers at most `limit` passes.
     pub fn subscriptions_retaining<'a>(
         &'a self,
         space: &'a ContentId,
@@ -154,7 +157,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` subscriptions with a monthly payment and ids after `after`, ordered by id.
+    /// Returns at most `limit` subscriptions with a monthly payment and ids after `after`, ordered by id.
     pub fn subscriptions_with_renewal<'a>(
         &'a self,
         after: Option<&'a SubscriptionId>,
@@ -167,8 +170,8 @@ impl Store {
         })
     }
 
-    /// Pauses a carry space if that was deferred by a restore, or if its last subscription in
-    /// service has gone.
+    /// Pauses or resumes a carry space to match its subscriptions. That is necessary if a restore has
+    /// deferred the pause, or if the carry space's last subscription in service was deleted.
     pub fn apply_pause<'a>(&'a self, carry_space: &'a ContentId) -> StoreFuture<'a, ()> {
         let op = Operation::new("apply_pause", "subscriptions");
         self.run(op, async move {
@@ -204,8 +207,8 @@ impl Store {
         })
     }
 
-    /// Deletes a subscription, detaches its carry space, and queues its backup for deletion. False
-    /// if it is not at `revision`.
+    /// Deletes a subscription, detaches its carry space, and queues its backup for deletion. Returns
+    /// false if it is not at `revision`.
     pub fn delete_subscription<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -221,7 +224,7 @@ impl Store {
         })
     }
 
-    /// A subscription's revision, which can be read even if the rest of its row is damaged.
+    /// Returns a subscription's revision, which can be read even if the rest of its row is damaged.
     pub fn subscription_revision<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -271,7 +274,8 @@ impl Store {
         })
     }
 
-    /// Records a request that changed nothing. An existing entry is left unchanged.
+    /// Records a signed request that changed no subscription, so that a replay of the request is
+    /// detected. An existing entry is left unchanged.
     pub fn accept_request<'a>(&'a self, request: &'a AcceptedRequest) -> StoreFuture<'a, ()> {
         let op = Operation::new("accept_request", "subscriptions");
         self.run(op, async move {
@@ -292,8 +296,8 @@ impl Store {
         })
     }
 
-    /// At most `limit` subscriptions that the sweep must look at by `now` (seconds since 1970), each
-    /// with that deadline. They follow `after`, ordered by deadline and id.
+    /// Returns at most `limit` subscriptions that the sweep must look at by `now` (seconds since 1970),
+    /// each with that deadline. They follow `after`, ordered by deadline and id.
     pub fn subscriptions_to_sweep<'a>(
         &'a self,
         now: u64,
@@ -349,7 +353,7 @@ impl Store {
         })
     }
 
-    /// The database's time, in seconds since 1970.
+    /// Returns the database's time, in seconds since 1970.
     pub fn database_clock(&self) -> StoreFuture<'_, u64> {
         let op = Operation::new("database_clock", "maintenance");
         self.run(op, self.now())
@@ -381,7 +385,8 @@ pub(in crate::sql) async fn delete(
     Ok(true)
 }
 
-/// Returns when the property `name` stopped being `free`, or 0.
+/// Records in the property `name` whether a free mode is on. Returns the time at which the mode was
+/// turned off, or 0 if it is on or never was.
 async fn record_mode(store: &Store, name: &str, is_free: bool, now: u64) -> StoreResult<u64> {
     let params: Params = &[&is_free, &now.to_string(), &name];
     let mut stored: Vec<String> = store.write_returning(RECORD_BILLING_MODE, params).await?;
@@ -459,12 +464,13 @@ async fn write_change(
                 .fetch_all(erasure::HELD_SPACES, &[&old, &subscription.id])
                 .await?;
         }
-        // Only these spaces are locked.
+        // Keep only the spaces of the detachment, because the transaction has locked no others.
         held.retain(|space| detachment.spaces.contains(space));
         detachment.apply(tx, delete_at, &locked).await?;
         if !held.is_empty() {
-            // The passes of the new carry space then count as a return, and not as a new subscriber's.
-            // A space whose pass only waited is left out, because it may be a stranger's.
+            // Make the subscription the last payer of these spaces, so that the new carry space's passes
+            // count as a returning subscriber's and not as a new subscriber's. A space whose pass only
+            // waited is left out, because it may belong to a stranger.
             let sql = "UPDATE spaces SET last_payer = $2
                 WHERE id = ANY ($1) AND NOT is_hosted";
             tx.execute(sql, &[&held, &subscription.id]).await?;
@@ -506,7 +512,8 @@ async fn record_request(tx: &mut Transaction<'_>, request: &AcceptedRequest) -> 
     Ok(tx.execute(INSERT_REQUEST, params).await? > 0)
 }
 
-/// The cursor of a page that is ordered by a time and the id. No id is empty.
+/// Returns the parameters that continue a listing ordered by time and id after the entry `last`. The
+/// first page starts after the empty id, which no subscription has.
 fn cursor(last: Option<(u64, SubscriptionId)>) -> (u64, String) {
     last.map_or((0, String::new()), |(time, id)| (time, id.to_string()))
 }

@@ -12,12 +12,13 @@ use crate::sql::operations::backup::records;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
 
-/// Inserts nothing if a concurrent call took the number.
+/// Inserts an entry and returns its number. Inserts nothing if a concurrent call has taken the same
+/// number.
 const INSERT: &str = "INSERT INTO audit_log (number, started_at, actor, call, subject, detail)
     VALUES (greatest($1 * 1000000, coalesce((SELECT max(number) FROM audit_log), 0) + 1), $1, $2, $3, $4, $5)
     ON CONFLICT (number) DO NOTHING RETURNING number";
 
-/// An entry that has finished is never replaced by one that has not.
+/// Inserts or replaces an entry from the bucket. An unfinished entry never replaces a finished one.
 const RESTORE: &str =
     "INSERT INTO audit_log (number, started_at, actor, call, subject, detail, ended_at, error)
     VALUES ($1, $2, $3, $4, $5, $6, $7, $8)
@@ -25,7 +26,8 @@ const RESTORE: &str =
     SET started_at = $2, actor = $3, call = $4, subject = $5, detail = $6, ended_at = $7, error = $8
     WHERE audit_log.ended_at IS NULL OR excluded.ended_at IS NOT NULL";
 
-/// The revision of a finished entry, which is also that of every deletion.
+/// The host record revision of a finished entry. The deletion of an entry is recorded at this revision
+/// too.
 const FINAL_REVISION: u64 = 1;
 
 /// Deletes up to `$3` entries that are `$2` seconds older than both `$1` and the retention clock.
@@ -134,7 +136,7 @@ impl Store {
         })
     }
 
-    /// The entry with this number.
+    /// Returns the entry with this number, or `None` if there is none.
     pub fn audit_entry(&self, number: u64) -> StoreFuture<'_, Option<AuditEntry>> {
         let op = Operation::new("audit_entry", "audit");
         self.run(op, async move {
@@ -144,7 +146,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` entries with numbers below `before`, newest first.
+    /// Returns at most `limit` entries with numbers below `before`, newest first.
     pub fn audit_entries(
         &self,
         before: Option<u64>,

@@ -38,7 +38,7 @@ const REVISION: &str = "SELECT revision FROM decisions WHERE id = $1";
 pub(crate) const PAGE: &str =
     select_decisions!(where "(kind, name) > ($1, $2) AND kind <= $3 ORDER BY kind, name LIMIT $4");
 
-/// Also deletes a row whose id or key is damaged.
+/// Deletes a decision both by id and by key, so that a row is found even if one of the two is damaged.
 const DELETE: [&str; 2] = [
     "DELETE FROM decisions WHERE id = $1",
     "DELETE FROM decisions WHERE kind = $2 AND name = $3",
@@ -54,7 +54,7 @@ pub(crate) const FLAGS: &str = "SELECT
     EXISTS (SELECT 1 FROM decisions WHERE kind = 4 AND name = $3),
     EXISTS (SELECT 1 FROM decisions WHERE kind = 5 AND name = $1)";
 
-/// The operators' decisions.
+/// Making, withdrawing and listing the operators' decisions.
 impl Store {
     /// Makes a decision as the operator `by`, at the time `at` in seconds since 1970. Returns false
     /// if the same decision is already in force.
@@ -88,8 +88,8 @@ impl Store {
         self.withdraw_up_to(content, None)
     }
 
-    /// Like [`Store::withdraw`]. If `tombstone` is the revision of a tombstone in the bucket, a later
-    /// revision of the decision stays in force.
+    /// Like [`Store::withdraw`], but keeps the decision in force if its revision is higher than
+    /// `tombstone`, the revision of a tombstone that was found in the bucket.
     pub fn withdraw_up_to<'a>(
         &'a self,
         content: &'a DecisionContent,
@@ -137,7 +137,7 @@ impl Store {
         })
     }
 
-    /// The decision whose [`DecisionKey::id`] is `id`.
+    /// Returns the decision whose [`DecisionKey::id`] is `id`.
     ///
     /// # Errors
     /// [`StoreError::Corrupt`](crate::StoreError::Corrupt) if the row contradicts itself.
@@ -146,7 +146,7 @@ impl Store {
         self.run(operation("decision"), read)
     }
 
-    /// A decision's revision, which can be read even if the rest of its row is damaged.
+    /// Returns a decision's revision, which can be read even if the rest of its row is damaged.
     pub fn decision_revision<'a>(&'a self, id: &'a ContentId) -> StoreFuture<'a, Option<u64>> {
         let read = async move { self.read_optional(REVISION, &[id]).await };
         self.run(operation("decision_revision"), read)
@@ -162,7 +162,7 @@ impl Store {
         self.is_decided(&DecisionKey::suspension(target)).await
     }
 
-    /// At most `limit` suspensions after `after`, ordered by their targets.
+    /// Returns at most `limit` suspensions after `after`, ordered by their targets.
     pub fn suspensions<'a>(
         &'a self,
         after: Option<&'a SuspensionTarget>,
@@ -173,7 +173,7 @@ impl Store {
         self.decisions(after, DecisionKey::SUBSCRIPTION, limit)
     }
 
-    /// All suspended client addresses.
+    /// Returns all suspended client addresses.
     pub async fn suspended_addresses(&self) -> StoreResult<Vec<IpAddr>> {
         let first = DecisionKey::new(DecisionKey::IPV4, "");
         let found = self.decisions(first, DecisionKey::IPV6, usize::MAX).await?;
@@ -186,13 +186,14 @@ impl Store {
         Ok(addresses.collect())
     }
 
-    /// At most `limit` admissions of the accounts whose DIDs follow the text `after`, in order.
+    /// Returns at most `limit` admissions, ordered by the account's DID and starting after the text
+    /// `after`.
     pub fn admissions(&self, after: &str, limit: usize) -> StoreFuture<'_, Vec<Decision>> {
         let kind = DecisionKey::ADMISSION;
         self.decisions(DecisionKey::new(kind, after), kind, limit)
     }
 
-    /// All named operators, including those whose tokens have expired, ordered by name.
+    /// Returns all named operators, including those whose tokens have expired, ordered by name.
     pub fn operators(&self) -> StoreFuture<'_, Vec<Decision>> {
         let first = DecisionKey::operator("");
         self.decisions(first, DecisionKey::OPERATOR, usize::MAX)
@@ -210,7 +211,7 @@ impl Store {
         })
     }
 
-    /// The cap on new free accounts per day, across the cluster. `None` if there is none.
+    /// Returns the cap on new free accounts per day, across the cluster. Returns `None` if there is none.
     pub async fn free_sign_ups_per_day(&self) -> StoreResult<Option<u32>> {
         let found = self.decision(&DecisionKey::sign_up_cap().id()).await?;
         Ok(match found.map(|decision| decision.content) {
@@ -219,8 +220,9 @@ impl Store {
         })
     }
 
-    /// Updates a subscription's flags if they differ from the decisions in force. That happens when
-    /// its backup is older or newer than a decision's.
+    /// Updates a subscription's suspension and admission flags if they differ from the decisions in
+    /// force. They can differ after a restore, because a subscription's backup may be older or newer than
+    /// a decision's backup.
     pub fn apply_decisions<'a>(&'a self, subscription: &'a Subscription) -> StoreFuture<'a, ()> {
         self.run(operation("apply_decisions"), async move {
             let id = &subscription.id;
@@ -262,7 +264,8 @@ pub(super) async fn make(
     let replaces: Option<u64> = tx.fetch_optional(REVISION, &[&key.id()]).await?;
     let previous = replaces.max(records::deleted_revision(tx, &record).await?);
     let decision = Decision {
-        // Starting at the time puts it above a backup that a lost database wrote.
+        // The revision is at least the current time, so it exceeds the revision of any backup that a lost
+        // database wrote.
         revision: at.max(previous.map_or(0, |previous| previous.saturating_add(1))),
         by: by.to_owned(),
         at,
@@ -384,7 +387,8 @@ async fn update_subscribers(
     Ok(())
 }
 
-/// The subscription's account, or else the space that pays for itself.
+/// Returns the subscription's account or, for a self-funded space, the space. At most one of the two is
+/// set.
 fn subscriber(subscription: &Subscription) -> (Option<String>, Option<ContentId>) {
     match (subscription.id, &subscription.carry) {
         (SubscriptionId::Space(space), _) => (None, Some(space)),

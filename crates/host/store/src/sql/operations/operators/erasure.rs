@@ -1,7 +1,8 @@
 //! Erases subscriptions and spaces at an operator's request.
 //!
-//! An erasure is a decision that lists what it deletes. [`apply`] performs it, both at once and when
-//! a restore finds the decision in the bucket, so no older copy of the data comes back.
+//! An erasure is a decision that lists what it deletes. [`apply`] performs the deletions when the
+//! operator makes the decision, and again when a restore finds the decision in the bucket, so no older
+//! copy of the data comes back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,8 +30,8 @@ use crate::sql::transaction::Transaction;
 /// change a few times before the erasure is applied to them again.
 const REVISION_MARGIN: u64 = 1_000;
 
-/// The spaces that the carry space `$1` hosts or retains, and the retained ones for which the
-/// subscription `$2` paid last.
+/// Selects the carry space `$1`, the spaces that its passes host or retain, and the retained spaces whose
+/// last payer is the subscription `$2`.
 pub(crate) const HELD_SPACES: &str = "SELECT carry_space FROM carry_spaces WHERE carry_space = $1
     UNION ALL SELECT space FROM passes
     WHERE carry_space = $1 AND (NOT is_waiting OR ended_at IS NOT NULL)
@@ -60,8 +61,8 @@ const ERASE_SPACE: [&str; 4] = [
     "DELETE FROM shared_space_limits WHERE space = $1",
 ];
 
-/// The rows about a subscription, apart from its own and its ledger. The account's quota notice
-/// stays while another subscription names the account.
+/// Deletes the usage data about the subscription `$1`. The subscription's own row and its ledger are not
+/// affected. The account's quota notice stays while another subscription names the account.
 const ERASE_USAGE: [&str; 4] = [
     "DELETE FROM payer_usage WHERE id = $1",
     "DELETE FROM usage_history WHERE id = $1",
@@ -77,8 +78,9 @@ const ERASE_USAGE: [&str; 4] = [
 
 /// Erasure on request.
 impl Store {
-    /// What [`Store::erase_subscriptions`] would delete now. The store does not read access histories,
-    /// so the caller adds [`KeepReason::NotAMember`] and [`KeepReason::Retained`].
+    /// Returns what [`Store::erase_subscriptions`] would delete and keep now. Changes nothing.
+    /// The store does not read access histories, so the caller adds [`KeepReason::NotAMember`] and
+    /// [`KeepReason::Retained`].
     pub fn plan_erasure<'a>(&'a self, ids: &'a [SubscriptionId]) -> StoreFuture<'a, ErasurePlan> {
         self.run(operation("plan_erasure"), async move {
             let mut tx = self.begin(TransactionKind::Plain).await?;
@@ -88,8 +90,8 @@ impl Store {
         })
     }
 
-    /// Atomically deletes the subscriptions of `plan` with their reminder addresses, and starts
-    /// deleting their spaces. Ledgers remain. `by` and `at` are as for [`Store::decide`].
+    /// Atomically deletes the subscriptions of the plan `expected` with their reminder addresses, and
+    /// starts deleting their spaces. Ledgers remain. `by` and `at` are as for [`Store::decide`].
     ///
     /// Returns the key of the new decision. Returns `None`, and changes nothing, if the plan is out of
     /// date or a subscription has a monthly payment.
@@ -270,7 +272,8 @@ pub(super) async fn apply(
     outbox::enqueue(tx, &spaces, ChangeKind::Reset).await
 }
 
-/// `revision` is that of the subscription's row, if it has one.
+/// Deletes a subscription with its usage data, and leaves a tombstone. `revision` is the revision of the
+/// subscription's row, or `None` if there is no row.
 async fn erase_subscription(
     tx: &mut Transaction<'_>,
     erased: &ErasedSubscription,

@@ -16,8 +16,8 @@ use crate::sql::operations::hosting::subscription_row::select_subscriptions;
 use crate::sql::operations::hosting::subscriptions::BY_ID;
 use crate::sql::param::Params;
 
-/// All subscriptions if `$7`, and otherwise the active ones. Those are the majority, because the
-/// sweep deletes lapsed ones, so a page is full after a few rows.
+/// Selects a page of all subscriptions if `$7` is true, and otherwise of the active ones. Most
+/// subscriptions are active, because the sweep deletes lapsed ones, so the scan fills a page quickly.
 pub(crate) const ALL_OR_ACTIVE: &str = select_subscriptions!(where
     "id > $1 AND id < $2 AND ($7 OR ($6 AND id < 'space:') OR depleted_at > $4
         OR greatest(paid_until, CASE WHEN id < 'space:' AND created_at < $8 THEN $8
@@ -25,9 +25,9 @@ pub(crate) const ALL_OR_ACTIVE: &str = select_subscriptions!(where
     ORDER BY id LIMIT $3"
 );
 
-/// The subscriptions in grace if `$7`, and otherwise the lapsed ones. `$9` is the earliest paid
-/// date that is still in grace. Reads only the unpaid part of `subscriptions_by_end`: the
-/// concatenation keeps the planner from walking the primary key instead.
+/// Selects the subscriptions in their grace period if `$7` is true, and otherwise the lapsed ones. `$9`
+/// is the earliest paid date that is still in grace. Reads only the unpaid part of
+/// `subscriptions_by_end`: the concatenation keeps the planner from walking the primary key instead.
 pub(crate) const UNPAID: &str = "SELECT id
     FROM subscriptions /*sqlite INDEXED BY subscriptions_by_end*/
     WHERE substr(id, 1, 1) IN ('s', CASE WHEN $6 THEN 's' ELSE 'd' END)
@@ -39,7 +39,8 @@ pub(crate) const UNPAID: &str = "SELECT id
             WHEN created_at < $5 THEN $5 ELSE 0 END) >= $9)
     ORDER BY id || '' LIMIT $3";
 
-/// The subscription `$1`, those of the account `$1`, and those that reference the space `$2`.
+/// Selects the ids of the subscription `$1`, of the subscriptions of the account `$1`, and of the
+/// subscriptions that reference the space `$2`.
 pub(crate) const RELATED: &str = "SELECT id FROM subscriptions WHERE id = $1
     UNION
     SELECT s.id FROM carry_spaces c INNER JOIN subscriptions s ON s.carry_space = c.carry_space
@@ -52,7 +53,7 @@ pub(crate) const RELATED: &str = "SELECT id FROM subscriptions WHERE id = $1
 
 /// Searches subscriptions by index.
 impl Store {
-    /// At most `limit` matches, ordered by id. `now` is in seconds since 1970.
+    /// Returns at most `limit` matches, ordered by id. `now` is in seconds since 1970.
     pub fn search_subscriptions<'a>(
         &'a self,
         search: &'a SubscriptionSearch<'a>,
@@ -129,7 +130,8 @@ impl Store {
     }
 }
 
-/// Adds the scheme if `text` omits it. The key in a DID starts with `z`, and no space id does.
+/// Turns a search text into the prefix of a subscription id, by adding `did:key:` or `space:` if the text
+/// has neither. The key in a DID starts with `z`, and no space id does.
 fn id_prefix(text: &str) -> String {
     match text.chars().next() {
         None | Some('d' | 's') => text.to_owned(),

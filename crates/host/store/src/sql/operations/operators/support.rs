@@ -20,8 +20,9 @@ const FACTS: &str =
         s.scrub_result IS NOT NULL
     FROM spaces s WHERE s.id = $1";
 
-/// The stalled spaces whose oldest waiting version arrived by `$1`. `waiting_bytes` counts only the
-/// versions of members, so strangers cannot make a space appear here.
+/// The `FROM` and `WHERE` clauses for the stalled spaces whose oldest waiting version arrived by the time
+/// `$1`. `waiting_bytes` counts only the versions of members, so non-members cannot make a space look
+/// stalled.
 macro_rules! from_stalled {
     () => {
         "FROM (
@@ -44,7 +45,8 @@ pub(in crate::sql) const COUNT_STALLED: &str = concat!(
     from_stalled!()
 );
 
-/// Skips the rows that were written within the last minute.
+/// Records the current time as the last connection to each of the spaces `$1`. Skips a space whose time
+/// was recorded within the last minute.
 const RECORD_CONNECTIONS: &str = "INSERT INTO last_connections (space, connected_at)
     SELECT s.space, extract(epoch FROM now())::bigint
     FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id
@@ -54,7 +56,7 @@ const RECORD_CONNECTIONS: &str = "INSERT INTO last_connections (space, connected
 
 /// Lookups for support.
 impl Store {
-    /// A space's row, or `None` if it is neither hosted nor retained.
+    /// Returns a space's row, or `None` if it is neither hosted nor retained.
     pub fn space_status<'a>(
         &'a self,
         space: &'a ContentId,
@@ -65,13 +67,13 @@ impl Store {
         })
     }
 
-    /// The state of a space's data, or `None` if the space has no row.
+    /// Returns the state of a space's data, or `None` if the space has no row.
     pub fn space_facts<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<SpaceFacts>> {
         let find = async move { self.read_optional(FACTS, &[space]).await };
         self.run(read("space_facts"), find)
     }
 
-    /// At most `limit` stalled spaces, beginning with the one that has waited longest.
+    /// Returns at most `limit` stalled spaces, beginning with the one that has waited longest.
     pub fn stalled_spaces(&self, limit: usize) -> StoreFuture<'_, Vec<StalledSpace>> {
         let find = async move { self.read_all(STALLED, &[&u64::MAX, &limit]).await };
         self.run(read("stalled_spaces"), find)
@@ -85,7 +87,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` subscriptions whose reminder address has this keyed hash.
+    /// Returns at most `limit` subscriptions whose reminder address has this keyed hash.
     pub fn subscriptions_by_address<'a>(
         &'a self,
         address_key: &'a ContentId,
@@ -96,7 +98,7 @@ impl Store {
         self.run(read("subscriptions_by_address"), find)
     }
 
-    /// At most `limit` subscriptions, which need not exist any more, whose ledgers have this key.
+    /// Returns at most `limit` subscriptions, which need not exist any more, whose ledgers have this key.
     pub fn subscriptions_by_ledger_key<'a>(
         &'a self,
         key: &'a str,

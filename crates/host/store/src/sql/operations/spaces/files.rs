@@ -21,8 +21,8 @@ use crate::sql::param::{Params, Repeated, column};
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
 
-/// One row per file, or a single row without a file. The last column lists the uploaded parts,
-/// separated by commas.
+/// Selects a page of a space's files to fetch, one row per file. If there are none, it selects a single
+/// row whose file columns are NULL. The last column lists the uploaded parts, separated by commas.
 pub(crate) const TO_FETCH: Sql = Sql::PerDatabase {
     postgres: "SELECT s.file_bytes, f.id, f.size, f.since, (
             SELECT string_agg(p.part::text, ',') FROM file_parts p
@@ -52,7 +52,8 @@ pub(crate) const SPACES_WITH_FILES_TO_FETCH: &str = "SELECT id, files_to_fetch_s
         AND restore_priority IS NULL AND (files_to_fetch_since, space) > ($2, $3)
     ORDER BY files_to_fetch_since, space LIMIT $4";
 
-/// Resolves the cursor once, then reads one page from the index.
+/// Selects up to `$3` withheld versions of the space `$1` after the version `$2`. Looks up the number of
+/// `$2` once, and then reads one page from the index.
 pub(crate) const WITHHELD_VERSIONS: Sql = Sql::PerDatabase {
     postgres: "WITH target AS MATERIALIZED (
             SELECT s.space, coalesce(
@@ -77,8 +78,9 @@ pub(crate) const WITHHELD_VERSIONS: Sql = Sql::PerDatabase {
         ORDER BY w.version LIMIT $3",
 };
 
-/// One row per part, or a single row without a part. The stage is checked after the lookup by key,
-/// so that Postgres does not scan the index of files to fetch.
+/// Selects a file's upload, with one row per uploaded part. If no part is uploaded, it selects a single
+/// row whose part columns are NULL. The stage is checked after the lookup by key, so that Postgres does
+/// not scan the index of files to fetch.
 pub(crate) const UPLOAD: &str = "WITH found AS MATERIALIZED (
         SELECT f.space, f.id, f.size, f.stage, f.writer, f.upload
         FROM spaces s INNER JOIN files f ON f.space = s.space AND f.id = $2 AND f.size = $3
@@ -107,9 +109,10 @@ const UPDATE_PART: &str = "UPDATE file_parts SET tag = $5
 const ADD_PART_BYTES: &str = "UPDATE files SET part_bytes = part_bytes + $4
     WHERE space = $1 AND id = $2 AND size = $3";
 
-/// Writes a complete file at stage `$4`. An id has only one true size, so if the file is now stored
-/// (`$6`), its other sizes are no longer fetched. Returns their `part_bytes`. Postgres first finds
-/// them by id alone, so that it does not scan the index of files to fetch.
+/// Records a complete file at the stage `$4`. An id has only one true size, so if the file is now stored
+/// (`$6`), the rows that claim another size for its id are no longer fetched. Returns the `part_bytes` of
+/// those rows. Postgres first finds them by id alone, so that it does not scan the index of files to
+/// fetch.
 const FINISH_UPLOAD: Sql = Sql::PerDatabase {
     postgres: "WITH parts AS (
             DELETE FROM file_parts WHERE space = $1 AND id = $2 AND size = $3
@@ -166,12 +169,14 @@ pub(crate) const NEXT_KEPT_FILE: &str = "SELECT id, size, writer, stage = 0 FROM
         AND stage < 2 AND is_complete
     ORDER BY id LIMIT 1";
 
-/// A restore cannot tell a lost file from one that was never uploaded.
+/// Selects true if a file to fetch was complete once, or was already missing when its space was restored.
+/// The second case counts because a restore cannot tell a lost file from a file that was never uploaded.
 pub(crate) const MAY_REAPPEAR: &str = "SELECT true
     FROM spaces s INNER JOIN files f ON f.space = s.space AND f.id = $2
     WHERE s.id = $1 AND f.stage = 0 AND (f.is_complete OR f.since <= s.restored_at) LIMIT 1";
 
-/// The row keeps its store writer, so that a replacement is uploaded to the same key.
+/// Marks a stored file to be fetched again. The row keeps its store writer, so that the replacement is
+/// uploaded to the same key.
 const MARK_LOST: &str = "UPDATE files SET stage = 0, since = extract(epoch FROM now())::bigint
     WHERE space = $1 AND id = $2 AND stage = 1 RETURNING id, size, writer";
 
@@ -195,7 +200,8 @@ pub(crate) const BEGIN_DELETING_DROPPED: Sql = Sql::PerDatabase {
         RETURNING id, size, writer, upload",
 };
 
-/// For a space that is being deleted: the referenced files that have objects in the bucket.
+/// Starts deleting the referenced files that have objects in the bucket. Has an effect only if the space
+/// itself is being deleted.
 const BEGIN_DELETING_REFERENCED: Sql = Sql::PerDatabase {
     postgres: "WITH due AS MATERIALIZED (
             SELECT f.space, f.id, f.size FROM spaces s
@@ -214,8 +220,8 @@ const BEGIN_DELETING_REFERENCED: Sql = Sql::PerDatabase {
         RETURNING id, size, writer, upload",
 };
 
-/// Affects only files that are being deleted and were not uploaded again since. An unreferenced
-/// file loses its row, and a referenced one is fetched again.
+/// Finishes the deletion of files. Affects only files that are being deleted and were not uploaded again
+/// since. An unreferenced file loses its row, and a referenced one is fetched again.
 pub(crate) const FINISH_DELETING: Sql = Sql::PerDatabase {
     postgres: "WITH found AS MATERIALIZED (
             SELECT f.space, f.id, f.size, f.ref_count, f.stage, f.is_complete
@@ -257,8 +263,8 @@ pub(crate) const UPDATE_SPACE: &str = "UPDATE spaces SET
 /// The upload, lookup and deletion of files. Commits maintain the references: dropping a version's
 /// body also drops its references.
 impl Store {
-    /// At most `limit` files to fetch, continuing after `after`. They are in descending order of
-    /// the time they became wanted, then id, then size.
+    /// Returns at most `limit` files to fetch, continuing after `after`. The most recently wanted file
+    /// comes first; ties are in descending order of id and size.
     pub fn files_to_fetch<'a>(
         &'a self,
         space: &'a ContentId,
@@ -273,7 +279,7 @@ impl Store {
                     file.file_ref.id.as_bytes(),
                     file.file_ref.size,
                 ),
-                // Longer than any id, so it sorts after every file.
+                // This id is longer than any real id, so the cursor sorts after every file.
                 None => (u64::MAX, &[0xff; 33], u64::MAX),
             };
             let rows: Vec<Row> = self
@@ -294,8 +300,8 @@ impl Store {
         })
     }
 
-    /// At most `limit` hosted spaces with files to fetch, continuing after `after`. The space that
-    /// has waited longest comes first, and spaces that await a restore are omitted.
+    /// Returns at most `limit` hosted spaces with files to fetch, continuing after `after`. The space
+    /// that has waited longest comes first, and spaces that await a restore are omitted.
     pub fn spaces_with_files_to_fetch(
         &self,
         shard: Shard,
@@ -310,8 +316,8 @@ impl Store {
         })
     }
 
-    /// At most `limit` versions after `after`, in commit order, whose files are not fetched because
-    /// the version did not stand when it was committed.
+    /// Returns at most `limit` versions after `after`, in commit order, whose files are not fetched
+    /// because the version did not stand when it was committed.
     pub fn withheld_versions<'a>(
         &'a self,
         space: &'a ContentId,
@@ -325,7 +331,8 @@ impl Store {
         })
     }
 
-    /// The progress of a file's upload. `None` if none was started or the file is no longer wanted.
+    /// Returns the progress of a file's upload. Returns `None` if none was started or the file is no
+    /// longer wanted.
     pub fn file_upload<'a>(
         &'a self,
         space: &'a ContentId,
@@ -353,9 +360,9 @@ impl Store {
         })
     }
 
-    /// Records the start of an upload, replacing any earlier one, which the caller must have
-    /// aborted. The size must have been verified against the id. False, with no change, if the file
-    /// is no longer wanted.
+    /// Records the start of an upload, replacing any earlier upload, which the caller must have aborted.
+    /// The caller must also have verified the size against the id. Returns false, and changes nothing, if
+    /// the file is no longer wanted.
     pub fn begin_file_upload<'a>(
         &'a self,
         lease: &'a Lease,
@@ -389,8 +396,8 @@ impl Store {
         })
     }
 
-    /// Records an uploaded part, which then counts toward the space's size. False if the file is no
-    /// longer wanted or `upload` is not the recorded upload.
+    /// Records an uploaded part, which then counts toward the space's size. Returns false if the file is
+    /// no longer wanted or `upload` is not the recorded upload.
     pub fn record_file_part<'a>(
         &'a self,
         lease: &'a Lease,
@@ -426,9 +433,9 @@ impl Store {
         })
     }
 
-    /// Records that a file and its chunk list are complete in the bucket. The whole file then
-    /// counts toward the space's size, and other sizes of its id are no longer fetched. False if
-    /// the file is unreferenced or being deleted, in which case it is queued for deletion.
+    /// Records that a file and its chunk list are complete in the bucket. The whole file then counts
+    /// toward the space's size, and other sizes of its id are no longer fetched. Returns false if the
+    /// file is unreferenced or being deleted, in which case it is queued for deletion.
     pub fn finish_file_upload<'a>(
         &'a self,
         lease: &'a Lease,
@@ -464,8 +471,8 @@ impl Store {
         })
     }
 
-    /// Looks up a stored file that a whole version references. Takes the same time if there is
-    /// none.
+    /// Looks up a stored file that a whole version references. The lookup takes the same time whether or
+    /// not the file exists.
     pub fn stored_file<'a>(
         &'a self,
         space: &'a ContentId,
@@ -477,7 +484,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` stored files with ids after `after`, ordered by id.
+    /// Returns at most `limit` stored files with ids after `after`, ordered by id.
     pub fn stored_files<'a>(
         &'a self,
         space: &'a ContentId,
@@ -491,7 +498,7 @@ impl Store {
         })
     }
 
-    /// The stored or lost file with the lowest id in the range that begins at `from`.
+    /// Returns the stored or lost file with the lowest id in the range that begins at `from`.
     pub fn next_kept_file<'a>(
         &'a self,
         space: &'a ContentId,
@@ -528,8 +535,8 @@ impl Store {
         })
     }
 
-    /// Records that a stored file is missing or damaged in the bucket. The file is fetched again, and
-    /// its objects stay until the upload replaces them. False if the file was not stored.
+    /// Records that a stored file is missing or damaged in the bucket. The file is fetched again, and its
+    /// objects stay until the upload replaces them. Returns false if the file was not stored.
     pub fn mark_file_lost<'a>(
         &'a self,
         lease: &'a Lease,
@@ -548,8 +555,8 @@ impl Store {
         })
     }
 
-    /// At most `limit` spaces with files that were dropped by `cutoff` (seconds since
-    /// 1970), oldest first.
+    /// Returns at most `limit` spaces with files that were dropped by `cutoff` (seconds since 1970),
+    /// oldest first.
     pub fn spaces_with_dropped_files(
         &self,
         shard: Shard,
@@ -603,7 +610,8 @@ impl Store {
                 &column(files, |file| file.size),
             ];
             tx.execute_batch(FINISH_DELETING, columns).await?;
-            // The previous owner's DELETE must not hit a new upload of the same file.
+            // A previous owner's DELETE request may still reach the bucket. Close that owner's store
+            // writers, so that a new upload of the same file gets another key.
             tx.fetch_rows(&close_writers(&[(number, lease.term)]))
                 .await?;
             add_file_bytes(&mut tx, number, 0).await?;
@@ -612,7 +620,8 @@ impl Store {
     }
 }
 
-/// Runs [`UPDATE_SPACE`], which must follow every change of a file's stage.
+/// Adds `bytes` to a space's `file_bytes`, and refreshes the times of its oldest files to fetch and to
+/// delete. Call this function after every change of a file's stage, even if `bytes` is 0.
 async fn add_file_bytes(tx: &mut Transaction<'_>, space: i64, bytes: i64) -> StoreResult<()> {
     tx.execute(UPDATE_SPACE, &[&space, &bytes, &0_i64]).await?;
     Ok(())

@@ -54,7 +54,8 @@ const SPACE_TABLES: [(&str, &str); 19] = [
     ("last_connections", "connected_at"),
 ];
 
-/// Only Postgres has this table.
+/// Deletes the constitution of a space that is being deleted. Only Postgres has the table
+/// `constitutions`.
 const DELETE_CONSTITUTION: Sql = Sql::PerDatabase {
     postgres: "DELETE FROM constitutions WHERE space = $1
         AND EXISTS (SELECT FROM spaces WHERE space = $1 AND deleting_since IS NOT NULL)",
@@ -98,7 +99,8 @@ pub(in crate::sql) const SET_CONSTITUTION: Sql = Sql::PerDatabase {
     sqlite: "UPDATE spaces SET constitution = $2 WHERE id = $1 AND constitution <> $2",
 };
 
-/// The read key of the space `$1`, and one of the keys `$2` that a commit has listed for it.
+/// Selects the current read key of the space `$1`, and one of the offered keys `$2` if the table
+/// `read_keys` lists any of them for the space.
 const READ_POLICY: Sql = Sql::PerDatabase {
     postgres: "SELECT s.read_key, (
             SELECT listed.read_key FROM unnest($2::text[]) AS offered (read_key), LATERAL (
@@ -113,7 +115,8 @@ const READ_POLICY: Sql = Sql::PerDatabase {
         ) FROM spaces s WHERE s.id = $1 AND s.is_hosted",
 };
 
-/// Clears the retention period: the data stays until another reference ends and sets a new one.
+/// Removes the operator's reference to the space `$1`. Also clears the end of the retention period, so
+/// the data stays until another reference ends and sets a new one.
 const REMOVE_OPERATOR_REFERENCE: &str = "UPDATE spaces
     SET is_hosted = false, by_operator = false, revision = revision + 1, retain_until = NULL
     WHERE id = $1 AND by_operator";
@@ -137,7 +140,8 @@ pub(crate) const PAGE: &str =
 pub(crate) const STATUS: &str =
     select_spaces!(where "s.id = $1 AND s.is_kept", "s.restore_priority IS NOT NULL");
 
-/// Changes no row if the space is unknown or hosted.
+/// Marks the space `$1` for deletion. Changes no row if the space is unknown or hosted, or if the
+/// operator references it.
 pub(in crate::sql) const MARK_FOR_DELETION: &str = "UPDATE spaces
     SET delete_at = NULL, deleting_since = coalesce(deleting_since, clock_timestamp()),
         is_deletion_confirmed = true
@@ -163,12 +167,12 @@ impl Store {
 
 /// The set of hosted spaces, and the deletion of their rows.
 impl Store {
-    /// The number of shards.
+    /// Returns the number of shards.
     pub fn shards(&self) -> u32 {
         self.backend.shards()
     }
 
-    /// The shard that contains a space.
+    /// Returns the shard that contains a space.
     pub fn shard_of(&self, space: &ContentId) -> Shard {
         shard_of(space, self.shards())
     }
@@ -192,8 +196,8 @@ impl Store {
         })
     }
 
-    /// Removes the operator's reference to a space, which stays hosted if a subscription references
-    /// it. Its data is kept either way. False if there was no such reference.
+    /// Removes the operator's reference to a space, which stays hosted if a subscription references it.
+    /// Its data is kept either way. Returns false if there was no such reference.
     pub fn unhost_space<'a>(
         &'a self,
         lease: &'a Lease,
@@ -210,7 +214,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` hosted spaces with ids after `after`, ordered by digest.
+    /// Returns at most `limit` hosted spaces with ids after `after`, ordered by digest.
     pub fn hosted_spaces(
         &self,
         after: Option<ContentId>,
@@ -223,13 +227,13 @@ impl Store {
         })
     }
 
-    /// A space's read policy, or `None` if it is not hosted. Takes the same time in both cases.
+    /// Returns a space's read policy, or `None` if it is not hosted. Takes the same time in both cases.
     pub fn read_policy<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<ReadPolicy>> {
         self.read_policy_for(space, &[])
     }
 
-    /// The policy for a peer that claims `keys`. If those lack the current read key but include an
-    /// earlier one, the policy names that one.
+    /// Returns the read policy for a peer that claims to hold `keys`. If `keys` lacks the current read
+    /// key but includes an earlier read key of the space, the policy names that earlier key.
     pub fn read_policy_for<'a>(
         &'a self,
         space: &'a ContentId,
@@ -248,8 +252,8 @@ impl Store {
         })
     }
 
-    /// Marks a space for deletion. It cannot be hosted again until the deletion has finished. False
-    /// if it is still hosted.
+    /// Marks a space for deletion. It cannot be hosted again until the deletion has finished. Returns
+    /// false if it is still hosted.
     pub fn begin_deleting<'a>(
         &'a self,
         lease: &'a Lease,
@@ -262,8 +266,8 @@ impl Store {
         })
     }
 
-    /// What is being deleted under this id, if anything. A mark that only damage can have set is
-    /// removed.
+    /// Returns whether a space or a quarantined copy is being deleted under this id, or `None` if neither
+    /// is. A deletion mark that lacks its confirmation can only be damage, and is removed.
     pub fn pending_deletion<'a>(
         &'a self,
         lease: &'a Lease,
@@ -286,7 +290,7 @@ impl Store {
         })
     }
 
-    /// At most `limit` spaces that are being deleted, oldest first.
+    /// Returns at most `limit` spaces that are being deleted, oldest first.
     pub fn spaces_to_delete(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
         let op = Operation::new("spaces_to_delete", "maintenance").with_kind(Read);
         self.run(op, async move {
@@ -294,8 +298,8 @@ impl Store {
         })
     }
 
-    /// Deletes a few thousand rows of a space that is being deleted. True if only its row in
-    /// `spaces` was left.
+    /// Deletes a few thousand rows of a space that is being deleted. Returns true if there was nothing to
+    /// delete, because only the space's row in `spaces` is left.
     pub fn delete_rows<'a>(
         &'a self,
         lease: &'a Lease,
@@ -368,7 +372,8 @@ pub(in crate::sql) async fn add_operator_reference(
     if tx.fetch_one(sql, &[&id]).await? {
         return Err(StoreError::Deleting);
     }
-    // A retained space's constitution may be damaged, and it has no metadata backup.
+    // Rewrite the constitution: a retained space's copy may be damaged, and such a space has no metadata
+    // backup from which to repair it.
     tx.execute(SET_CONSTITUTION, &[&id, &space.constitution])
         .await?;
     tombstones::continue_revisions(tx, &[id]).await?;

@@ -129,7 +129,7 @@ impl FromRow for FirstRun {
 struct PrunedVersion {
     no: i64,
     id: ContentId,
-    /// In its packed form.
+    /// The record's key, in its packed form.
     key: Vec<u8>,
     has_body: bool,
     bytes_without_body: i64,
@@ -143,7 +143,8 @@ impl_from_row!(PrunedVersion {
     bytes_without_body
 });
 
-/// Returns true if nothing is left to prune.
+/// Removes the versions of one run outside `sys.*`, in one transaction. Returns true if nothing is left
+/// to prune.
 pub(in crate::sql) async fn prune_one_run(
     store: &Store,
     lease: &Lease,
@@ -170,7 +171,7 @@ pub(in crate::sql) async fn prune_one_run(
     };
     commit::write_batch(&mut tx, lease, *space, batch).await?;
     remove_versions(&mut tx, number, &versions).await?;
-    // Dropping the bodies changed the shallow sums.
+    // Read the run again, because dropping the bodies has changed its shallow sums.
     let run = tx.fetch_one(FIRST_RUN, &[&number, &now]).await?;
     remove_run(&mut tx, number, run).await?;
     let is_finished = tx.fetch_one(IS_FINISHED, &[&number]).await?;

@@ -1,7 +1,7 @@
 //! The tombstones of deleted spaces, which tell deleted data from data whose row was lost.
 //!
-//! A tombstone's revision is higher than that of everything the deleted space wrote, and not higher
-//! than that of anything the space writes if it is hosted again. Tombstones are never removed.
+//! A tombstone's revision is higher than every revision that the deleted space had. If the space is
+//! hosted again, its revisions start at or above the tombstone's. Tombstones are never removed.
 
 use std::collections::HashMap;
 
@@ -19,19 +19,23 @@ use crate::sql::operations::backup::records;
 use crate::sql::param::column;
 use crate::sql::transaction::Transaction;
 
-/// A quarantined copy has an id that no space has, so it needs none.
+/// Writes the tombstone of the space with the number `$1`. A quarantined copy gets no tombstone, because
+/// its synthetic id belongs to no real space.
 const RECORD: &str = "INSERT INTO tombstones (digest, revision, deleted_at)
     SELECT $2, revision + 1, $3 FROM spaces
     WHERE space = $1 AND deleting_since IS NOT NULL AND quarantine_of IS NULL
     ON CONFLICT (digest) DO UPDATE
     SET revision = greatest(tombstones.revision, excluded.revision), deleted_at = excluded.deleted_at";
 
-/// A space whose retention has ended counts as deleted before its rows are gone.
+/// Selects when the space `$1`, or the subject of the tombstone `$2`, was deleted. A space whose
+/// retention has ended by the time `$3` counts as deleted even while it still has rows.
 const DELETED_AT: &str = "SELECT CASE WHEN EXISTS (SELECT 1 FROM spaces WHERE id = $1)
     THEN (SELECT delete_at FROM spaces WHERE id = $1 AND NOT is_hosted AND delete_at <= $3)
     ELSE (SELECT deleted_at FROM tombstones WHERE digest = $2) END";
 
-/// The revision exceeds those of the space's objects, which began at its creation time.
+/// Inserts the row of a space that is already marked for deletion. The row's revision is the current time
+/// `$3`, which exceeds the revisions of the space's objects in the bucket, because those started at the
+/// space's creation time.
 const INSERT_DELETED: &str = "INSERT INTO spaces
         (id, shard, is_hosted, by_operator, revision, backup_revision, deleting_since,
         is_deletion_confirmed /*sqlite , constitution*/)
@@ -47,7 +51,7 @@ pub(crate) const WITHOUT_ROW: &str =
 
 /// Deleted spaces.
 impl Store {
-    /// The tombstone's revision for each of `spaces` that this host has ever deleted.
+    /// Returns the tombstone's revision for each of `spaces` that this host has ever deleted.
     pub fn tombstones<'a>(
         &'a self,
         spaces: &'a [ContentId],
@@ -59,8 +63,9 @@ impl Store {
         })
     }
 
-    /// When an account's subscription was last deleted or, for a space's subscription, when that space
-    /// was, unless it is stored again. Times are in seconds since 1970.
+    /// For an account's subscription, returns when the subscription was last deleted. For a self-funded
+    /// space's subscription, returns when the space was deleted, or `None` if the space is stored again.
+    /// Times are in seconds since 1970.
     pub fn deleted_at<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -80,8 +85,9 @@ impl Store {
         })
     }
 
-    /// Those of `spaces` that have no row. Read their tombstones afterwards, because one transaction
-    /// deletes a row and writes its tombstone.
+    /// Returns the subset of `spaces` that has no row. Read the spaces' tombstones after this call and
+    /// not before it: one transaction deletes a row and writes its tombstone, so the other order could
+    /// find neither.
     pub fn unknown_spaces<'a>(
         &'a self,
         spaces: &'a [ContentId],
@@ -93,7 +99,8 @@ impl Store {
         )
     }
 
-    /// Starts deleting a space that only the bucket has. False, with no change, if it has a row.
+    /// Starts deleting a space that only the bucket has. Returns false, and changes nothing, if it has a
+    /// row.
     pub fn insert_deleted_space<'a>(
         &'a self,
         lease: &'a Lease,
@@ -112,7 +119,7 @@ impl Store {
         })
     }
 
-    /// A space's current revision, or `None` if it has no row.
+    /// Returns a space's current revision, or `None` if it has no row.
     pub fn space_revision<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<u64>> {
         let op = Operation::new("space_revision", "backup").with_kind(Read);
         self.run(op, async move {
@@ -158,7 +165,8 @@ pub(in crate::sql) async fn raise(
     tx.execute(sql, &[digest, &revision]).await.map(drop)
 }
 
-/// A tombstone does not reveal which space was deleted.
+/// Returns the key of a space's tombstone. The key is a hash of the id, so that a tombstone does not
+/// reveal which space was deleted.
 pub(in crate::sql) fn digest(space: &ContentId) -> ContentId {
     ContentId::from_digest(sha256(space.digest()))
 }

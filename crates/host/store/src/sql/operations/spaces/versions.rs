@@ -31,12 +31,14 @@ use crate::version_codec::{decode_body, decode_meta, decode_version, id_of_damag
 const SPACE: i64 = 0;
 const COLLECTION: i64 = 1;
 const ACCESS_VERSION: i64 = 2;
-/// A file must be fetched, or may be once a withheld version is judged again.
+/// This row kind says that the space has a file to fetch, or a withheld version whose files may be needed
+/// once the version is judged again.
 const PENDING_FILE: i64 = 3;
 const WAITING_VERSION: i64 = 4;
 const OUTSIDER_BYTES: i64 = 5;
 
-/// A single statement, so that everything comes from one snapshot.
+/// Selects everything that the engine needs to open the space `$1`, with the access collections `$2`. The
+/// first column is the row's kind. This is a single statement, so that all rows come from one snapshot.
 pub(crate) const OPEN: Sql = Sql::PerDatabase {
     postgres: "WITH target AS (
             SELECT space, read_key, restore_priority, is_carry_space, ingest_mode, is_hosted, outsider_bytes
@@ -102,7 +104,8 @@ pub(crate) const OPEN: Sql = Sql::PerDatabase {
         ) OR EXISTS (SELECT 1 FROM withheld_versions w WHERE w.space = target.space)",
 };
 
-/// The access versions of the space `$1`, whose collections are `$2`.
+/// Selects `$columns` from the access versions `v` of the space `$1`. `$2` has the names of the access
+/// collections. Only Postgres indexes a collection's name by its digest.
 macro_rules! select_access {
     ($columns:literal) => {
         concat!(
@@ -123,8 +126,9 @@ pub(crate) const ACCESS_IDS: &str = select_access!("v.id");
 const ACCESS_BYTES: &str =
     select_access!("CAST(coalesce(sum(v.stub_bytes + v.body_bytes), 0) AS bigint)");
 
-/// Whether the sums of the space `target` lack rows, or one of the rows is missing that its newest
-/// version and its files need. That finds a table which was not loaded, without reading the versions.
+/// An SQL condition: whether the space `target` has lost rows. It compares the version counter with the
+/// counts in `collections` and `runs`, and looks for the rows that the newest version and one file
+/// reference need. That detects a table which was not loaded from a dump, without reading all versions.
 macro_rules! lacks_sampled_rows {
     () => {
         "(target.versions <> (SELECT coalesce(sum(items), 0) FROM collections WHERE space = target.space)
@@ -143,7 +147,7 @@ macro_rules! lacks_sampled_rows {
 }
 pub(in crate::sql) use lacks_sampled_rows;
 
-/// The fields of a [`LoadSize`]. It reads no body.
+/// Selects the fields of a [`LoadSize`] for the space `$1`, without reading any version's body.
 pub(crate) const LOAD_SIZE: &str = concat!(
     "SELECT access.count, access.bytes,
         (SELECT count(*) FROM collections WHERE space = target.space),
@@ -157,7 +161,8 @@ pub(crate) const LOAD_SIZE: &str = concat!(
     ") AS access WHERE target.id = $1 AND target.may_open"
 );
 
-/// Sums up the `sys.*` versions only if the space has other collections too.
+/// Selects the result of [`Store::bytes_used`]. The `sys.*` versions are summed only for a space that is
+/// hosted just as a carry space and still has other collections. Otherwise the space's counter is used.
 pub(crate) const BYTES_USED: &str = "SELECT CASE WHEN s.ingest_mode = 1 AND EXISTS (
         SELECT 1 FROM collections c WHERE c.space = s.space
             AND /*postgres*/ NOT starts_with(c.name, 'sys.') /*sqlite c.name NOT GLOB 'sys.*'*/
@@ -175,9 +180,9 @@ pub(crate) const BYTES_USED: &str = "SELECT CASE WHEN s.ingest_mode = 1 AND EXIS
 // looks up whole keys. In a plan made for empty tables, it would otherwise scan any index that
 // contains the id.
 
-/// Each requested version and the current version of each requested record. The last columns say
-/// whether it is that current version, whether it has the record's key, and give the id of the
-/// record's first version.
+/// Selects each requested version, and the current version of each requested record. The last three
+/// columns say whether the version is the record's current version, whether it has the record's key, and
+/// which version is the record's first.
 const READ: &str = "WITH keys AS MATERIALIZED (
         SELECT requested.position, s.space, requested.id, requested.key
         FROM $rows INNER JOIN spaces s ON s.id = requested.space
@@ -197,8 +202,8 @@ const READ: &str = "WITH keys AS MATERIALIZED (
     LEFT JOIN accounts a ON a.space = m.space AND a.account = m.account
     LEFT JOIN versions first ON first.space = found.space AND first.no = found.first";
 
-/// Up to one version and one record of a query. They are unrelated, and share a row so that a query
-/// for a new record needs only one.
+/// One row of the list for [`READ`], with up to one version id and one record key of a query. The id and
+/// the key are unrelated. They share a row so that a query for a new record needs only one row.
 pub(crate) struct RowKeys<'a> {
     query: usize,
     space: &'a ContentId,
@@ -215,7 +220,8 @@ pub(crate) fn read_statement<'a>(keys: &'a [RowKeys<'a>]) -> ListStatement<'a> {
         .statement(READ)
 }
 
-/// The requested versions never lose their bodies, so this need not share a snapshot with [`READ`].
+/// Selects the bodies of the versions `$2`. The engine requests only bodies that are never dropped, so
+/// this statement need not share a snapshot with [`READ`].
 pub(crate) const BODIES: &str = "WITH ids AS MATERIALIZED (
         SELECT s.space, requested.id
         FROM spaces s CROSS JOIN unnest($2::bytea[]) AS requested (id) WHERE s.id = $1
@@ -246,14 +252,17 @@ impl Store {
     }
 }
 
-/// With a join, Postgres may start from the shard's spaces and read all their waiting versions.
+/// Selects the spaces of the versions in the shard `$1` that have waited since before `$2`. The statement
+/// uses subqueries, because with a join Postgres may start from the shard's spaces and read all their
+/// waiting versions.
 pub(crate) const WAITING_SINCE: &str = "SELECT (SELECT id FROM spaces WHERE space = w.space)
     FROM waiting w WHERE since < $2 AND (SELECT shard FROM spaces WHERE space = w.space) = $1
     ORDER BY since LIMIT $3";
 
 /// Reads and commits of a space's versions.
 impl Store {
-    /// How much [`Store::open_space`] would return, or `None` if it would return none.
+    /// Returns the size of the data that [`Store::open_space`] would load, or `None` if the space cannot
+    /// be opened.
     pub fn load_size<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<LoadSize>> {
         let op = Operation::new("load_size", "lookup").with_kind(Read);
         self.run(op, async move {
@@ -275,7 +284,7 @@ impl Store {
         })
     }
 
-    /// The size of a space's access versions, in bytes.
+    /// Returns the size of a space's access versions, in bytes.
     pub fn access_bytes<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
         let op = Operation::new("access_bytes", "read").with_kind(Read);
         self.run(op, async move {
@@ -284,7 +293,7 @@ impl Store {
         })
     }
 
-    /// The ids of a space's access versions, from one snapshot and in no order.
+    /// Returns the ids of a space's access versions, from one snapshot and in no order.
     pub fn access_ids<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
         let op = Operation::new("access_ids", "read").with_kind(Read);
         self.run(op, async move {
@@ -293,8 +302,8 @@ impl Store {
         })
     }
 
-    /// The spaces of the first `limit` versions of a shard that have waited since before `before`
-    /// (seconds since 1970).
+    /// Returns the spaces of a shard that have a version which has waited since before `before` (seconds
+    /// since 1970). Only the `limit` oldest such versions are considered.
     pub fn spaces_waiting_since(
         &self,
         shard: Shard,
@@ -334,8 +343,9 @@ impl Store {
         })
     }
 
-    /// The state that the engine needs to open a space, or `None` if it is neither hosted nor awaits
-    /// a restore. It has the whole access history, so check [`Store::load_size`] first.
+    /// Returns the state that the engine needs to open a space, or `None` if the space is neither hosted
+    /// nor awaiting a restore. The state includes the whole access history, so check [`Store::load_size`]
+    /// first.
     pub fn open_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<OpenedSpace>> {
         self.read_space(space, &ACCESS_COLLECTIONS)
     }
@@ -412,8 +422,8 @@ impl Store {
         })
     }
 
-    /// The runs of each collection, in order and from one snapshot. Both depths have the same
-    /// boundaries, so a shallow run may be empty.
+    /// Returns the runs of each collection, in order and from one snapshot. Runs have the same boundaries
+    /// at both depths, so a run of the shallow set may be empty.
     pub fn runs<'a>(
         &'a self,
         space: &'a ContentId,
@@ -424,7 +434,7 @@ impl Store {
         self.run(op, self.backend.runs(space, collections, depth))
     }
 
-    /// The items of a collection within each span, in sync order.
+    /// Returns the items of a collection within each span, in sync order.
     pub fn items<'a>(
         &'a self,
         space: &'a ContentId,
@@ -436,8 +446,9 @@ impl Store {
         self.run(op, self.backend.items(space, collection, depth, spans))
     }
 
-    /// The stored versions among `ids`, in the order requested. Stops before exceeding `max_bytes`,
-    /// but always returns the first stored one. Some may be [damaged](StoredVersion::is_damaged).
+    /// Returns the stored versions among `ids`, in the order requested. Stops before exceeding
+    /// `max_bytes`, but always returns the first stored one. Some may be
+    /// [damaged](StoredVersion::is_damaged).
     pub fn versions<'a>(
         &'a self,
         space: &'a ContentId,
@@ -448,9 +459,9 @@ impl Store {
         self.run(op, self.backend.versions(space, ids, max_bytes))
     }
 
-    /// The bytes that count toward a space's size limit: those of all stored and waiting versions. If it
-    /// is hosted just as a carry space, stored versions outside `sys.*` do not count. 0 if it is not
-    /// hosted.
+    /// Returns the size of a space's stored and waiting versions, which counts toward its size limit. If
+    /// the space is hosted just as a carry space, stored versions outside `sys.*` do not count. Returns 0
+    /// if the space is not hosted.
     pub fn bytes_used<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
         let op = Operation::new("bytes_used", "read").with_kind(Read);
         self.run(op, async move {
@@ -516,7 +527,8 @@ fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<
             ACCESS_VERSION => access.push(decode_version(space, &row, 1)),
             OUTSIDER_BYTES => outsider_bytes = row.get(7)?,
             PENDING_FILE => has_pending_files = true,
-            // A damaged one is left out. It was never acknowledged, so its device sends it again.
+            // A damaged waiting version is left out. It was never acknowledged, so its device sends it
+            // again.
             WAITING_VERSION => waiting.extend(match (row.get(1), row.get(4)) {
                 (Ok(id), Ok(metadata)) => waiting::decode(id, metadata, &mut dids),
                 _ => None,
@@ -541,7 +553,7 @@ fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<
     }))
 }
 
-/// Adds a row of [`READ`]. `None` if the version's row or the record's row is damaged.
+/// Adds a row of [`READ`]. Returns `None` if the version's row or the record's row is damaged.
 fn add_row(found: &mut RowSet, row: &Row, dids: &mut DidCache) -> Option<()> {
     let version = decode_meta(row, 1, dids)?;
     if row.get(11).ok()? {
