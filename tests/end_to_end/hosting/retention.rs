@@ -49,7 +49,7 @@ async fn a_lapsed_user_is_told_the_date_and_uploads_the_files_again_after_the_de
         .as_u64()
         .unwrap();
     assert!((days_from_now(149)..=days_from_now(151)).contains(&date.cast_signed()));
-    let kept = format!("is kept until {}", minca_client::api::format_date(date));
+    let kept = format!("is kept until {}", units::format_date(date));
     let printed = machine.member("device", &["sync"]).unwrap();
     assert!(
         printed.contains(&kept) && printed.contains("host pay"),

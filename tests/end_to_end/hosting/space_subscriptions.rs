@@ -86,7 +86,7 @@ async fn an_operator_sets_the_paid_until_date_and_quota_of_a_space() {
     operator.run(&["quota", &space, "20GB"]).await.unwrap();
     let shown = operator.run(&["subscription", &space]).await.unwrap();
     for expected in [
-        &format!("space:{space}  active, paid until 2096-10-01  quota 20.00 GB"),
+        &format!("space:{space}  active, paid until 2096-10-01  quota 20 GB"),
         &format!("{space}  "),
         "  hosted",
     ] {

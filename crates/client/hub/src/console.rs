@@ -173,16 +173,6 @@ pub(crate) fn short_id(version: &Frontier) -> String {
     short(version.id())
 }
 
-/// Formats a number with a noun that has a regular plural.
-pub(crate) fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
-/// Formats a number of bytes with a decimal unit, as hosts state their quotas.
-pub(crate) fn format_size(bytes: u64) -> String {
-    indicatif::DecimalBytes(bytes).to_string()
-}
-
 /// Quotes untrusted text as one shell word that is safe to print.
 pub(crate) fn shell_word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+,:@".contains(c);

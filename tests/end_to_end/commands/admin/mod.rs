@@ -41,7 +41,7 @@ async fn an_operator_sets_the_quota_and_paid_until_date_of_a_subscription() {
     let shown = shown.unwrap();
     for expected in [
         "active, paid until 2100-01-31",
-        "quota 20.00 GB (custom)",
+        "quota 20 GB (custom)",
         "Created:      2026-01-01",
     ] {
         assert!(shown.contains(expected), "{shown}");

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow};
 
-use super::output::{Output, escape_control, format_date, format_error, write_hint};
+use super::output::{Output, escape_control, format_error, write_hint};
 use super::program::Advice;
 use minca_client::api::{HostNotice, Notice, Subscriber, Warning};
 use minca_client::hosts::api::CallError;
@@ -169,7 +169,7 @@ fn hint(error: &MemberError) -> Option<String> {
         ),
         MemberError::PaidTimeRemains(until) => format!(
             "It is paid until {}: use `--give-up-paid-time` to leave anyway",
-            format_date(*until)
+            units::format_date(*until)
         ),
         MemberError::DepartureUnconfirmed(cause) if cause.is_admission_denied() => {
             "The account may already have been removed. Use `--force` to leave anyway".to_owned()

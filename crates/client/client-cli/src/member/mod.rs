@@ -14,7 +14,7 @@ mod spaces;
 mod sync;
 mod unlock;
 
-pub use access::invites::{format_lifetime, parse_lifetime};
+pub use access::invites::parse_lifetime;
 pub use hints::{add_hint, take_messages};
 pub use hosts::HostChange;
 pub use output::{escape_control, format_error};

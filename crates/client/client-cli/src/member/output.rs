@@ -5,7 +5,6 @@ use anyhow::{Result, anyhow};
 use minca_record::json::Object;
 
 use minca_client::api::Notice;
-pub(super) use minca_client::api::format_date;
 use minca_client::folder::entry::SpaceEntry;
 use minca_client::replica::{Record, Replica, WriteError};
 use minca_client::space::SpaceError;

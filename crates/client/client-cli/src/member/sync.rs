@@ -33,9 +33,9 @@ pub(super) struct SyncArgs {
     /// first use.
     #[arg(long)]
     node: Vec<String>,
-    /// Sync timeout for each host, in seconds.
-    #[arg(long, default_value_t = 60)]
-    timeout: u64,
+    /// Sync timeout for each host.
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(0..=u64::MAX))]
+    timeout: Duration,
     /// Stay connected to the first host and report changes, reconnecting when necessary.
     #[arg(long)]
     watch: bool,
@@ -47,7 +47,7 @@ pub(super) struct SyncArgs {
 }
 
 pub(super) async fn sync(member: Member, args: &SyncArgs, out: Output<'_>) -> Result<()> {
-    let mut member = member.with_timeout(Duration::from_secs(args.timeout));
+    let mut member = member.with_timeout(args.timeout);
     let needs_one_space = args.selector.is_explicit() || args.watch || !args.node.is_empty();
     let space = if needs_one_space {
         Some(args.selector.find(member.folder())?.space.id())

@@ -95,9 +95,9 @@ pub(super) enum Command {
         /// First subscribe to this host, and store the current files there.
         #[arg(long, value_name = "URL")]
         host: Option<String>,
-        /// Give up on a host that makes no progress for this many seconds.
-        #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
-        timeout: u64,
+        /// Give up on a host that makes no progress for this long.
+        #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(1..=units::DAY))]
+        timeout: Duration,
         /// Record the deletion of most files, or of those that a changed mount hides.
         #[arg(long)]
         confirm_deletions: bool,

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::path::Path;
 
+use units::plural;
 use anyhow::{Result, ensure};
 use serde::Serialize;
 
-use crate::console::{count, short};
+use crate::console::{short};
 use crate::repository::{Change, Edit, RecordOptions, Repository};
 use crate::worktree::{LocalChanges, Reason};
 
@@ -28,7 +29,7 @@ impl fmt::Display for Recorded {
         let version = short(&self.version);
         match self.changes.len() {
             0 => writeln!(f, "No files changed. At version {version}.")?,
-            changes => writeln!(f, "Recorded {} as {version}:", count(changes, "change"))?,
+            changes => writeln!(f, "Recorded {} as {version}:", plural(changes, "change"))?,
         }
         for change in self.changes.iter().take(MAX_LISTED) {
             writeln!(f, "  {change}")?;
@@ -40,7 +41,7 @@ impl fmt::Display for Recorded {
             writeln!(
                 f,
                 "Skipped {}: see `hub status`.",
-                count(self.skipped, "path")
+                plural(self.skipped, "path")
             )?;
         }
         match &self.checkpoint {
@@ -120,7 +121,7 @@ pub(super) struct CheckedOut {
 impl fmt::Display for CheckedOut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let version = short(&self.version);
-        let files = count(self.updated, "file");
+        let files = plural(self.updated, "file");
         writeln!(f, "Checked out {version}: updated {files}.")?;
         if self.pinned {
             writeln!(

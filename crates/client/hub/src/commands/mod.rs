@@ -16,7 +16,6 @@ mod sync;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::CommandFactory;
@@ -162,7 +161,7 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         } => {
             let options = SyncOptions {
                 host: None,
-                timeout: Duration::from_secs(*timeout),
+                timeout: *timeout,
                 confirm_deletions: *confirm_deletions,
                 repair: if *repair {
                     Repair::AllHosts

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
+use units::plural;
 use anyhow::{Context, Result, bail, ensure};
 use client_cli::member::escape_control;
 use minca_client::MemberError;
@@ -13,7 +14,7 @@ use serde::Serialize;
 
 use super::Session;
 use super::sync::list_conflicts;
-use crate::console::{Console, count, short};
+use crate::console::{Console, short};
 use crate::repository::{ConflictReport, Location, Login, Repository, SyncOptions};
 use crate::worktree::STATE_DIRECTORY;
 
@@ -188,7 +189,7 @@ pub(super) async fn clone(
     } else if let added @ 1.. = synced.recording.changes.len() {
         session.console.notify(&format!(
             "Added {} from this directory to the folder.",
-            count(added, "path")
+            plural(added, "path")
         ));
     }
     if repository.account_hosts()?.is_empty() && !synced.hosts.is_empty() {

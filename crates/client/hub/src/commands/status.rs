@@ -2,12 +2,13 @@
 
 use std::fmt::{self, Display};
 
+use units::plural;
 use anyhow::Result;
 use client_cli::member::escape_control;
 use serde::Serialize;
 
 use super::Session;
-use crate::console::{count, short, short_id};
+use crate::console::{short, short_id};
 use crate::repository::{
     Change, ConflictReport, Location, Repository, Summary, UnsentFile, watch_problems,
 };
@@ -83,7 +84,7 @@ impl Display for Status {
             writeln!(
                 f,
                 "{} not on the host yet: run `hub sync`.",
-                count(self.unsynced, "record")
+                plural(self.unsynced, "record")
             )?;
         }
         if self.changes.is_empty() {
@@ -105,7 +106,7 @@ impl Display for Status {
         )?;
         section(f, "Ignored", &self.ignored)?;
         if self.hidden_by_defaults > 0 && self.ignored.is_empty() {
-            let files = count(self.hidden_by_defaults, "editor or system file");
+            let files = plural(self.hidden_by_defaults, "editor or system file");
             writeln!(
                 f,
                 "\n{files} ignored by default: see `hub status --ignored`."

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
+use units::plural;
 use anyhow::{Result, ensure};
-use client_cli::member::{escape_control, format_lifetime};
+use client_cli::member::escape_control;
 use hub_core::Frontier;
 use minca_client::api::{DEFAULT_LINK_LIFETIME, HostInfo};
 use minca_client::replica::WriteError;
@@ -12,7 +13,7 @@ use minca_client::{Member, MemberError};
 use serde::Serialize;
 
 use super::Session;
-use crate::console::{count, short};
+use crate::console::{short};
 use crate::repository::{self, ConflictReport, Event, Repository, SyncOptions};
 
 /// The role that [`Member::found`] defines.
@@ -44,8 +45,8 @@ pub(super) struct SyncReport {
 
 impl fmt::Display for SyncReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let recorded = count(self.recorded, "change");
-        let updated = count(self.updated, "file");
+        let recorded = plural(self.recorded, "change");
+        let updated = plural(self.updated, "file");
         let version = short(&self.version);
         let outcome = if self.hosts.is_empty() {
             "Only on this device"
@@ -63,7 +64,7 @@ impl fmt::Display for SyncReport {
             let deleted = describe_deleted(self.deleted);
             let merged = match self.merged {
                 0 => String::new(),
-                merged => format!(", merged {}", count(merged, "file")),
+                merged => format!(", merged {}", plural(merged, "file")),
             };
             writeln!(
                 f,
@@ -74,7 +75,7 @@ impl fmt::Display for SyncReport {
             writeln!(
                 f,
                 "Skipped {}: see `hub status`.",
-                count(self.skipped, "path")
+                plural(self.skipped, "path")
             )?;
         }
         if self.hosts.is_empty() {
@@ -90,7 +91,7 @@ impl fmt::Display for SyncReport {
 fn describe_deleted(files: usize) -> String {
     match files {
         0 => String::new(),
-        _ => format!(" (deleting {})", count(files, "file")),
+        _ => format!(" (deleting {})", plural(files, "file")),
     }
 }
 
@@ -103,7 +104,7 @@ pub(super) fn list_conflicts(
         writeln!(
             f,
             "{} (run the commands in the top directory):",
-            count(conflicts.len(), "open conflict")
+            plural(conflicts.len(), "open conflict")
         )?;
     }
     conflicts
@@ -184,17 +185,17 @@ impl From<Event> for EventReport {
             Event::Recorded(version, changes, deleted) => {
                 let message = format!(
                     "Recorded {}{}",
-                    count(changes, "change"),
+                    plural(changes, "change"),
                     describe_deleted(deleted)
                 );
                 report("recorded", Some(version), Some(changes), &message)
             }
             Event::Updated(version, files) => {
-                let message = format!("Updated {}", count(files, "file"));
+                let message = format!("Updated {}", plural(files, "file"));
                 report("updated", Some(version), Some(files), &message)
             }
             Event::Conflicts(open, conflicts) => {
-                let message = format!("{}: see `hub status`", count(open, "open conflict"));
+                let message = format!("{}: see `hub status`", plural(open, "open conflict"));
                 EventReport {
                     conflicts,
                     ..report("conflicts", None, Some(open), &message)
@@ -308,7 +309,7 @@ pub(super) async fn invite(
     }
     let power = if view_only { "read" } else { "read and change" };
     let validity = if is_link {
-        format!("It expires in {}", format_lifetime(lifetime))
+        format!("It expires in {}", units::describe_duration(lifetime))
     } else {
         "It does not expire".to_owned()
     };
@@ -333,7 +334,7 @@ pub(super) struct Reid {
 impl fmt::Display for Reid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let device = &self.device;
-        let changes = count(self.rescued, "withdrawn change");
+        let changes = plural(self.rescued, "withdrawn change");
         if self.dry_run {
             writeln!(
                 f,

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
+use units::{describe_size, plural};
 use anyhow::{Context, Result};
 use client_cli::member::escape_control;
 use hub_core::{BlobId, Tree};
@@ -16,7 +17,6 @@ use serde::{Deserialize, Serialize};
 
 use super::hosts::{Hosts, address, contents_of, ids};
 use super::{Location, Repository};
-use crate::console::{count, format_size};
 use crate::fs::{StateError, read_state, write_state};
 use crate::space::{Missing, Store};
 use crate::worktree::Reason;
@@ -89,7 +89,7 @@ pub(crate) struct UnsentFile {
 
 impl std::fmt::Display for UnsentFile {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} ({})", self.path, format_size(self.size))
+        write!(f, "{} ({})", self.path, describe_size(self.size))
     }
 }
 
@@ -125,7 +125,7 @@ impl Unsent {
                 "the host {} lacks {}: {}. If the host is restoring its data or another device is still uploading, \
                  sync again later. Otherwise run `hub sync --repair` on a device that has the files and may write",
                 address(node),
-                count(files.len(), "current file"),
+                plural(files.len(), "current file"),
                 list_files(files)
             )
         };
@@ -319,7 +319,7 @@ impl Repository {
             problems.push(format!(
                 "{} cannot be applied yet: {first}. Sync again once that member's devices have, or remove the member \
                  if this lasts",
-                count(waiting.len(), "change")
+                plural(waiting.len(), "change")
             ));
         }
         let undownloaded = self.describe_outdated(|reason| reason == Reason::NotDownloaded);

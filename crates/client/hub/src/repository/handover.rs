@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use units::{describe_size, plural};
 use anyhow::{Context, Result};
 use hub_core::{BlobId, Tree};
 use minca_client::Member;
@@ -13,7 +14,7 @@ use minca_record::files::{FileId, FileRef};
 use super::completeness::{Exchanged, files_where, list_files};
 use super::hosts::{Hosts, address, contents_of, ids};
 use super::{Repair, Repository, UnsentFile};
-use crate::console::{Console, count, format_size};
+use crate::console::{Console};
 use crate::space::{Store, folder_name};
 
 /// The contents that a handover copies.
@@ -34,12 +35,12 @@ struct Exclusive {
 impl Exclusive {
     fn describe(&self, host: &str, folder: &str) -> String {
         let host = address(host);
-        let size = format_size(self.packs.iter().map(|pack| pack.size).sum());
+        let size = describe_size(self.packs.iter().map(|pack| pack.size).sum());
         let contents = match self.files.len() {
             0 => "earlier versions of files".to_owned(),
             files => format!(
                 "{} and any earlier versions: {}",
-                count(files, "current file"),
+                plural(files, "current file"),
                 list_files(&self.files)
             ),
         };

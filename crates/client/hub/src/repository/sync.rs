@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use units::plural;
 use anyhow::{Error, Result, anyhow};
 use client_cli::member::take_messages;
 use clock::UnixTime;
@@ -15,7 +16,6 @@ use minca_record::version::Version;
 use super::completeness::Exchanged;
 use super::hosts::{ids, with_upload_progress};
 use super::{RecordOptions, Recording, Repair, Repository, Summary};
-use crate::console::count;
 use crate::space::Warning;
 use crate::worktree::{IGNORE_FILE, LocalChanges, Reason};
 
@@ -370,7 +370,7 @@ impl Repository {
         let mut records = self.store.rescue(&mut self.replica, &plan, now)?;
         records.extend(self.store.adopt(&mut self.replica, now)?);
         if !plan.batches.is_empty() {
-            let changes = count(plan.batches.len(), "change");
+            let changes = plural(plan.batches.len(), "change");
             let notice = format!("Restored {changes} withdrawn because this device was copied.");
             self.login.console.notify(&notice);
         }

@@ -8,7 +8,7 @@ use minca_record::url::{RelayUrl, UrlError};
 use minca_sync::close::Close;
 use thiserror::Error;
 
-use super::host_notices::{describe, format_date};
+use super::host_notices::describe;
 use crate::client::mailbox::MailboxError;
 use crate::client::reconnect::DisconnectReason;
 use crate::client::{ConnectError, ConnectionError};
@@ -80,7 +80,7 @@ pub enum MemberError {
         is_subscriber: bool,
     },
     /// The host denied admission, because it has deleted the space.
-    #[error("the host deleted its copy on {}", format_date(*at))]
+    #[error("the host deleted its copy on {}", units::format_date(*at))]
     Deleted {
         /// The host's URL.
         origin: String,

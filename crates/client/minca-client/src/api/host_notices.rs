@@ -5,6 +5,7 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use units::format_date;
 use clock::UnixTime;
 use minca_hosting::billing::Money;
 use minca_hosting::limits_report::LimitWarning;
@@ -195,12 +196,6 @@ impl fmt::Display for HostNotice {
 /// A notice's cause and dates, as two sentences.
 pub(super) fn describe(notice: &retention::Notice) -> String {
     notice.describe(UnixTime::now().seconds(), format_date)
-}
-
-/// Formats Unix seconds as `YYYY-MM-DD`, in UTC.
-pub fn format_date(seconds: u64) -> String {
-    let timestamp = UnixTime::from_milliseconds(seconds.saturating_mul(1000)).to_string();
-    timestamp.split('T').next().unwrap_or_default().to_owned()
 }
 
 impl Member {

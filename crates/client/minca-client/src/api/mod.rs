@@ -27,7 +27,7 @@ mod sync;
 
 pub use error::{MemberError, Subscriber};
 pub use exclusive_files::{ExclusiveFiles, is_guest_at};
-pub use host_notices::{HostNotice, Warning, format_date};
+pub use host_notices::{HostNotice, Warning};
 pub use invites::{Closing, CreatedInvite, DEFAULT_LINK_LIFETIME};
 pub use joining::resolve_invite;
 pub use notice::Notice;

@@ -1,6 +1,6 @@
 //! Formats numbers for templates. These are methods because templates pass values by reference.
 
-use chrono::DateTime;
+use std::time::Duration;
 
 /// Formats counts, sizes and times.
 pub(crate) trait FormatNumber {
@@ -22,60 +22,32 @@ pub(crate) trait FormatNumber {
 
 impl FormatNumber for u64 {
     fn grouped(self) -> String {
-        match self {
-            ..1_000 => self.to_string(),
-            _ => format!("{},{:03}", (self / 1_000).grouped(), self % 1_000),
-        }
+        units::format_grouped(self)
     }
 
     fn counted(self, noun: &str) -> String {
-        let suffix = if self == 1 { "" } else { "s" };
-        format!("{} {noun}{suffix}", self.grouped())
+        units::plural(self.grouped(), noun)
     }
 
     fn size(self) -> String {
-        let mut value = self as f64;
-        let mut unit = "B";
-        for larger in ["kB", "MB", "GB", "TB", "PB"] {
-            if value >= 999.5 {
-                (value, unit) = (value / 1_000.0, larger);
-            }
-        }
-        // Three significant digits.
-        let scale = match value {
-            ..10.0 => 100.0,
-            ..100.0 => 10.0,
-            _ => 1.0,
-        };
-        format!("{} {unit}", (value * scale).round() / scale)
+        units::describe_size(self)
     }
 
     fn duration(self) -> String {
-        match self {
-            ..60 => self.counted("second"),
-            60..3_600 => (self / 60).counted("minute"),
-            3_600..86_400 => (self / 3_600).counted("hour"),
-            _ => (self / 86_400).counted("day"),
-        }
+        units::describe_duration_roughly(Duration::from_secs(self))
     }
 
     fn date(self) -> String {
-        timestamp(self, "%Y-%m-%d")
+        units::format_date(self)
     }
 
     fn long_date(self) -> String {
-        timestamp(self, "%-d %B %Y")
+        units::format_long_date(self)
     }
 
     fn time(self) -> String {
-        timestamp(self, "%Y-%m-%d %H:%M:%S")
+        units::format_time_without_zone(self)
     }
-}
-
-/// Falls back to the raw number if it is out of range.
-fn timestamp(seconds: u64, format: &str) -> String {
-    let time = DateTime::from_timestamp(seconds.try_into().unwrap_or(i64::MAX), 0);
-    time.map_or(seconds.to_string(), |time| time.format(format).to_string())
 }
 
 /// Formats millionths of a dollar.
@@ -102,14 +74,8 @@ mod tests {
 
     #[test]
     fn rounding_carries_into_the_next_unit() {
-        let sizes = [0, 999, 1_250, 999_499, 999_500, 10 << 30].map(u64::size);
-        assert_eq!(
-            sizes,
-            ["0 B", "999 B", "1.25 kB", "999 kB", "1 MB", "10.7 GB"]
-        );
         assert_eq!(999_995_000.dollars(2), "$1,000.00");
         assert_eq!((-3_333).dollars(6), "−$0.003333");
         assert_eq!(i64::MIN.dollars(2), "−$9,223,372,036,854.78");
-        assert_eq!(u64::MAX.date(), u64::MAX.to_string());
     }
 }

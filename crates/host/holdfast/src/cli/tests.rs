@@ -20,6 +20,7 @@ A setting can be given in three places. A flag overrides a variable, which overr
 `holdfast config check` prints the effective settings and their sources as a TOML file.
 
 - **Durations** need a unit: `15s`, `5m`, `1h30m`, `30d`. They are whole seconds, except for CPU time.
+  A setting in days takes `30` or `30d`.
 - **Sizes** are binary (`512MiB`, `512Mi`), decimal (`20GB`, `20G`) or a number of bytes.
 - **Booleans** are `true` or `false`, also in flags: `--hosting-free true`.
 - **Lists** are separated by commas, or are arrays in the file.
@@ -199,4 +200,39 @@ fn the_main_help_lists_every_command_once() {
         let line = format!("\n  {} ", command.get_name());
         assert_eq!(help.matches(&line).count(), 1, "{line}: {help}");
     }
+}
+
+#[test]
+fn every_command_and_setting_accepts_the_same_sizes_and_durations() {
+    let mut checked = std::collections::BTreeSet::new();
+    let mut commands = vec![build_command(100)];
+    while let Some(command) = commands.pop() {
+        commands.extend(command.get_subcommands().cloned());
+        for argument in command.get_arguments() {
+            let Some([value_name]) = argument.get_value_names() else {
+                continue;
+            };
+            // Each argument has its own range, so one of the amounts must be valid in all its forms.
+            let amounts: &[&[&str]] = match value_name.as_str() {
+                "SIZE" => &[
+                    &["20000000", "20MB", "20mb", "20 M", "0.02GB", "20Mi", "20mib"],
+                    &["20000", "20kB", "20kb", "20 K", "0.02MB", "20Ki", "20kib"],
+                ],
+                "DURATION" => &[&["120s", "2m", "1m 60s", "2min", "120000ms"]],
+                "DAYS" => &[&["14", "14d", "2w", "336h"]],
+                _ => continue,
+            };
+            let value = Arg::new("value").value_parser(argument.get_value_parser().clone());
+            let parser = Command::new("test").arg(value);
+            let accepts = |text: &&str| parser.clone().try_get_matches_from(["test", text]).is_ok();
+            assert!(
+                amounts.iter().any(|forms| forms.iter().all(accepts)),
+                "{}: {}",
+                command.get_name(),
+                argument.get_id()
+            );
+            checked.insert(value_name.to_string());
+        }
+    }
+    assert_eq!(checked.len(), 3, "{checked:?}");
 }

@@ -11,7 +11,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use clap::ArgMatches;
 use tokio::runtime::Handle;
 
-use super::output::{format_date, format_error};
+use super::output::format_error;
 use super::storage_checks::check_sqlite_file;
 use crate::admin_client::AdminClient;
 use control_plane::payments::PaymentProvider;
@@ -220,7 +220,7 @@ async fn check_certificate(source: &CertificateSource, config: &Config) -> Resul
     };
     let Range { start, end } = certificate.validity();
     let now = clock::unix_seconds();
-    let date = format_date(end);
+    let date = units::format_date(end);
     ensure!(
         now < end,
         "it expired on {date}, unless this machine's clock is wrong: {remedy}"

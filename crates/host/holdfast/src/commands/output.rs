@@ -4,7 +4,6 @@ use std::fmt::Display;
 use std::io::Write;
 
 use anyhow::{Context, Result};
-use chrono::DateTime;
 
 /// Writes a command's result to standard output.
 ///
@@ -35,23 +34,4 @@ pub fn format_error(error: &anyhow::Error) -> String {
         }
     }
     text
-}
-
-/// Formats Unix seconds as a UTC date.
-pub(super) fn format_date(timestamp: u64) -> String {
-    format_timestamp(timestamp, "%Y-%m-%d")
-}
-
-/// Formats Unix seconds as a UTC date and time.
-pub(super) fn format_time(timestamp: u64) -> String {
-    format_timestamp(timestamp, "%Y-%m-%d %H:%M:%S UTC")
-}
-
-/// Falls back to the raw number if the timestamp is out of range.
-fn format_timestamp(timestamp: u64, format: &str) -> String {
-    let seconds = i64::try_from(timestamp).unwrap_or(i64::MAX);
-    match DateTime::from_timestamp(seconds, 0) {
-        Some(time) => time.format(format).to_string(),
-        None => timestamp.to_string(),
-    }
 }

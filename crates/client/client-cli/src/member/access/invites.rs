@@ -38,7 +38,7 @@ pub(crate) struct CreateArgs {
     #[arg(long)]
     link: bool,
     /// How long the link lasts, such as `12h` or `30d`. The default is 7 days.
-    #[arg(long, requires = "link", value_parser = parse_lifetime)]
+    #[arg(long, value_name = "DURATION", requires = "link", value_parser = parse_lifetime)]
     expires: Option<Duration>,
     #[command(flatten)]
     common: CommonArgs,
@@ -96,7 +96,7 @@ async fn create(
         }
     }
     if args.link {
-        writeln!(out, "The link expires in {}.", format_lifetime(lifetime))?;
+        writeln!(out, "The link expires in {}.", units::describe_duration(lifetime))?;
     }
     let power = if role.is_some() { "join" } else { "read" };
     writeln!(
@@ -139,30 +139,10 @@ fn close(member: &mut Member, args: &CloseArgs, out: Output<'_>) -> Result<()> {
 /// # Errors
 /// Fails for a malformed duration, or one under a second.
 pub fn parse_lifetime(text: &str) -> Result<Duration> {
-    let lifetime = humantime::parse_duration(text)?;
+    let lifetime = units::parse_duration(text).map_err(anyhow::Error::msg)?;
     ensure!(
         lifetime >= Duration::from_secs(1),
         "a link must last at least 1s"
     );
     Ok(lifetime)
-}
-
-/// Formats a link's lifetime in whole seconds, as in `1 day 12 hours`.
-pub fn format_lifetime(lifetime: Duration) -> String {
-    let mut rest = lifetime.as_secs();
-    let mut parts = Vec::new();
-    for (unit, seconds) in [
-        ("day", 86_400),
-        ("hour", 3_600),
-        ("minute", 60),
-        ("second", 1),
-    ] {
-        match rest / seconds {
-            0 => {}
-            1 => parts.push(format!("1 {unit}")),
-            number => parts.push(format!("{number} {unit}s")),
-        }
-        rest %= seconds;
-    }
-    parts.join(" ")
 }

@@ -43,9 +43,9 @@ pub(super) struct PutArgs {
     /// The collection of the record.
     #[arg(long, default_value = "app.file")]
     collection: String,
-    /// Give up on a host after this many seconds without progress.
-    #[arg(long, default_value_t = 60)]
-    timeout: u64,
+    /// Give up on a host after this long without progress.
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(0..=u64::MAX))]
+    timeout: Duration,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -63,9 +63,9 @@ pub(super) struct GetArgs {
     /// File id or id prefix, if the record has several files.
     #[arg(long)]
     file: Option<String>,
-    /// Give up on a host after this many seconds without progress.
-    #[arg(long, default_value_t = 60)]
-    timeout: u64,
+    /// Give up on a host after this long without progress.
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(0..=u64::MAX))]
+    timeout: Duration,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -105,7 +105,7 @@ async fn put(member: &Member, args: &PutArgs, out: Output<'_>) -> Result<()> {
         writeln!(out, "  version  {}", version.id())?;
         writeln!(out, "  file     {}", file.reference.id)?;
     }
-    let timeout = Duration::from_secs(args.timeout);
+    let timeout = args.timeout;
     let mut stored_on = Vec::new();
     let mut failed = Vec::new();
     for node in &nodes {
@@ -168,7 +168,7 @@ async fn get(member: &Member, args: &GetArgs, out: Output<'_>) -> Result<()> {
         let size = missing * CHUNK_SIZE;
         let mut progress =
             FileProgress::new(size.min(file.reference.size), args.common.json, &mut *out);
-        let timeout = Duration::from_secs(args.timeout);
+        let timeout = args.timeout;
         let mut is_complete = false;
         let mut failed = Vec::new();
         for node in &host_urls(&entry, &replica)? {

@@ -4,6 +4,8 @@ mod payment;
 mod status;
 mod subscribe;
 
+use std::time::Duration;
+
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use minca_hosting::billing::Money;
@@ -67,9 +69,9 @@ impl HostCommand {
 pub(super) struct UseArgs {
     /// The host's URL, such as `https://host.example`; `http://` is allowed for localhost.
     url: String,
-    /// Sync timeout for each space, in seconds.
-    #[arg(long, default_value_t = 60)]
-    timeout: u64,
+    /// Sync timeout for each space.
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(0..=u64::MAX))]
+    timeout: Duration,
     /// Print only the subscription status, as JSON.
     #[arg(long)]
     json: bool,

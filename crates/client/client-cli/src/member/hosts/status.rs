@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use clock::UnixTime;
-use indicatif::DecimalBytes;
+use units::{describe_duration_roughly, describe_size, format_date};
 use minca_hosting::billing::Money;
 use minca_hosting::status::{StatedNotice, Status};
 use minca_hosting::subscription::{Plan, State};
@@ -10,7 +10,7 @@ use minca_record::json::{Object, Value};
 
 use super::StatusArgs;
 use crate::member::hints::{explain, explain_warning};
-use crate::member::output::{Output, escape_control, format_date, print_json};
+use crate::member::output::{Output, escape_control, print_json};
 use crate::member::program::MEMBER;
 use minca_client::Member;
 use minca_client::api::HostNotice;
@@ -175,8 +175,8 @@ pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
     lines.push(format!("spaces   {}", status.spaces));
     lines.extend(
         match (
-            status.bytes.map(DecimalBytes),
-            status.quota.map(DecimalBytes),
+            status.bytes.map(describe_size),
+            status.quota.map(describe_size),
         ) {
             (Some(bytes), Some(quota)) => Some(format!("storage  {bytes} of {quota}")),
             (Some(bytes), None) => Some(format!("storage  {bytes}")),
@@ -205,13 +205,13 @@ pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
 
 /// One line per limit. Traffic counts about the last 30 days.
 fn format_limits(report: &LimitsReport) -> Vec<String> {
-    let rate = DecimalBytes(report.minimum_rate);
+    let rate = describe_size(report.minimum_rate);
     let mut lines = vec![format!(
         "limits   beyond an allowance, transfers share {rate}/s"
     )];
     lines.extend(report.storage.map(|storage| {
         let [used, limit, retained] =
-            [storage.used, storage.limit, storage.retained].map(DecimalBytes);
+            [storage.used, storage.limit, storage.retained].map(describe_size);
         format!("         storage ceiling: {used} of {limit}, and {retained} of deleted data")
     }));
     for allowance in &report.traffic {
@@ -221,8 +221,8 @@ fn format_limits(report: &LimitsReport) -> Vec<String> {
         lines.push(match allowance.kind {
             Traffic::Egress => format!(
                 "         {name}: {} of {}",
-                DecimalBytes(used),
-                DecimalBytes(limit)
+                describe_size(used),
+                describe_size(limit)
             ),
             Traffic::BucketWrites => format!("         {name}: {used} of {limit} writes"),
         });
@@ -310,12 +310,9 @@ fn to_json(
 
 /// Formats an age in seconds, such as "2 hours ago".
 fn format_age(seconds: u64) -> String {
-    let units = [(24 * 3600, "day"), (3600, "hour"), (60, "minute")];
-    let unit = units.into_iter().find(|(length, _)| seconds >= *length);
-    match unit.map(|(length, name)| (seconds / length, name)) {
-        None => "just now".to_owned(),
-        Some((1, name)) => format!("1 {name} ago"),
-        Some((count, name)) => format!("{count} {name}s ago"),
+    match seconds {
+        ..60 => "just now".to_owned(),
+        _ => format!("{} ago", describe_duration_roughly(std::time::Duration::from_secs(seconds))),
     }
 }
 
@@ -368,7 +365,7 @@ mod tests {
             "state    active",
             "paid     until 2026-09-21, renews automatically",
             "spaces   3",
-            "storage  16.11 GB of 10.74 GB",
+            "storage  16.1 GB of 10.7 GB",
             "full     since 2026-09-21: no new spaces or files are accepted",
             "updated  2 hours ago",
         ];
@@ -424,7 +421,7 @@ mod tests {
         let expected = [
             "state    lapsed: unpaid",
             "spaces   3",
-            "storage  at most 10.74 GB",
+            "storage  at most 10.7 GB",
             "updated  just now",
         ];
         assert_eq!(format_status(&minimal, NOW), expected);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use clock::UnixTime;
-use indicatif::DecimalBytes;
+use units::describe_size;
 use minca_hosting::subscription::SubscriptionId;
 
 use super::status::{StatusOutcome, format_status, print_outcome, print_status};
@@ -21,7 +21,7 @@ use minca_client::{Member, MemberError};
 const MAX_FIELD_CHARS: usize = 200;
 
 pub(super) async fn use_host(member: Member, args: &UseArgs, out: Output<'_>) -> Result<()> {
-    let mut member = member.with_timeout(Duration::from_secs(args.timeout));
+    let mut member = member.with_timeout(args.timeout);
     let info = HostInfo::fetch(&args.url).await?;
     if !args.json {
         print_description(&info, out)?;
@@ -53,7 +53,7 @@ fn print_description(info: &HostInfo, out: Output<'_>) -> Result<()> {
     if let Some(fund) = &description.fund {
         let free = description
             .limits
-            .map(|limits| DecimalBytes(limits.account_bytes));
+            .map(|limits| describe_size(limits.account_bytes));
         let free = free.map(|bytes| format!(", after {bytes} for free"));
         let per_gb = fund.pricing.per_gb;
         let free = free.unwrap_or_default();

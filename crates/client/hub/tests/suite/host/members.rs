@@ -175,7 +175,7 @@ fn sync_and_watch_show_when_hosting_ends_and_what_to_do() {
     let (_, rest) = refused.split_once("Pay for the subscription ").unwrap();
     let subscription = rest.split(' ').next().unwrap();
     let paid_until = |days_ago: u64| {
-        let date = minca_client::api::format_date(clock::unix_seconds() - days_ago * 86_400);
+        let date = units::format_date(clock::unix_seconds() - days_ago * 86_400);
         output(&mut host.command(&["admin", "paid-until", subscription, &date]));
     };
     paid_until(5);

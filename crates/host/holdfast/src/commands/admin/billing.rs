@@ -1,5 +1,6 @@
 //! `holdfast admin credit` and `holdfast admin ledger`.
 
+use units::format_time;
 use anyhow::{Result, anyhow};
 use clap::Args;
 use control_plane::admin::{CreditRequest, LedgerEntryView, StatementView, SubscriptionView};
@@ -9,7 +10,6 @@ use super::amounts::format_dollars;
 use super::render::Render;
 use super::url_encode;
 use crate::admin_client::{AdminClient, CallError};
-use crate::commands::output::format_time;
 use server::config::ConfigArgs;
 
 /// Arguments of `holdfast admin credit`.

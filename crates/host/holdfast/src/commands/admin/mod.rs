@@ -93,7 +93,7 @@ enum AdminCommand {
         /// The subscription's DID, or the id of a space that pays for itself
         id: String,
         /// The last paid day in UTC, such as 2027-03-31, or a time such as 2027-03-31T12:00:00Z
-        #[arg(value_name = "DATE", value_parser = amounts::parse_timestamp)]
+        #[arg(value_name = "DATE", value_parser = units::parse_timestamp)]
         paid_until: u64,
         #[command(flatten)]
         config: ConfigArgs,

@@ -7,14 +7,12 @@ use control_plane::admin::{
     SuspendedView, UsageView,
 };
 use control_plane::hosting::{ReconcileReport, SweepReport};
-use indicatif::DecimalBytes;
 use minca_hosting::subscription::SubscriptionId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use units::plural;
+use units::{describe_size, format_date, format_time, plural};
 
 use super::amounts::format_dollars;
-use crate::commands::output::{format_date, format_time};
 
 /// A response of the admin API that a command prints.
 pub(super) trait Render: Serialize + DeserializeOwned {
@@ -44,7 +42,7 @@ impl Render for SubscriptionView {
         let _ = write!(out, "  {quota}");
         // Only a line of a list has the size.
         if let Some(bytes) = self.bytes {
-            let _ = write!(out, "  stores {}", DecimalBytes(bytes));
+            let _ = write!(out, "  stores {}", describe_size(bytes));
             if let Some(account) = &self.account {
                 let _ = write!(out, "  account {account}");
             }
@@ -62,7 +60,7 @@ fn format_paid_until(subscription: &SubscriptionView) -> String {
 
 fn format_quota(bytes: Option<u64>) -> String {
     match bytes {
-        Some(bytes) => format!("quota {}", DecimalBytes(bytes)),
+        Some(bytes) => format!("quota {}", describe_size(bytes)),
         None => "unlimited quota".to_owned(),
     }
 }
@@ -96,10 +94,10 @@ impl Render for SubscriptionDetails {
             None => out += "\nNo carry space is attached.",
         }
         if let Some(limits) = &self.limits {
-            let rate = DecimalBytes(limits.minimum_rate);
+            let rate = describe_size(limits.minimum_rate);
             let _ = write!(out, "\nLimits:       slowed traffic shares {rate}/s");
             if let Some(size) = limits.raised_to {
-                let _ = write!(out, "; raised for {}", DecimalBytes(size));
+                let _ = write!(out, "; raised for {}", describe_size(size));
             }
             for allowance in &limits.allowances {
                 let _ = write!(out, "\n  {}: {}", allowance.name, allowance.amounts());
@@ -118,14 +116,14 @@ fn is_space_subscription(id: &str) -> bool {
 }
 
 fn usage_lines(usage: &UsageView, is_for_space: bool) -> String {
-    let bytes = DecimalBytes(usage.bytes);
+    let bytes = describe_size(usage.bytes);
     let quota = format_quota(usage.quota);
     let mut out = format!("\nUsage:        {bytes}, {quota}");
     if !is_for_space {
         let _ = write!(
             out,
             " ({} in the carry space)",
-            DecimalBytes(usage.carry_space_bytes)
+            describe_size(usage.carry_space_bytes)
         );
     }
     if usage.is_suspended {
@@ -165,7 +163,7 @@ fn space_line(space: &SpaceUsageView) -> String {
     let kept = space
         .keep_until
         .map(|at| format!(", kept until {}", format_time(at)));
-    let bytes = DecimalBytes(space.bytes);
+    let bytes = describe_size(space.bytes);
     let kept = kept.unwrap_or_default();
     format!("{}  {bytes}  {state}{kept}", space.space)
 }
@@ -186,7 +184,7 @@ impl Render for SpaceView {
                 "\n  Data: {}, {}, {}, {} waiting.\n  Last write: {}. Last connection: {}.\n  Backup: {}.",
                 data.visibility,
                 plural(data.versions, "version"),
-                DecimalBytes(data.bytes),
+                describe_size(data.bytes),
                 data.waiting_versions,
                 time(data.written_at),
                 time(data.connected_at),
@@ -223,7 +221,7 @@ impl Render for SpaceView {
         if let Some(limit) = &self.shared_space_limit {
             let writers = limit.writers;
             let readers = limit.readers;
-            let size = DecimalBytes(limit.bytes);
+            let size = describe_size(limit.bytes);
             let _ = write!(
                 out,
                 "\n  Writers: {writers}. Readers: {readers}. Size: {size}."

@@ -14,14 +14,13 @@ use hyper::Method;
 use serde::Serialize;
 use server::config::ConfigArgs;
 use store::Role;
-use units::plural;
+use units::{format_date, format_time, plural};
 
 use super::render::Render;
 use super::{CommandRunner, url_encode};
 use crate::admin_client::CallError;
 use crate::commands::export::create_archive;
 use crate::commands::output::{eprint_line, print_line};
-use crate::commands::output::{format_date, format_time};
 
 #[derive(Subcommand)]
 pub(super) enum SupportCommand {
@@ -108,8 +107,8 @@ pub(super) enum OperatorCommand {
         #[arg(id = "operator_role", value_name = "ROLE", value_parser = Role::ALL.map(Role::name))]
         role: String,
         /// The token expires after this many days
-        #[arg(long, default_value_t = 90)]
-        days: u64,
+        #[arg(long, default_value_t = 90, value_parser = units::days(0..=u32::MAX))]
+        days: u32,
         #[command(flatten)]
         config: ConfigArgs,
     },
@@ -206,7 +205,7 @@ pub(super) async fn run(runner: &CommandRunner, command: &SupportCommand) -> Res
             let request = OperatorRequest {
                 name: name.clone(),
                 role: role.clone(),
-                days: *days,
+                days: u64::from(*days),
             };
             runner.post::<OperatorView>("operators", request).await
         }

@@ -48,15 +48,15 @@ table! {
 
         /// Days over which writers are counted, and that usage must stay within a limit to clear
         /// its notice
-        #[arg(value_name = "DAYS", default_value = "30", value_parser = units::count(1..=365))]
+        #[arg(value_name = "DAYS", default_value = "30", value_parser = units::days(1..=365))]
         pub window_days: u32,
 
         /// Days between a notice and the end of hosting
-        #[arg(value_name = "DAYS", default_value = "30", value_parser = units::count(0..=3_650))]
+        #[arg(value_name = "DAYS", default_value = "30", value_parser = units::days(0..=3_650))]
         pub grace_days: u32,
 
         /// Days without a sync or a request after which a free account ends, or 0 to keep it
-        #[arg(value_name = "DAYS", default_value = "180", value_parser = units::count(0..=3_650))]
+        #[arg(value_name = "DAYS", default_value = "180", value_parser = units::days(0..=3_650))]
         pub idle_days: u32,
     }
 }

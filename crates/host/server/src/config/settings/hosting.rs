@@ -97,7 +97,7 @@ table! {
         pub grace_period: Duration,
 
         /// Days for which data is kept after its hosting has ended, for whatever reason
-        #[arg(value_name = "DAYS", default_value = "30", value_parser = units::count(1..=3_650))]
+        #[arg(value_name = "DAYS", default_value = "30", value_parser = units::days(1..=3_650))]
         pub retention_days: u32,
 
         /// Pause between billing rounds, which measure the spaces that have changed and apply
