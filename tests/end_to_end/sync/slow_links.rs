@@ -10,7 +10,7 @@ use minca_sync::handshake::Nonce;
 use minca_sync::message::{Message, write_want_file};
 use testkit::file_client::FileClient;
 use testkit::raw_client::{RawChallenge, RawHello, RawSocket, SocketEvent, UpgradeRequest};
-use testkit::wan_proxy::{WanProxy, WanTraffic};
+use testkit::tcp_proxy::{TcpProxy, Traffic};
 
 use crate::support::{
     FileFixture, Initiator, Kit, WAIT, body, content, diverged_stores, new_account_with_space, now,
@@ -28,7 +28,7 @@ async fn sync_over_flaky_link(initiator: Initiator) {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Private);
     kit.host_space(&space).await;
-    let link = WanProxy::start(kit.host().address()).await;
+    let link = TcpProxy::start(kit.host().address());
     link.set_latency(Duration::from_millis(5));
     let mut near = kit.device(&account, &space, initiator.other());
     let mut far = kit.device(&account, &space, initiator);
@@ -77,7 +77,7 @@ async fn a_delayed_connection_that_replaces_a_newer_one_loses_no_version() {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Private);
     kit.host_space(&space).await;
-    let link = WanProxy::start(kit.host().address()).await;
+    let link = TcpProxy::start(kit.host().address());
     let url = link.url(&kit.url());
     let mut device = kit.device(&account, &space, Initiator::Device);
 
@@ -118,7 +118,7 @@ async fn measure_sync(
     (collections, per_collection): (usize, usize),
     host_has_extra: impl Fn(usize) -> bool,
     latency: Duration,
-) -> (WanTraffic, WanTraffic) {
+) -> (Traffic, Traffic) {
     let mut kit = Kit::start().await;
     let (account, space) = new_account_with_space(Visibility::Private);
     kit.host_space(&space).await;
@@ -134,7 +134,7 @@ async fn measure_sync(
     )
     .await;
 
-    let link = WanProxy::start(kit.host().address()).await;
+    let link = TcpProxy::start(kit.host().address());
     link.set_latency(latency);
     let url = link.url(&kit.url());
     let mut connection = Connection::open(&url, &mut remote, Options::default())
@@ -187,7 +187,7 @@ async fn twenty_mebibytes_and_a_second_file_download_over_three_megabits() {
     let film = host.upload(&content(20 << 20)).await.reference;
     let thumbnail = host.upload(&content(50_000)).await.reference;
     host.connection.close(&mut host.device).await;
-    let link = WanProxy::start_with_bandwidth(host.kit.host().address(), 3_000_000 / 8).await;
+    let link = TcpProxy::start_with_bandwidth(host.kit.host().address(), 3_000_000 / 8);
     link.set_latency(LATENCY);
 
     let id = host.space.id().to_string();

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 use fixture::{Device, Host, noise, numbered_path, output};
 use minca_record::hex;
-use testkit::wan_proxy::WanProxy;
+use testkit::tcp_proxy::TcpProxy;
 
 /// Repetitions of the short measurements, whose median is reported.
 const RUNS: usize = 9;
@@ -207,7 +207,7 @@ async fn run(files: usize) -> usize {
 /// Returns the number of missed targets.
 async fn transfers() -> usize {
     let host = Host::start(&[]);
-    let proxy = WanProxy::start(host.address()).await;
+    let proxy = TcpProxy::start(host.address());
     let alice = host.init_through("alice", proxy.address());
     let mut report = Report::default();
     // Deleted and current files are recorded together, so that they share packs.

@@ -1,7 +1,7 @@
 //! An object store wrapper that injects faults, either randomly from a seed or on demand.
 //!
 //! Requests can fail before or after taking effect, or be slow. Listings can be stale, and reads
-//! can return corrupt data.
+//! can return corrupt data. The wrapper also counts requests, the way an S3 provider bills them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -35,7 +35,29 @@ const STALE_ONE_IN: u32 = 3;
 const MAX_STALE_REQUESTS: u64 = 40;
 const MAX_DELAY_MS: u64 = 4;
 
-/// Wraps a working object store and injects faults. Clones share their state.
+/// Number of objects per S3 listing page or batch delete.
+const OBJECTS_PER_REQUEST: usize = 1_000;
+
+/// Request counts by type, as S3 bills them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RequestCounts {
+    pub puts: u64,
+    pub gets: u64,
+    /// Listing pages.
+    pub lists: u64,
+    /// Batch deletes.
+    pub deletes: u64,
+    pub bytes_written: u64,
+    pub bytes_read: u64,
+}
+
+impl RequestCounts {
+    pub fn total(&self) -> u64 {
+        self.puts + self.gets + self.lists + self.deletes
+    }
+}
+
+/// Wraps a working object store, injects faults and counts requests. Clones share their state.
 #[derive(Debug)]
 pub struct FlakyBucket<S: ?Sized> {
     inner: Arc<S>,
@@ -77,7 +99,7 @@ struct State {
     /// Number of upcoming reads to interrupt halfway.
     reads_to_interrupt: usize,
     /// Number of requests to serve before hanging, and whether the first hung request takes effect.
-    hang_after: (usize, bool),
+    hang_after: Option<(usize, bool)>,
     /// The file name of an object whose reads block, and the number of reads to allow first.
     blocked_reads: Option<(String, usize)>,
     put_faults: Vec<(String, PutFault)>,
@@ -88,6 +110,9 @@ struct State {
     listings: Vec<String>,
     /// Number of times each random fault was injected.
     fault_counts: BTreeMap<&'static str, usize>,
+    requests: RequestCounts,
+    concurrent_gets: usize,
+    max_concurrent_gets: usize,
 }
 
 impl State {
@@ -97,6 +122,12 @@ impl State {
             *self.fault_counts.entry(fault).or_default() += 1;
         }
         is_injected
+    }
+
+    /// Whether a fault may change the data of the next read.
+    fn may_alter_read(&self) -> bool {
+        let requested = [self.reads_to_corrupt, self.reads_to_flip, self.reads_to_interrupt];
+        !self.random_faults_disabled || requested != [0; 3]
     }
 
     fn stale_until(&mut self) -> u64 {
@@ -227,13 +258,16 @@ impl<S: ObjectStore + MultipartStore + ?Sized> FlakyBucket<S> {
             reads_to_corrupt: 0,
             reads_to_flip: 0,
             reads_to_interrupt: 0,
-            hang_after: (usize::MAX, false),
+            hang_after: None,
             blocked_reads: None,
             put_faults: Vec::new(),
             put_fault_count: 0,
             last_read: Bytes::new(),
             listings: Vec::new(),
             fault_counts: BTreeMap::new(),
+            requests: RequestCounts::default(),
+            concurrent_gets: 0,
+            max_concurrent_gets: 0,
         };
         FlakyBucket {
             inner,
@@ -284,7 +318,7 @@ impl<S: ObjectStore + MultipartStore + ?Sized> FlakyBucket<S> {
     /// Serves `requests` more requests and then hangs, to simulate a killed process. The first hung
     /// request reaches the inner store if `takes_effect` is set.
     pub fn hang_after(&self, requests: usize, takes_effect: bool) {
-        self.state().hang_after = (requests, takes_effect);
+        self.state().hang_after = Some((requests, takes_effect));
     }
 
     /// Waits until a request hangs.
@@ -369,6 +403,49 @@ impl<S: ObjectStore + MultipartStore + ?Sized> FlakyBucket<S> {
         self.state().fault_counts.clone()
     }
 
+    /// Returns the counts of requests, and resets them.
+    pub fn take_counts(&self) -> RequestCounts {
+        std::mem::take(&mut self.state().requests)
+    }
+
+    /// The requests made during the next `period`. Resets the counts.
+    pub async fn counts_during(&self, period: Duration) -> RequestCounts {
+        self.take_counts();
+        tokio::time::sleep(period).await;
+        self.take_counts()
+    }
+
+    /// The peak number of concurrent GETs.
+    pub fn max_concurrent_gets(&self) -> usize {
+        self.state().max_concurrent_gets
+    }
+
+    fn count_put(&self, bytes: usize) {
+        let requests = &mut self.state().requests;
+        requests.puts += 1;
+        requests.bytes_written += bytes as u64;
+    }
+
+    /// Reads from the inner store, and records how many reads overlap.
+    async fn get_from_inner(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
+        {
+            let mut state = self.state();
+            state.concurrent_gets += 1;
+            state.max_concurrent_gets = state.max_concurrent_gets.max(state.concurrent_gets);
+        }
+        // Yield, so that concurrently issued GETs overlap even if the inner store never blocks.
+        tokio::task::yield_now().await;
+        let result = self.inner.get_opts(path, options).await;
+        self.state().concurrent_gets -= 1;
+        result
+    }
+
+    /// Whether a write to `path` creates an object that listings may miss for a while.
+    async fn may_be_unlisted(&self, path: &Path) -> bool {
+        let has_random_faults = !self.state().random_faults_disabled;
+        has_random_faults && self.inner.head(path).await.is_err()
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
@@ -377,16 +454,16 @@ impl<S: ObjectStore + MultipartStore + ?Sized> FlakyBucket<S> {
     async fn before_request(&self) -> Result<Completion> {
         let hang_after = {
             let mut state = self.state();
-            let (remaining, takes_effect) = state.hang_after;
-            state.hang_after = match remaining.checked_sub(1) {
-                Some(remaining) => (remaining, takes_effect),
-                None => (0, false),
-            };
-            (remaining, takes_effect)
+            let hang_after = state.hang_after;
+            state.hang_after = hang_after.map(|(remaining, takes_effect)| match remaining {
+                0 => (0, false),
+                _ => (remaining - 1, takes_effect),
+            });
+            hang_after
         };
         match hang_after {
-            (0, true) => return Ok(Completion::Hang(Arc::clone(&self.hung))),
-            (0, false) => return hang(&self.hung).await,
+            Some((0, true)) => return Ok(Completion::Hang(Arc::clone(&self.hung))),
+            Some((0, false)) => return hang(&self.hung).await,
             _ => {}
         }
         let (delay_ms, fails, fails_after) = {
@@ -458,9 +535,10 @@ impl<S: ObjectStore + MultipartStore + ?Sized> ObjectStore for FlakyBucket<S> {
         payload: PutPayload,
         options: PutOptions,
     ) -> Result<PutResult> {
+        self.count_put(payload.content_length());
         self.inject_put_fault(path).await?;
         let completion = self.before_request().await?;
-        let is_new = self.inner.head(path).await.is_err();
+        let is_new = self.may_be_unlisted(path).await;
         let put = self.inner.put_opts(path, payload, options).await;
         if put.is_ok() {
             self.state().record_put(path, is_new);
@@ -473,6 +551,7 @@ impl<S: ObjectStore + MultipartStore + ?Sized> ObjectStore for FlakyBucket<S> {
         path: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
+        self.count_put(0);
         let completion = self.before_request().await?;
         completion
             .finish(self.inner.put_multipart_opts(path, options).await)
@@ -480,15 +559,17 @@ impl<S: ObjectStore + MultipartStore + ?Sized> ObjectStore for FlakyBucket<S> {
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
+        self.state().requests.gets += 1;
         let is_head = options.head;
         if !is_head {
             self.wait_if_blocked(path).await;
         }
         let completion = self.before_request().await?;
         let result = completion
-            .finish(self.inner.get_opts(path, options).await)
+            .finish(self.get_from_inner(path, options).await)
             .await?;
-        if is_head {
+        self.state().requests.bytes_read += result.range.end - result.range.start;
+        if is_head || !self.state().may_alter_read() {
             return Ok(result);
         }
         let mut meta = result.meta.clone();
@@ -523,6 +604,21 @@ impl<S: ObjectStore + MultipartStore + ?Sized> ObjectStore for FlakyBucket<S> {
         paths: BoxStream<'static, Result<Path>>,
     ) -> BoxStream<'static, Result<Path>> {
         let bucket = self.clone();
+        let paths = paths.enumerate().map(move |(index, path)| {
+            if index.is_multiple_of(OBJECTS_PER_REQUEST) {
+                bucket.state().requests.deletes += 1;
+            }
+            path
+        });
+        let may_fail = {
+            let state = self.state();
+            !state.random_faults_disabled || state.hang_after.is_some()
+        };
+        if !may_fail {
+            return self.inner.delete_stream(paths.boxed());
+        }
+        // Objects are deleted one at a time, so that a fault can interrupt a batch.
+        let bucket = self.clone();
         paths
             .then(move |path| {
                 let bucket = bucket.clone();
@@ -535,18 +631,30 @@ impl<S: ObjectStore + MultipartStore + ?Sized> ObjectStore for FlakyBucket<S> {
         self.state()
             .listings
             .push(prefix.map(Path::to_string).unwrap_or_default());
+        // An empty listing is a page too.
+        self.state().requests.lists += 1;
         let bucket = self.clone();
+        let counter = self.clone();
         let prefix = prefix.cloned();
         stream::once(async move { stream::iter(bucket.list_all(prefix).await) })
             .flatten()
+            .enumerate()
+            .map(move |(index, entry)| {
+                if index > 0 && index.is_multiple_of(OBJECTS_PER_REQUEST) {
+                    counter.state().requests.lists += 1;
+                }
+                entry
+            })
             .boxed()
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        self.state().requests.lists += 1;
         self.inner.list_with_delimiter(prefix).await
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
+        self.count_put(0);
         self.inner.copy_opts(from, to, options).await
     }
 }
@@ -554,6 +662,7 @@ impl<S: ObjectStore + MultipartStore + ?Sized> ObjectStore for FlakyBucket<S> {
 #[async_trait]
 impl<S: ObjectStore + MultipartStore + ?Sized> MultipartStore for FlakyBucket<S> {
     async fn create_multipart(&self, path: &Path) -> Result<MultipartId> {
+        self.count_put(0);
         let completion = self.before_request().await?;
         completion
             .finish(self.inner.create_multipart(path).await)
@@ -567,6 +676,7 @@ impl<S: ObjectStore + MultipartStore + ?Sized> MultipartStore for FlakyBucket<S>
         index: usize,
         bytes: PutPayload,
     ) -> Result<PartId> {
+        self.count_put(bytes.content_length());
         let completion = self.before_request().await?;
         completion
             .finish(self.inner.put_part(path, id, index, bytes).await)
@@ -579,8 +689,9 @@ impl<S: ObjectStore + MultipartStore + ?Sized> MultipartStore for FlakyBucket<S>
         id: &MultipartId,
         parts: Vec<PartId>,
     ) -> Result<PutResult> {
+        self.count_put(0);
         let completion = self.before_request().await?;
-        let is_new = self.inner.head(path).await.is_err();
+        let is_new = self.may_be_unlisted(path).await;
         let put = self.inner.complete_multipart(path, id, parts).await;
         if put.is_ok() {
             self.state().record_put(path, is_new);
@@ -589,6 +700,7 @@ impl<S: ObjectStore + MultipartStore + ?Sized> MultipartStore for FlakyBucket<S>
     }
 
     async fn abort_multipart(&self, path: &Path, id: &MultipartId) -> Result<()> {
+        self.state().requests.deletes += 1;
         let completion = self.before_request().await?;
         completion
             .finish(self.inner.abort_multipart(path, id).await)

@@ -1,13 +1,13 @@
 //! Fixtures shared by the tests and benchmarks of several crates.
 //!
 //! - Signed test data: [`signer`], [`shapes`], and [`accounts`] for the hosting vectors.
-//! - Buckets: [`s3_server`] and [`garage_server`], and the wrappers [`flaky_bucket`] and
-//!   [`metered_bucket`].
+//! - Buckets: [`s3_server`] and [`garage_server`], and the wrapper [`flaky_bucket`], which injects
+//!   faults and counts requests.
 //! - Other processes: [`host_process`], [`postgres_server`], [`smtp_server`] and [`cluster`].
 //!   [`services`] checks that a test's group declares them.
 //! - Faults: [`strace`] for crashes, and [`small_disk`].
 //! - Payments: [`stripe_server`].
-//! - Network: [`wan_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid
+//! - Network: [`tcp_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid
 //!   traffic.
 //! - Assertions: [`poll`].
 //!
@@ -24,7 +24,6 @@ pub mod file_client;
 pub mod flaky_bucket;
 pub mod garage_server;
 pub mod host_process;
-pub mod metered_bucket;
 pub mod poll;
 pub mod postgres_server;
 pub mod raw_client;
@@ -38,7 +37,7 @@ pub mod smtp_server;
 pub mod strace;
 pub mod stripe_server;
 pub mod tls_proxy;
-pub mod wan_proxy;
+pub mod tcp_proxy;
 
 /// Whether randomized and crash tests run many more rounds than usual. It never skips a test.
 pub fn is_exhaustive() -> bool {

@@ -10,14 +10,14 @@ use minca_sync::message::{Holds, write_hello};
 use parking_lot::Mutex;
 use store::{Holder, Middleware, Next, Operation, StoreResult};
 use testkit::eventually_eq;
-use testkit::metered_bucket::{MeteredBucket, RequestCounts};
+use testkit::flaky_bucket::{FlakyBucket, RequestCounts};
 use testkit::signer::{Draft, VersionSigner, key, space};
 use worker::WorkerConfig;
 
 #[tokio::test]
 async fn an_idle_host_makes_no_bucket_requests() {
     let folder = tempfile::tempdir().unwrap();
-    let counted = MeteredBucket::new(objects(&folder).await);
+    let counted = FlakyBucket::without_faults(objects(&folder).await);
     // Jobs scan continuously.
     let config = WorkerConfig {
         verify_threads: 1,
@@ -34,10 +34,10 @@ async fn an_idle_host_makes_no_bucket_requests() {
     host.front.push(1, &version).await;
     host.front.next_stored(1).await;
     host.control.flush().await.unwrap();
-    assert!(counted.take().puts > 0);
+    assert!(counted.take_counts().puts > 0);
     // Work that the flush triggered may still be finishing.
     eventually_eq!(
-        counted.during(Duration::from_millis(300)).await,
+        counted.counts_during(Duration::from_millis(300)).await,
         RequestCounts::default()
     );
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::support::{TestWorker, acquire_lease, files, objects};
 use minca_record::content_id::ContentId;
 use store::NewSpace;
-use testkit::metered_bucket::{MeteredBucket, RequestCounts};
+use testkit::flaky_bucket::{FlakyBucket, RequestCounts};
 use testkit::signer::{key, space};
 use worker::WorkerConfig;
 
@@ -52,19 +52,19 @@ async fn a_start_without_changes_makes_no_bucket_requests() {
     store.close().await;
     drop(store);
 
-    let counted = MeteredBucket::new(objects(&folder).await);
+    let counted = FlakyBucket::without_faults(objects(&folder).await);
     let host =
         TestWorker::start_with_bucket(folder, config(), "db", Arc::new(counted.clone())).await;
     // The flush completes any work deferred from startup.
     host.control.flush().await.unwrap();
-    assert_eq!(counted.take(), RequestCounts::default());
+    assert_eq!(counted.take_counts(), RequestCounts::default());
     assert_eq!(
         backed_up_spaces(&host),
         sorted(&[spaces[1].id(), spaces[2].id()])
     );
     host.host_space(&spaces[0]).await;
     host.control.flush().await.unwrap();
-    let requests = counted.take();
+    let requests = counted.take_counts();
     assert_eq!((requests.gets, requests.puts, requests.lists), (1, 1, 0));
 }
 
@@ -116,11 +116,11 @@ async fn outdated_backups_are_rewritten_concurrently_and_once_each() {
     store.close().await;
     drop(store);
 
-    let counted = MeteredBucket::new(objects(&folder).await);
+    let counted = FlakyBucket::without_faults(objects(&folder).await);
     let host =
         TestWorker::start_with_bucket(folder, config(), "db", Arc::new(counted.clone())).await;
     host.control.flush().await.unwrap();
-    assert_eq!(counted.take().puts, SPACES);
+    assert_eq!(counted.take_counts().puts, SPACES);
     let concurrency = counted.max_concurrent_gets();
     assert!((2..=8).contains(&concurrency), "{concurrency}");
     assert_eq!(backed_up_spaces(&host), sorted(&spaces));

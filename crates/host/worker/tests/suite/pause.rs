@@ -8,7 +8,7 @@ use backup::{HostBucket, scrub_space};
 use minca_record::constitution::Constitution;
 use minca_record::json::Object;
 use store::Shard;
-use testkit::metered_bucket::{MeteredBucket, RequestCounts};
+use testkit::flaky_bucket::{FlakyBucket, RequestCounts};
 use testkit::poll::TIMEOUT;
 use testkit::signer::{Draft, VersionSigner, key, space};
 use testkit::{eventually, eventually_eq};
@@ -65,7 +65,7 @@ async fn wait_until(mut condition: impl FnMut() -> bool) {
 #[ignore = "slow"]
 async fn a_pause_suspends_compaction_and_deletion_until_resumed() {
     let folder = tempfile::tempdir().unwrap();
-    let counted = MeteredBucket::new(objects(&folder).await);
+    let counted = FlakyBucket::without_faults(objects(&folder).await);
     let backend = Arc::new(counted.clone());
     let mut host = TestWorker::start_with_bucket(folder, config(), "db", backend.clone()).await;
     host.control.pause().await.unwrap();
@@ -78,23 +78,23 @@ async fn a_pause_suspends_compaction_and_deletion_until_resumed() {
     host.control.flush().await.unwrap();
     let compacted = host.metrics.compactions.with_label_values(&["ok"]);
 
-    counted.take();
+    counted.take_counts();
     tokio::time::sleep(Duration::from_millis(200)).await;
-    assert_eq!(counted.take(), RequestCounts::default());
+    assert_eq!(counted.take_counts(), RequestCounts::default());
     assert_eq!(host.metrics.paused.get(), 1);
 
     // Paused again between two steps of a compaction.
     let before = host.metrics.segments_written.get();
     host.control.resume().await.unwrap();
     // Segments are the largest objects by far.
-    wait_until(|| counted.take().bytes_written > 2_000).await;
+    wait_until(|| counted.take_counts().bytes_written > 2_000).await;
     host.control.pause().await.unwrap();
     assert_eq!(compacted.get(), 0);
     let between = host.metrics.segments_written.get();
     assert!(between > before, "the step in progress finished");
-    counted.take();
+    counted.take_counts();
     tokio::time::sleep(Duration::from_millis(200)).await;
-    let requests = counted.take();
+    let requests = counted.take_counts();
     assert_eq!((requests.puts, requests.deletes, requests.lists), (0, 0, 0));
 
     host.control.resume().await.unwrap();
@@ -118,7 +118,7 @@ async fn a_pause_suspends_compaction_and_deletion_until_resumed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pause_suspends_scrubbing() {
     let folder = tempfile::tempdir().unwrap();
-    let counted = MeteredBucket::new(objects(&folder).await);
+    let counted = FlakyBucket::without_faults(objects(&folder).await);
     let config = WorkerConfig {
         scrub_interval: Duration::ZERO,
         ..config()
@@ -128,13 +128,13 @@ async fn a_pause_suspends_scrubbing() {
     let scrubbed = host.metrics.scrubs.with_label_values(&["ok"]);
     host.host_space(&space(&[&key(1)], &[])).await;
     host.control.flush().await.unwrap();
-    counted.take();
+    counted.take_counts();
     for _ in 0..2 {
         let before = scrubbed.get();
         // The listing of the bucket's spaces is due every second.
         tokio::time::sleep(Duration::from_millis(1_200)).await;
         assert_eq!(
-            (scrubbed.get(), counted.take()),
+            (scrubbed.get(), counted.take_counts()),
             (before, RequestCounts::default())
         );
         host.control.resume().await.unwrap();
@@ -142,7 +142,7 @@ async fn a_pause_suspends_scrubbing() {
         host.control.pause().await.unwrap();
         // The scrub in progress stops reading.
         eventually_eq!(
-            counted.during(Duration::from_millis(100)).await,
+            counted.counts_during(Duration::from_millis(100)).await,
             RequestCounts::default()
         );
     }

@@ -5,7 +5,6 @@
 
 pub mod intruder;
 mod node;
-mod proxy;
 
 use std::fs::File;
 use std::io::Write;
@@ -27,8 +26,7 @@ use crate::poll::TIMEOUT;
 use crate::postgres_server::Server;
 use crate::postgres_server::patroni::Patroni;
 pub use node::{Node, Role, Route, reserve_port};
-pub use proxy::Proxy;
-use proxy::Upstream;
+use crate::tcp_proxy::{TcpProxy, Upstream};
 
 /// The seed of every test cluster's host key.
 pub const HOST_SEED: [u8; 32] = [42; 32];
@@ -252,7 +250,7 @@ impl Cluster {
             },
             Upstream::Tcp(garage().address()),
         ];
-        node.proxies = self.has_proxies.then(|| upstreams.map(Proxy::start));
+        node.proxies = self.has_proxies.then(|| upstreams.map(TcpProxy::start_local));
         self.nodes.push(node);
         id
     }

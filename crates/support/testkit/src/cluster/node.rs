@@ -9,7 +9,8 @@ use minca_record::url::NodeUrl;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-use super::{HOST_SEED, Proxy};
+use super::HOST_SEED;
+use crate::tcp_proxy::TcpProxy;
 
 /// The value of `--role`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +49,7 @@ pub struct Node {
     /// The public, metrics, admin and link ports.
     pub(super) ports: [TcpSocket; 4],
     /// Indexed by [`Route`]; `None` in a direct cluster.
-    pub(super) proxies: Option<[Proxy; 3]>,
+    pub(super) proxies: Option<[TcpProxy; 3]>,
     pub(super) process: Option<Child>,
     pub(super) starts: u32,
     /// Flags that override the cluster's when this node serves.
@@ -102,7 +103,7 @@ impl Node {
         self.ports[3].local_addr().unwrap()
     }
 
-    pub fn proxy(&self, route: Route) -> &Proxy {
+    pub fn proxy(&self, route: Route) -> &TcpProxy {
         &self.proxies.as_ref().expect("a cluster with proxies")[route as usize]
     }
 

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use testkit::small_disk::SmallDisk;
-use testkit::wan_proxy::WanProxy;
+use testkit::tcp_proxy::TcpProxy;
 use testkit::{eventually, eventually_eq};
 
 use super::fixture::{Device, Host, failure, noise, output, packs, text};
@@ -138,7 +138,7 @@ fn a_file_that_does_not_fit_on_the_disk_holds_back_nothing_else_as_root() {
 #[ignore = "slow"]
 async fn transfers_follow_the_change_and_old_contents_are_downloaded_on_demand() {
     let mut host = Host::start(&[]);
-    let proxy = WanProxy::start(host.address()).await;
+    let proxy = TcpProxy::start(host.address());
     let alice = host.init_through("alice", proxy.address());
     alice.write("deleted", noise("deleted", 8_000_000));
     alice.write("mail", noise("mail", 4_000_000));
@@ -199,7 +199,7 @@ async fn watch_waits_for_a_growing_file_and_for_the_confirmation_of_a_mass_delet
 #[ignore = "slow"]
 async fn watch_notices_a_dead_connection_and_status_says_so() {
     let host = Host::start(&[]);
-    let proxy = WanProxy::start(host.address()).await;
+    let proxy = TcpProxy::start(host.address());
     let alice = host.init_through("alice", proxy.address());
     let bob = host.join("bob", &alice);
     let watcher = alice.watch();

@@ -20,7 +20,7 @@ use store::{
     AcquireOutcome, Holder, Lease, NewSpace, SegmentReplacement, SegmentRow, SpaceBatch, Store,
 };
 
-use testkit::metered_bucket::{MeteredBucket, RequestCounts};
+use testkit::flaky_bucket::{FlakyBucket, RequestCounts};
 use testkit::s3_server::{BUCKET, OWNER, S3Server};
 
 /// The PUT budget of an active space.
@@ -74,9 +74,9 @@ impl Host {
         }
     }
 
-    async fn metered_folder(&self) -> (MeteredBucket<FolderStore>, HostBucket) {
+    async fn metered_folder(&self) -> (FlakyBucket<FolderStore>, HostBucket) {
         let objects = FolderStore::open(self.folder.path().join("bucket"), "host").await;
-        let metered = MeteredBucket::new(Arc::new(objects.unwrap()));
+        let metered = FlakyBucket::without_faults(Arc::new(objects.unwrap()));
         let bucket = HostBucket::new(Arc::new(metered.clone()), "").unwrap();
         (metered, bucket)
     }
@@ -170,7 +170,7 @@ pub(crate) async fn active_day_requests() -> RequestCounts {
     }
     host.flush(&bucket).await;
     host.compact(&bucket).await;
-    metered.take()
+    metered.take_counts()
 }
 
 /// Counts the HTTP requests that delete a space with 10,000 segments from an S3 server.
@@ -270,21 +270,21 @@ pub(crate) async fn large_file_requests() -> (u64, u64) {
         file: list.id(),
     };
     let upload = bucket.begin_upload(&location).await.unwrap();
-    let begun = metered.take().total();
+    let begun = metered.take_counts().total();
     let mut tags = Vec::new();
     for (index, start) in (0..).zip((0..EIGHTH).step_by(FILE_PART_BYTES as usize)) {
         let part = bytes.slice(start as usize..EIGHTH.min(start + FILE_PART_BYTES) as usize);
         let put = bucket.upload_part(&location, &upload, index, vec![part]);
         tags.push(put.await.unwrap());
     }
-    let parts = metered.take().total();
+    let parts = metered.take_counts().total();
     bucket
         .complete_upload(&location, &upload, tags)
         .await
         .unwrap();
     bucket.put_chunk_list(&location, &list).await.unwrap();
     let parts = parts * (8 * EIGHTH).div_ceil(FILE_PART_BYTES) / EIGHTH.div_ceil(FILE_PART_BYTES);
-    let to_write = begun + parts + metered.take().total();
+    let to_write = begun + parts + metered.take_counts().total();
 
     assert!(
         bucket
@@ -293,11 +293,11 @@ pub(crate) async fn large_file_requests() -> (u64, u64) {
             .unwrap()
             .is_some()
     );
-    let listed = metered.take().total();
+    let listed = metered.take_counts().total();
     for start in (0..EIGHTH).step_by(REPLY as usize) {
         let range = start..start + REPLY;
         let mut stream = bucket.read_file(&location, range).await.unwrap().unwrap();
         while stream.try_next().await.unwrap().is_some() {}
     }
-    (to_write, listed + 8 * metered.take().total())
+    (to_write, listed + 8 * metered.take_counts().total())
 }

@@ -8,7 +8,7 @@ use bucket::{FolderStore, ObjectBackend, RemoteBucket};
 use object_store::prefix::PrefixStore;
 
 use testkit::garage_server::{self, Garage, fresh_prefix, garage};
-use testkit::metered_bucket::MeteredBucket;
+use testkit::flaky_bucket::FlakyBucket;
 use testkit::s3_server::{BUCKET, OWNER, S3Server};
 
 /// A folder backend inside `folder`.
@@ -31,8 +31,8 @@ fn fresh_store(server: &Garage) -> Arc<dyn ObjectBackend> {
     use garage_server::{BUCKET, OWNER, REGION};
     let all = s3_config(&server.endpoint(), BUCKET, Some(REGION), OWNER);
     let all = all.open_store().unwrap();
-    // `MeteredBucket` is needed because `Arc<dyn _>` does not implement `MultipartStore`.
-    Arc::new(PrefixStore::new(MeteredBucket::new(all), fresh_prefix()))
+    // `FlakyBucket` is needed because `Arc<dyn _>` does not implement `MultipartStore`.
+    Arc::new(PrefixStore::new(FlakyBucket::without_faults(all), fresh_prefix()))
 }
 
 /// The settings for Garage's bucket with the given credentials.

@@ -9,7 +9,6 @@ use minca_record::files::{CHUNK_SIZE, ChunkList};
 use minca_sync::message::{PartSelection, RequestId, write_want_file};
 use testkit::eventually;
 use testkit::flaky_bucket::FlakyBucket;
-use testkit::metered_bucket::MeteredBucket;
 use testkit::signer::{VersionSigner, key, space};
 use tokio::runtime::Runtime;
 use worker::WorkerConfig;
@@ -163,7 +162,7 @@ async fn copies_stay_within_the_file_quota() {
 async fn nothing_is_copied_while_the_subscriber_is_over_quota() {
     let file = file_contents(10, 11);
     let folder = tempfile::tempdir().unwrap();
-    let metered = Arc::new(MeteredBucket::new(objects(&folder).await));
+    let metered = Arc::new(FlakyBucket::without_faults(objects(&folder).await));
     let start = hosting::Fixture::start_with_bucket(folder, config(), true, metered.clone());
     let mut fixture = start.await;
     let mut account = hosting::Account::new(1);
@@ -179,11 +178,11 @@ async fn nothing_is_copied_while_the_subscriber_is_over_quota() {
 
     fixture.set_quota(&account, Some(1)).await;
     put_intact(fixture.host.folder.path(), 1, &file);
-    metered.take();
+    metered.take_counts();
     // A run that considers the file lists the bucket once.
     let mut runs = 0;
     eventually!({
-        runs += metered.take().lists;
+        runs += metered.take_counts().lists;
         runs >= 5
     });
     assert!(!is_stored(&fixture.host, &file).await);
@@ -195,13 +194,12 @@ async fn nothing_is_copied_while_the_subscriber_is_over_quota() {
 async fn peers_cause_no_listings() {
     let file = file_contents(10, 8);
     let folder = tempfile::tempdir().unwrap();
-    let metered = Arc::new(MeteredBucket::new(objects(&folder).await));
-    let provider = FlakyBucket::without_faults(metered.clone() as Arc<dyn bucket::ObjectBackend>);
+    let provider = FlakyBucket::without_faults(objects(&folder).await);
     let config = WorkerConfig {
         pull_interval: Some(Duration::from_secs(3_600)),
         ..config()
     };
-    let mut fixture = Fixture::start_with_bucket(folder, config, provider, &[]).await;
+    let mut fixture = Fixture::start_with_bucket(folder, config, provider.clone(), &[]).await;
     let named = named_file(&file);
     let id = RequestId::from(7);
     for number in 0..30 {
@@ -212,7 +210,7 @@ async fn peers_cause_no_listings() {
         fixture.reply(1).await;
     }
     // Starting the worker and opening the space may list the bucket.
-    let lists = metered.take().lists;
+    let lists = provider.take_counts().lists;
     assert!(lists < 10, "{lists}");
 }
 
@@ -258,15 +256,14 @@ async fn a_new_lease_copies_files_even_if_the_bucket_is_not_polled() {
 async fn listings_back_off_while_no_file_is_found() {
     let file = file_contents(10, 13);
     let folder = tempfile::tempdir().unwrap();
-    let metered = Arc::new(MeteredBucket::new(objects(&folder).await));
-    let provider = FlakyBucket::without_faults(metered.clone() as Arc<dyn bucket::ObjectBackend>);
-    let mut fixture = Fixture::start_with_bucket(folder, config(), provider, &[]).await;
+    let provider = FlakyBucket::without_faults(objects(&folder).await);
+    let mut fixture = Fixture::start_with_bucket(folder, config(), provider.clone(), &[]).await;
     fixture.reference_and_leave(&[&file]).await;
     let runs = || fixture.host.metrics.jobs.runs("copy_files", "ok");
     let before = runs();
-    metered.take();
+    provider.take_counts();
     eventually!(runs() >= before + 30);
-    let lists = metered.take().lists;
+    let lists = provider.take_counts().lists;
     assert!(lists < (runs() - before) / 2, "{lists}");
     put_intact(fixture.host.folder.path(), 1, &file);
     eventually!(is_stored(&fixture.host, &file).await);
