@@ -156,18 +156,6 @@ impl History {
         self.sorted_difference(known(&self.frontier()), known(have))
     }
 
-    /// The greatest counter of each replica in `version`. This is only a summary (hub §2.6).
-    pub fn version_vector(
-        &self,
-        version: &Frontier,
-    ) -> Result<BTreeMap<ReplicaId, u64>, MissingOp> {
-        let mut vector = BTreeMap::new();
-        for op in self.closure(version)? {
-            vector.insert(op.id.replica, op.id.counter);
-        }
-        Ok(vector)
-    }
-
     /// The ops of `version` that create or target `node`, sorted by id. Scans the whole version.
     pub fn ops_on(&self, node: NodeId, version: &Frontier) -> Result<Vec<&Op>, MissingOp> {
         let mut ops = self.closure(version)?;

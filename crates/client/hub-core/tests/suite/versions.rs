@@ -20,9 +20,16 @@ pub(crate) fn example() -> [Peer; 3] {
     [a, b, c]
 }
 
+/// The greatest counter of each replica in `version` (hub §2.6).
+fn version_vector(history: &History, version: &Frontier) -> BTreeMap<ReplicaId, u64> {
+    // The ops are sorted by id, so each replica's last op has its greatest counter.
+    let ops = history.closure(version).unwrap();
+    ops.iter().map(|op| (op.id.replica, op.id.counter)).collect()
+}
+
 /// The version vector of A, B and C.
 pub(crate) fn vector(peer: &Peer) -> [u64; 3] {
-    let vector = peer.history.version_vector(&peer.head()).unwrap();
+    let vector = version_vector(&peer.history, &peer.head());
     [1, 2, 3].map(|number| vector.get(&replica(number)).copied().unwrap_or(0))
 }
 
@@ -123,7 +130,7 @@ properties! { 32;
                 (false, false) => Relation::Concurrent,
             };
             assert_eq!(sets.history.compare(a, b), Ok(expected));
-            let [a, b] = [a, b].map(|version| sets.history.version_vector(version).unwrap());
+            let [a, b] = [a, b].map(|version| version_vector(&sets.history, version));
             assert_eq!(a.iter().all(|(author, counter)| b.get(author) >= Some(counter)), set_a.is_subset(&set_b));
         }
     }
@@ -131,7 +138,7 @@ properties! { 32;
     fn property_7_a_version_vector_determines_its_version(random) {
         let history = random_peer(random).history;
         let version = random.version(&history);
-        let vector = history.version_vector(&version).unwrap();
+        let vector = version_vector(&history, &version);
         let covered = history.ops().iter().filter(|op| vector.get(&op.id.replica) >= Some(&op.id.counter));
         assert_eq!(ids(covered), ids(history.closure(&version).unwrap()));
     }

@@ -163,11 +163,6 @@ impl Ownership {
         self.needs_migration
     }
 
-    /// Whether the database has been used and the bucket has lost its owner record.
-    pub fn lacks_record(&self) -> bool {
-        self.did.is_some() && self.record.is_none()
-    }
-
     fn is_claimed(&self) -> bool {
         let both = self.record.as_ref().zip(self.database_id.as_ref());
         both.is_some_and(|(record, id)| record.database == *id)

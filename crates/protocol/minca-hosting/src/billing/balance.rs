@@ -170,17 +170,6 @@ impl Balance {
         }
     }
 
-    /// When the state next changes by itself after `now`, if ever. A scheduler needs to visit the
-    /// balance only then.
-    pub fn next_transition(&self, now: u64) -> Option<u64> {
-        let at = match self.state(now) {
-            State::Active => self.depleted_at(),
-            State::Grace => self.lapses_at(),
-            State::Lapsed => return None,
-        };
-        (at < u64::MAX).then_some(at)
-    }
-
     fn credit(&mut self, payment: Money) {
         self.amount = self.amount + payment;
         self.net_paid = self.net_paid + payment;

@@ -7,4 +7,6 @@ pub(super) mod judge;
 pub(super) mod key_due;
 pub(super) mod state;
 pub(super) mod status;
+#[cfg(feature = "case")]
+mod step_bound;
 pub(super) mod version;

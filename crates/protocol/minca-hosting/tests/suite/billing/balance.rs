@@ -19,6 +19,16 @@ fn funded(amount: i64, grace_days: u64) -> Balance {
     balance
 }
 
+/// When the balance's state next changes by itself after `now`, if ever.
+pub(super) fn next_transition(balance: &Balance, now: u64) -> Option<u64> {
+    let at = match balance.state(now) {
+        State::Active => balance.depleted_at(),
+        State::Grace => balance.lapses_at(),
+        State::Lapsed => return None,
+    };
+    (at < u64::MAX).then_some(at)
+}
+
 #[test]
 fn an_unpaid_balance_is_lapsed_and_owes_nothing() {
     let mut balance = Balance::new(30 * DAY);
@@ -26,7 +36,7 @@ fn an_unpaid_balance_is_lapsed_and_owes_nothing() {
     assert_eq!(balance.state(day(9)), State::Lapsed);
     assert_eq!(balance.amount(day(9)), Money::ZERO);
     assert_eq!(balance.paid_until(day(9)), 0);
-    assert_eq!(balance.next_transition(day(9)), None);
+    assert_eq!(next_transition(&balance, day(9)), None);
 }
 
 #[test]
@@ -44,9 +54,9 @@ fn grace_ends_at_the_largest_payment_or_after_the_grace_period() {
 fn a_partial_payment_extends_grace_only_within_the_grace_period() {
     let mut balance = funded(20, 30);
     balance.apply(Change::Payment(dollars(4)), day(35));
-    assert_eq!(balance.next_transition(day(35)), Some(day(44)));
+    assert_eq!(next_transition(&balance, day(35)), Some(day(44)));
     balance.apply(Change::Payment(dollars(10)), day(35));
-    assert_eq!(balance.next_transition(day(35)), Some(day(50)));
+    assert_eq!(next_transition(&balance, day(35)), Some(day(50)));
 }
 
 #[test]
@@ -64,7 +74,7 @@ fn a_revived_balance_borrows_only_its_surplus() {
     let mut balance = funded(20, 30);
     balance.apply(Change::Payment(dollars(22)), day(100));
     assert_eq!(balance.paid_until(day(100)), day(102));
-    assert_eq!(balance.next_transition(day(102)), Some(day(104)));
+    assert_eq!(next_transition(&balance, day(102)), Some(day(104)));
 }
 
 #[test]
@@ -80,7 +90,7 @@ fn reversing_one_of_two_payments_keeps_the_grace_of_the_other() {
     let mut balance = funded(10, 30);
     balance.apply(Change::Payment(dollars(10)), day(0));
     balance.apply(Change::Reversal(dollars(10)), day(1));
-    assert_eq!(balance.next_transition(day(10)), Some(day(20)));
+    assert_eq!(next_transition(&balance, day(10)), Some(day(20)));
 }
 
 #[test]
@@ -101,7 +111,7 @@ fn paid_until_is_stable_between_changes() {
             assert_eq!(balance.paid_until(now), expected);
         }
     }
-    assert_eq!(balance.next_transition(day(0)), None);
+    assert_eq!(next_transition(&balance, day(0)), None);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use minca_hosting::billing::{Balance, Change, MONTH_SECONDS, Money, State};
 use proptest::prelude::*;
 
 use crate::billing::START;
+use crate::billing::balance::next_transition;
 
 /// Rates are whole micro-dollars per second, so that the model needs no rounding.
 #[derive(Default)]
@@ -110,7 +111,7 @@ proptest! {
                 prop_assert_eq!(balance.state(now), model.state());
                 prop_assert_eq!(balance.amount(now).micros(), model.amount);
                 let state = model.state();
-                let next = balance.next_transition(now);
+                let next = next_transition(&balance, now);
                 model.tick();
                 now += 1;
                 prop_assert_eq!(next == Some(now), model.state() != state);
@@ -154,7 +155,7 @@ proptest! {
         for (now, change) in steps {
             prop_assert!(balance.apply(change, now) >= Money::ZERO);
             prop_assert!(balance.amount(u64::MAX) <= balance.amount(now));
-            prop_assert!(balance.next_transition(now).is_none_or(|at| at > now));
+            prop_assert!(next_transition(&balance, now).is_none_or(|at| at > now));
             prop_assert!(balance.daily_rate() >= Money::ZERO);
             balance.paid_until(now);
         }
