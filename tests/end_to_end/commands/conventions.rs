@@ -33,7 +33,7 @@ fn config_check_refuses_what_serve_refuses() {
                 .lines()
                 .rfind(|line| line.starts_with("holdfast: ") || line.starts_with("error: "));
             assert!(
-                error.is_some_and(|it| it.contains(expected)),
+                error.is_some_and(|message| message.contains(expected)),
                 "{command} {flags}: {output}"
             );
         }

@@ -153,7 +153,7 @@ impl Device {
             Err(FolderError::NoAccount(_)) => None,
             opened => Some(
                 opened
-                    .map(|it| (it.account().did(), it.device().did()))
+                    .map(|folder| (folder.account().did(), folder.device().did()))
                     .unwrap(),
             ),
         }

@@ -122,7 +122,7 @@ impl Fixture {
         let matches = |bytes: &[u8]| {
             needles
                 .iter()
-                .any(|it| bytes.windows(it.len()).any(|part| part == it))
+                .any(|needle| bytes.windows(needle.len()).any(|part| part == needle))
         };
         let options =
             SqliteConnectOptions::new().filename(self.kit.config().data.join("holdfast.sqlite"));
@@ -142,7 +142,7 @@ impl Fixture {
         for file in files_below(&self.kit.bucket()) {
             let name = file.display().to_string();
             let is_match =
-                matches(name.as_bytes()) || std::fs::read(&file).is_ok_and(|it| matches(&it));
+                matches(name.as_bytes()) || std::fs::read(&file).is_ok_and(|bytes| matches(&bytes));
             found.extend(is_match.then_some(name));
         }
         found
@@ -154,7 +154,7 @@ impl User {
     fn identifiers(&self) -> Vec<String> {
         let spaces = open_folder(&self.folder).spaces().unwrap().into_iter();
         spaces
-            .map(|it| it.space.id().to_string())
+            .map(|entry| entry.space.id().to_string())
             .chain([self.account.clone()])
             .collect()
     }

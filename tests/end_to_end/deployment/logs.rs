@@ -30,7 +30,7 @@ fn the_addresses_and_a_fatal_error_are_printed_as_json() {
 
     let printed = [first].into_iter().chain(lines.map(Result::unwrap));
     let printed: Vec<_> = printed.map(|line| message(&line)).collect();
-    assert!(printed.iter().any(|it| it.starts_with("Admin API on")));
+    assert!(printed.iter().any(|line| line.starts_with("Admin API on")));
     let logged: Vec<_> = failure.lines().map(message).collect();
     assert_eq!(logged.last().unwrap(), "the host cannot run");
 }

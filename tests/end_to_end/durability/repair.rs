@@ -59,7 +59,7 @@ async fn the_scrub_rewrites_deleted_segments_markers_and_metadata() {
     host.kit.host().control().flush().await.unwrap();
     let bucket = host.kit.bucket();
     let [writers, carried] =
-        ["host/writers", "host/carried"].map(|it| files_below(&bucket.join(it)));
+        ["host/writers", "host/carried"].map(|prefix| files_below(&bucket.join(prefix)));
     let documents = [writers, carried].concat();
     for file in segment_files(&bucket).iter().chain(&documents) {
         std::fs::remove_file(file).unwrap();
@@ -224,7 +224,7 @@ async fn a_rehearsal_changes_nothing_and_reports_damage() {
     let contents = || {
         files_below(&bucket)
             .into_iter()
-            .map(|it| (std::fs::read(&it).unwrap(), it))
+            .map(|path| (std::fs::read(&path).unwrap(), path))
             .collect::<Vec<_>>()
     };
     let before = contents();

@@ -56,7 +56,7 @@ async fn deleted_contents_leave_the_files_and_their_space_returns_while_the_host
     kept.create("app.note", body("still, wanted"), UnixTime::now())
         .unwrap();
     let markers = ["in a removed space", "in a deleted record"];
-    assert!(markers.iter().all(|it| count_in_database(data, it) > 300));
+    assert!(markers.iter().all(|marker| count_in_database(data, marker) > 300));
     assert!(database_bytes(data).len() > 5 << 20);
 
     for key in keys {
@@ -65,7 +65,7 @@ async fn deleted_contents_leave_the_files_and_their_space_returns_while_the_host
     eventually!(try_sync(&host.url, &mut kept).await);
     let remove = format!("carry remove --delete {}", removed.space().id());
     expect_success(&mut holdfast(data, &remove));
-    eventually!(markers.map(|it| count_in_database(data, it)) == [0; 2]);
+    eventually!(markers.map(|marker| count_in_database(data, marker)) == [0; 2]);
     eventually!(database_bytes(data).len() < 2 << 20);
     assert_eq!(count_in_database(data, "still, wanted"), 1);
     assert!(host.stop());

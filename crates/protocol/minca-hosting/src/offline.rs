@@ -94,19 +94,19 @@ impl<'a> OfflineTariff<'a> {
         let quota = tier.map(|tier| subscription.quota.unwrap_or(tier.account_bytes));
         let allowance = match quota {
             // Until its notice ends, the free plan stores more than its quota for nothing.
-            Some(quota) if usage.notice.is_some_and(|it| it.until > now) => ceiling_of(quota),
+            Some(quota) if usage.notice.is_some_and(|notice| notice.until > now) => ceiling_of(quota),
             quota => quota.unwrap_or(0),
         };
-        let hosted = (usage.passed.iter()).filter(|it| it.state == PassState::Hosted);
-        let online = hosted.filter(|it| !limits.is_unpaid(it));
-        let online_bytes: u64 = online.map(|it| limits.counted_bytes(it)).sum();
+        let hosted = (usage.passed.iter()).filter(|space| space.state == PassState::Hosted);
+        let online = hosted.filter(|space| !limits.is_unpaid(space));
+        let online_bytes: u64 = online.map(|space| limits.counted_bytes(space)).sum();
         OfflineTariff {
             subscription,
             policy,
             free_bytes: allowance.saturating_sub(online_bytes),
             lasting_free_bytes: quota.unwrap_or(0).saturating_sub(online_bytes),
             passes: (usage.passed.iter().filter(|_| subscription.carry.is_some()))
-                .map(|it| it.space)
+                .map(|space| space.space)
                 .collect(),
             now,
         }
@@ -155,7 +155,7 @@ impl<'a> OfflineTariff<'a> {
     /// Whether the balance, after a further `payment`, covers `spaces` now without an overdraft.
     pub fn is_covered(&self, spaces: &[OfflineSpace], payment: Money) -> bool {
         self.shortfall(spaces, self.now)
-            .is_none_or(|it| it < payment)
+            .is_none_or(|shortfall| shortfall < payment)
     }
 
     /// Whether a service that has ended may resume without `space`. A free plan must not be lost over
@@ -166,7 +166,7 @@ impl<'a> OfflineTariff<'a> {
             |ending: Ending| space.offline_at > ending.at.saturating_add(PAUSE_SECONDS);
         let has_free_plan = self.policy.free_tier_for(&subscription.id).is_some();
         self.passes.contains(&space.space)
-            && (subscription.lifecycle.ending()).is_some_and(|it| has_free_plan || is_foreign(it))
+            && (subscription.lifecycle.ending()).is_some_and(|ending| has_free_plan || is_foreign(ending))
     }
 
     /// Those of `spaces` that the subscription pays for now: its own before new ones, and small ones
@@ -198,13 +198,13 @@ impl<'a> OfflineTariff<'a> {
         let round = |amount: Money| Some(amount.next_dollar().max(minimum?));
         let ends = spaces.iter().map(|space| self.end(space));
         let last = ends.fold(self.now, u64::max);
-        let (new, own): (Vec<_>, Vec<_>) = spaces.iter().copied().partition(|it| it.is_new);
+        let (new, own): (Vec<_>, Vec<_>) = spaces.iter().copied().partition(|space| space.is_new);
         let extra = tariff.charge(spaces, last) - tariff.charge(&own, last);
         let offer = tariff.shortfall(spaces, last).unwrap_or(extra).max(extra);
         let offer = round(offer).filter(|_| extra > Money::ZERO);
         Quote {
             amount_due: tariff.shortfall(&own, last).and_then(round),
-            offer: offer.map(|amount| (amount, new.iter().map(|it| it.space).collect())),
+            offer: offer.map(|amount| (amount, new.iter().map(|space| space.space).collect())),
         }
     }
 

@@ -237,7 +237,7 @@ impl QuotaReport {
                 && !excess.contains(&space.space)
         };
         let unpaid =
-            (requested.iter()).filter(|it| it.state != PassState::Waiting && is_unpaid(it));
+            (requested.iter()).filter(|space| space.state != PassState::Waiting && is_unpaid(space));
         bytes = bytes.saturating_sub(unpaid.fold(0, add));
         let mut report = QuotaReport::default();
         for space in requested {

@@ -385,7 +385,7 @@ impl Account {
             json!({ "price": price, "quantity": 1, "current_period_end": self.now() + MONTH });
         let current = self.find(&subscription_id(session));
         self.store(json!({
-            "pause_collection": current.map(|it| &it["pause_collection"]),
+            "pause_collection": current.map(|subscription| &subscription["pause_collection"]),
             "id": subscription_id(session), "object": "subscription", "status": status,
             "cancel_at_period_end": false, "cancel_at": null, "items": { "data": [item] },
             "metadata": members(params, "subscription_data[metadata]"),

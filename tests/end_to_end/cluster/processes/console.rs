@@ -110,7 +110,7 @@ async fn scenario() {
     eventually!(cluster.run(front, "admin stalled").await.contains(&stalled));
 
     let spaces = open_folder(&leaver).spaces().unwrap().into_iter();
-    let ids: Vec<_> = spaces.map(|it| it.space.id().to_string()).collect();
+    let ids: Vec<_> = spaces.map(|entry| entry.space.id().to_string()).collect();
     assert!(!traces(&cluster, &ids).await.is_empty());
     let script = concat!(
         env!("CARGO_MANIFEST_DIR"),
@@ -139,7 +139,7 @@ async fn scenario() {
     assert!(
         exported
             .spaces()
-            .any(|it| it.constitution.id().to_string() == notes)
+            .any(|space| space.constitution.id().to_string() == notes)
     );
     eventually_eq!(traces(&cluster, &ids).await, [""; 0]);
     // The entry that records the account's admission is all that names it.

@@ -238,7 +238,7 @@ async fn a_worker_that_cannot_write_segments_is_named_and_leaves_them_to_another
         join_all(
             tenants
                 .iter()
-                .map(async |it| it.write(&cluster[front].url(), "text").await),
+                .map(async |tenant| tenant.write(&cluster[front].url(), "text").await),
         )
         .await;
         tokio::time::sleep(LEASE / 2).await;

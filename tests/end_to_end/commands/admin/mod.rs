@@ -13,8 +13,8 @@ use fixture::{ACCOUNT, SUBSCRIPTION, SubscribedHost, priced_host, subscribed_hos
 
 /// Runs a command that prints suspensions, and returns the kind, the id and the operator of each.
 async fn suspensions(operator: &Operator, line: &[&str]) -> Vec<String> {
-    let describe = |it: &Value| {
-        let [kind, id, by] = ["kind", "id", "by"].map(|name| it[name].as_str().unwrap());
+    let describe = |entry: &Value| {
+        let [kind, id, by] = ["kind", "id", "by"].map(|name| entry[name].as_str().unwrap());
         format!("{kind} {id} by {by}")
     };
     operator.run_json(line).await.iter().map(describe).collect()

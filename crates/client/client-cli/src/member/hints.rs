@@ -61,7 +61,7 @@ pub(super) fn explain_warning(notice: &HostNotice) -> String {
 
 fn remedy(notice: &HostNotice) -> String {
     let url = &notice.origin;
-    let space = (notice.space).map_or(String::new(), |it| format!(" --space {it}"));
+    let space = (notice.space).map_or(String::new(), |space| format!(" --space {space}"));
     let (cause, spaces) = match &notice.warning {
         Warning::Ending(stated) => (stated.notice.cause, stated.spaces.clone()),
         Warning::OverLimit(over) => (Cause::SharedSpaceLimit, vec![over.space]),
@@ -226,7 +226,7 @@ fn call_hint(error: &CallError, subscriber: Option<&Subscriber>) -> Option<Strin
         ),
         403 if ["suspended", "not accepting", "approval"]
             .iter()
-            .any(|it| text.contains(it)) =>
+            .any(|phrase| text.contains(phrase)) =>
         {
             return None;
         }

@@ -115,7 +115,7 @@ impl Connection {
                 let stored: Vec<_> = window
                     .iter()
                     .copied()
-                    .filter(|it| is_stored(replica, it))
+                    .filter(|file| is_stored(replica, file))
                     .collect();
                 replica.confirm_files(&stored, node)?;
                 match result {

@@ -33,7 +33,7 @@ pub(super) async fn receive(
     let started = Instant::now();
     let mut memory = shared.sockets.body_share(address, Arc::clone(&inbox));
     let read = async {
-        let length = body.size_hint().upper().and_then(|it| it.try_into().ok());
+        let length = body.size_hint().upper().and_then(|bytes| bytes.try_into().ok());
         let length = length.unwrap_or(usize::MAX).min(MAX_BODY + 1);
         let mut chunks = body.into_data_stream();
         let mut bytes = Vec::new();

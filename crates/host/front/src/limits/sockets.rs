@@ -448,7 +448,7 @@ mod tests {
         let closed = || {
             permits
                 .iter()
-                .filter(|it| it.inbox.close_command().is_some())
+                .filter(|permit| permit.inbox.close_command().is_some())
                 .count()
         };
         assert_eq!((join(50, 1).is_some(), closed()), (false, 0));

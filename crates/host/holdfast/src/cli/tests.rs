@@ -151,10 +151,10 @@ fn the_long_help_of_serve_is_brief_and_leaves_tuning_to_the_reference() {
     let serve = command.find_subcommand_mut("serve").unwrap();
     let help = serve.render_long_help().to_string();
     assert!(help.lines().count() < 200, "{help}");
-    for setting in serve.get_arguments().filter(|it| !it.is_hide_set()) {
+    for setting in serve.get_arguments().filter(|argument| !argument.is_hide_set()) {
         let is_tuning = setting
             .get_help_heading()
-            .is_some_and(|it| it.starts_with("Tuning"));
+            .is_some_and(|heading| heading.starts_with("Tuning"));
         let flag = format!("--{}", setting.get_long().unwrap());
         assert_eq!(help.contains(&format!(" {flag}")), !is_tuning, "{flag}");
     }

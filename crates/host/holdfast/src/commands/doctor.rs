@@ -559,7 +559,7 @@ impl Storage {
         }
         if let Some((_, fault)) = workers
             .iter()
-            .find_map(|it| snapshot.worker_fault(it.info.id))
+            .find_map(|worker| snapshot.worker_fault(worker.info.id))
         {
             return Ok(Finding::Warn(format!(
                 "{text}; one has a fault: {fault}. See `holdfast admin cluster`"

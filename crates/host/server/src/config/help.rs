@@ -159,7 +159,7 @@ fn overview(command: &Command) -> String {
     for setting in command.get_arguments() {
         let Some(heading) = setting
             .get_help_heading()
-            .filter(|it| !it.starts_with("Tuning"))
+            .filter(|heading| !heading.starts_with("Tuning"))
         else {
             continue;
         };

@@ -173,7 +173,7 @@ impl BucketMonitor {
             tracing::info!("this process can use the bucket again");
         }
         (self.health)
-            .send_if_modified(|it| std::mem::replace(&mut it.bucket, next.clone()) != next);
+            .send_if_modified(|health| std::mem::replace(&mut health.bucket, next.clone()) != next);
     }
 
     /// Whether another process cannot use the bucket, and needs to know whether this one does better.

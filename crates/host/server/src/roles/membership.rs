@@ -159,7 +159,7 @@ impl Reporter {
                 .or_else(|| self.hosting_fault())
                 .or_else(|| self.interruption()),
             bucket: health.bucket,
-            differing_settings: self.own.differences(self.others.iter().map(|it| &it.0)),
+            differing_settings: self.own.differences(self.others.iter().map(|(settings, _)| settings)),
         };
         let store = &self.store;
         (store.report_process(self.id, &report, &self.own_text, self.ttl)).await?;
@@ -212,7 +212,7 @@ impl Reporter {
 
     /// A process that started without hosting has none of its services, so it cannot follow the others.
     fn hosting_fault(&self) -> Option<String> {
-        let is_needed = self.others.iter().any(|it| it.0.has_hosting());
+        let is_needed = self.others.iter().any(|(settings, _)| settings.has_hosting());
         (is_needed && !self.own.has_hosting())
             .then(|| "hosting.enabled is off here, but on in other processes".to_owned())
     }
@@ -236,10 +236,10 @@ impl Reporter {
     }
 
     async fn apply_policy(&mut self) -> Result<(), StoreError> {
-        let others = self.others.iter().map(|it| &it.0);
+        let others = self.others.iter().map(|(settings, _)| settings);
         let mut wanted = self.own.policy_with(others.clone());
         // A free tier also brings limits, so it starts only when all processes have it.
-        if let Some(policy) = wanted.as_mut().filter(|it| it.free_tier.is_some())
+        if let Some(policy) = wanted.as_mut().filter(|policy| policy.free_tier.is_some())
             && (others.chain([&self.own])).any(SharedSettings::lacks_free_tier)
             && !self.store.has_free_tier().await?
         {

@@ -187,7 +187,7 @@ impl Host {
         let certificate = certificate
             .map(|((source, tls), expiry)| CertificateUpdater::start(source, tls, &expiry));
         let checks = [
-            worker.as_ref().map(|it| it.readiness(front.is_some())),
+            worker.as_ref().map(|worker| worker.readiness(front.is_some())),
             front.as_ref().map(FrontRole::readiness),
         ];
         operator.set_started(

@@ -80,7 +80,7 @@ impl WorkerRole {
         let leases = move || {
             owner
                 .upgrade()
-                .map(|it| it.valid_leases())
+                .map(|owner| owner.valid_leases())
                 .unwrap_or_default()
         };
         let service = Arc::unwrap_or_clone(services.records());

@@ -183,7 +183,7 @@ pub fn guard(
         Some(remote) => format!("{}/{}", remote.name, remote.prefix),
         // Unlike its path and its device, a folder's inode is the same wherever it is mounted.
         None => std::fs::metadata(config.bucket_folder())
-            .map_or(0, |it| it.ino())
+            .map_or(0, |metadata| metadata.ino())
             .to_string(),
     };
     let postgres = config.postgres().map_err(DatabaseError::from)?;

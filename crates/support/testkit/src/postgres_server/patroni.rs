@@ -193,7 +193,7 @@ impl Patroni {
 
     /// Runs `sql` on a member, or through HAProxy. Returns its output, or `None` if it failed.
     pub fn query(&self, member: Option<usize>, sql: &str) -> Option<String> {
-        let server = member.map_or(self.address(), |it| address(&self.members[it].postgres));
+        let server = member.map_or(self.address(), |index| address(&self.members[index].postgres));
         let url = format!("postgres://{LOGIN}@{server}/postgres?sslmode=disable&connect_timeout=5");
         let mut psql = Command::new(self.bin_dir.join("psql"));
         let output = psql

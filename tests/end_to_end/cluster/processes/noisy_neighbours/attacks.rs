@@ -86,7 +86,7 @@ async fn upload(kind: Upload, peer: &mut Peer, signer: &mut VersionSigner, numbe
         Upload::Records => signer.write(&Draft::first(&name, &text())),
         Upload::WaitingVersions => {
             let mut missing: Vec<_> = (0..64)
-                .map(|it| ContentId::of(format!("{name} {it}").as_bytes()))
+                .map(|index| ContentId::of(format!("{name} {index}").as_bytes()))
                 .collect();
             missing.sort_by_key(ToString::to_string);
             signer.write_with_seen(&Draft::first(&name, &text()), &missing)

@@ -137,7 +137,7 @@ impl Peer {
     pub(super) async fn write(&mut self, version: &Object) -> Outcome {
         self.push(version).await?;
         let acknowledged = async {
-            while !matches!(self.receive(TIMEOUT).await?, Some(Message::Stored(it)) if it.ids.contains(&version_id(version)))
+            while !matches!(self.receive(TIMEOUT).await?, Some(Message::Stored(stored)) if stored.ids.contains(&version_id(version)))
             {
             }
             Ok(())

@@ -114,7 +114,7 @@ pub(super) fn print_status(
 
 /// Formats a status as one line per field.
 pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
-    let has_notice = |cause| status.notices.iter().any(|it| it.notice.cause == cause);
+    let has_notice = |cause| status.notices.iter().any(|entry| entry.notice.cause == cause);
     let state = match status.state {
         State::None if status.deleted_at.is_some() => "none: the subscription was deleted",
         State::None => "none: the host has no such subscription",

@@ -153,7 +153,7 @@ impl Downloads {
         let due = self
             .active
             .iter_mut()
-            .filter_map(|it| it.retry_at.take_if(|at| *at <= cx.now));
+            .filter_map(|download| download.retry_at.take_if(|at| *at <= cx.now));
         if due.count() > 0 {
             self.advance(cx);
         }

@@ -112,7 +112,7 @@ enum AdminCommand {
     /// Show the payers that use the most storage, memory, sockets, CPU, bucket writes and egress
     Top {
         /// Rank by this resource only
-        #[arg(long, value_name = "RESOURCE", value_parser = Ranking::ALL.map(|it| it.name))]
+        #[arg(long, value_name = "RESOURCE", value_parser = Ranking::ALL.map(|ranking| ranking.name))]
         by: Option<String>,
         /// The number of payers per resource
         #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=500))]

@@ -186,7 +186,7 @@ pub(super) async fn run(runner: &CommandRunner, command: &SupportCommand) -> Res
             if let Some(found) = search(account)
                 .await?
                 .account
-                .filter(|it| it.admitted_by.is_some())
+                .filter(|account| account.admitted_by.is_some())
             {
                 let warning = AccountView::DENIAL_WARNING;
                 confirm(
@@ -351,7 +351,7 @@ impl Render for StalledView {
 
 impl Render for ErasureView {
     fn render(&self) -> String {
-        let deleted = self.spaces.iter().filter(|it| it.kept_because.is_none());
+        let deleted = self.spaces.iter().filter(|space| space.kept_because.is_none());
         let spaces = plural(deleted.count() as u64, "space");
         format!("The subscription is erased. The host is deleting {spaces}.")
     }

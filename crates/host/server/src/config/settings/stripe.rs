@@ -126,17 +126,17 @@ mod tests {
             let error = payments(change).unwrap_err();
             assert!(error.contains(expected), "{error}");
         };
-        fails("`stripe.secret-key`", |it| it.stripe.secret_key = None);
-        fails("`stripe.webhook-secret`", |it| {
-            it.stripe.webhook_secret = None;
+        fails("`stripe.secret-key`", |config| config.stripe.secret_key = None);
+        fails("`stripe.webhook-secret`", |config| {
+            config.stripe.webhook_secret = None;
         });
-        fails("`hosting.url`", |it| it.hosting.url = None);
-        fails("`billing.price-per-gb`", |it| {
-            it.billing.price_per_gb = None;
+        fails("`hosting.url`", |config| config.hosting.url = None);
+        fails("`billing.price-per-gb`", |config| {
+            config.billing.price_per_gb = None;
         });
-        fails("at least 0.50", |it| it.billing.min_payment = "0.49".into());
-        fails("both set", |it| {
-            it.stripe.secret_key_file = Some("a".into())
+        fails("at least 0.50", |config| config.billing.min_payment = "0.49".into());
+        fails("both set", |config| {
+            config.stripe.secret_key_file = Some("a".into())
         });
     }
 
