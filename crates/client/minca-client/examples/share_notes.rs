@@ -1,6 +1,6 @@
 //! Two accounts share a private space through a host, and one recovers it on a new device.
 //!
-//! Start `holdfast serve`, then run `cargo run -p member --example share_notes [HOST_URL]`.
+//! Start `holdfast serve`, then run `cargo run -p minca-client --example share_notes [HOST_URL]`.
 
 use std::path::Path;
 
