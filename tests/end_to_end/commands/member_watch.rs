@@ -3,8 +3,8 @@
 use std::fs::{self, File};
 use std::os::unix::process::ExitStatusExt;
 
-use testkit::cluster::reserve_port;
 use testkit::eventually;
+use testkit::port::reserve_port;
 use tokio::process::Command;
 
 use crate::support::{BINARY, FREE_HOSTING, RunningHost, create_link, folder_flags, member};

@@ -34,7 +34,7 @@ struct User {
 
 impl Fixture {
     async fn start(flags: &[&str]) -> Fixture {
-        let port = testkit::cluster::reserve_port();
+        let port = testkit::port::reserve_port();
         let listen = format!("--listen={}", port.local_addr().unwrap());
         let kit =
             Kit::start_with(&[&[&*listen, "--hosting-review-interval=1s"], flags].concat()).await;

@@ -244,7 +244,7 @@ async fn doctor_and_a_metric_report_when_the_certificate_expires() {
 #[tokio::test]
 async fn an_unreachable_authority_is_reported_and_the_host_is_private_by_default() {
     let folder = tempfile::tempdir().unwrap();
-    let closed = testkit::cluster::reserve_port();
+    let closed = testkit::port::reserve_port();
     let url = format!("--tls-acme-url=https://{}", closed.local_addr().unwrap());
     let flags = ["--tls-domain=Host.example", &url];
     let host = RunningHost::start(folder.path(), &flags);

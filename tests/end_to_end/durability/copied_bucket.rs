@@ -80,7 +80,7 @@ struct Fixture {
 impl Fixture {
     /// Returns with the host stopped.
     async fn populate(storage: &Storage) -> Fixture {
-        let port = testkit::cluster::reserve_port();
+        let port = testkit::port::reserve_port();
         let common_flags = vec![
             format!("--listen={}", port.local_addr().unwrap()),
             "--billing-price-per-gb=1".to_owned(),

@@ -56,7 +56,11 @@ async fn deleted_contents_leave_the_files_and_their_space_returns_while_the_host
     kept.create("app.note", body("still, wanted"), UnixTime::now())
         .unwrap();
     let markers = ["in a removed space", "in a deleted record"];
-    assert!(markers.iter().all(|marker| count_in_database(data, marker) > 300));
+    assert!(
+        markers
+            .iter()
+            .all(|marker| count_in_database(data, marker) > 300)
+    );
     assert!(database_bytes(data).len() > 5 << 20);
 
     for key in keys {

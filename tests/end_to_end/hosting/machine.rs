@@ -9,8 +9,8 @@ use hyper::Method;
 use serde_json::{Value, json};
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
-use testkit::cluster::reserve_port;
 use testkit::eventually_eq;
+use testkit::port::reserve_port;
 use tokio::net::TcpSocket;
 
 use crate::support::{

@@ -147,7 +147,7 @@ async fn an_account_at_its_ceiling_is_told_and_syncs_once_there_is_room() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slowed_account_still_downloads_and_everyone_can_see_why() {
     // The account remembers the host's address across the restart.
-    let port = testkit::cluster::reserve_port();
+    let port = testkit::port::reserve_port();
     let listen = format!("--listen={}", port.local_addr().unwrap());
     let mut kit = Kit::start_with(&[FREE_HOSTING, &[&listen]].concat()).await;
     let temporary = tempfile::tempdir().unwrap();

@@ -4,7 +4,7 @@ use crate::http::proxy::TrustedProxy;
 use crate::http::tls::Tls;
 use crate::limits::rate::Rate;
 use crate::limits::suspended::SuspendedAddresses;
-use crate::mailbox::MailboxConfig;
+use crate::mailbox::config::MailboxConfig;
 use minca_record::did::Did;
 use minca_record::signing::SigningKey;
 use std::time::Duration;

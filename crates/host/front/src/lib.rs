@@ -29,6 +29,6 @@ pub use crate::http::server::upgrade_required;
 pub use crate::http::tls::{Certificate, Tls, TlsError};
 pub use crate::limits::rate::Rate;
 pub use crate::limits::suspended::SuspendedAddresses;
-pub use crate::mailbox::{MailStore, MailboxConfig};
+pub use crate::mailbox::config::{MailStore, MailboxConfig};
 pub use crate::metrics::FrontMetrics;
 pub use crate::routing::{ConnectError, Directory, SingleWorker, WorkerRef};

@@ -1,6 +1,6 @@
 //! Front-end metrics (08 §21). No label contains an id, a DID or an address.
 
-use crate::mailbox::MailboxMetrics;
+use crate::mailbox::metrics::MailboxMetrics;
 use crate::websocket::close_codes::CLOSES;
 use instrumentation::{GaugeGuard, OperationMetrics, Registry};
 use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};

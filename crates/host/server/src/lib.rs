@@ -5,7 +5,7 @@
 //! - [`certificate`]: keeps the public port's certificate current.
 //! - [`telemetry`]: logs, traces and the metrics port.
 //! - [`admin_access`]: the token and address of the admin API.
-//! - `shard_directory` and `mail_store`: what a front-end reads from the database.
+//! - `mail_store`: the mailbox's storage in the database.
 //! - [`roles`]: starts and stops the front-end and the worker.
 
 pub mod admin_access;
@@ -14,7 +14,6 @@ pub mod config;
 mod mail_store;
 pub mod random;
 pub mod roles;
-mod shard_directory;
 pub mod shared_settings;
 pub mod storage;
 pub mod telemetry;

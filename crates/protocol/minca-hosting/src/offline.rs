@@ -94,7 +94,9 @@ impl<'a> OfflineTariff<'a> {
         let quota = tier.map(|tier| subscription.quota.unwrap_or(tier.account_bytes));
         let allowance = match quota {
             // Until its notice ends, the free plan stores more than its quota for nothing.
-            Some(quota) if usage.notice.is_some_and(|notice| notice.until > now) => ceiling_of(quota),
+            Some(quota) if usage.notice.is_some_and(|notice| notice.until > now) => {
+                ceiling_of(quota)
+            }
             quota => quota.unwrap_or(0),
         };
         let hosted = (usage.passed.iter()).filter(|space| space.state == PassState::Hosted);
@@ -166,7 +168,8 @@ impl<'a> OfflineTariff<'a> {
             |ending: Ending| space.offline_at > ending.at.saturating_add(PAUSE_SECONDS);
         let has_free_plan = self.policy.free_tier_for(&subscription.id).is_some();
         self.passes.contains(&space.space)
-            && (subscription.lifecycle.ending()).is_some_and(|ending| has_free_plan || is_foreign(ending))
+            && (subscription.lifecycle.ending())
+                .is_some_and(|ending| has_free_plan || is_foreign(ending))
     }
 
     /// Those of `spaces` that the subscription pays for now: its own before new ones, and small ones

@@ -236,8 +236,8 @@ impl QuotaReport {
                 && limits.is_unpaid(space)
                 && !excess.contains(&space.space)
         };
-        let unpaid =
-            (requested.iter()).filter(|space| space.state != PassState::Waiting && is_unpaid(space));
+        let unpaid = (requested.iter())
+            .filter(|space| space.state != PassState::Waiting && is_unpaid(space));
         bytes = bytes.saturating_sub(unpaid.fold(0, add));
         let mut report = QuotaReport::default();
         for space in requested {

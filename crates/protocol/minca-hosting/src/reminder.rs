@@ -401,7 +401,11 @@ impl Progress {
             let had_ended = *urgency >= Urgency::Ended && told.ends_at <= now;
             // The same data may be offline for another cause now.
             let has_moved = |open: &Notice| {
-                open.ends_at <= now && self.warnings.iter().all(|warning| !warning.0.covers(open.ending()))
+                open.ends_at <= now
+                    && self
+                        .warnings
+                        .iter()
+                        .all(|warning| !warning.0.covers(open.ending()))
             };
             // A removed account's notice also closes when it deletes the pass.
             let is_resumed = subscription.is_served() && told.cause != Cause::Removed;

@@ -126,7 +126,11 @@ impl State {
 
     /// Whether a fault may change the data of the next read.
     fn may_alter_read(&self) -> bool {
-        let requested = [self.reads_to_corrupt, self.reads_to_flip, self.reads_to_interrupt];
+        let requested = [
+            self.reads_to_corrupt,
+            self.reads_to_flip,
+            self.reads_to_interrupt,
+        ];
         !self.random_faults_disabled || requested != [0; 3]
     }
 

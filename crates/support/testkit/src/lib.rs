@@ -7,7 +7,7 @@
 //!   [`services`] checks that a test's group declares them.
 //! - Faults: [`strace`] for crashes, and [`small_disk`].
 //! - Payments: [`stripe_server`].
-//! - Network: [`tcp_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid
+//! - Network: [`port`], [`tcp_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid
 //!   traffic.
 //! - Assertions: [`poll`].
 //!
@@ -25,6 +25,7 @@ pub mod flaky_bucket;
 pub mod garage_server;
 pub mod host_process;
 pub mod poll;
+pub mod port;
 pub mod postgres_server;
 pub mod raw_client;
 pub mod s3_server;
@@ -36,8 +37,8 @@ pub mod small_disk;
 pub mod smtp_server;
 pub mod strace;
 pub mod stripe_server;
-pub mod tls_proxy;
 pub mod tcp_proxy;
+pub mod tls_proxy;
 
 /// Whether randomized and crash tests run many more rounds than usual. It never skips a test.
 pub fn is_exhaustive() -> bool {

@@ -267,7 +267,9 @@ impl TcpProxy {
     }
 
     fn set_fault(&self, fault: Option<Fault>) {
-        self.shared.control.send_modify(|control| control.fault = fault);
+        self.shared
+            .control
+            .send_modify(|control| control.fault = fault);
     }
 
     /// The traffic forwarded so far.
@@ -292,7 +294,9 @@ impl Shared {
     async fn until_deliverable(&self, from: Side) {
         if from == Side::Server {
             let mut control = self.control.subscribe();
-            let _ = control.wait_for(|control| control.fault != Some(Fault::OneWay)).await;
+            let _ = control
+                .wait_for(|control| control.fault != Some(Fault::OneWay))
+                .await;
         }
     }
 
@@ -365,7 +369,9 @@ async fn serve(client: TcpStream, shared: Arc<Shared>, id: u64) {
     let mut forwarding = pin!(connect(client, &shared, id));
     let mut checked_fault = None;
     loop {
-        let Control { cut_below, fault, .. } = *control.borrow_and_update();
+        let Control {
+            cut_below, fault, ..
+        } = *control.borrow_and_update();
         let is_reset = match fault {
             Some(Fault::Reset) => true,
             // Looking up a port's owner is slow, and every new connection changes `control`.
@@ -414,7 +420,11 @@ async fn connect(client: TcpStream, shared: &Shared, id: u64) -> io::Result<()> 
     }
 }
 
-async fn relay(client: TcpStream, server: impl AsyncRead + AsyncWrite, shared: &Shared) -> io::Result<()> {
+async fn relay(
+    client: TcpStream,
+    server: impl AsyncRead + AsyncWrite,
+    shared: &Shared,
+) -> io::Result<()> {
     let (from_client, to_client) = split(client);
     let (from_server, to_server) = split(server);
     tokio::try_join!(
@@ -480,7 +490,10 @@ async fn receive(
         tokio::time::sleep_until(*free_at).await;
     }
     let control = *shared.control.borrow();
-    if side == Side::Client && control.fault == Some(Fault::OnlyHostWrites) && is_space_write(&bytes) {
+    if side == Side::Client
+        && control.fault == Some(Fault::OnlyHostWrites)
+        && is_space_write(&bytes)
+    {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     Ok(Some(Packet {

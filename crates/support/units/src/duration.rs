@@ -9,7 +9,8 @@ use crate::{Parser, count, format_grouped, in_largest_unit, in_range, out_of_ran
 pub const DAY: u64 = 24 * 60 * 60;
 
 /// The length in seconds and the name of each unit in prose, from the largest to the smallest.
-const NAMED_UNITS: [(u64, &str); 4] = [(DAY, "day"), (3_600, "hour"), (60, "minute"), (1, "second")];
+const NAMED_UNITS: [(u64, &str); 4] =
+    [(DAY, "day"), (3_600, "hour"), (60, "minute"), (1, "second")];
 
 /// Parses a duration of whole seconds. `range` is in seconds.
 pub fn seconds(range: RangeInclusive<u64>) -> impl Parser<Duration> {
@@ -58,7 +59,11 @@ pub fn days(range: RangeInclusive<u32>) -> impl Parser<u32> {
 /// # Errors
 /// The text is not a duration with a unit. The message says what was expected.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    parse_multiple(text, Duration::from_nanos(1), &(Duration::ZERO..=Duration::MAX))
+    parse_multiple(
+        text,
+        Duration::from_nanos(1),
+        &(Duration::ZERO..=Duration::MAX),
+    )
 }
 
 /// Parses a duration that must be a multiple of `resolution`, and within `range`.
@@ -110,7 +115,9 @@ pub fn describe_duration(duration: Duration) -> String {
 /// Describes a duration in the largest unit that fits, rounded down: `3 minutes`.
 pub fn describe_duration_roughly(duration: Duration) -> String {
     let seconds = duration.as_secs();
-    let unit = NAMED_UNITS.into_iter().find(|(length, _)| seconds >= *length);
+    let unit = NAMED_UNITS
+        .into_iter()
+        .find(|(length, _)| seconds >= *length);
     let (length, name) = unit.unwrap_or((1, "second"));
     plural(format_grouped(seconds / length), name)
 }
@@ -154,7 +161,10 @@ mod tests {
         assert_eq!(parse("0").unwrap_err(), "expected 1s to 1d");
         let unlimited = seconds_with_optional_unit(0..=u64::MAX);
         for number in [0, u64::MAX] {
-            assert_eq!(unlimited(&number.to_string()), Ok(Duration::from_secs(number)));
+            assert_eq!(
+                unlimited(&number.to_string()),
+                Ok(Duration::from_secs(number))
+            );
         }
     }
 
@@ -167,7 +177,10 @@ mod tests {
             let error = days(1..=365)(text).unwrap_err();
             assert_eq!(error, "expected a whole number from 1 to 365");
         }
-        assert_eq!(days(0..=365)("36h").unwrap_err(), "expected a multiple of 1d");
+        assert_eq!(
+            days(0..=365)("36h").unwrap_err(),
+            "expected a multiple of 1d"
+        );
     }
 
     #[test]
@@ -175,9 +188,18 @@ mod tests {
         let durations = [0, 59, 60, 7_199, 1_000 * DAY].map(Duration::from_secs);
         assert_eq!(
             durations.map(describe_duration_roughly),
-            ["0 seconds", "59 seconds", "1 minute", "1 hour", "1,000 days"]
+            [
+                "0 seconds",
+                "59 seconds",
+                "1 minute",
+                "1 hour",
+                "1,000 days"
+            ]
         );
-        assert_eq!(describe_duration(Duration::from_secs(DAY + 120)), "1 day 2 minutes");
+        assert_eq!(
+            describe_duration(Duration::from_secs(DAY + 120)),
+            "1 day 2 minutes"
+        );
     }
 
     proptest! {

@@ -9,7 +9,9 @@ mod size;
 use std::ops::RangeInclusive;
 
 pub use count::{count, format_grouped, plural, positive};
-pub use date::{format_date, format_time_without_zone, format_long_date, format_time, parse_timestamp};
+pub use date::{
+    format_date, format_long_date, format_time, format_time_without_zone, parse_timestamp,
+};
 pub use duration::{
     DAY, cpu_time, days, describe_duration, describe_duration_roughly, format_duration,
     parse_duration, seconds, seconds_with_optional_unit, timeout,

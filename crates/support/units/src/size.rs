@@ -117,7 +117,10 @@ mod tests {
     #[test]
     fn rounding_carries_into_the_next_unit() {
         let sizes = [0, 999, 1_250, 999_499, 999_500, 10 << 30].map(describe_size);
-        assert_eq!(sizes, ["0 B", "999 B", "1.25 kB", "999 kB", "1 MB", "10.7 GB"]);
+        assert_eq!(
+            sizes,
+            ["0 B", "999 B", "1.25 kB", "999 kB", "1 MB", "10.7 GB"]
+        );
     }
 
     proptest! {

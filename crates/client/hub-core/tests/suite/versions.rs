@@ -24,7 +24,9 @@ pub(crate) fn example() -> [Peer; 3] {
 fn version_vector(history: &History, version: &Frontier) -> BTreeMap<ReplicaId, u64> {
     // The ops are sorted by id, so each replica's last op has its greatest counter.
     let ops = history.closure(version).unwrap();
-    ops.iter().map(|op| (op.id.replica, op.id.counter)).collect()
+    ops.iter()
+        .map(|op| (op.id.replica, op.id.counter))
+        .collect()
 }
 
 /// The version vector of A, B and C.

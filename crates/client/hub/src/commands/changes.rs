@@ -3,11 +3,11 @@
 use std::fmt;
 use std::path::Path;
 
-use units::plural;
 use anyhow::{Result, ensure};
 use serde::Serialize;
+use units::plural;
 
-use crate::console::{short};
+use crate::console::short;
 use crate::repository::{Change, Edit, RecordOptions, Repository};
 use crate::worktree::{LocalChanges, Reason};
 

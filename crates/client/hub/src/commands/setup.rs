@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
-use units::plural;
 use anyhow::{Context, Result, bail, ensure};
 use client_cli::member::escape_control;
 use minca_client::MemberError;
@@ -11,6 +10,7 @@ use minca_client::api::resolve_invite;
 use minca_client::space::Visibility;
 use minca_record::content_id::ContentId;
 use serde::Serialize;
+use units::plural;
 
 use super::Session;
 use super::sync::list_conflicts;

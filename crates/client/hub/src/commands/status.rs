@@ -2,10 +2,10 @@
 
 use std::fmt::{self, Display};
 
-use units::plural;
 use anyhow::Result;
 use client_cli::member::escape_control;
 use serde::Serialize;
+use units::plural;
 
 use super::Session;
 use crate::console::{short, short_id};

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::time::Duration;
 
-use units::plural;
 use anyhow::{Result, ensure};
 use client_cli::member::escape_control;
 use hub_core::Frontier;
@@ -11,9 +10,10 @@ use minca_client::api::{DEFAULT_LINK_LIFETIME, HostInfo};
 use minca_client::replica::WriteError;
 use minca_client::{Member, MemberError};
 use serde::Serialize;
+use units::plural;
 
 use super::Session;
-use crate::console::{short};
+use crate::console::short;
 use crate::repository::{self, ConflictReport, Event, Repository, SyncOptions};
 
 /// The role that [`Member::found`] defines.

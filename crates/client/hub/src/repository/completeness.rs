@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
-use units::{describe_size, plural};
 use anyhow::{Context, Result};
 use client_cli::member::escape_control;
 use hub_core::{BlobId, Tree};
@@ -14,6 +13,7 @@ use minca_client::client::Connection;
 use minca_client::folder::entry::is_same_node;
 use minca_record::files::{FileId, FileRef};
 use serde::{Deserialize, Serialize};
+use units::{describe_size, plural};
 
 use super::hosts::{Hosts, address, contents_of, ids};
 use super::{Location, Repository};

@@ -3,18 +3,18 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use units::{describe_size, plural};
 use anyhow::{Context, Result};
 use hub_core::{BlobId, Tree};
 use minca_client::Member;
 use minca_client::api::is_guest_at;
 use minca_client::folder::entry::SpaceEntry;
 use minca_record::files::{FileId, FileRef};
+use units::{describe_size, plural};
 
 use super::completeness::{Exchanged, files_where, list_files};
 use super::hosts::{Hosts, address, contents_of, ids};
 use super::{Repair, Repository, UnsentFile};
-use crate::console::{Console};
+use crate::console::Console;
 use crate::space::{Store, folder_name};
 
 /// The contents that a handover copies.

@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use units::plural;
 use anyhow::{Error, Result, anyhow};
 use client_cli::member::take_messages;
 use clock::UnixTime;
@@ -12,6 +11,7 @@ use minca_client::client::Connection;
 use minca_client::{Member, MemberError};
 use minca_record::files::FileId;
 use minca_record::version::Version;
+use units::plural;
 
 use super::completeness::Exchanged;
 use super::hosts::{ids, with_upload_progress};

@@ -5,7 +5,6 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use units::format_date;
 use clock::UnixTime;
 use minca_hosting::billing::Money;
 use minca_hosting::limits_report::LimitWarning;
@@ -15,6 +14,7 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::url::NodeUrl;
+use units::format_date;
 
 use super::{Member, MemberError, Notice, Result};
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};

@@ -28,7 +28,9 @@ impl Replica {
     /// Returns the profile of each account that has a readable one, including former members.
     pub fn profiles(&self) -> BTreeMap<Did, Profile> {
         let versions = self.store.versions_in(PROFILES);
-        let accounts: BTreeSet<Did> = versions.filter_map(|version| author_account(version)).collect();
+        let accounts: BTreeSet<Did> = versions
+            .filter_map(|version| author_account(version))
+            .collect();
         let profile = |account: Did| {
             let body = self.space().open(self.profile_version(&account)?);
             let body = body.as_object()?;

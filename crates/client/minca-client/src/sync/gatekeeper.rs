@@ -391,3 +391,8 @@ pub fn author_account(version: &Version) -> Option<Did> {
         Some(proof) => Some(UnverifiedNote::from_json(proof).ok()?.issuer()),
     }
 }
+
+/// Returns the `id` field of an unverified version.
+pub(super) fn claimed_id(object: &Object) -> Option<ContentId> {
+    ContentId::parse(object.get("id")?.as_str()?).ok()
+}

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::json::{Object, Value};
+use minca_record::json::Value;
 use minca_record::version::VerifiedVersion;
 use minca_sync::message::{Holds, MAX_STORED_IDS, prepare_batch, write_stored};
 
 use super::context::Outbox;
 use super::event::Event;
-use super::gatekeeper::{Decision, Dependency, Gatekeeper, Refusal};
+use super::gatekeeper::{Decision, Dependency, Gatekeeper, Refusal, claimed_id};
 use super::pending::PendingBuffer;
 use super::records::Wanted;
 use crate::storage::local_store::{JournalError, LocalStore, to_stub};
@@ -159,9 +159,4 @@ impl<'a> Ingest<'a> {
             .extend(id.map(|id| (from, id, collection)));
         self.outbox.emit(Event::Refused { from, id, reason });
     }
-}
-
-/// Returns the `id` field of an unverified version.
-pub(super) fn claimed_id(object: &Object) -> Option<ContentId> {
-    ContentId::parse(object.get("id")?.as_str()?).ok()
 }

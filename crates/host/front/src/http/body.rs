@@ -18,7 +18,7 @@ use crate::shared::Shared;
 const MAX_BODY: usize = 1 << 20;
 
 /// The most that one read of a connection returns.
-const MAX_CHUNK: usize = 2 * super::server::MAX_HEAD;
+const MAX_CHUNK: usize = 2 * super::head::MAX_HEAD;
 
 /// How often a request rechecks an exhausted memory budget.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -33,7 +33,10 @@ pub(super) async fn receive(
     let started = Instant::now();
     let mut memory = shared.sockets.body_share(address, Arc::clone(&inbox));
     let read = async {
-        let length = body.size_hint().upper().and_then(|bytes| bytes.try_into().ok());
+        let length = body
+            .size_hint()
+            .upper()
+            .and_then(|bytes| bytes.try_into().ok());
         let length = length.unwrap_or(usize::MAX).min(MAX_BODY + 1);
         let mut chunks = body.into_data_stream();
         let mut bytes = Vec::new();

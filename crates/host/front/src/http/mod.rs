@@ -2,6 +2,7 @@
 
 mod body;
 mod cors;
+mod head;
 pub(crate) mod listener;
 pub(crate) mod proxy;
 pub(crate) mod server;

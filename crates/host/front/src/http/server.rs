@@ -1,5 +1,6 @@
 //! Serves HTTP on the public port (04 §3), up to the WebSocket upgrade.
 
+use super::head::{MAX_HEAD, MAX_HEADERS, MAX_TARGET};
 use crate::http::upgrade::{is_websocket_request, validate};
 use crate::http::{body, cors};
 use crate::limits::http::HttpPermit;
@@ -34,15 +35,6 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 use tower::ServiceExt as _;
-
-/// Maximum request target size in bytes. Longer targets get `414`.
-const MAX_TARGET: usize = 2048;
-
-/// Maximum total header size in bytes. Larger requests get `431`.
-const MAX_HEADERS: usize = 16 << 10;
-
-/// hyper's limit on the request line and headers together.
-pub(super) const MAX_HEAD: usize = MAX_HEADERS + MAX_TARGET + 64;
 
 /// How long input is discarded after refusing a partly read request, so that a reset does not
 /// overtake the response.

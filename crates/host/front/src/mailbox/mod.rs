@@ -4,7 +4,8 @@
 //! per-address limit applies to a whole site. Only sockets that watch are admitted. The others are
 //! evicted when the registry is full. See docs/decisions/0022-relay-mailbox.md.
 
-mod metrics;
+pub(crate) mod config;
+pub(crate) mod metrics;
 mod session;
 mod watchers;
 mod write_budget;
@@ -14,17 +15,16 @@ use crate::limits::rate::Rate;
 use crate::limits::sockets::SocketRegistry;
 use crate::limits::suspended::SuspendedAddresses;
 use crate::metrics::FrontMetrics;
-use async_trait::async_trait;
+use config::MailboxConfig;
 use limits::{Millis, Share};
-use minca_sync::relay::{Delivery, Item, Post, Refusal, Turn};
+use metrics::MailboxMetrics;
+use minca_sync::relay::Refusal;
 use parking_lot::Mutex;
-use std::fmt::Debug;
 use std::sync::Arc;
 use tokio::time::Instant;
 use watchers::Watchers;
 use write_budget::{Write, WriteBudget};
 
-pub(crate) use metrics::MailboxMetrics;
 pub(crate) use session::serve;
 
 /// The rate limit on the bytes of all sockets. It bounds the CPU time for parsing and replying.
@@ -32,41 +32,6 @@ const TOTAL_TRAFFIC: Rate = Rate {
     per_second: 8 << 20,
     burst: 16 << 20,
 };
-
-/// The storage of a mailbox, shared by all front-ends. It must bound its own concurrency, and its
-/// calls may be cancelled. A failure is reported as [`Refusal::Unavailable`].
-#[async_trait]
-pub trait MailStore: Debug + Send + Sync {
-    /// Stores a blob for `ttl` seconds, and charges it to `source`, a keyed hash of a network.
-    async fn store(&self, post: Post, source: i64, ttl: u64) -> Result<(), Refusal>;
-
-    /// Whether the topic has an unexpired blob with this SHA-256 hash.
-    async fn contains(&self, topic: String, id: [u8; 32]) -> Result<bool, Refusal>;
-
-    /// Passes a blob to all front-ends. Only called if the mailbox [is
-    /// shared](MailboxConfig::is_shared).
-    async fn publish(&self, post: Post) -> Result<(), Refusal>;
-
-    /// The topic's hosted link if `after` is 0, and at most `limit` stored blobs after `after`.
-    async fn fetch(&self, topic: String, after: u64, limit: usize) -> Result<Vec<Item>, Refusal>;
-
-    /// Deletes the topic's blobs with these hashes, or all of them. Returns their number.
-    async fn purge(&self, topic: String, ids: Option<Vec<[u8; 32]>>) -> Result<u64, Refusal>;
-
-    /// Waits for the next blobs that any front-end has stored or published.
-    async fn receive(&self) -> Vec<Delivery>;
-}
-
-/// The mailbox's settings.
-#[derive(Clone, Debug)]
-pub struct MailboxConfig {
-    /// The storage.
-    pub store: Arc<dyn MailStore>,
-    /// Whether other front-ends may use the storage. If not, published blobs bypass it.
-    pub is_shared: bool,
-    /// The TURN servers to offer.
-    pub turn: Option<Turn>,
-}
 
 /// The state that the mailbox's sockets share.
 pub(crate) struct Mailbox {

@@ -1,6 +1,6 @@
 //! The sockets of this front-end that watch each topic.
 
-use super::MailboxMetrics;
+use super::metrics::MailboxMetrics;
 use crate::inbox::{CloseCommand, Inbox};
 use crate::limits::concurrency::{AddressLimiter, AddressPermit};
 use bytes::Bytes;

@@ -93,7 +93,11 @@ impl Session {
         if let Some((_, inbox)) = table.admitted.get(&id) {
             deliver(inbox, message);
         } else if let ToFront::Payer { payer, .. } = message {
-            if let Some(inbox) = table.pending.get(&id).and_then(|pending| pending.inbox.as_ref()) {
+            if let Some(inbox) = table
+                .pending
+                .get(&id)
+                .and_then(|pending| pending.inbox.as_ref())
+            {
                 inbox.set_payer(payer);
             }
         } else if let Some(request) = table.pending.remove(&id) {

@@ -19,14 +19,19 @@ pub(super) fn completions(shell: Shell) -> String {
 fn without_hidden_flags(command: &Command) -> Command {
     Command::new(command.get_name().to_owned())
         .about(command.get_about().cloned().unwrap_or_default())
-        .args(command.get_arguments().filter(|argument| !argument.is_hide_set()))
+        .args(
+            command
+                .get_arguments()
+                .filter(|argument| !argument.is_hide_set()),
+        )
         .subcommands(command.get_subcommands().map(without_hidden_flags))
 }
 
 /// Writes one page for each command. The page of `serve` describes every setting in full.
 pub(super) fn write_man_pages(folder: &Path) -> io::Result<()> {
     let command = super::command().mut_subcommand("serve", |serve| {
-        let serve = serve.mut_args(|argument| argument.hide_short_help(false).hide_long_help(false));
+        let serve =
+            serve.mut_args(|argument| argument.hide_short_help(false).hide_long_help(false));
         serve
             .after_help(Resettable::Reset)
             .after_long_help(Resettable::Reset)

@@ -151,7 +151,10 @@ fn the_long_help_of_serve_is_brief_and_leaves_tuning_to_the_reference() {
     let serve = command.find_subcommand_mut("serve").unwrap();
     let help = serve.render_long_help().to_string();
     assert!(help.lines().count() < 200, "{help}");
-    for setting in serve.get_arguments().filter(|argument| !argument.is_hide_set()) {
+    for setting in serve
+        .get_arguments()
+        .filter(|argument| !argument.is_hide_set())
+    {
         let is_tuning = setting
             .get_help_heading()
             .is_some_and(|heading| heading.starts_with("Tuning"));
@@ -215,7 +218,9 @@ fn every_command_and_setting_accepts_the_same_sizes_and_durations() {
             // Each argument has its own range, so one of the amounts must be valid in all its forms.
             let amounts: &[&[&str]] = match value_name.as_str() {
                 "SIZE" => &[
-                    &["20000000", "20MB", "20mb", "20 M", "0.02GB", "20Mi", "20mib"],
+                    &[
+                        "20000000", "20MB", "20mb", "20 M", "0.02GB", "20Mi", "20mib",
+                    ],
                     &["20000", "20kB", "20kb", "20 K", "0.02MB", "20Ki", "20kib"],
                 ],
                 "DURATION" => &[&["120s", "2m", "1m 60s", "2min", "120000ms"]],

@@ -113,7 +113,9 @@ impl Renewal {
     pub(super) async fn run_if_due(&mut self, tls: &Tls, skips_delay: bool) {
         self.unsaved.take_if(|pem| self.acme.save(pem).is_ok());
         let current = tls.certificate();
-        let renews_at = current.as_ref().map_or(0, |certificate| renewal_time(certificate.validity()));
+        let renews_at = current
+            .as_ref()
+            .map_or(0, |certificate| renewal_time(certificate.validity()));
         let may_order =
             self.not_before <= Instant::now() || (skips_delay && self.retries.is_some());
         if clock::unix_seconds() < renews_at || !may_order {

@@ -66,7 +66,9 @@ impl CertificateUpdater {
         let requested = Arc::clone(&request);
         let task = tokio::spawn(async move {
             let export = || {
-                let end = tls.certificate().map_or(0, |certificate| certificate.validity().end);
+                let end = tls
+                    .certificate()
+                    .map_or(0, |certificate| certificate.validity().end);
                 expiry.set(instrumentation::gauge_value(end));
             };
             let mut is_requested = false;

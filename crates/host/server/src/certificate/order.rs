@@ -83,7 +83,9 @@ async fn validation_problem(order: &mut Order) -> Option<Problem> {
     let mut authorizations = order.authorizations();
     let mut authorization = authorizations.next().await?.ok()?;
     let challenges = &authorization.refresh().await.ok()?.challenges;
-    challenges.iter().find_map(|challenge| challenge.error.clone())
+    challenges
+        .iter()
+        .find_map(|challenge| challenge.error.clone())
 }
 
 fn challenge_certificate(domain: &str, digest: &[u8]) -> Result<CertifiedKey, AcmeError> {

@@ -8,7 +8,7 @@ use engine::EngineConfig;
 use front::{FrontConfig, Limits, Rate, SuspendedAddresses, Timeouts, TrustedProxy};
 use worker::WorkerConfig;
 
-use super::resources::MIN_MESSAGE_MEMORY;
+use super::resources::{MIN_MESSAGE_MEMORY, saturate};
 use super::settings::limits::LimitsConfig;
 use super::settings::{Config, ProxyConfig, cores};
 
@@ -131,10 +131,6 @@ fn timeouts(limits: &LimitsConfig, lease: Duration) -> Timeouts {
 
 fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
-}
-
-pub(super) fn saturate(value: u64) -> u32 {
-    u32::try_from(value).unwrap_or(u32::MAX)
 }
 
 fn count(count: impl TryInto<usize>) -> usize {

@@ -5,7 +5,6 @@ use bytesize::MIB;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
 
-use super::components::saturate;
 use super::load::LoadedConfig;
 use super::settings::cluster::Role;
 use super::settings::{Config, cores};
@@ -369,6 +368,11 @@ impl LoadedConfig {
             ))
         }
     }
+}
+
+/// Converts to `u32`, clamping to its maximum.
+pub(super) fn saturate(value: u64) -> u32 {
+    u32::try_from(value).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]

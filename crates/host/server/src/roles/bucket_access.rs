@@ -9,7 +9,7 @@ use store::{BucketHealth, Store};
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep_until, timeout};
 
-use super::membership::Health;
+use super::health::Health;
 use super::metrics::Metrics;
 use super::process::ProcessState;
 use crate::config::Config;

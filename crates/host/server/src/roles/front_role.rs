@@ -9,9 +9,9 @@ use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::services::Services;
+use super::shard_directory::ShardDirectory;
 use super::transport::Connector;
 use crate::config::{Config, TurnConfigError};
-use crate::shard_directory::ShardDirectory;
 use crate::telemetry::metrics_server::ReadyCheck;
 
 pub(super) struct FrontRole {

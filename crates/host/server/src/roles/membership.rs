@@ -1,19 +1,19 @@
 //! A process's part in its cluster: it reports its health and settings, and follows the policy
 //! that results from everyone's.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use clock::unix_seconds;
 use instrumentation::gauge_value;
 use minca_hosting::policy::{Policy, SharedPolicy};
 use prometheus::IntGauge;
-use store::{BucketHealth, Holder, ProcessReport, Store, StoreError, Topic};
+use store::{Holder, ProcessReport, Store, StoreError, Topic};
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::bucket_access::{BucketAccess, BucketMonitor};
+use super::health::Health;
 use super::metrics::Metrics;
 use crate::config::Config;
 use crate::shared_settings::SharedSettings;
@@ -24,17 +24,6 @@ pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The machine's host name, which in Kubernetes is the pod's name.
 pub(super) fn host_name() -> String {
     sysinfo::System::host_name().unwrap_or_default()
-}
-
-/// What the roles contribute to the report. A change is published at once.
-#[derive(Clone, Default)]
-pub(crate) struct Health {
-    /// See [`ProcessReport::links`].
-    pub(crate) links: Option<BTreeSet<String>>,
-    /// See [`ProcessReport::bucket`].
-    pub(crate) bucket: BucketHealth,
-    /// Returns why the worker's database operations are failing.
-    pub(crate) database_fault: Option<Arc<dyn Fn() -> Option<String> + Send + Sync>>,
 }
 
 pub(super) struct Membership {
@@ -159,7 +148,9 @@ impl Reporter {
                 .or_else(|| self.hosting_fault())
                 .or_else(|| self.interruption()),
             bucket: health.bucket,
-            differing_settings: self.own.differences(self.others.iter().map(|(settings, _)| settings)),
+            differing_settings: self
+                .own
+                .differences(self.others.iter().map(|(settings, _)| settings)),
         };
         let store = &self.store;
         (store.report_process(self.id, &report, &self.own_text, self.ttl)).await?;
@@ -212,7 +203,10 @@ impl Reporter {
 
     /// A process that started without hosting has none of its services, so it cannot follow the others.
     fn hosting_fault(&self) -> Option<String> {
-        let is_needed = self.others.iter().any(|(settings, _)| settings.has_hosting());
+        let is_needed = self
+            .others
+            .iter()
+            .any(|(settings, _)| settings.has_hosting());
         (is_needed && !self.own.has_hosting())
             .then(|| "hosting.enabled is off here, but on in other processes".to_owned())
     }

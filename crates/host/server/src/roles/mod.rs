@@ -4,6 +4,7 @@ mod admin_server;
 mod bucket_access;
 mod error;
 mod front_role;
+mod health;
 mod membership;
 mod metrics;
 mod operator;
@@ -12,6 +13,7 @@ mod reload;
 mod repair_worker;
 mod rollback;
 mod services;
+mod shard_directory;
 mod totals;
 mod transport;
 mod worker_role;
@@ -40,14 +42,12 @@ use metrics::Metrics;
 use operator::{MetricsPort, OperatorPorts};
 use reload::SecretHashes;
 use services::Services;
-use transport::LinkPort;
+use transport::{Connector, LinkPort};
 use worker_role::WorkerRole;
 
 pub use error::HostError;
-pub(crate) use membership::Health;
 pub use repair_worker::RepairWorker;
 pub use rollback::Failure;
-pub(crate) use transport::Connector;
 pub use transport::LinkKind;
 pub use transport::{connect_to_worker, link_credentials};
 
@@ -187,7 +187,9 @@ impl Host {
         let certificate = certificate
             .map(|((source, tls), expiry)| CertificateUpdater::start(source, tls, &expiry));
         let checks = [
-            worker.as_ref().map(|worker| worker.readiness(front.is_some())),
+            worker
+                .as_ref()
+                .map(|worker| worker.readiness(front.is_some())),
             front.as_ref().map(FrontRole::readiness),
         ];
         operator.set_started(

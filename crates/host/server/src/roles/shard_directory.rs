@@ -18,7 +18,8 @@ use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 use worker::{Fault, Hysteresis};
 
-use crate::roles::{Connector, Health};
+use super::health::Health;
+use super::transport::Connector;
 use crate::telemetry::metrics_server::NotReady;
 
 /// Polling detects lost notifications and expired leases.

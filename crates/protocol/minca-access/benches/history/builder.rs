@@ -154,3 +154,22 @@ pub fn role(name: &str, grants: &[(&str, &str)], nests: &[String]) -> Kind {
         nests: nests.iter().map(|nest| nest.as_str().into()).collect(),
     })
 }
+
+/// Builds an adversarial history of about the given number of events.
+pub type Shape = fn(&Builder, usize) -> Builder;
+
+/// Joins the events with a tree of changes, each citing at most 64, and returns its root.
+pub fn merge_heads(built: &mut Builder, mut heads: Vec<ContentId>) -> ContentId {
+    let mut number = 0;
+    while heads.len() > 1 {
+        heads = heads
+            .chunks(64)
+            .map(|chunk| {
+                number += 1;
+                let kind = built.assign(ADMINS + number, "member", true);
+                built.add(0, chunk, kind)
+            })
+            .collect();
+    }
+    heads[0]
+}

@@ -7,12 +7,10 @@ use minca_access::Kind;
 use minca_access::history::History;
 use minca_record::content_id::ContentId;
 
-use crate::builder::{ADMINS, Builder, role};
+use crate::builder::{ADMINS, Builder, Shape, merge_heads, role};
 use crate::{Stopwatch, replay, uncached};
 
 const SIZES: [usize; 3] = [500, 1_000, 2_000];
-
-pub type Shape = fn(&Builder, usize) -> Builder;
 
 pub fn measure(builder: &Builder, is_selected: impl Fn(&str) -> bool) {
     let shapes: [(&str, Shape); 13] = [
@@ -286,22 +284,6 @@ fn contested(builder: &Builder, size: usize) -> Builder {
         last = built.add(member, &[last], defines(false));
     }
     built
-}
-
-/// Joins the events with a tree of changes, each citing at most 64, and returns its root.
-pub fn merge_heads(built: &mut Builder, mut heads: Vec<ContentId>) -> ContentId {
-    let mut number = 0;
-    while heads.len() > 1 {
-        heads = heads
-            .chunks(64)
-            .map(|chunk| {
-                number += 1;
-                let kind = built.assign(ADMINS + number, "member", true);
-                built.add(0, chunk, kind)
-            })
-            .collect();
-    }
-    heads[0]
 }
 
 /// An account that is concurrently assigned a role and removed many times, and then makes changes

@@ -8,8 +8,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::Text;
 use minca_record::policy::MAX_POLICY_STATEMENTS;
 
-use crate::builder::{ADMINS, Builder, role};
-use crate::hostile::{Shape, merge_heads};
+use crate::builder::{ADMINS, Builder, Shape, merge_heads, role};
 
 pub const SHAPES: [(&str, Shape); 12] = [
     ("definer chain, distinct checks", |b, n| {

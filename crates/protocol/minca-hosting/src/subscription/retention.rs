@@ -276,8 +276,13 @@ impl Retention {
     pub fn update(&mut self, mut endings: Vec<Ending>, retention_days: u64, now: u64) {
         endings.sort_unstable();
         endings.dedup_by_key(|ending| (ending.cause, ending.at / DAY));
-        let deletions = endings.iter().filter(|ending| ending.cause == Cause::PassDeleted);
-        self.pass_deleted_at = deletions.map(|ending| ending.at).max().or(self.pass_deleted_at);
+        let deletions = endings
+            .iter()
+            .filter(|ending| ending.cause == Cause::PassDeleted);
+        self.pass_deleted_at = deletions
+            .map(|ending| ending.at)
+            .max()
+            .or(self.pass_deleted_at);
         let open = |ending: Ending| {
             let existing = self.notices.iter().find(|open| open.notice.covers(ending));
             let is_reopened = ending.at <= self.replaced_at && now < self.replaced_at + DAY;

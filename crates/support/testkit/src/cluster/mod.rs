@@ -23,10 +23,11 @@ use tempfile::TempDir;
 use crate::cgroup::Cgroup;
 use crate::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
 use crate::poll::TIMEOUT;
+use crate::port::reserve_port;
 use crate::postgres_server::Server;
 use crate::postgres_server::patroni::Patroni;
-pub use node::{Node, Role, Route, reserve_port};
 use crate::tcp_proxy::{TcpProxy, Upstream};
+pub use node::{Node, Role, Route};
 
 /// The seed of every test cluster's host key.
 pub const HOST_SEED: [u8; 32] = [42; 32];
@@ -250,7 +251,9 @@ impl Cluster {
             },
             Upstream::Tcp(garage().address()),
         ];
-        node.proxies = self.has_proxies.then(|| upstreams.map(TcpProxy::start_local));
+        node.proxies = self
+            .has_proxies
+            .then(|| upstreams.map(TcpProxy::start_local));
         self.nodes.push(node);
         id
     }

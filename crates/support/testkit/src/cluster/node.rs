@@ -1,6 +1,6 @@
 //! One member of a test cluster: its addresses, proxies, log and current process.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Child;
 
@@ -54,15 +54,6 @@ pub struct Node {
     pub(super) starts: u32,
     /// Flags that override the cluster's when this node serves.
     pub(super) flags: Vec<String>,
-}
-
-/// Binds a port without listening. The kernel then assigns it to no other socket, but a server that
-/// asks for it by number can listen on it.
-pub fn reserve_port() -> TcpSocket {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-    socket
 }
 
 impl Node {

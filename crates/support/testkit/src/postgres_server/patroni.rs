@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::{LOGIN, OS_USER, chown_to_postgres, find_bin_dir, is_root, newest_debian_bin_dir};
-use crate::cluster::reserve_port;
+use crate::port::reserve_port;
 
 /// The number of members.
 pub const MEMBERS: usize = 3;
@@ -193,7 +193,9 @@ impl Patroni {
 
     /// Runs `sql` on a member, or through HAProxy. Returns its output, or `None` if it failed.
     pub fn query(&self, member: Option<usize>, sql: &str) -> Option<String> {
-        let server = member.map_or(self.address(), |index| address(&self.members[index].postgres));
+        let server = member.map_or(self.address(), |index| {
+            address(&self.members[index].postgres)
+        });
         let url = format!("postgres://{LOGIN}@{server}/postgres?sslmode=disable&connect_timeout=5");
         let mut psql = Command::new(self.bin_dir.join("psql"));
         let output = psql

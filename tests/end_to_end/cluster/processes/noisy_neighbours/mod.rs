@@ -86,7 +86,8 @@ async fn honest_tenants_are_served_during_every_attack_at_once_as_root() {
     let full = std::env::var("NOISY_SECONDS")
         .ok()
         .map(|text| text.parse().unwrap());
-    let (seconds, quota, sockets) = full.map_or((30, 2_000_000, 30), |seconds| (seconds, 25_000_000, 350));
+    let (seconds, quota, sockets) =
+        full.map_or((30, 2_000_000, 30), |seconds| (seconds, 25_000_000, 350));
     let quota_flag = format!("--free-tier-account-size={quota}B");
     let mut flags = vec![
         "--hosting-free=false",

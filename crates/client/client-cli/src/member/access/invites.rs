@@ -96,7 +96,11 @@ async fn create(
         }
     }
     if args.link {
-        writeln!(out, "The link expires in {}.", units::describe_duration(lifetime))?;
+        writeln!(
+            out,
+            "The link expires in {}.",
+            units::describe_duration(lifetime)
+        )?;
     }
     let power = if role.is_some() { "join" } else { "read" };
     writeln!(

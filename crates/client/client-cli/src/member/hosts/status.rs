@@ -2,11 +2,11 @@
 
 use anyhow::{Result, ensure};
 use clock::UnixTime;
-use units::{describe_duration_roughly, describe_size, format_date};
 use minca_hosting::billing::Money;
 use minca_hosting::status::{StatedNotice, Status};
 use minca_hosting::subscription::{Plan, State};
 use minca_record::json::{Object, Value};
+use units::{describe_duration_roughly, describe_size, format_date};
 
 use super::StatusArgs;
 use crate::member::hints::{explain, explain_warning};
@@ -114,7 +114,12 @@ pub(super) fn print_status(
 
 /// Formats a status as one line per field.
 pub(super) fn format_status(status: &Status, now: u64) -> Vec<String> {
-    let has_notice = |cause| status.notices.iter().any(|entry| entry.notice.cause == cause);
+    let has_notice = |cause| {
+        status
+            .notices
+            .iter()
+            .any(|entry| entry.notice.cause == cause)
+    };
     let state = match status.state {
         State::None if status.deleted_at.is_some() => "none: the subscription was deleted",
         State::None => "none: the host has no such subscription",
@@ -312,7 +317,10 @@ fn to_json(
 fn format_age(seconds: u64) -> String {
     match seconds {
         ..60 => "just now".to_owned(),
-        _ => format!("{} ago", describe_duration_roughly(std::time::Duration::from_secs(seconds))),
+        _ => format!(
+            "{} ago",
+            describe_duration_roughly(std::time::Duration::from_secs(seconds))
+        ),
     }
 }
 

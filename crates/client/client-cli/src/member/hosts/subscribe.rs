@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use clock::UnixTime;
-use units::describe_size;
 use minca_hosting::subscription::SubscriptionId;
+use units::describe_size;
 
 use super::status::{StatusOutcome, format_status, print_outcome, print_status};
 use super::{KeepSpaceArgs, LeaveArgs, UseArgs};

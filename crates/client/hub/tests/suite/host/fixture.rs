@@ -17,9 +17,9 @@ use minca_record::files::FileId;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
-use testkit::cluster::reserve_port;
 use testkit::host_process::{self, Process, RunningHost};
 use testkit::poll::TIMEOUT;
+use testkit::port::reserve_port;
 use tokio::net::TcpSocket;
 
 /// A host with default settings, which keeps its address across restarts. Its temporary folder

@@ -7,7 +7,7 @@ use minca_record::json::Value;
 use minca_sync::message::{MAX_IDS, RequestId, write_want};
 
 use crate::sync::context::Context;
-use crate::sync::ingest::claimed_id;
+use crate::sync::gatekeeper::claimed_id;
 
 /// Maximum unanswered `want`s per peer. Each covers one collection.
 const MAX_IN_FLIGHT: usize = 64;

@@ -7,8 +7,8 @@ use bucket::remote::{Addressing, ProviderConfig, Secret};
 use bucket::{FolderStore, ObjectBackend, RemoteBucket};
 use object_store::prefix::PrefixStore;
 
-use testkit::garage_server::{self, Garage, fresh_prefix, garage};
 use testkit::flaky_bucket::FlakyBucket;
+use testkit::garage_server::{self, Garage, fresh_prefix, garage};
 use testkit::s3_server::{BUCKET, OWNER, S3Server};
 
 /// A folder backend inside `folder`.
@@ -32,7 +32,10 @@ fn fresh_store(server: &Garage) -> Arc<dyn ObjectBackend> {
     let all = s3_config(&server.endpoint(), BUCKET, Some(REGION), OWNER);
     let all = all.open_store().unwrap();
     // `FlakyBucket` is needed because `Arc<dyn _>` does not implement `MultipartStore`.
-    Arc::new(PrefixStore::new(FlakyBucket::without_faults(all), fresh_prefix()))
+    Arc::new(PrefixStore::new(
+        FlakyBucket::without_faults(all),
+        fresh_prefix(),
+    ))
 }
 
 /// The settings for Garage's bucket with the given credentials.

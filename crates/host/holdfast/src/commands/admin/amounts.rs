@@ -23,8 +23,11 @@ impl FromStr for Quota {
         }
         // A size with a unit saturates when it overflows, so only a plain number may be this large.
         let is_plain_number = text.parse::<u64>().is_ok();
-        let bytes = units::parse_size(text).filter(|bytes| is_plain_number || *bytes <= MAX_SAFE_INTEGER);
-        bytes.map(Quota::Bytes).ok_or("expected `default` or a size, such as 500000000, 20GB or 1.5TiB")
+        let bytes =
+            units::parse_size(text).filter(|bytes| is_plain_number || *bytes <= MAX_SAFE_INTEGER);
+        bytes
+            .map(Quota::Bytes)
+            .ok_or("expected `default` or a size, such as 500000000, 20GB or 1.5TiB")
     }
 }
 

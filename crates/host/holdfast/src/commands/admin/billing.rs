@@ -1,10 +1,10 @@
 //! `holdfast admin credit` and `holdfast admin ledger`.
 
-use units::format_time;
 use anyhow::{Result, anyhow};
 use clap::Args;
 use control_plane::admin::{CreditRequest, LedgerEntryView, StatementView, SubscriptionView};
 use hyper::Method;
+use units::format_time;
 
 use super::amounts::format_dollars;
 use super::render::Render;

@@ -351,7 +351,10 @@ impl Render for StalledView {
 
 impl Render for ErasureView {
     fn render(&self) -> String {
-        let deleted = self.spaces.iter().filter(|space| space.kept_because.is_none());
+        let deleted = self
+            .spaces
+            .iter()
+            .filter(|space| space.kept_because.is_none());
         let spaces = plural(deleted.count() as u64, "space");
         format!("The subscription is erased. The host is deleting {spaces}.")
     }

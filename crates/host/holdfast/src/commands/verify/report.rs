@@ -183,7 +183,9 @@ impl Report {
                 0 if !self.is_consistent() => "The database and the bucket differ.".to_owned(),
                 0 if self.pending_restores > 0 =>
                     "The restore is not finished; a running host completes it.".to_owned(),
-                0 if self.repair.is_some_and(|repair| repair.repaired_records > 0) =>
+                0 if self
+                    .repair
+                    .is_some_and(|repair| repair.repaired_records > 0) =>
                     "Found no differences in spaces.".to_owned(),
                 0 => "No differences found.".to_owned(),
                 spaces => format!("Found differences in {}.", plural(spaces, "space")),

@@ -126,7 +126,9 @@ mod tests {
             let error = payments(change).unwrap_err();
             assert!(error.contains(expected), "{error}");
         };
-        fails("`stripe.secret-key`", |config| config.stripe.secret_key = None);
+        fails("`stripe.secret-key`", |config| {
+            config.stripe.secret_key = None
+        });
         fails("`stripe.webhook-secret`", |config| {
             config.stripe.webhook_secret = None;
         });
@@ -134,7 +136,9 @@ mod tests {
         fails("`billing.price-per-gb`", |config| {
             config.billing.price_per_gb = None;
         });
-        fails("at least 0.50", |config| config.billing.min_payment = "0.49".into());
+        fails("at least 0.50", |config| {
+            config.billing.min_payment = "0.49".into()
+        });
         fails("both set", |config| {
             config.stripe.secret_key_file = Some("a".into())
         });
