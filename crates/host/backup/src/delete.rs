@@ -1,9 +1,9 @@
 //! Deletes a space that is no longer hosted, first from the bucket and then from the store
 //! (08 §16).
 //!
-//! Only objects of the host's own store writers are deleted. A purge marker stays in the bucket for
-//! the duration. Calling `begin_deleting` again before each request checks the lease, so that a
-//! paused host cannot damage a space that is hosted again.
+//! Only objects of the host's own store writers are deleted. A purge marker stays in the bucket until the
+//! deletion is complete. `begin_deleting` is called again before each request because it checks the
+//! lease, so a paused process cannot damage a space that is hosted again.
 
 use minca_record::content_id::ContentId;
 use store::{Lease, PendingDeletion, SegmentKey, Store, StoreError};
@@ -33,7 +33,7 @@ pub async fn delete_space(
 ) -> Result<bool, BackupError> {
     match store.pending_deletion(lease, space).await {
         Ok(Some(PendingDeletion::Space)) => {}
-        // Its rows may be too damaged to decode.
+        // Delete only the rows, without reading them: a quarantined copy may be too damaged to decode.
         Ok(Some(PendingDeletion::QuarantinedCopy)) => {
             while !store.delete_rows(lease, space).await? {}
             store.finish_deleting(lease, space).await?;
@@ -43,15 +43,16 @@ pub async fn delete_space(
         Ok(None) | Err(StoreError::NotHosted) => return Ok(false),
         Err(error) => return Err(error.into()),
     }
-    // After a database rollback, an unreadable document may be the only record that the space is
-    // hosted again. Otherwise it is one more damaged object to delete.
+    // After a database rollback, an unreadable metadata backup may be the only evidence that the space is
+    // hosted again, so stop. Without a rollback, that backup is just another object to delete.
     if let Err(error @ BucketError::InvalidDocument(_)) = bucket.get_metadata(space).await
         && store.needs_restore(space).await?
     {
         return Err(error.into());
     }
     let writers = Writers::read(store, bucket, space).await?;
-    // After a rollback, an erasure is repeated on old rows, while the bucket may have newer data.
+    // After a database rollback, an erasure is applied again to the old rows. If the space was hosted
+    // again after the erasure, the bucket has its new data, which must be restored instead of deleted.
     if writers.is_hosted_again && store.restore_after_erasure(lease, space).await? {
         return Ok(false);
     }
@@ -61,8 +62,8 @@ pub async fn delete_space(
     store.begin_deleting(lease, space).await?;
     bucket.delete_metadata(space).await?;
     bucket.delete_quarantined_metadata(space).await?;
-    // Start with the recorded segments, which need no listing. After a restore, they include other
-    // writers' segments.
+    // Start with the segments that the database records, which need no listing. After a restore, these
+    // can include segments of store writers that are not the host's own.
     let mut to_delete = store.replaced_segments(space).await?;
     to_delete.extend(store.segments(space).await?.iter().map(SegmentKey::from));
     to_delete.retain(|segment| own.contains(&segment.writer));

@@ -15,7 +15,8 @@ pub enum BackupError {
     Bucket(#[from] BucketError),
 }
 
-/// For the database operations that precede a change of the bucket.
+/// Lets a bucket write report a failure of the database queries that precede it (the ownership check and
+/// the checkpoint).
 impl From<BackupError> for BucketError {
     fn from(error: BackupError) -> BucketError {
         match error {

@@ -1,4 +1,4 @@
-//! Loads and replays a stored access history in bounded steps, for every reader of one.
+//! Loads a space's access history from the database and replays it in small, cancellable steps.
 
 use engine::Judge;
 use minca_record::constitution::Constitution;
@@ -7,18 +7,20 @@ use store::{HostedSpace, Store, StoreError};
 
 use crate::scrub::metadata::parse_constitution;
 
-/// A page has at most this many bytes, or else one version.
+/// The size limit of one page of access versions, in bytes. A larger version gets a page of its own.
 pub const HISTORY_PAGE_BYTES: usize = 1 << 20;
 
 const PAGE_VERSIONS: usize = 500;
 
-/// The replay's steps per [`Step`], which take a few milliseconds.
+/// The replay budget of one [`Step`], in the engine's cost units. This much work takes a few
+/// milliseconds.
 const REPLAY_STEPS: u64 = 200_000;
 
-/// Some CPU-bound work on a history. `None` means that a version is corrupt.
+/// A short piece of CPU-bound work that loads or replays part of an access history. Returns the updated
+/// [`Judge`], or `None` if a version is corrupt.
 pub type Step = Box<dyn FnOnce() -> Option<Box<Judge>> + Send>;
 
-/// Why a history was not loaded.
+/// The reason why [`load_history`] failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
     /// The database failed.
@@ -27,7 +29,7 @@ pub enum HistoryError {
     /// A stored version is damaged.
     #[error("a stored access version is corrupt")]
     Corrupt,
-    /// A step did not finish.
+    /// A [`Step`] did not finish, for example because it panicked.
     #[error("the replay of an access history failed")]
     Interrupted,
 }
@@ -72,7 +74,8 @@ where
         let is_complete = remaining.is_empty();
         let step = run(Box::new(move || {
             judge.load(&page).ok()?;
-            // Replaying a part would have to be undone.
+            // Replay only once all pages are loaded, because the replay of a partial history would have
+            // to be undone.
             if is_complete {
                 judge.advance(REPLAY_STEPS);
             }

@@ -13,7 +13,7 @@ pub type WriterId = [u8; 16];
 pub struct FileLocation {
     /// The space that the file belongs to.
     pub space: ContentId,
-    /// The store writer that uploaded it.
+    /// The store writer that uploaded the file.
     pub writer: WriterId,
     /// The file's id.
     pub file: FileId,
@@ -36,7 +36,7 @@ pub(crate) const WRITERS: &str = "host/writers";
 /// Ledger entries, by subscription.
 pub(crate) const LEDGER: &str = "host/ledger";
 
-/// The last time at which the host was known to be running, in an object named after that time.
+/// Heartbeats. Each object is named after a time at which the host was running.
 pub(crate) const HEARTBEATS: &str = "host/heartbeats";
 
 /// The reference host's balances, by subscription.
@@ -45,7 +45,7 @@ pub(crate) const FUNDS: &str = "host/funds";
 /// The payments that the reference host has credited. Each object contains a subscription id.
 pub(crate) const SPENT_PAYMENTS: &str = "host/wallet/spent";
 
-/// Exists while a reference host's bucket is being converted.
+/// The key of a marker that exists while a reference host's bucket is being converted.
 pub(crate) const MIGRATION: &str = "host/migration";
 
 /// Revisions of reminder recipients, in a folder per recipient.
@@ -68,10 +68,10 @@ pub(crate) const HOST: &str = "host";
 /// The manifest of an archive.
 pub(crate) const ARCHIVE_MANIFEST: &str = "export.json";
 
-/// The description of the account in the archive of its spaces.
+/// The key of the document that describes the account, in an archive of that account's spaces.
 pub(crate) const ARCHIVE_ACCOUNT: &str = "host/account.json";
 
-/// A space's constitution in an archive, next to its store writers.
+/// The file name of a space's constitution in an archive. The file is in the space's folder.
 pub(crate) const ARCHIVE_CONSTITUTION: &str = "space.json";
 
 pub(crate) fn archive_constitution(space: &ContentId) -> String {
@@ -150,7 +150,7 @@ pub(crate) fn parse_space_document(name: &str) -> Option<ContentId> {
     ContentId::parse(name.strip_suffix(DOCUMENT_SUFFIX)?).ok()
 }
 
-/// The rest of `key` after `folder` and a `/`.
+/// Returns `key` relative to `folder`, or `None` if the key is not inside that folder.
 pub(crate) fn below<'a>(key: &'a str, folder: &str) -> Option<&'a str> {
     key.strip_prefix(folder)?.strip_prefix('/')
 }

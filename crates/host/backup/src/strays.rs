@@ -1,7 +1,7 @@
 //! Finds the objects whose names are not part of the bucket's layout (08 §14.1).
 //!
-//! Listings skip such objects. That is right for another program's file, but an object that a copy
-//! has renamed would be lost without notice.
+//! The host's listings skip such objects. Skipping is right for another program's file, but one of the
+//! host's objects that was renamed while the bucket was copied would be lost without notice.
 
 use bucket::possible_keys;
 use futures::TryStreamExt;
@@ -39,8 +39,8 @@ const LISTED_FOLDERS: [&str; 11] = [
     keys::REFERENCE_REMINDERS,
 ];
 
-/// The other objects and folders directly below `host/`, including the reference host's. Their contents
-/// have no names that a restore must parse.
+/// The names directly below `host/` that are not in [`LISTED_FOLDERS`], including the reference host's. A
+/// restore parses no names inside these folders, so any name there is accepted.
 const OTHER_HOST_NAMES: [&str; 11] = [
     "owner.json",
     "account.json",
@@ -63,7 +63,7 @@ const EXTENSIONS: [&str; 4] = ["json", "deleted", "seg", "list"];
 pub enum StrayScope {
     /// The host's records and documents, below `host/`.
     Host,
-    /// Also the segments and files.
+    /// The whole bucket, including the segments and files.
     Bucket,
 }
 
@@ -79,7 +79,7 @@ pub struct Strays {
     pub newer_copies: NameSample,
 }
 
-/// A number of objects, and the first few of their names.
+/// A count of objects, with the names of the first few.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct NameSample {
     /// The number of objects.
@@ -172,8 +172,8 @@ fn classify(name: &str, size: u64) -> Class {
     }
 }
 
-/// Whether a file manager or a file system left this object, such as `.DS_Store` or a thumbnail in
-/// `@eaDir`. Its name may include that of one of the host's objects.
+/// Whether a file manager or a file system created this object, such as `.DS_Store` or a thumbnail in
+/// `@eaDir`. Such a name may contain the name of one of the host's objects.
 pub(crate) fn is_left_by_system(name: &str) -> bool {
     name.split('/').any(|part| {
         part.starts_with(['.', '@']) || matches!(part, "lost+found" | "Thumbs.db" | "desktop.ini")
@@ -219,7 +219,7 @@ fn is_host_key(key: &str) -> bool {
     }
 }
 
-/// The one of [`LISTED_FOLDERS`] that contains `key`, and the rest of `key`.
+/// Splits `key` into the entry of [`LISTED_FOLDERS`] that contains it and the path inside that folder.
 fn split_listed_folder(key: &str) -> Option<(&'static str, &str)> {
     let mut folders = LISTED_FOLDERS.into_iter();
     folders.find_map(|folder| Some((folder, below(key, folder)?)))
@@ -244,7 +244,8 @@ fn is_in_renamed_folder(name: &str) -> bool {
     })
 }
 
-/// Whether a lower-case name is among the host's objects, and is like theirs.
+/// Whether a lower-case object name is inside one of the host's folders and looks like a name that the
+/// host writes.
 fn resembles_layout(name: &str) -> bool {
     let in_space = below(name, keys::FILES).unwrap_or(name).split_once('/');
     let relative = match (split_listed_folder(name), in_space) {
@@ -265,7 +266,7 @@ fn resembles_layout(name: &str) -> bool {
     resembles_id(file) || (is_nested && (has_extension || !file.contains('.')))
 }
 
-/// Whether a lower-case name has a hash or a subscription id, however it was escaped.
+/// Whether a lower-case name contains a hash or starts like a subscription id, with any kind of escaping.
 fn resembles_id(name: &str) -> bool {
     let mut words = name.split(|character: char| !character.is_ascii_alphanumeric());
     matches!(words.next(), Some("did" | "space")) || resembles_hash(name)

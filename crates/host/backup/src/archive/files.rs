@@ -30,8 +30,8 @@ pub struct FileExportStats {
     pub files: u64,
     /// Total size of the intact files.
     pub bytes: u64,
-    /// Files that are corrupt or partly missing in the bucket. An import skips whatever was written
-    /// of them.
+    /// Files that are corrupt or partly missing in the bucket. The archive may contain their damaged
+    /// content, which an import skips.
     pub corrupt: u64,
     /// Referenced files that are not in the bucket, because they are lost or not yet uploaded.
     pub missing: u64,
@@ -69,7 +69,7 @@ impl<W: Write> ArchiveWriter<W> {
             }
             let list = match bucket.chunk_list(&listed.location, size).await? {
                 Some(list) => Some(list),
-                // The file itself may still be intact.
+                // The chunk list is missing or damaged, but the file itself may still be intact.
                 None => bucket.compute_chunk_list(&listed.location, size).await?,
             };
             let Some(list) = list else {

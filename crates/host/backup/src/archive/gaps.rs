@@ -1,4 +1,5 @@
-//! What an export could not include, and how the receiver of an account's archive finds that out.
+//! Counts the data that an export could not include, and reads those counts from an account's archive
+//! while it is downloaded.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -11,7 +12,8 @@ use super::files::TAR_BLOCK_BYTES;
 use super::{ArchiveError, ExportStats, FileExportStats};
 use crate::keys::ARCHIVE_ACCOUNT;
 
-/// The items that an archive lacks. The fields are those of a space in `host/account.json`.
+/// Counts of the versions and files that an export could not include. Each space in an archive's
+/// `host/account.json` has the same fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct ExportGaps {
     /// Versions whose rows are damaged.
@@ -75,7 +77,8 @@ impl fmt::Display for ExportGaps {
     }
 }
 
-/// Passes an account's archive on to `out`, and keeps a copy of its `host/account.json`.
+/// A writer that forwards an account's tar archive to `out`, and keeps a copy of the entry
+/// `host/account.json` so that the export's gaps can be reported.
 pub struct AccountScanner<W> {
     out: W,
     /// The part of the next entry's header that has arrived.
@@ -87,7 +90,7 @@ pub struct AccountScanner<W> {
 }
 
 impl<W: Write> AccountScanner<W> {
-    /// Expects the archive from its first byte.
+    /// Creates a scanner. The archive must be written to it from the first byte.
     pub fn new(out: W) -> AccountScanner<W> {
         AccountScanner {
             out,
@@ -98,7 +101,7 @@ impl<W: Write> AccountScanner<W> {
         }
     }
 
-    /// The total gaps of the archive's spaces.
+    /// Returns the sum of the gaps of all spaces in the archive.
     ///
     /// # Errors
     /// [`ArchiveError::Incomplete`] if no valid `host/account.json` was written.
@@ -107,7 +110,7 @@ impl<W: Write> AccountScanner<W> {
         struct Account {
             spaces: Vec<ExportGaps>,
         }
-        // This does not read the padding that follows the value.
+        // Unlike `from_slice`, this ignores the tar padding that follows the JSON value.
         let account =
             Account::deserialize(&mut serde_json::Deserializer::from_slice(&self.account));
         let account = account

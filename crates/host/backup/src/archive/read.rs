@@ -22,7 +22,8 @@ use crate::files::MAX_CHUNK_LIST_BYTES;
 use crate::host_bucket::HostBucket;
 use crate::keys::{FileLocation, WriterId};
 
-/// Exported segments are at most 1 MiB, unless they contain a single larger version.
+/// The size limit of a segment in an archive. Exported segments are at most 1 MiB, unless they contain a
+/// single larger version.
 const MAX_ARCHIVED_SEGMENT_BYTES: u64 = 32 << 20;
 
 const MAX_DOCUMENT_BYTES: u64 = 1 << 20;
@@ -37,8 +38,8 @@ pub struct ArchivedSpace {
 }
 
 impl ArchivedSpace {
-    /// The row for hosting this space, with its initial read key. Later keys come from the access
-    /// history.
+    /// Returns the row with which to host this space. It has the space's initial read key, because later
+    /// keys come from the access history.
     pub fn to_new_space(&self) -> NewSpace {
         NewSpace::from(&self.constitution)
     }

@@ -41,7 +41,8 @@ pub struct ExportStats {
 /// [`finish`](ArchiveWriter::finish) writes the manifest, readers reject the archive as incomplete.
 pub struct ArchiveWriter<W: Write> {
     pub(super) tar: Builder<W>,
-    /// Unix seconds.
+    /// The time of the export in Unix seconds, used for the entries' modification times and the writer
+    /// markers.
     pub(super) now: u64,
     /// The files referenced by the most recently added space.
     pub(super) referenced_files: BTreeSet<FileRef>,
@@ -102,8 +103,9 @@ impl<W: Write> ArchiveWriter<W> {
         Ok(stats)
     }
 
-    /// Like [`ArchiveWriter::add_space`], for a space in a database. It includes the versions that only
-    /// a quarantined copy has, which need the second reader. Returns `None` if the space is not kept.
+    /// Like [`ArchiveWriter::add_space`], but reads the space from a database. The first reader streams
+    /// the space's versions, and the second streams the versions that only a quarantined copy has.
+    /// Returns `None` if the host does not keep the space.
     pub async fn add_stored_space(
         &mut self,
         [mut reader, mut second]: [Box<dyn SpaceReader>; 2],
@@ -118,8 +120,8 @@ impl<W: Write> ArchiveWriter<W> {
         Ok(Some(self.add_space(&hosted.row, writer, versions).await?))
     }
 
-    /// Adds `host/account.json`, which describes the account whose spaces the archive has. An import
-    /// ignores it.
+    /// Adds `host/account.json`, which describes the account that the archive's spaces belong to. An
+    /// import ignores this entry.
     ///
     /// # Errors
     /// [`ArchiveError::Io`].

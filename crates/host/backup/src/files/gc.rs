@@ -8,7 +8,8 @@ use super::FileLocation;
 use crate::error::BackupError;
 use crate::host_bucket::HostBucket;
 
-/// Files per step. With their chunk lists, they fill one bulk delete request.
+/// The number of files that one call deletes. With their chunk lists, that many files fill one bulk
+/// delete request.
 const DELETE_BATCH_SIZE: usize = 500;
 
 /// Deletes a batch of files dropped no later than `cutoff` (Unix seconds) and aborts their uploads.

@@ -40,7 +40,7 @@ pub struct ListedFile {
 }
 
 impl ListedFile {
-    /// The store's representation of this file, assuming that it is complete.
+    /// Converts the listing entry to a [`StoredFile`], assuming that the file is complete.
     pub(crate) fn to_stored(self) -> StoredFile {
         let id = self.location.file;
         let size = self.size;

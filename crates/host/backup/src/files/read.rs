@@ -153,7 +153,8 @@ impl HostBucket {
         Ok((first + chunks.len() as u64 == end).then_some(chunks))
     }
 
-    /// Returns false if the object is missing or too short.
+    /// Calls `visit` with each chunk in the byte `range` of a file. Returns false if the object is
+    /// missing or too short.
     async fn for_each_chunk(
         &self,
         location: &FileLocation,

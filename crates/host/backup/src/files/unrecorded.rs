@@ -15,7 +15,8 @@ use crate::keys::WriterId;
 /// Files per store query.
 const PAGE_SIZE: usize = 1_000;
 
-/// The listed copies of files that the store still plans to fetch.
+/// Returns the files in `listed` that the database still records as pending, that is, as yet to be
+/// fetched from a device.
 pub(crate) async fn pending_copies(
     store: &Store,
     space: &ContentId,

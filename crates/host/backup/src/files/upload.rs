@@ -67,8 +67,9 @@ impl HostBucket {
         let Err(error) = completed.await else {
             return Ok(());
         };
-        // Providers differ in how they report an already completed upload. Verify the object
-        // instead, since it could be stale data. This reads the whole file, but is rare.
+        // An earlier attempt may have completed the upload, which providers report in different ways. So
+        // check the object itself, including its content, because an old object may have the same key.
+        // This reads the whole file, but is rare.
         match self.is_file_intact(location).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(BucketError::from_upload(error, &path)),

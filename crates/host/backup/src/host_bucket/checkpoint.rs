@@ -1,7 +1,8 @@
 //! The write-ahead checkpoint that detects a database older than its bucket.
 //!
-//! Before the bucket changes, a counter is incremented in the database and copied to the bucket. A
-//! database that has the bucket's counter therefore has every row that those changes were based on.
+//! Before the bucket changes, a counter is incremented in the database and copied to the bucket. If the
+//! database's counter is at least the bucket's, the database has every row on which the bucket's contents
+//! are based.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,8 +20,9 @@ use super::{HostBucket, ReadOutcome};
 use crate::error::{BackupError, BucketError};
 use crate::keys;
 
-/// Checkpoints rotate through this many objects. Providers rate-limit writes to one key, and a
-/// delayed write must not hide the later checkpoints of other processes.
+/// The number of objects (slots) that checkpoints are written to in turn. One object would not do:
+/// providers rate-limit writes to one key, and a delayed write must not overwrite the later checkpoints
+/// of other processes.
 const SLOTS: u64 = 16;
 
 /// Writes the checkpoints of one process. Concurrent changes share a checkpoint, as in a group
@@ -29,7 +31,7 @@ pub(super) struct Checkpointer {
     store: Arc<Store>,
     is_shared: bool,
     requests: AtomicU64,
-    /// The number of requests that the last attempt covered, and its result.
+    /// The last attempt to write a checkpoint. Locked while a checkpoint is being written.
     last: Mutex<(u64, Result<(), BucketError>)>,
 }
 
@@ -62,15 +64,16 @@ impl Checkpointer {
     }
 
     async fn write(&self, bucket: &HostBucket) -> Result<(), BackupError> {
-        // Comparing with the bucket is the only way to detect a rollback that lost only another
-        // process's commits. Compare before incrementing, so that failed attempts do not let a
-        // stale counter catch up.
+        // A rollback that lost only another process's commits can be detected only by comparing the
+        // database's counter with the bucket's. Compare before incrementing, so that failed attempts do
+        // not let a stale counter catch up.
         let mut compared = None;
         if self.is_shared {
             let next = self.store.watermark().await?.checkpoint + 1;
             let found = bucket.read_slot(next % SLOTS).await?;
             if found.is_none() {
-                // The slot is about to be overwritten, which is safe only if reads work.
+                // The slot appears damaged and is about to be overwritten. Make sure that the fault is
+                // not in the reads.
                 bucket.confirm_reads_work().await?;
             } else if found >= Some(next) {
                 let status = bucket.checkpoint_status(&self.store).await?;
@@ -83,7 +86,8 @@ impl Checkpointer {
         }
         let checkpoint = self.store.advance_checkpoint().await?;
         let slot = checkpoint % SLOTS;
-        // The counter moved since the comparison.
+        // If another process advanced the counter after the comparison, this checkpoint goes to a slot
+        // that was not compared, so check that slot too.
         if compared.is_some_and(|compared| compared != checkpoint)
             && let Some(found) = bucket.read_slot(slot).await?
             && found >= checkpoint
@@ -104,23 +108,24 @@ impl Checkpointer {
 #[derive(Clone, Debug)]
 pub struct CheckpointStatus {
     watermark: Watermark,
-    /// The checkpoint in each slot of the bucket; `None` if it is damaged.
+    /// The checkpoint in each slot of the bucket. A damaged slot is `None`.
     slots: Vec<Option<u64>>,
 }
 
 impl CheckpointStatus {
-    /// The database's side of the comparison.
+    /// Returns the database's checkpoint and recovery state, as read for this comparison.
     pub fn watermark(&self) -> Watermark {
         self.watermark
     }
 
-    /// Replaces the database's side with a later reading.
+    /// Replaces the database's watermark with one that was read later.
     #[must_use]
     pub fn with_watermark(self, watermark: Watermark) -> Self {
         Self { watermark, ..self }
     }
 
-    /// Whether the database is known to be older than the bucket. A damaged slot is no evidence.
+    /// Whether a recovery is in progress, or the database is known to be older than the bucket. A damaged
+    /// slot does not count as evidence of a rollback.
     pub fn needs_recovery(&self) -> bool {
         self.watermark.is_recovering || self.is_ahead()
     }
@@ -130,13 +135,13 @@ impl CheckpointStatus {
         self.latest() > self.watermark.checkpoint
     }
 
-    /// The bucket's latest intact checkpoint, or 0.
+    /// Returns the highest checkpoint in the bucket's intact slots, or 0 if there is none.
     fn latest(&self) -> u64 {
         self.slots.iter().flatten().copied().max().unwrap_or(0)
     }
 
-    /// Whether the slot that follows the database's checkpoint is damaged. That slot is the first to
-    /// show a rollback, and may be the only one.
+    /// Whether the slot for the database's next checkpoint is damaged. If the database was rolled back,
+    /// that slot holds the first lost checkpoint, and may be the only evidence of the rollback.
     pub(crate) fn may_hide_rollback(&self) -> bool {
         let next = (self.watermark.checkpoint + 1) % SLOTS;
         (0..)
@@ -149,7 +154,8 @@ impl CheckpointStatus {
         self.watermark.checkpoint.saturating_sub(self.latest())
     }
 
-    /// Records that a recovery is needed, unless one is in progress. Every running host restarts.
+    /// Records in the database that a recovery is needed, unless one is in progress. This makes every
+    /// running host restart.
     pub async fn begin_recovery(&self, store: &Store) -> Result<(), BackupError> {
         if !self.watermark.is_recovering {
             store
@@ -162,7 +168,8 @@ impl CheckpointStatus {
     /// Rewrites the damaged slots with the database's checkpoint.
     pub(crate) async fn repair_slots(&self, bucket: &HostBucket) -> Result<(), BucketError> {
         for (slot, _) in (0..).zip(&self.slots).filter(|(_, found)| found.is_none()) {
-            // If all reads are faulty, the slot may be intact and hold the evidence of a rollback.
+            // If every read is faulty, the slot may only appear damaged, and may hold the evidence of a
+            // rollback.
             bucket.confirm_reads_work().await?;
             let key = keys::checkpoint(slot);
             let read = bucket
@@ -181,7 +188,8 @@ impl CheckpointStatus {
 }
 
 impl HostBucket {
-    /// Compares checkpoints, without a listing. Takes several seconds if a slot is damaged.
+    /// Reads the checkpoints of the bucket and the database for comparison. Takes several seconds if a
+    /// slot is damaged.
     pub async fn checkpoint_status(&self, store: &Store) -> Result<CheckpointStatus, BackupError> {
         // Writers update the database before the bucket, so read in the opposite order.
         let slots = try_join_all((0..SLOTS).map(|slot| self.read_slot(slot))).await?;
@@ -189,7 +197,7 @@ impl HostBucket {
         Ok(CheckpointStatus { watermark, slots })
     }
 
-    /// The latest intact checkpoint of the bucket whose keys start with `prefix`, or 0. `prefix` is
+    /// Returns the latest intact checkpoint of the bucket whose keys start with `prefix`, or 0. `prefix` is
     /// empty for this bucket, and otherwise ends with `/`.
     pub(crate) async fn latest_checkpoint(&self, prefix: &str) -> Result<u64, BucketError> {
         let read = async |slot| {
@@ -208,8 +216,8 @@ impl HostBucket {
         Ok(latest)
     }
 
-    /// [`HostBucket::checkpoint_status`] for a running host that has seen no rollback. Unless another
-    /// slot shows a rollback, rewrites the damaged slots.
+    /// Like [`HostBucket::checkpoint_status`], but also rewrites the damaged slots, unless an intact slot
+    /// shows a rollback. Only for a running host that has detected no rollback.
     pub async fn repair_checkpoints(&self, store: &Store) -> Result<CheckpointStatus, BackupError> {
         let status = self.checkpoint_status(store).await?;
         if !status.needs_recovery() {
@@ -218,8 +226,9 @@ impl HostBucket {
         Ok(status)
     }
 
-    /// Creates the slots that were never written. Any copy of the bucket then has all slots, so the host
-    /// notices if one is copied over the bucket. No host may be running.
+    /// Creates the checkpoint slots that were never written. Every later copy of the bucket then has all
+    /// slots, so restoring an old copy over the bucket resets all of them, which the host detects. Call
+    /// this only while no host is running.
     pub async fn create_checkpoint_slots(&self) -> Result<(), BucketError> {
         let create = async |slot| match self.read_slot(slot).await? {
             Some(0) => self.write_slot(slot, 0).await,
@@ -228,7 +237,8 @@ impl HostBucket {
         try_join_all((0..SLOTS).map(create)).await.map(drop)
     }
 
-    /// Makes the database older than the bucket, so that no host serves before a recovery completes.
+    /// Writes a checkpoint that is ahead of `database`. The database then counts as rolled back, so no
+    /// host serves before a recovery completes.
     pub(crate) async fn require_recovery(&self, database: Watermark) -> Result<(), BucketError> {
         let checkpoint = database.checkpoint + 1;
         self.write_slot(checkpoint % SLOTS, checkpoint).await
@@ -240,7 +250,8 @@ impl HostBucket {
         if !is_older(&self.read_slot(checkpoint % SLOTS).await?) {
             return Ok(false);
         }
-        // A delayed write may have replaced that slot alone.
+        // One old slot may be the result of a delayed write. The bucket has gone back only if all slots
+        // are old.
         let slots = try_join_all((0..SLOTS).map(|slot| self.read_slot(slot))).await?;
         Ok(slots.iter().all(is_older))
     }
@@ -250,7 +261,8 @@ impl HostBucket {
         probe.map_err(|error| BucketError::Unavailable(error.to_string()))
     }
 
-    /// 0 if the slot was never written, `None` if it is damaged.
+    /// Reads the checkpoint in a slot. Returns 0 if the slot was never written, and `None` if it is
+    /// damaged.
     async fn read_slot(&self, slot: u64) -> Result<Option<u64>, BucketError> {
         let key = keys::checkpoint(slot);
         Ok(match self.get_confirmed(&key, decode).await? {

@@ -6,7 +6,7 @@ use prometheus::IntCounterVec;
 /// The kind of data that was deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeletionKind {
-    /// A lapsed subscription's row.
+    /// The database row of a lapsed subscription.
     Subscription,
     /// A lapsed subscription's backup.
     SubscriptionBackup,
@@ -14,7 +14,7 @@ pub enum DeletionKind {
     Space,
     /// The records outside `sys.*` of one carry space.
     PrunedSpace,
-    /// A space's document under `host/carried/`.
+    /// A space's metadata backup.
     SpaceMetadata,
     /// A segment.
     Segment,
@@ -69,7 +69,7 @@ impl DeletionLog {
         }
     }
 
-    /// The number of items counted so far.
+    /// Returns the number of deleted items of `kind`, or 0 if this log has no counters.
     pub fn count(&self, kind: DeletionKind) -> u64 {
         let counters = self.0.as_ref();
         counters.map_or(0, |counter| {

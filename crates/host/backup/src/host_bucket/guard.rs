@@ -1,7 +1,8 @@
 //! Keeps a process from changing a bucket that another installation owns.
 //!
-//! The guard reads the owner record before writes, and rewrites it only when the installation changes.
-//! The database has a copy of the record, which stands in for one that is missing or unreachable.
+//! The guard reads the bucket's owner record before writes, and rewrites the record only when the
+//! installation changes. The database has a copy of the record, which is used if the bucket's is missing
+//! or unreachable.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,48 +18,51 @@ use super::{HostBucket, ReadOutcome};
 use crate::error::{BackupError, BucketError};
 use crate::metadata::OwnerRecord;
 
-/// The database's copy of the owner record, as JSON.
+/// The name of the host property in which the database keeps its copy of the owner record, as JSON.
 const OWNER_PROPERTY: &str = "bucket-owner";
 
-/// A bucket that takes longer than this for a check counts as failing. Confirming damage takes 5 s.
+/// The time limit of one ownership check, after which the bucket counts as unavailable. It leaves room
+/// for the 5 s that it takes to confirm that an object is damaged.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// An idle process reads the record once in this many periods.
+/// A process that writes nothing still checks the owner record once in this many check periods.
 const IDLE_PERIODS: u32 = 60;
 
-/// The run of the database server in which a process last owned the bucket. It outlives the process's
-/// guards, and clones share it.
+/// Remembers which run (one start) of the database server this process used when it last owned the
+/// bucket. Clones share the value, so that it survives when the process replaces its [`BucketGuard`].
 #[derive(Clone, Debug, Default)]
 pub struct LastRun(Arc<Mutex<Option<String>>>);
 
-/// Reads the current value of [`Site::address`]. Returns `None` if it is unreadable.
+/// A function that reads the current value of [`Site::address`], and returns `None` if that fails.
 pub type ReadAddress = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
-/// One process's permission to change the bucket.
+/// Checks, before a process changes the bucket, that the process's installation owns the bucket.
 pub struct BucketGuard {
-    /// A handle that is not guarded.
+    /// A bucket handle without a guard, for the guard's own requests.
     bucket: HostBucket,
     store: Arc<Store>,
     site: Mutex<Site>,
     read_address: Option<ReadAddress>,
     last_run: LastRun,
     period: Duration,
-    /// Locked during a check.
+    /// Held during an ownership check, so that only one runs at a time.
     checking: tokio::sync::Mutex<()>,
     status: Mutex<Status>,
-    /// This process's latest checkpoint, until it is saved in the database. Otherwise 0.
+    /// The latest checkpoint that this process wrote to the bucket, or 0 once [`Self::save_checkpoint`]
+    /// has saved it in the database.
     checkpoint: AtomicU64,
     outdated: Option<IntCounter>,
 }
 
 #[derive(Default)]
 struct Status {
-    /// When the last successful check began, and the record that it left.
+    /// The start time of the last successful check, and the owner record after that check.
     confirmed: Option<(Instant, OwnerRecord)>,
     refused_since: Option<Instant>,
 }
 
-/// The two copies of the owner record, as one process sees them.
+/// A snapshot of the owner record in the database and in the bucket, with this process's own
+/// installation.
 struct Reading {
     own: Installation,
     in_database: Option<OwnerRecord>,
@@ -87,7 +91,8 @@ impl fmt::Debug for BucketGuard {
 }
 
 impl BucketGuard {
-    /// Sends no request. A write is allowed within one `period` of a check.
+    /// Creates a guard without sending a request. A successful ownership check permits writes for one
+    /// `period`.
     pub fn new(
         bucket: HostBucket,
         store: Arc<Store>,
@@ -109,15 +114,15 @@ impl BucketGuard {
         }
     }
 
-    /// Counts in `outdated` how often the bucket is found to be older than the database.
+    /// Increments `outdated` each time the bucket is found to be older than the database.
     #[must_use]
     pub fn with_counter(self, outdated: IntCounter) -> BucketGuard {
         let outdated = Some(outdated);
         BucketGuard { outdated, ..self }
     }
 
-    /// Keeps the database's address in the owner record current, for an address that can change while
-    /// the process runs.
+    /// Makes each check read the database's address again and update the owner record. Use this if the
+    /// address can change while the process runs.
     #[must_use]
     pub fn with_changing_address(self, read_address: ReadAddress) -> BucketGuard {
         let read_address = Some(read_address);
@@ -127,8 +132,10 @@ impl BucketGuard {
         }
     }
 
-    /// Checks that this installation may use the bucket. Only reads. If the database has the owner's
-    /// lineage, waits for up to `patience`, in which the owner's processes may record a restart or a failover.
+    /// Checks that this installation may use the bucket, without writing anything.
+    ///
+    /// If the database is refused but has the same lineage as the owner's, retries for up to `patience`.
+    /// The owner's running processes may be about to record a restart or a failover.
     ///
     /// # Errors
     /// [`BucketError::OtherOwner`], or the store or the bucket failed.
@@ -149,7 +156,8 @@ impl BucketGuard {
         }
     }
 
-    /// Whether the database says that this installation has owned this bucket. Sends no request to it.
+    /// Whether the database's copy of the owner record names this installation and this bucket. Sends no
+    /// request to the bucket.
     ///
     /// # Errors
     /// The store failed.
@@ -162,7 +170,8 @@ impl BucketGuard {
         }))
     }
 
-    /// Makes this installation the owner, and gives the record the other fields of `names`.
+    /// Records this installation as the owner, if it may use the bucket. The kind of database, the
+    /// database id and the host's DID are taken from `names`.
     ///
     /// # Errors
     /// As for [`BucketGuard::verify`].
@@ -170,8 +179,9 @@ impl BucketGuard {
         self.update(Some(names)).await
     }
 
-    /// Makes this installation the owner, whichever was, and forgets the earlier addresses and machines.
-    /// Returns whether the record named another run, whose processes may still be writing.
+    /// Makes this installation the owner regardless of the current owner, and forgets the earlier
+    /// addresses and machines. Returns whether the previous owner used another run of the database
+    /// server, in which case its processes may still be writing.
     ///
     /// # Errors
     /// The store or the bucket failed. Repeating the call is safe.
@@ -192,8 +202,12 @@ impl BucketGuard {
         Ok(previous.installation.run != reading.own.run)
     }
 
-    /// Checks the bucket if the database has changed its server, its address or its record, if the
-    /// process was frozen since `last_call`, or if it has been idle for long. Call it three times per period.
+    /// Does the guard's periodic work. Call it three times per period, with the time of the previous
+    /// call.
+    ///
+    /// Saves the latest checkpoint. Then checks ownership if the database's server, address or owner
+    /// record has changed, if the process was frozen since `last_call`, or if the last check was long
+    /// ago.
     ///
     /// # Errors
     /// As for [`BucketGuard::verify`].
@@ -212,8 +226,9 @@ impl BucketGuard {
         self.check_unless(|| false).await
     }
 
-    /// Has the running processes rewrite the record in their bucket. Returns the revision to pass
-    /// to [`BucketGuard::is_answered`].
+    /// Increments the revision of the database's owner record, which makes the running processes rewrite
+    /// the record in the bucket that they use. Returns the new revision, for
+    /// [`BucketGuard::is_answered`].
     ///
     /// # Errors
     /// The store failed.
@@ -224,7 +239,8 @@ impl BucketGuard {
         Ok(record.installation.revision)
     }
 
-    /// Whether this bucket has the revision that [`BucketGuard::challenge`] returned.
+    /// Whether this bucket's owner record has reached the `revision` that [`BucketGuard::challenge`]
+    /// returned. If so, the running processes use this bucket.
     ///
     /// # Errors
     /// The bucket failed.
@@ -233,14 +249,15 @@ impl BucketGuard {
         Ok(matches!(found, ReadOutcome::Valid(it) if it.installation.revision >= revision))
     }
 
-    /// Whether another installation has owned the bucket for a whole period. A shorter refusal can
-    /// mean that this process has yet to follow a failover.
+    /// Whether the ownership checks have found another owner for longer than one period. A shorter
+    /// refusal is ignored, because this process may not have reconnected after a database failover yet.
     pub fn is_lost(&self) -> bool {
         let refused_since = self.status.lock().refused_since;
         refused_since.is_some_and(|since| since.elapsed() > self.period)
     }
 
-    /// Whether the bucket lacks its owner record, or a checkpoint that it has had. Only reads.
+    /// Whether the bucket has lost its owner record or a checkpoint, as when an old copy is restored over
+    /// it. Writes nothing.
     ///
     /// # Errors
     /// The store or the bucket failed.
@@ -248,8 +265,8 @@ impl BucketGuard {
         self.lacks_writes(&self.read().await?).await
     }
 
-    /// Saves this process's latest checkpoint, so that any process notices if the bucket loses it. Call it
-    /// before the process stops.
+    /// Saves the latest checkpoint that this process wrote in the database, so that any process can
+    /// notice if the bucket loses that checkpoint. Call this before the process stops.
     ///
     /// # Errors
     /// The store failed.
@@ -279,7 +296,8 @@ impl BucketGuard {
         )
     }
 
-    /// Schedules the repair of a bucket that lacks something which the host wrote.
+    /// Requests a scrub of all spaces and logs a warning, because the bucket has lost something that the
+    /// host wrote.
     async fn report_outdated(&self) -> Result<(), BackupError> {
         self.store.request_scrub().await?;
         self.checkpoint.store(0, Ordering::Relaxed);
@@ -325,7 +343,8 @@ impl BucketGuard {
             .unwrap_or(Err(timed_out.into()))
     }
 
-    /// Checks the record, and brings both copies up to date.
+    /// Checks ownership, and then updates the owner record in the database and the bucket. If `names` is
+    /// given, its fields other than `installation` replace the record's.
     async fn update(&self, names: Option<&OwnerRecord>) -> Result<(), BackupError> {
         let started_at = Instant::now();
         let reading = self.read().await?;
@@ -373,7 +392,9 @@ impl BucketGuard {
             return Ok(());
         };
         let last_run = self.last_run.0.lock().clone();
-        // Two standbys of one primary can be promoted to the same timeline.
+        // Two standbys of one primary can be promoted to the same timeline number. Compare with the
+        // timeline in this database's own copy of the record, so that its promotion still counts as a
+        // failover.
         let mut installation = installation.clone();
         if let Some(saved) = &reading.in_database
             && reading.own.timeline == installation.timeline
@@ -389,7 +410,7 @@ impl BucketGuard {
             match self.bucket.checkpoint_status(&self.store).await {
                 Ok(status) => is_behind = status.is_ahead(),
                 Err(error) if admits(false) => return Err(error),
-                // The checkpoints would only add to the explanation of the refusal.
+                // The process is refused either way. The checkpoints would only add detail to the error.
                 Err(_) => {}
             }
         }
@@ -403,7 +424,8 @@ impl BucketGuard {
         Err(BucketError::OtherOwner(differences.join("; ")).into())
     }
 
-    /// Writes the copies that differ from `record`, the database's first. Returns it with its revision.
+    /// Writes `record` to the database and then to the bucket, skipping a copy that is already up to
+    /// date. Returns the record with its new revision.
     async fn write(
         &self,
         reading: &Reading,
@@ -429,7 +451,8 @@ impl BucketGuard {
             .await?)
     }
 
-    /// Reads in the opposite order of the writes, so that the database never appears to be behind.
+    /// Reads both copies of the owner record. The bucket is read first because it is written last, so a
+    /// concurrent update cannot make the database appear to be behind.
     async fn read(&self) -> Result<Reading, BackupError> {
         let in_bucket = self.bucket.get_owner().await?;
         let (own, in_database) = self.read_database().await?;

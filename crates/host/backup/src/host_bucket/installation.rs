@@ -1,52 +1,59 @@
-//! Tells the original database from its copies, without asking whether another host is running
-//! (decision 0040).
+//! Distinguishes the database that owns a bucket from copies of that database, without needing to know
+//! whether another host is running (decision 0040).
 
 use minca_record::hash::sha256;
 use minca_record::hex;
 use serde::{Deserialize, Serialize};
 use store::ServerIdentity;
 
-/// The length of each list in the record. Processes may reach one database at different addresses, such as
-/// those of their own poolers.
+/// The maximum length of each list in an [`Installation`]. It is generous because every process may reach
+/// the database at a different address, such as that of its own connection pooler.
 const MAX_ENTRIES: usize = 48;
 
-/// Where a process has its database and its bucket, according to its settings and its file system.
+/// The locations of a process's database and bucket, according to its settings and its file system.
 #[derive(Clone, Debug, Default)]
 pub struct Site {
-    /// Differs in a copy of the bucket.
+    /// Identifies the bucket. A copy of the bucket has a different value.
     pub bucket: String,
     /// The configured address of Postgres, or the path of SQLite's folder.
     pub address: String,
-    /// `None` if the process has no data folder.
+    /// The identity of the process's data folder, if it has one.
     pub folder: Option<FolderIdentity>,
 }
 
-/// What tells a data folder from its copies.
+/// The properties that distinguish a data folder from a copy of it.
 #[derive(Clone, Debug, Default)]
 pub struct FolderIdentity {
-    /// Differs in a copy of the folder's files.
+    /// Identifies the folder by inode. The value changes when the files are copied, but not in a
+    /// block-level copy.
     pub inode: String,
-    /// Identifies the running machine and the mount, so it also differs in a block-level copy.
+    /// Identifies the running machine and the mount. The value changes even in a block-level copy.
     pub mount: String,
 }
 
-/// The installation that owns a bucket. Its identifiers are hashes.
+/// Identifies one database and the processes that use it, as opposed to a copy of that database. The
+/// owner record stores the installation that owns the bucket. All identifiers are hashed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Installation {
-    /// Increases with each change, so that a copy of the database falls behind.
+    /// Incremented with each change of the owner record, so that a copy of the database has an older
+    /// revision than the bucket.
     pub(super) revision: u64,
-    /// The bucket that the record was written to.
+    /// Identifies the bucket that the owner record was written to.
     pub(super) bucket: String,
-    /// What only standbys and block-level copies share with the database.
+    /// Identifies the database's origin. Standbys and block-level copies have the same lineage, whereas a
+    /// reloaded dump or a copied folder has a new one.
     pub(super) lineage: String,
     pub(super) timeline: u64,
-    /// One run of the database server, or of SQLite's machine. No copy shares it.
+    /// Identifies one run of the database server, from its start to its stop. For SQLite, it identifies
+    /// the running machine and the mount. A copy of the database always has a different run.
     pub(super) run: String,
-    /// The earlier runs that were assumed to have ended in a restart, oldest first.
+    /// The earlier runs that were replaced by what looked like a restart of the database server, oldest
+    /// first.
     ended_runs: Vec<String>,
     /// The addresses at which the database has been used, oldest first.
     addresses: Vec<String>,
-    /// The mounted data folders of the owner's processes, each with its address, oldest first.
+    /// One hash for each machine of the owner, oldest first. It covers the machine's mounted data folder
+    /// and the database address that the machine used.
     machines: Vec<String>,
 }
 
@@ -58,7 +65,7 @@ impl Installation {
     /// The installation of a process that is connected to `server`.
     pub(super) fn new(site: &Site, server: &ServerIdentity) -> Installation {
         let folder = site.folder.clone().unwrap_or_default();
-        // SQLite has no server, and its database is in the folder.
+        // SQLite has no server, so the identity of the data folder takes the place of the server's.
         let (lineage, started) = match server.lineage.as_str() {
             "" => (hash(&[&folder.inode]), &folder.mount),
             lineage => (hash(&[lineage]), &server.started_at),
@@ -83,8 +90,8 @@ impl Installation {
 
     /// Whether `own` is this installation, possibly after a restart or a failover.
     ///
-    /// `last_run` is the run in which the asking process last owned the bucket. `is_behind` is whether
-    /// its database lacks changes that the bucket has.
+    /// `last_run` is the run of the database server in which the calling process last owned the bucket.
+    /// `database` says whether that process's database lacks changes that the bucket has.
     pub(super) fn admits(
         &self,
         own: &Installation,
@@ -95,19 +102,20 @@ impl Installation {
         let is_in_place = has_lineage && own.addresses.iter().all(|it| self.addresses.contains(it));
         let has_restarted = own.timeline == self.timeline && !is_behind;
         self.run == own.run
-            // The record was copied with its bucket, and says nothing about the copy.
+            // The owner record was copied from another bucket, so it says nothing about who owns this
+            // one.
             || self.bucket != own.bucket
-            // That run has not ended, so the database that replaced it is a copy.
+            // A run that was assumed to have ended is still alive, so the apparent restart was a copy.
             || self.ended_runs.contains(&own.run)
-            // The owner's own process was moved to this server.
+            // A running process of the owner now finds a different database server.
             || (last_run == Some(&self.run) && (has_lineage || !is_behind))
-            // The same happened while that process was stopped.
+            // A process starts on one of the owner's machines, with the usual database address.
             || (last_run.is_none() && own.machines.iter().any(|it| self.machines.contains(it)))
             || (is_in_place && (has_restarted || own.timeline > self.timeline))
     }
 
-    /// Tells an operator how `own` differs from this installation. `store` is the kind of database, as in
-    /// the owner record.
+    /// Returns messages that explain to an operator how `own` differs from this installation. `store` is
+    /// the kind of database, as in the owner record.
     pub(super) fn differences(&self, own: &Installation, store: &str) -> Vec<&'static str> {
         let (other_lineage, other_address) = match store {
             "SQLite" => (
@@ -138,10 +146,14 @@ impl Installation {
         differences
     }
 
-    /// This record as `own` continues it, with the same revision. `is_starting` is false if the process has
-    /// written its details before, so that processes which disagree do not keep rewriting the record.
+    /// Returns this installation updated with the run, addresses and machines of `own`. The revision is
+    /// unchanged.
+    ///
+    /// Only a starting process or a restart of the database may evict entries from a full list. Otherwise
+    /// the running processes would keep evicting each other's entries, and rewriting the owner record.
     pub(super) fn continued_by(&self, own: &Installation, is_starting: bool) -> Installation {
-        // Nothing that was recorded by a clone, or for another bucket, may admit anyone later.
+        // Start afresh if the record was written by a copy of the database, or for another bucket. Its
+        // addresses and machines must not be admitted later.
         if self.ended_runs.contains(&own.run) || (is_starting && self.bucket != own.bucket) {
             return Installation {
                 revision: self.revision,
@@ -179,7 +191,7 @@ impl Installation {
 mod tests {
     use super::*;
 
-    /// A Postgres database: its lineage, address, timeline and start time.
+    /// Returns the installation of a Postgres database without a data folder.
     fn postgres(lineage: &str, address: &str, timeline: u64, started_at: &str) -> Installation {
         let site = Site {
             address: address.to_owned(),
@@ -303,7 +315,7 @@ mod tests {
         // A former primary that keeps running does not undo a failover.
         let promoted = original.continued_by(&postgres("a", "db", 2, "friday"), false);
         assert!(!promoted.admits(&original, Some(&original.run), true));
-        // Neither does the source of a logical replica undo the move.
+        // The source of a logical replica that keeps running does not undo the move to that replica.
         let moved = original.continued_by(&postgres("b", "db", 1, "friday"), false);
         assert!(!moved.admits(&original, None, true));
     }

@@ -1,5 +1,5 @@
-//! The [`HostBucket`] handle. Each change checks the owner record and writes a checkpoint, and
-//! deletions are logged.
+//! The [`HostBucket`] handle, which wraps the bucket client with the host's safeguards: ownership checks,
+//! rollback checkpoints and a log of deletions.
 //!
 //! The other modules add methods for their own kind of object.
 
@@ -27,7 +27,7 @@ pub use installation::{FolderIdentity, Installation, Site};
 pub use probe::BucketProbe;
 pub(crate) use small_objects::{decode_with_checksum, encode_with_checksum};
 
-/// Larger objects are never read into memory.
+/// The size limit of an object that is read into memory.
 pub(crate) const MAX_OBJECT_BYTES: u64 = 256 * 1024 * 1024;
 
 /// A bucket with the host's layout (08 §14.1).
@@ -56,7 +56,8 @@ impl HostBucket {
         bucket::Bucket::new(store, prefix).map(Self::from)
     }
 
-    /// The plain client, for reads and probes. Its writes and deletions bypass the guards.
+    /// Returns the underlying bucket client, for reads and probes. Writes and deletions through that
+    /// client skip the ownership check and the checkpoint.
     pub fn objects(&self) -> &bucket::Bucket {
         &self.objects
     }
@@ -64,8 +65,7 @@ impl HostBucket {
     /// Writes a checkpoint before every deletion and every write of a segment, space or
     /// subscription, so that these operations fail after a database rollback.
     ///
-    /// The rollback detector of `store` must be armed. Set `is_shared` if other processes write to
-    /// the same database.
+    /// The rollback detector of `store` must be armed.
     #[must_use]
     pub fn with_checkpoints(mut self, store: Arc<Store>, is_shared: bool) -> Self {
         self.checkpointer = Some(Arc::new(Checkpointer::new(store, is_shared)));
@@ -79,7 +79,8 @@ impl HostBucket {
         self
     }
 
-    /// Boxed, because the guard may write to the bucket too.
+    /// Fails if another installation owns the bucket. The future is boxed because it is recursive: the
+    /// guard writes the owner record through a `HostBucket` too.
     pub(crate) fn ensure_owner(&self) -> BoxFuture<'_, Result<(), BucketError>> {
         match &self.guard {
             Some(guard) => Box::pin(guard.ensure()),
@@ -112,7 +113,7 @@ impl HostBucket {
         Self { deletions, ..self }
     }
 
-    /// Where deletions are recorded.
+    /// Returns the log in which this handle records its deletions.
     pub fn deletions(&self) -> &DeletionLog {
         &self.deletions
     }

@@ -1,4 +1,5 @@
-//! Tests the requests that backups and file transfers need, at keys that look like theirs.
+//! A health check that sends the kinds of request that backups and file transfers need, with similar
+//! keys.
 
 use futures::future::try_join_all;
 use minca_record::content_id::ContentId;
@@ -8,19 +9,22 @@ use super::HostBucket;
 use crate::error::BucketError;
 use crate::keys;
 
-/// Many packets, because some network faults spare small requests.
+/// The size of a test object. It spans many packets, because some network faults affect only large
+/// requests.
 const OBJECT_BYTES: usize = 32 << 10;
 
-/// Writes, reads and deletes a segment and a file of a space that cannot exist. A fault that affects only
-/// some real spaces does not fail it, because another worker would not serve those better.
+/// Tests the bucket by writing, reading and deleting a segment and a file of a space that cannot exist.
+///
+/// The probe deliberately misses faults that affect only some real spaces, because moving those spaces to
+/// another worker would not help.
 pub struct BucketProbe {
     bucket: HostBucket,
-    /// The keys that may still exist, because a run failed or was cancelled.
+    /// The keys of test objects that may still exist, because a run failed or was cancelled.
     leftovers: Vec<String>,
 }
 
 impl BucketProbe {
-    /// Sends no request.
+    /// Creates a probe without sending a request.
     pub fn new(bucket: HostBucket) -> BucketProbe {
         BucketProbe {
             bucket,

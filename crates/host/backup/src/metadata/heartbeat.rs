@@ -1,4 +1,5 @@
-//! The heartbeat from which outages are detected (08 §18).
+//! The heartbeat, which records when the host was last running, so that the length of an outage is known
+//! afterwards (08 §18).
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -12,7 +13,7 @@ use crate::keys::HEARTBEATS;
 const MAX_DOCUMENT_BYTES: u64 = 1_024;
 
 impl HostBucket {
-    /// The last readable heartbeat, in seconds since 1970.
+    /// Returns the time of the latest readable heartbeat, in seconds since 1970.
     pub async fn heartbeat(&self, secret: &BucketSecret) -> Result<Option<u64>, BucketError> {
         for at in self.heartbeat_times().await?.into_iter().rev() {
             let key = format!("{HEARTBEATS}/{at}");
@@ -25,7 +26,7 @@ impl HostBucket {
         Ok(None)
     }
 
-    /// The times that the objects are named after, in ascending order.
+    /// Returns the times in the names of the heartbeat objects, in ascending order.
     async fn heartbeat_times(&self) -> Result<Vec<u64>, BucketError> {
         let times = self
             .objects()

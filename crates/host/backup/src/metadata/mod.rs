@@ -1,5 +1,5 @@
-//! The host's own documents under `host/` (08 §14): backups of spaces' metadata, writer and
-//! purge markers, the heartbeat and the owner record.
+//! The host's own documents under `host/` (08 §14): backups of spaces' metadata, writer and purge
+//! markers, and the heartbeat.
 
 mod heartbeat;
 mod owner;
@@ -27,13 +27,14 @@ pub(crate) use writers::{encode_writer_marker, ensure_marked_writer};
 const DOCUMENT_FORMAT: u64 = 1;
 
 impl HostBucket {
-    /// Whether no host has stored data here. Foreign objects and the heartbeat do not count.
-    /// Segments and files need no listing, because a host writes a writer marker first.
+    /// Whether no host has stored data in this bucket. Other programs' objects and the heartbeat do not
+    /// count. Segments and files are not listed, because a host always writes a writer marker before
+    /// them.
     pub async fn is_empty(&self) -> Result<bool, BucketError> {
         Ok(!self.has_own_data().await? && !self.has_reference_data().await?)
     }
 
-    /// Whether there are objects that the reference host never writes.
+    /// Whether the bucket has objects in Holdfast's own layout, which the reference host never writes.
     pub(crate) async fn has_own_data(&self) -> Result<bool, BucketError> {
         Ok(self.hosted_space_ids().try_next().await?.is_some()
             || self.writer_markers().try_next().await?.is_some()

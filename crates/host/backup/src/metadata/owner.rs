@@ -10,7 +10,8 @@ use crate::host_bucket::{
 };
 use crate::keys::OWNER_KEY;
 
-/// The first checkpoint is only in the database, and failed or unfinished writes add a few more.
+/// The number of checkpoints by which a database may be ahead of its own bucket. The first checkpoint is
+/// never written to the bucket, and each failed or unfinished write adds one more.
 const MAX_MISSING_CHECKPOINTS: u64 = 16;
 
 /// The contents of the owner record.
@@ -22,7 +23,7 @@ pub struct OwnerRecord {
     pub database: String,
     /// The host's DID.
     pub host: String,
-    /// Which of the databases with that id is the original.
+    /// Distinguishes the owning database from its copies, which have the same `database` id.
     pub installation: Installation,
 }
 
@@ -37,8 +38,8 @@ impl HostBucket {
         self.put(OWNER_KEY, encode_with_checksum(record)).await
     }
 
-    /// Whether the checkpoints and the first listed space show that this is the current bucket of
-    /// `store`. This evidence stands in for a damaged owner record.
+    /// Whether this appears to be the current bucket of `store`: the checkpoints agree, and the database
+    /// knows the first space that the bucket lists. Used when the owner record is damaged.
     pub async fn matches_database(&self, store: &Store) -> Result<bool, BackupError> {
         if let Some(space) = self.hosted_space_ids().try_next().await?
             && store.references(&space).await?.is_none()

@@ -18,11 +18,12 @@ use crate::keys;
 /// Size limit of a metadata document. Larger objects are rejected as invalid.
 const MAX_DOCUMENT_BYTES: u64 = 4 * 1024 * 1024;
 
-/// The checksum member. A document without it is accepted unverified.
+/// The name of the JSON member that holds a document's checksum. A document without this member is
+/// accepted unverified.
 const CHECKSUM_MEMBER: &str = "sum";
 
-/// The JSON member that is set if only subscriptions reference the space. A restore then checks
-/// whether they still do.
+/// The name of the JSON member that is true if only subscriptions, and not the operator, reference the
+/// space. A restore then checks whether a subscription still references it.
 const SUBSCRIPTION_ONLY_FIELD: &str = "passed";
 
 const CONCURRENT_READS: usize = 8;
@@ -32,11 +33,12 @@ const CONCURRENT_READS: usize = 8;
 pub struct SpaceMetadata {
     /// The space's id.
     pub space: ContentId,
-    /// Canonical JSON of its constitution, without `id`.
+    /// The canonical JSON of the space's constitution, without `id`.
     pub constitution: Vec<u8>,
     /// The key that readers of a private space authenticate with.
     pub read_key: Option<Did>,
-    /// Incremented on every change. The bucket's revision never decreases.
+    /// Incremented on every change of the metadata. A backup is never replaced by one with a lower
+    /// revision.
     pub revision: u64,
     /// Whether the operator references the space, as opposed to subscriptions only.
     pub by_operator: bool,
@@ -165,8 +167,8 @@ fn document_checksum(document: &Object) -> String {
 }
 
 impl HostBucket {
-    /// Writes a space's metadata if the space `is_referenced`, and otherwise deletes it. Keeps a
-    /// document with a later revision, because the database may have been rolled back.
+    /// Writes a space's metadata backup if the space `is_referenced`, and otherwise deletes the backup. A
+    /// backup with a later revision is left alone, because the database may have been rolled back.
     pub(crate) async fn write_metadata(
         &self,
         metadata: &SpaceMetadata,
@@ -195,7 +197,8 @@ impl HostBucket {
     pub async fn put_metadata(&self, metadata: &SpaceMetadata) -> Result<bool, BucketError> {
         let key = keys::space_metadata(&metadata.space);
         let encoded = metadata.encode()?;
-        // The bucket may have the only intact copy, whatever a read of it returns.
+        // Refuse to write metadata that does not parse. The bucket may have the only intact copy, even if
+        // reading that copy fails.
         SpaceMetadata::parse(&encoded, &metadata.space)?;
         match self.get_metadata(&metadata.space).await {
             Ok(existing) if existing.revision > metadata.revision => return Ok(false),
@@ -214,7 +217,7 @@ impl HostBucket {
     async fn quarantine_metadata(&self, space: &ContentId) -> Result<(), BucketError> {
         let key = keys::space_metadata(space);
         let bytes = self.objects().get(&key, MAX_DOCUMENT_BYTES).await?;
-        // The name only keeps different copies apart, so a faulty read does no harm.
+        // The hash serves only to give different copies different names, so a faulty read does no harm.
         let name = ContentId::of(&bytes.unwrap_or_default());
         let copy = format!("{}/{name}", keys::quarantined_metadata(space));
         self.checkpoint().await?;
@@ -276,7 +279,7 @@ impl HostBucket {
     /// [`BucketError::InvalidDocument`] and the stream continues; any other error ends it.
     pub fn list_metadata(&self) -> BoxStream<'_, Result<SpaceMetadata, BucketError>> {
         let fetches = self.hosted_space_ids().map(async |space| match space {
-            // Deleted since the listing.
+            // A document that is not found was deleted after the listing.
             Ok(space) => match self.get_metadata(&space).await {
                 Err(BucketError::NotFound) => None,
                 result => Some(result),

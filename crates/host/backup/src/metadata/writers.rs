@@ -1,8 +1,9 @@
 //! Store writers and their markers (05 §16.2, 08 §14.4).
 //!
-//! A takeover starts a new store writer for a space's objects. A marker identifies the
-//! writer as the host's own, and the host deletes only its own writers' objects. The marker also has
-//! the space's revision, which tells whether the writer's objects are older than a tombstone.
+//! A space gets a new store writer when another worker takes over its shard. A marker in the bucket
+//! identifies the writer as the host's own, and the host deletes only its own writers' objects. The
+//! marker also has the space's revision, which tells whether the writer's objects are older than a
+//! tombstone.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -19,7 +20,8 @@ use crate::keys::{self, WriterId};
 
 const MAX_MARKER_BYTES: u64 = 4_096;
 
-/// Returns the store writer of the lease term, writing its marker first if necessary.
+/// Returns the space's store writer for the current lease term, writing the writer's marker first if
+/// necessary.
 ///
 /// `new_writer_id` is 16 random bytes, used if the term has no store writer yet. `now` is in Unix
 /// seconds.
@@ -61,21 +63,22 @@ pub(crate) async fn ensure_marked_writer(
 /// The store writers that this host has used for a space.
 #[derive(Debug, Default)]
 pub struct Writers {
-    /// Those whose objects belong to the space: they have a marker, or the store records them.
+    /// The writers whose objects belong to the space. Each has a marker or is recorded in the database.
     pub own: BTreeSet<WriterId>,
-    /// Those of `own` whose marker is not listed.
+    /// The writers in `own` whose marker is missing from the bucket's listing.
     pub unmarked: BTreeSet<WriterId>,
-    /// Those whose marker is older than the space's tombstone. Their objects are deleted data.
+    /// The writers whose marker is older than the space's tombstone. Their objects are deleted data.
     pub deleted: BTreeSet<WriterId>,
-    /// Those of a space with a tombstone whose marker is unreadable. Their objects are neither used nor
-    /// deleted by a repair.
+    /// The writers whose marker is unreadable, if the space has a tombstone. Their objects may or may not
+    /// be deleted data, so a repair neither uses nor deletes them.
     pub undecided: BTreeSet<WriterId>,
     /// Whether a marker proves that the space was hosted again after its deletion.
     pub is_hosted_again: bool,
 }
 
 impl Writers {
-    /// Lists the markers. Reads them only if the space has a tombstone.
+    /// Lists and classifies a space's store writers. The markers' contents are read only if the space has
+    /// a tombstone.
     ///
     /// # Errors
     /// The store or the bucket failed.
@@ -106,7 +109,7 @@ impl Writers {
                 .get_parsed(&key, MAX_MARKER_BYTES, parse)
                 .await?
             {
-                // An import does not know the revision.
+                // A marker that an import wrote has no revision. Its writer stays in `own`.
                 ReadOutcome::Valid(None) => {}
                 ReadOutcome::Valid(Some(Some(revision))) if revision >= tombstone => {
                     writers.is_hosted_again = true
@@ -128,8 +131,9 @@ impl Writers {
 }
 
 impl HostBucket {
-    /// Marks a store writer as the host's own. Must precede its first segment (08 §14.4).
-    /// `timestamp` is in Unix seconds. `revision` is the space's, if it has a row.
+    /// Writes the marker that identifies a store writer as the host's own. Call this before writing the
+    /// writer's first segment (08 §14.4). `timestamp` is in Unix seconds. `revision` is the space's
+    /// revision, if the space has a row.
     pub async fn put_writer_marker(
         &self,
         space: &ContentId,
@@ -167,8 +171,8 @@ impl HostBucket {
         })
     }
 
-    /// The space's store writers that have a writer marker, which identifies them as the host's
-    /// own. Values are the markers' modification times in Unix seconds.
+    /// Returns the space's store writers that have a marker, each with the marker's modification time in
+    /// Unix seconds.
     pub async fn marked_writers(
         &self,
         space: &ContentId,

@@ -1,4 +1,4 @@
-//! Compares one record's row with its backup, and resolves their difference.
+//! Compares one host record's database row with its backup, and resolves any difference.
 
 use store::{PendingBackup, RecordKey, StoreError};
 
@@ -8,51 +8,51 @@ use super::kind::{Kind, Row};
 use crate::error::BackupError;
 use crate::host_bucket::DeletionKind;
 
-/// Bounds the retries while a record is changed concurrently.
+/// The maximum number of attempts to compare or repair a record that is being changed concurrently.
 const MAX_ATTEMPTS: u32 = 8;
 
-/// Which side a comparison may change.
+/// What a comparison of host records with their backups may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordMode {
-    /// Neither side.
+    /// Changes nothing, and only reports differences.
     Verify,
-    /// Only the database.
+    /// Changes only the database.
     Restore,
-    /// Both sides.
+    /// Changes both the database and the bucket.
     Repair,
 }
 
-/// The result of comparing one record.
+/// The result of comparing one host record's database row with its backup.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Consistent,
-    /// The bucket needs a repair, which was not requested.
+    /// The backup is missing, outdated or damaged, and was not repaired.
     WrongInBucket,
-    /// The database needs a repair, which was not requested.
+    /// The row is missing, outdated or damaged, and was not repaired.
     WrongInDatabase,
-    /// A second check found no difference.
+    /// A difference was repaired, and a second comparison confirmed the repair.
     Repaired,
     Damaged,
 }
 
-/// The step that brings the two sides closer to each other.
+/// The next change that is needed to make a record's row and its backup agree.
 enum Action<V> {
     None,
     /// Back up the row.
     Write(V),
-    /// Delete the backup at this revision.
+    /// Delete the backup, and write a tombstone with this revision.
     Delete(u64),
     /// Insert the row from its backup.
     Insert(V),
-    /// Replace the row at this revision.
+    /// Replace the row with this value, if the row still has this revision.
     Replace(V, u64),
-    /// Merge the bucket's tombstone at this revision into the row.
+    /// Apply the bucket's tombstone, which has this revision, to the row; see [`Kind::merge_tombstone`].
     MergeTombstone(V, u64),
-    /// No intact copy of the latest revision exists, so both sides stay as they are.
+    /// Change neither the row nor the backup, because no intact copy of the latest revision exists.
     Keep,
 }
 
-/// One record's two sides, as they were at one time.
+/// A snapshot of a host record's database row and its backup, with the action that would make them agree.
 pub(super) struct Comparison<'a, K: Kind> {
     records: &'a Records<'a>,
     history: History<'a, K>,
@@ -63,7 +63,7 @@ pub(super) struct Comparison<'a, K: Kind> {
 }
 
 impl<'a, K: Kind> Comparison<'a, K> {
-    /// Reads both sides and changes neither.
+    /// Reads the record's row and its backup, and decides on an action. Changes nothing.
     pub(super) async fn read(records: &'a Records<'a>, id: &str) -> Result<Self, BackupError> {
         let history = History::<K>::new(records.bucket, records.secret, id)?;
         let key = RecordKey::new(K::KIND, id);
@@ -71,8 +71,9 @@ impl<'a, K: Kind> Comparison<'a, K> {
         for _ in 0..MAX_ATTEMPTS {
             let reading = history.read().await?;
             let action = decide::<K>(records, &state.0, state.1.is_some(), &reading).await?;
-            // A concurrent change and its backup must not look like a difference. A pending revision
-            // may be written even if it has been superseded meanwhile.
+            // Before acting, read the row again: a change that was committed and backed up between the
+            // two reads would look like a difference. Backing up a pending revision needs no second read,
+            // because that is safe even if the row has changed since.
             let needs_confirmation = match (&action, &state.1) {
                 (Action::None, None) => false,
                 (Action::Write(row), Some(pending)) => !is_change_to::<K>(pending, row),
@@ -102,7 +103,7 @@ impl<'a, K: Kind> Comparison<'a, K> {
         matches!(self.reading.backup, Backup::Present(_))
     }
 
-    /// The backup, if the database lacks the row.
+    /// Returns the record's id and its backed-up value, if the database has lost the row.
     pub(super) fn lost_row(&self) -> Option<(K::Id, K::Value)> {
         match &self.action {
             Action::Insert(value) => Some((self.history.id, value.clone())),
@@ -116,7 +117,8 @@ impl<'a, K: Kind> Comparison<'a, K> {
         if mode == RecordMode::Verify || matches!(found, Outcome::Consistent | Outcome::Damaged) {
             return Ok(found);
         }
-        // The caller has usually inserted a lost row already, together with others.
+        // The caller usually inserts the lost rows of a page in one batch, so this row may be repaired
+        // already.
         if let Some((id, value)) = self.lost_row()
             && K::load(self.records, &id).await? == Row::Present(value)
             && (mode == RecordMode::Restore || self.reading.is_complete)
@@ -141,7 +143,8 @@ impl<'a, K: Kind> Comparison<'a, K> {
             Action::None => Outcome::Consistent,
             Action::Keep => Outcome::Damaged,
             Action::Write(_) if mode == RecordMode::Restore && is_unreadable => Outcome::Damaged,
-            // The backup job completes a pending change.
+            // A restore does not change the bucket, and the backup job will write a pending change.
+            // Neither case counts as a difference.
             Action::Write(_) | Action::Delete(_)
                 if mode == RecordMode::Restore || self.pending.is_some() =>
             {
@@ -172,7 +175,8 @@ impl<'a, K: Kind> Comparison<'a, K> {
                         history.write(row, true).await?;
                     }
                     Backup::Unreadable(_) => history.write(row, true).await?,
-                    // A revision that was written before may only seem to be missing.
+                    // If no backup is pending, this revision was written before. Its object may exist
+                    // although the read missed it.
                     _ => history.write(row, self.pending.is_none()).await?,
                 }
                 store
@@ -188,7 +192,7 @@ impl<'a, K: Kind> Comparison<'a, K> {
             Action::Insert(value) => K::insert(records, &[(*id, value.clone())], mode).await?,
             Action::Replace(value, revision) => {
                 K::replace(records, id, value.clone(), *revision).await?;
-                // Only a row that equals its backup needs no further one.
+                // The merged row needs a new backup, unless it equals the existing one.
                 if let Backup::Present(stored) = backup
                     && matches!(K::load(records, id).await?, Row::Present(row) if row == *stored)
                 {
@@ -205,7 +209,8 @@ impl<'a, K: Kind> Comparison<'a, K> {
     }
 }
 
-/// See [`Records::back_up`].
+/// Completes the pending backup or deletion of one record. Returns whether changes from the bucket were
+/// merged into the row first; see [`Records::back_up`].
 pub(super) async fn back_up<K: Kind>(records: &Records<'_>, id: &str) -> Result<bool, BackupError> {
     let mut is_merged = false;
     for _ in 0..MAX_ATTEMPTS {
@@ -223,7 +228,8 @@ pub(super) async fn back_up<K: Kind>(records: &Records<'_>, id: &str) -> Result<
                 is_merged = true
             }
             Action::Write(row) if is_change_to::<K>(pending, row) => return Ok(is_merged),
-            // The pending change is also obsolete if its row was lost, or restored from the bucket.
+            // The pending change is now either done or obsolete. It is obsolete if the row was lost, or
+            // was restored from the bucket.
             Action::None | Action::Write(_) | Action::Delete(_) => {
                 let store = records.store;
                 let key = &found.key;
@@ -243,7 +249,8 @@ fn is_change_to<K: Kind>(pending: &PendingBackup, row: &K::Value) -> bool {
 
 type RowState<V> = (Row<V>, Option<PendingBackup>);
 
-/// Reads in the order that makes a row without a pending change a row that is backed up.
+/// Reads a record's row, and then its pending backup. With this order, a row that is returned without a
+/// pending backup is known to have been backed up.
 async fn read_row<K: Kind>(
     records: &Records<'_>,
     key: &RecordKey,
@@ -277,7 +284,8 @@ async fn decide<K: Kind>(
                         write
                     }
                 }
-                // This revision was backed up as the row then was, so one side is damaged.
+                // The row and the backup differ although they have the same revision, so one of them is
+                // damaged. Trust the backup only if it is authenticated.
                 Backup::Present(backup) if K::revision(backup) == revision && !is_pending => {
                     if reading.is_authentic {
                         Action::Replace(backup.clone(), revision)

@@ -1,8 +1,12 @@
-//! The objects of one record, safe against stalled writers without conditional requests.
+//! Reads and writes the bucket objects that back up one host record. The layout tolerates delayed writes
+//! without needing conditional requests.
 //!
-//! Each revision has its own key, a deletion is a tombstone, and readers take the highest revision.
-//! A late request can therefore only add or remove a superseded object. Revisions are encrypted
-//! together with their keys, so any damage or forgery is detected. A head is not authenticated in full.
+//! Each revision has its own key, a deletion is a tombstone, and readers take the highest revision. A
+//! delayed request can therefore only add or remove a superseded object. A revision's encryption also
+//! authenticates its key, so any damage or forgery is detected.
+//!
+//! A subscription also has a *head*: a copy of its latest revision at the key that the protocol
+//! specifies. The head is only partly authenticated.
 
 use std::collections::HashSet;
 
@@ -27,7 +31,7 @@ pub(super) const UNREADABLE: BucketError = BucketError::InvalidDocument(
 pub(super) const TOO_LARGE: BucketError =
     BucketError::InvalidDocument("a record is too large to encrypt");
 
-/// The latest state of a record in the bucket.
+/// The latest state of a host record in the bucket.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Backup<V> {
     /// The record was never backed up.
@@ -40,16 +44,19 @@ pub enum Backup<V> {
     Unreadable(Option<u64>),
 }
 
-/// A record's backup, and the condition of its objects.
+/// The result of [`History::read`]: a record's backup, and the condition of the objects that store it.
 pub(super) struct Reading<V> {
     pub(super) backup: Backup<V>,
-    /// Whether the value comes from a revision's own object, rather than from the head.
+    /// Whether the value was read from a revision object, which is fully authenticated, rather than from
+    /// the head (the protocol's copy of the latest revision).
     pub(super) is_authentic: bool,
-    /// Whether the head matches the latest revision, or the tombstone is the only object.
+    /// Whether the last write or deletion was finished: the head, if this kind has one, equals the latest
+    /// revision, or a tombstone is the record's only object.
     pub(super) is_complete: bool,
 }
 
-/// One object of a [`History`]. A tombstone sorts after the revision that it deletes.
+/// One object of a [`History`]: a revision or a tombstone. A tombstone sorts after the revision that it
+/// deletes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
     revision: u64,
@@ -79,17 +86,17 @@ impl Entry {
     }
 }
 
-/// The objects of one record.
+/// The bucket objects that back up one host record: its revisions, its tombstone and its head.
 pub(super) struct History<'a, K: Kind> {
     bucket: &'a HostBucket,
     secret: &'a BucketSecret,
     pub(super) id: K::Id,
-    /// The id as it appears in keys.
+    /// The record's id, escaped for use in object keys.
     name: String,
 }
 
 impl<'a, K: Kind> History<'a, K> {
-    /// Fails if `id` is malformed.
+    /// Creates a handle for the record `id` without sending a request. Fails if `id` is malformed.
     pub(super) fn new(
         bucket: &'a HostBucket,
         secret: &'a BucketSecret,
@@ -104,8 +111,9 @@ impl<'a, K: Kind> History<'a, K> {
         })
     }
 
-    /// Reads the later of the highest listed entry and the head. The head compensates for a stale
-    /// listing, and is all that a reference host's bucket has.
+    /// Reads the record's latest state, from the highest listed entry or from the head, whichever is
+    /// newer. The head is needed because a listing can be stale, and because a reference host writes only
+    /// heads.
     pub(super) async fn read(&self) -> Result<Reading<K::Value>, BucketError> {
         loop {
             let (entries, head) = tokio::try_join!(self.entries(), self.read_head())?;
@@ -128,7 +136,8 @@ impl<'a, K: Kind> History<'a, K> {
                         Backup::Present(value)
                     }
                     (ReadOutcome::Missing, _) if K::IS_IMMUTABLE => Backup::Missing,
-                    // The writer of a later entry has removed this one since it was listed.
+                    // Another process has written a later entry and removed this one since the listing,
+                    // so start again.
                     _ if self.entries().await?.pop() > Some(latest) => continue,
                     (_, Some(head)) if head_entry == Some(latest) => Backup::Present(head),
                     _ => Backup::Unreadable(Some(latest.revision)),
@@ -142,8 +151,7 @@ impl<'a, K: Kind> History<'a, K> {
         }
     }
 
-    /// Stores `value` as a revision and then updates the other objects. If `may_exist` is set, first
-    /// copies the revision's current object to the quarantine.
+    /// Stores `value` as a revision, then updates the head and removes the superseded revisions.
     pub(super) async fn write(&self, value: &K::Value, may_exist: bool) -> Result<(), BucketError> {
         let entry = Entry::document(K::revision(value));
         let key = self.key(entry);
@@ -158,7 +166,8 @@ impl<'a, K: Kind> History<'a, K> {
         self.complete(entry.revision).await
     }
 
-    /// Updates the head and removes the superseded objects of a `revision` that is stored.
+    /// Finishes the write of `revision`, whose object is already stored: updates the head and removes the
+    /// superseded revisions.
     pub(super) async fn complete(&self, revision: u64) -> Result<(), BucketError> {
         if K::IS_IMMUTABLE {
             return Ok(());
@@ -177,13 +186,15 @@ impl<'a, K: Kind> History<'a, K> {
         self.supersede(tombstone).await
     }
 
-    /// Makes `entry`, or a later one, the head. Then removes the entries before it.
+    /// Updates the head to match `entry`, or a later entry if one appears meanwhile. Then removes the
+    /// earlier entries.
     async fn supersede(&self, mut entry: Entry) -> Result<(), BucketError> {
         let entries = loop {
             let is_stored = self.update_head(entry).await?;
             let entries = self.entries().await?;
             match entries.last() {
-                // Another process wrote a later entry, and its head may just have been overwritten.
+                // Another process wrote a later entry, and this process may just have overwritten the
+                // head with older data. Update the head again.
                 Some(latest) if *latest > entry => entry = *latest,
                 _ if is_stored => break entries,
                 _ => return Err(UNREADABLE),
@@ -201,7 +212,8 @@ impl<'a, K: Kind> History<'a, K> {
             bucket.delete_all(keys.into_iter(), &folder).await?;
         }
         for old in entries.into_iter().filter(|old| *old < entry) {
-            // An unreadable revision may hold changes that the later ones lack.
+            // Keep an unreadable revision unless the record is deleted, because it may hold changes that
+            // the later revisions lack.
             if entry.is_tombstone
                 || old.is_tombstone
                 || valid(self.read_entry(old).await?).is_some()
@@ -212,7 +224,8 @@ impl<'a, K: Kind> History<'a, K> {
         Ok(())
     }
 
-    /// Reads `entry` back and copies it to the head. Returns false if it is not stored intact.
+    /// Reads `entry` back and copies it to the head, or deletes the head if `entry` is a tombstone.
+    /// Returns false if the entry's object is missing or damaged.
     async fn update_head(&self, entry: Entry) -> Result<bool, BucketError> {
         let mut document = None;
         if !entry.is_tombstone {
@@ -237,8 +250,9 @@ impl<'a, K: Kind> History<'a, K> {
         Ok(true)
     }
 
-    /// Keeps a copy of an object that is about to be replaced, if it exists. The provider makes the
-    /// copy, because the object may be intact although this process cannot read it.
+    /// Copies an object that is about to be replaced to the quarantine folder, if the object exists. The
+    /// copy is made on the provider's side, because the object may be intact although this process cannot
+    /// read it.
     async fn quarantine(&self, key: &str) -> Result<(), BucketError> {
         let name = hex::encode(&random::<16>()?);
         let copy = format!("{}/{name}", self.quarantine_folder());
@@ -254,7 +268,7 @@ impl<'a, K: Kind> History<'a, K> {
         Ok(())
     }
 
-    /// Lists the entries in ascending order.
+    /// Lists the record's revisions and tombstones in ascending order.
     async fn entries(&self) -> Result<Vec<Entry>, BucketError> {
         if K::IS_IMMUTABLE {
             return Ok(vec![Entry::document(0)]);
@@ -307,10 +321,10 @@ impl<'a, K: Kind> History<'a, K> {
     }
 }
 
-/// The ids of records, in no order.
+/// A stream of host record ids, in no particular order.
 pub(super) type Ids = BoxStream<'static, Result<String, BucketError>>;
 
-/// Lists the records that have any object.
+/// Lists the ids of the records of kind `K` that have a revision, a tombstone or a head in the bucket.
 pub(super) fn list<K: Kind>(bucket: &HostBucket) -> Ids {
     let mut ids = list_revisions::<K>(bucket);
     if let Some(heads) = K::HEADS {
@@ -321,8 +335,9 @@ pub(super) fn list<K: Kind>(bucket: &HostBucket) -> Ids {
     }
     let mut seen = HashSet::new();
     let is_new = move |id: &String| {
-        // The objects of one folder are listed together, so only heads need a longer memory. Only
-        // subscriptions, which have heads, can have a folder in each spelling.
+        // Remove duplicates. A record's objects are listed consecutively, so remembering the last id is
+        // usually enough. Subscriptions need the whole set: their heads are listed separately, and their
+        // ids can be escaped in two ways, which gives two folders.
         if K::HEADS.is_none() && !seen.contains(id) {
             seen.clear();
         }
@@ -331,12 +346,12 @@ pub(super) fn list<K: Kind>(bucket: &HostBucket) -> Ids {
     ids.try_filter(is_new).boxed()
 }
 
-/// Lists the record of every revision and tombstone.
+/// Lists the revisions and tombstones of kind `K`, and yields the record id of each. Ids can repeat.
 pub(super) fn list_revisions<K: Kind>(bucket: &HostBucket) -> Ids {
     (bucket.objects()).list_parsed(K::PREFIX, |key, _| parse_revision_key::<K>(key))
 }
 
-/// The id in the key of a revision or a tombstone. `key` is relative to [`Kind::PREFIX`].
+/// Parses the record id from the key of a revision or a tombstone. `key` is relative to [`Kind::PREFIX`].
 pub(super) fn parse_revision_key<K: Kind>(key: &str) -> Option<String> {
     if K::IS_IMMUTABLE {
         return unescape::<K>(key);
@@ -345,12 +360,12 @@ pub(super) fn parse_revision_key<K: Kind>(key: &str) -> Option<String> {
     Entry::parse(entry).and(unescape::<K>(name))
 }
 
-/// The colon is the only character of an id that keys escape.
+/// Escapes a record id for use in an object key. Only colons need escaping.
 pub(crate) fn escape(id: &str) -> String {
     id.replace(':', "%3A")
 }
 
-/// The id that `name` stands for in keys, if it is valid.
+/// Reverses [`escape`]. Returns `None` if `name` is not the escaped form of a valid id.
 pub(super) fn unescape<K: Kind>(name: &str) -> Option<String> {
     Some(name.replace("%3A", ":")).filter(|id| escape(id) == name && K::parse_id(id).is_some())
 }

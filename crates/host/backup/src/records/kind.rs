@@ -1,4 +1,5 @@
-//! What a kind of host record supplies: its prefix, its encoding, its rows and its merge rule.
+//! The [`Kind`] trait, which each kind of host record implements to supply its key prefix, its encoding,
+//! its database access and its merge rule.
 
 use async_trait::async_trait;
 use minca_hosting::document::BucketSecret;
@@ -27,28 +28,33 @@ pub(super) trait Kind: Send + Sync + 'static {
     type Value: Clone + PartialEq + Send + Sync + 'static;
 
     const KIND: RecordKind;
-    /// The folder of the backups.
+    /// The bucket folder that holds the backups of this kind.
     const PREFIX: &str;
-    /// An immutable record has only revision 0, is never deleted, and is a single object.
+    /// Whether records of this kind never change. An immutable record has only revision 0, is never
+    /// deleted, and is stored as a single object.
     const IS_IMMUTABLE: bool = false;
-    /// The folder in which the protocol requires a copy of the latest revision, called the head.
+    /// The bucket folder for heads, if this kind has them. A head is a copy of a record's latest revision
+    /// at the key that the protocol specifies.
     const HEADS: Option<&str> = None;
 
     fn parse_id(id: &str) -> Option<Self::Id>;
 
     fn revision(value: &Self::Value) -> u64;
 
-    /// The record's document. `history` encrypts the document, except in the head.
+    /// Encodes a record as a document. The document is then encrypted when stored as a revision, and
+    /// stored as it is in a head.
     fn encode(value: &Self::Value, secret: &BucketSecret) -> Result<Vec<u8>, BucketError>;
 
     fn decode(id: &Self::Id, document: &[u8], secret: &BucketSecret) -> Option<Self::Value>;
 
-    /// The records with a pending backup that must reach the bucket before this one, in order.
+    /// Returns the records whose pending backups must reach the bucket before the given record's, in the
+    /// order to write them.
     async fn predecessors(_: &Records<'_>, _id: &str) -> Result<Vec<RecordKey>, StoreError> {
         Ok(Vec::new())
     }
 
-    /// Reads the row. Never returns [`Row::Deleted`], which the caller looks up.
+    /// Reads a record's database row. A deleted record is returned as [`Row::Missing`], because the
+    /// caller looks up deletions itself.
     async fn load(records: &Records<'_>, id: &Self::Id) -> Result<Row<Self::Value>, StoreError>;
 
     /// Inserts the rows that the database lacks from their backups.
@@ -68,8 +74,8 @@ pub(super) trait Kind: Send + Sync + 'static {
         Self::insert(records, &[(*id, value)], RecordMode::Repair).await
     }
 
-    /// Merges a row with a backup that differs from it. `None` if the row needs no change. By default
-    /// the higher revision wins, and the backup wins a tie.
+    /// Merges a row with a backup that differs from it. Returns the new row, or `None` if the row needs
+    /// no change. By default the higher revision wins, and the backup wins a tie.
     async fn merge(
         _records: &Records<'_>,
         row: &Self::Value,
@@ -78,8 +84,8 @@ pub(super) trait Kind: Send + Sync + 'static {
         Ok((Self::revision(backup) >= Self::revision(row)).then(|| backup.clone()))
     }
 
-    /// Handles a row whose backup was deleted at `revision`, which is not below the row's: either
-    /// deletes the row, or raises its revision above the tombstone.
+    /// Handles a row whose backup has a tombstone at `revision`, which is at least the row's revision. An
+    /// implementation either deletes the row, or raises the row's revision above the tombstone's.
     async fn merge_tombstone(
         records: &Records<'_>,
         id: &Self::Id,
@@ -87,8 +93,9 @@ pub(super) trait Kind: Send + Sync + 'static {
         revision: u64,
     ) -> Result<(), StoreError>;
 
-    /// Checks the rows that are derived from the record, and repairs them if `mode` allows it. Called
-    /// once per page for records whose ids share their first path segment.
+    /// Checks the data that is derived from the record, such as a ledger's balance, and repairs it if
+    /// `mode` allows. Records of one page whose ids have the same part before a `/`, such as the entries
+    /// of one ledger, share one call.
     async fn check_derived(
         _records: &Records<'_>,
         _id: &Self::Id,

@@ -19,7 +19,8 @@ use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 use crate::keys::LEDGER;
 
-/// More entries of one ledger are pending only after a long outage of the bucket.
+/// The maximum number of a ledger's pending entries that are backed up in order. More are pending only
+/// after a long outage of the bucket.
 const MAX_ORDERED_ENTRIES: usize = 100;
 
 pub(super) struct LedgerEntries;
@@ -50,7 +51,8 @@ impl Kind for LedgerEntries {
         serde_json::from_slice(document).ok()
     }
 
-    /// A restore must find no payment without its subscription, and no entry without the earlier ones.
+    /// Returns the entry's subscription and the ledger's earlier entries, if their backups are pending. A
+    /// restore then never finds a payment without its subscription, or a gap in a ledger.
     async fn predecessors(records: &Records<'_>, id: &str) -> Result<Vec<RecordKey>, StoreError> {
         let (store, Some(id)) = (records.store, Self::parse_id(id)) else {
             return Ok(Vec::new());
@@ -123,7 +125,7 @@ impl Kind for LedgerEntries {
         Err(StoreError::Corrupt("a ledger entry has a tombstone".into()))
     }
 
-    /// Checks that the stored balance follows from the entries.
+    /// Checks that the ledger's stored balance equals the balance computed from its entries.
     async fn check_derived(
         records: &Records<'_>,
         (id, _): &Self::Id,
@@ -135,7 +137,8 @@ impl Kind for LedgerEntries {
         } else if mode == RecordMode::Verify {
             return Ok(Outcome::WrongInDatabase);
         }
-        // The balance may be right, and include an entry whose row could not be restored.
+        // Do not recompute the balance if the bucket has more entries than the database. The stored
+        // balance may correctly include an entry that could not be restored.
         if list_ledger(records.bucket, id).await?.len() > store.ledger_entries(id).await?.len() {
             return Ok(Outcome::Damaged);
         }
@@ -150,8 +153,9 @@ impl Kind for LedgerEntries {
     }
 }
 
-/// True also if an entry was appended during the check, or if an entry is damaged, which the
-/// comparison of that entry reports.
+/// Whether the ledger's stored balance equals the balance computed from its entries. Also returns true if
+/// that cannot be decided: an entry was appended during the check, or an entry is damaged. A damaged
+/// entry is reported when it is compared with its backup.
 async fn is_balance_right(store: &Store, id: &SubscriptionId) -> Result<bool, StoreError> {
     let entries = match store.ledger_entries(id).await {
         Err(StoreError::Corrupt(_)) => return Ok(true),
@@ -165,7 +169,7 @@ async fn is_balance_right(store: &Store, id: &SubscriptionId) -> Result<bool, St
     Ok(state == LedgerState::fold(entries) || store.ledger_entries(id).await?.len() != count)
 }
 
-/// The ids of the entries that the bucket has of one ledger.
+/// Lists the record ids of one ledger's entries in the bucket.
 pub(super) async fn list_ledger(
     bucket: &HostBucket,
     id: &SubscriptionId,

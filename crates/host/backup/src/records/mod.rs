@@ -8,7 +8,8 @@
 //! - `pass` compares all records, page by page. The scrub, `verify`, a restore and its rehearsal
 //!   differ only in their [`RecordMode`].
 
-/// Evaluates `$body` with `$type` as the [`Kind`](kind::Kind) that implements `$kind`.
+/// Dispatches on a `RecordKind`: evaluates `$body` with `$type` as an alias of the type that implements
+/// [`Kind`](kind::Kind) for `$kind`.
 macro_rules! with_kind {
     ($kind:expr, $type:ident => $body:expr) => {
         match $kind {
@@ -65,24 +66,26 @@ pub use recipient_document::{Recipient, encrypt_document};
 pub(crate) use recipients::parse_reference_token;
 pub(crate) use subscriptions::parse_document_id;
 
-/// The host records in a database and in its bucket.
+/// The context for backing up, comparing and restoring host records.
 #[derive(Clone, Copy)]
 pub struct Records<'a> {
     /// The database.
     pub store: &'a Store,
-    /// The backup.
+    /// The bucket that holds the backups.
     pub bucket: &'a HostBucket,
     /// Encrypts and authenticates the backups.
     pub secret: &'a BucketSecret,
-    /// The rules that subscriptions are under.
+    /// The hosting policy that applies to subscriptions.
     pub policy: &'a Policy,
-    /// The current time, in seconds since 1970. A retention period that a merge starts begins then.
+    /// The current time, in seconds since 1970. If a merge starts a retention period, the period counts
+    /// from this time.
     pub now: u64,
 }
 
 impl Records<'_> {
-    /// Completes a record's pending backup or deletion, if it has one. Any process may do so without
-    /// a lock. If the bucket has changes that the row lacks, merges them first and returns true.
+    /// Completes a record's pending backup or deletion, if it has one. Any process may call this without
+    /// a lock. If the bucket has changes that the row lacks, they are merged into the row first. Returns
+    /// whether such a merge happened.
     ///
     /// # Errors
     /// The store or the bucket failed, the row is damaged, or a later backup is unreadable. The backup
@@ -107,7 +110,7 @@ impl Records<'_> {
     }
 }
 
-/// Whether `key` is that of a record's revision or tombstone.
+/// Whether `key` names a revision or a tombstone of a host record of any kind.
 pub(crate) fn is_revision_key(key: &str) -> bool {
     RecordKind::ALL.into_iter().any(|kind| {
         with_kind!(kind, K => {
@@ -118,7 +121,8 @@ pub(crate) fn is_revision_key(key: &str) -> bool {
 }
 
 impl HostBucket {
-    /// Whether any record has a backup in this host's own layout.
+    /// Whether the bucket has a revision or a tombstone of any host record. The reference host's
+    /// documents do not count.
     pub async fn has_records(&self) -> Result<bool, BucketError> {
         for kind in RecordKind::ALL {
             let mut ids = with_kind!(kind, K => history::list_revisions::<K>(self));

@@ -15,10 +15,11 @@ use crate::host_bucket::HostBucket;
 
 const PAGE_SIZE: usize = 200;
 
-/// A check mostly waits for the bucket.
+/// The number of records that are compared concurrently. A comparison spends most of its time waiting for
+/// the bucket.
 const CONCURRENT_CHECKS: usize = 16;
 
-/// The results for records of one kind.
+/// The results of comparing the host records of one kind with their backups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordCounts {
     /// Records that have a readable backup.
@@ -28,14 +29,15 @@ pub struct RecordCounts {
     /// Rows that are missing, outdated or damaged, and that a repair would restore. A ledger's stored
     /// balance counts as a row.
     pub wrong_in_database: u64,
-    /// Records in which a second check, after the repair, found no difference.
+    /// Records that were repaired, as confirmed by a second comparison.
     pub repaired: u64,
     /// Records that cannot be repaired, or whose check failed.
     pub damaged: u64,
 }
 
-/// The progress of a comparison of all records. For each kind, one step lists the bucket to find the
-/// records that have no row, and one step pages through the rows.
+/// The progress of a comparison of all host records with their backups. Each kind of record takes two
+/// steps: one lists the bucket to find the records that have no row, and the other pages through the
+/// rows.
 ///
 /// A deserialized pass resumes after the last page of rows, or at the start of the current listing.
 #[derive(Default, Serialize, Deserialize)]
@@ -46,13 +48,14 @@ pub struct RecordPass {
     #[serde(skip)]
     listing: Option<Ids>,
     counts: [RecordCounts; RecordKind::ALL.len()],
-    /// The first failure that another attempt might not have.
+    /// The first error of a record's check that may be transient.
     #[serde(skip)]
     failure: Option<BackupError>,
 }
 
 impl RecordPass {
-    /// Compares all records, also those after a record whose check failed.
+    /// Compares all host records with their backups. If the check of one record fails, the pass continues
+    /// with the others.
     ///
     /// # Errors
     /// A listing failed, or the database is unavailable.
@@ -74,8 +77,9 @@ impl RecordPass {
         Ok(pass)
     }
 
-    /// Compares the bucket with an empty database, and changes nothing. A restore would insert the
-    /// records that count as `backed_up`, and could not read those that count as `damaged`.
+    /// Reads every backup and counts the results, without using the database or changing anything. A
+    /// restore into an empty database would insert the records counted as `backed_up`, and could not read
+    /// the records counted as `damaged`.
     pub(crate) async fn rehearse(
         bucket: &HostBucket,
         secret: &BucketSecret,
@@ -96,7 +100,8 @@ impl RecordPass {
     /// Compares the next page. Returns whether more remain. `mode` must not change during a pass.
     ///
     /// # Errors
-    /// A listing failed, or the database is unavailable. Drop this value, and resume from a saved one.
+    /// A listing failed, or the database is unavailable. After an error, discard this pass and resume
+    /// from a serialized copy.
     pub async fn next_page(
         &mut self,
         records: &Records<'_>,
@@ -105,8 +110,9 @@ impl RecordPass {
         let Some(&kind) = RecordKind::ALL.get(self.step / 2) else {
             return Ok(false);
         };
-        // A repair restores lost rows before it checks what is derived from them. A restore lists
-        // last, so that it does not read the new rows' backups twice.
+        // A repair lists the bucket first, so that lost rows are back before the data derived from them
+        // is checked. A restore lists last, so that it does not read the backups of the inserted rows
+        // twice.
         let is_listing = self.step.is_multiple_of(2) != (mode == RecordMode::Restore);
         let ids: Vec<String> = if is_listing {
             let list = || with_kind!(kind, K => history::list::<K>(records.bucket));
@@ -134,18 +140,19 @@ impl RecordPass {
         self.counts[kind as usize]
     }
 
-    /// The sum of one result over all kinds.
+    /// Returns the sum over all kinds of the count that `result` selects.
     pub fn total(&self, result: impl Fn(&RecordCounts) -> u64) -> u64 {
         self.counts.iter().map(result).sum()
     }
 
-    /// Takes the first error since the last call that failed a record's check, and that another attempt
-    /// might not have. That record counts as damaged.
+    /// Takes the first possibly transient error that failed a record's check since the last call. The
+    /// affected record was counted as damaged.
     pub fn take_failure(&mut self) -> Option<BackupError> {
         self.failure.take()
     }
 
-    /// Compares the records `ids`, or only those without a row.
+    /// Compares the records among `ids` that `selection` covers with their backups, repairs them as far
+    /// as `mode` allows, and counts the outcomes.
     pub(super) async fn compare<K: Kind>(
         &mut self,
         records: &Records<'_>,
@@ -185,7 +192,8 @@ impl RecordPass {
         }
         for outcome in run_all(repairs).await {
             match outcome {
-                // A host must not serve without a record that the bucket has intact.
+                // Fail the restore on any database error, because the host must not serve without a
+                // record whose backup is intact.
                 Err(error @ BackupError::Store(_))
                     if mode == RecordMode::Restore && !lost.is_empty() =>
                 {
@@ -213,7 +221,9 @@ impl RecordPass {
         Ok(())
     }
 
-    /// Returns only the errors that would fail every record.
+    /// Adds one record's outcome to the counts. An error counts as a damaged record, unless it would
+    /// affect every record (the database is unavailable or the process is fenced), in which case it is
+    /// returned.
     fn count(
         &mut self,
         kind: RecordKind,

@@ -11,7 +11,7 @@ use store::RecipientRow;
 /// The system random number generator or the encoding failed.
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// One address of one subscription.
+/// A confirmed email address that receives the reminders of one subscription.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Recipient {
     #[serde(with = "subscription_id")]
@@ -23,7 +23,7 @@ pub struct Recipient {
     pub progress: Progress,
 }
 
-/// The reference host's document.
+/// A request for reminders, as the reference host stores it.
 #[derive(Deserialize)]
 pub(super) struct ReferenceRequest {
     #[serde(with = "subscription_id")]
@@ -35,7 +35,7 @@ pub(super) struct ReferenceRequest {
 }
 
 impl Recipient {
-    /// A recipient that has received no reminder.
+    /// Creates a recipient that has not been sent a reminder yet.
     pub fn new(subscription: SubscriptionId, address: EmailAddress, source: String) -> Recipient {
         Recipient {
             subscription,
@@ -56,7 +56,8 @@ impl Recipient {
         encrypt_document(secret, &label(id), &serde_json::to_vec(self)?)
     }
 
-    /// The same for every confirmation of this address, so that the links in old mails keep working.
+    /// Returns the token for unsubscribe links. It depends only on the subscription and the address, so
+    /// the links in old mails keep working if the address is confirmed again.
     pub fn unsubscribe_token(&self, secret: &BucketSecret) -> String {
         let name = format!(
             "unsubscribe {} {}",
@@ -66,12 +67,12 @@ impl Recipient {
         base64url::encode(&secret.keyed_hash(&name)[..18])
     }
 
-    /// See [`RecipientRow::address_key`].
+    /// Returns a keyed hash of `address`, for [`RecipientRow::address_key`].
     pub fn address_key(address: &EmailAddress, secret: &BucketSecret) -> ContentId {
         ContentId::from_digest(secret.keyed_hash(&format!("address {}", address.as_str())))
     }
 
-    /// The row of recipient `id`, whose encrypted document is `sealed`.
+    /// Builds the database row of recipient `id`, whose encrypted document is `sealed`.
     pub fn to_row(&self, id: ContentId, sealed: Vec<u8>, secret: &BucketSecret) -> RecipientRow {
         RecipientRow {
             id,
@@ -86,7 +87,8 @@ impl Recipient {
 }
 
 impl ReferenceRequest {
-    /// `None` if the address is unconfirmed or unsupported.
+    /// Converts the request to a [`Recipient`]. Returns `None` if the address is unconfirmed or
+    /// unsupported.
     pub(super) fn into_recipient(self) -> Option<Recipient> {
         let address = self.email.try_into().ok().filter(|_| self.confirmed)?;
         let mut recipient = Recipient::new(self.subscription, address, String::new());

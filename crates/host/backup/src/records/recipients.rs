@@ -1,6 +1,7 @@
 //! Reminder addresses as host records (08 §20).
 //!
-//! A removal is final: its tombstone has the highest possible revision, and no address.
+//! The removal of a recipient is final, because its tombstone has the highest possible revision. The
+//! tombstone does not contain the address.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -57,7 +58,8 @@ impl Kind for Recipients {
             Err(StoreError::Corrupt(_)) => return Ok(Row::Damaged(0)),
             Err(error) => return Err(error),
         };
-        // All other columns follow from the document, which is authenticated.
+        // The encrypted document is authenticated and determines all other columns, so a column that
+        // disagrees with it is damaged.
         Ok(match Self::decode(id, &row.sealed, records.secret) {
             Some(decoded) if decoded == row => Row::Present(row),
             decoded => Row::Damaged(decoded.unwrap_or(row).revision),
@@ -89,8 +91,8 @@ impl Kind for Recipients {
 }
 
 impl HostBucket {
-    /// Deletes the reference host's documents from which these recipients were imported. They have
-    /// the address in plain text.
+    /// Deletes the reference host's documents from which the recipients `ids` were imported, because
+    /// those documents contain the addresses in plain text.
     pub async fn delete_reference_recipients(&self, ids: &[ContentId]) -> Result<(), BucketError> {
         let mut tokens = self.reference_tokens();
         while let Some(token) = tokens.try_next().await? {
@@ -105,7 +107,7 @@ impl HostBucket {
         (self.objects()).list_parsed(REFERENCE_REMINDERS, |name, _| parse_reference_token(name))
     }
 
-    /// Whether a recipient has a tombstone.
+    /// Whether the bucket has a tombstone for recipient `id`.
     pub async fn is_recipient_removed(
         &self,
         id: &ContentId,

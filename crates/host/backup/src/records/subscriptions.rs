@@ -1,4 +1,5 @@
-//! Subscriptions as host records (08 §14.2). The key that the protocol specifies holds the head.
+//! Subscriptions as host records (08 §14.2). A copy of each subscription's latest revision, its head, is
+//! stored at the key that the protocol specifies.
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
@@ -20,7 +21,8 @@ use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 use crate::keys::{DOCUMENT_SUFFIX, REVISIONS};
 
-/// The values have an empty `ledger`, because ledger entries are records of their own.
+/// The [`Kind`] for subscriptions. Its values have an empty `ledger`, because ledger entries are backed
+/// up as separate records.
 pub(super) struct Subscriptions;
 
 #[async_trait]
@@ -66,8 +68,8 @@ impl Kind for Subscriptions {
         })
     }
 
-    /// Skips a subscription whose carry space or pass is invalid. A carry space's passes are read once
-    /// that space is restored.
+    /// Inserts subscriptions from their backups, skipping any whose carry space or pass is invalid. The
+    /// passes in a carry space are read later, once that space is restored.
     async fn insert(
         records: &Records<'_>,
         backups: &[(SubscriptionId, Subscription)],
@@ -85,8 +87,9 @@ impl Kind for Subscriptions {
                 && records.policy.free_tier_for(id).is_none()
                 && store.ledger_entries(id).await?.is_empty()
             {
-                // Hosting was free when this backup was written. If it is paid now, the grace period
-                // begins at the next startup.
+                // A hosted subscription without any payment or free tier means that hosting was free when
+                // the backup was written. Record that, so that a host which now charges starts a grace
+                // period at its next startup.
                 store.record_billing_mode(true, records.now).await?;
                 was_free = true;
             }
@@ -105,7 +108,8 @@ impl Kind for Subscriptions {
         Ok(())
     }
 
-    /// If `value` has another carry space, the row's spaces are retained for the usual period.
+    /// Replaces the row with `value`. If that changes the carry space, the spaces that the old row hosted
+    /// are retained for the usual period.
     async fn replace(
         records: &Records<'_>,
         id: &SubscriptionId,
@@ -141,7 +145,8 @@ impl Kind for Subscriptions {
         Ok(Some(document::merge(row, backup, is_linear)).filter(|merged| merged != row))
     }
 
-    /// The subscription may have been paid since the deletion, so the next sweep must judge it again.
+    /// Keeps the row, and raises its revision above the tombstone's. The subscription may have been paid
+    /// for since the deletion, so the next sweep decides again whether to delete it.
     async fn merge_tombstone(
         records: &Records<'_>,
         id: &SubscriptionId,
@@ -191,7 +196,7 @@ impl Records<'_> {
 }
 
 impl HostBucket {
-    /// The latest revision of every subscription, in no order. An unreadable one yields
+    /// Streams the latest backup of every subscription, in no order. An unreadable backup yields
     /// [`BucketError::InvalidDocument`].
     pub fn list_subscriptions<'a>(
         &'a self,
@@ -207,7 +212,7 @@ impl HostBucket {
         present.boxed()
     }
 
-    /// The latest state of one subscription.
+    /// Reads the latest backup of one subscription.
     pub async fn subscription_backup(
         &self,
         id: &SubscriptionId,
@@ -217,7 +222,7 @@ impl HostBucket {
         Ok(Box::pin(history.read()).await?.backup)
     }
 
-    /// Stores a revision without comparing it with the database or the bucket.
+    /// Writes a backup of `subscription` without comparing it with the database or an existing backup.
     pub async fn put_subscription(
         &self,
         subscription: &Subscription,
@@ -235,8 +240,9 @@ pub(crate) fn parse_document_id(name: &str) -> Option<SubscriptionId> {
     )?)
 }
 
-/// The space that a subscription references directly: its carry space, or the subscribing space. If
-/// the invite or pass is unreadable, the space is looked up among those just restored.
+/// Returns the space that a subscription references directly: its carry space, or the space itself for a
+/// self-funded space. If the subscription's invite or pass is unreadable, the constitution is looked up
+/// in the database, where spaces are restored first.
 async fn referenced_space(
     store: &Store,
     subscription: &Subscription,

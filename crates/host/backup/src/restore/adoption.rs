@@ -18,8 +18,8 @@ const PAGE_SIZE: usize = 1_000;
 
 const CONCURRENT_LIST_READS: usize = 8;
 
-/// Marks a space's pending files as stored if the bucket already has them, and returns how many.
-/// Uses one listing.
+/// Marks a space's pending files as stored if the bucket already has them. Returns the number of files
+/// adopted in this way. Lists the bucket once.
 ///
 /// A file is adopted if it is under one of the host's own store writers and has a matching chunk
 /// list. Its content is left for the next scrub to verify.
@@ -87,7 +87,7 @@ async fn reset_stale_files(
     }
     let stale: Vec<FileRef> = stale.into_iter().map(|file| file.file_ref).collect();
     for page in stale.chunks(PAGE_SIZE) {
-        // Affects only rows that are being deleted.
+        // This call ignores the files whose rows are not marked as being deleted.
         store.finish_deleting_files(lease, space, page).await?;
     }
     Ok(())

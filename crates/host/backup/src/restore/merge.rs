@@ -34,11 +34,11 @@ async fn acquire_all(store: &Store, first: Lease, ttl: Duration) -> Result<Vec<L
 /// Which of the database's existing spaces are restored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// Those whose segments hold versions that the database lacks.
+    /// Restores the spaces whose segments hold versions that the database lacks.
     Differing,
     All,
-    /// Like `All`, and also stops hosting spaces that the bucket no longer lists, because the
-    /// bucket is known to be newer.
+    /// Restores all spaces, and also stops hosting the spaces that the bucket no longer lists. Used when
+    /// the bucket is known to be newer than the database.
     Recovery,
 }
 
@@ -47,12 +47,13 @@ pub(super) struct Merge<'a> {
     restore: &'a Restore<'a>,
     store: &'a Store,
     bucket: &'a HostBucket,
-    /// Indexed by shard.
+    /// The leases of all shards, indexed by shard number.
     leases: Vec<Lease>,
 }
 
 impl<'a> Merge<'a> {
-    /// Waits until `first`'s holder has the leases of all shards.
+    /// Acquires the leases of all other shards for the holder of `first`, which is the lease of shard 0.
+    /// Waits for other holders' leases to expire.
     pub(super) async fn lock(restore: &'a Restore<'a>, first: Lease) -> Result<Merge<'a>> {
         let Restore {
             store,
@@ -89,7 +90,7 @@ impl<'a> Merge<'a> {
             result = work => result,
             error = self.renew_leases() => Err(error.into()),
         };
-        // If this fails, the leases expire.
+        // Ignore a failure to release the leases, because they expire anyway.
         let _ = self.store.release_leases(&self.leases).await;
         result
     }
@@ -168,7 +169,8 @@ impl<'a> Merge<'a> {
         Ok(restored)
     }
 
-    /// Returns the number of spaces scheduled for restore.
+    /// Merges one page of a shard's spaces into the database. Returns the number of spaces that were
+    /// scheduled for restore.
     async fn merge_spaces(
         &self,
         lease: &Lease,
@@ -188,7 +190,8 @@ impl<'a> Merge<'a> {
             .extract_if(.., is_deleted)
             .map(|it| it.space.space)
             .collect();
-        // Such a document says nothing about a space that is hosted again.
+        // These backups are older than their spaces' tombstones. Ignore them for the spaces that have a
+        // row, which may be hosted again, and decide about the others one by one.
         for space in store.unknown_spaces(&deleted).await? {
             settle_unknown_space(store, self.bucket, lease, space).await?;
         }
@@ -225,8 +228,9 @@ impl<'a> Merge<'a> {
         Ok(count)
     }
 
-    /// Stops hosting the operator's spaces whose documents were written and later removed. Their
-    /// data is kept. Whether other spaces stay hosted depends on their passes.
+    /// Stops hosting the operator's spaces whose metadata backup was written and later deleted, and
+    /// returns their number. Their data is kept. Whether a subscriber's space stays hosted depends on its
+    /// passes instead.
     async fn release_removed_spaces(&self, mut current: HashSet<ContentId>) -> Result<u64> {
         for lease in &self.leases {
             let unwritten = self

@@ -33,7 +33,8 @@ const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
 
 const CONCURRENT_REQUESTS: usize = 16;
 
-/// The revision of converted documents. The reference host's have none, which counts as 0.
+/// The revision that converted documents get. It supersedes the reference host's documents, which have no
+/// revision and count as 0.
 const FIRST_REVISION: u64 = 1;
 
 /// The reference host's billing records.
@@ -52,7 +53,7 @@ pub struct Migration {
     subscriptions: BTreeMap<SubscriptionId, Subscription>,
     /// The store writers of every space that has segments or files.
     writers: BTreeMap<ContentId, BTreeSet<WriterId>>,
-    /// Those of the spaces that a subscription or pass names.
+    /// The constitutions of the spaces in `writers` that a subscription or a pass names.
     spaces: BTreeMap<ContentId, Constitution>,
     detached: u64,
     unreadable: Vec<String>,
@@ -65,11 +66,11 @@ pub struct MigrationReport {
     pub spaces: u64,
     /// Spaces that have data but no readable pass. They stay in the bucket and are not hosted.
     pub unnamed_spaces: u64,
-    /// Subscriptions that lose an invalid carry invite or pass.
+    /// Subscriptions whose carry invite or pass is invalid. The conversion removes that invite or pass.
     pub detached_subscriptions: u64,
     /// The number of funds.
     pub funds: u64,
-    /// The sum of their balances, net of debts.
+    /// The sum of the funds' balances, net of debts.
     pub total_balance: Money,
     /// Payments that the reference host has credited.
     pub spent_payments: u64,
@@ -88,7 +89,8 @@ impl HostBucket {
             Err(BucketError::NotFound) => {}
             marker => return marker.map(|_| true),
         }
-        // In this order, because a running host writes a subscription's revision before its head.
+        // Check in this order. A running Holdfast writes a subscription's revision before the copy at the
+        // reference host's key, so its bucket is never mistaken for a reference host's.
         Ok(self.has_reference_data().await? && !self.has_own_data().await?)
     }
 
@@ -99,7 +101,8 @@ impl HostBucket {
                 (!is_left_by_system(name)).then(|| name.to_owned())
             })
         } else {
-            // These keys escape their colons, so `space%3A…` is not the encoding of `space:…`.
+            // The listing decodes `%3A` to a colon, but these keys contain a literal `%3A`, so escape the
+            // names again.
             self.objects().list_parsed(folder, |name, _| {
                 (!is_left_by_system(name)).then(|| escape(name))
             })
@@ -151,7 +154,8 @@ impl ReferenceBilling {
         })
     }
 
-    /// For each fund and spent payment, the subscription and key of the entry that imports it.
+    /// Returns the subscription id and the ledger key of the entry that imports each fund and each spent
+    /// payment.
     pub fn ledger_keys(&self) -> impl Iterator<Item = (&SubscriptionId, &str)> {
         let payments = self.payments.iter().map(|(id, key)| (id, key.as_str()));
         self.funds
@@ -224,15 +228,17 @@ impl Migration {
         } else if let Some(pass) = subscription.self_funded_pass() {
             self.add_space(pass.space());
         } else {
-            // Devices see from the status that they must hand over again.
+            // Remove any invalid invite or pass. The subscription's status then tells the devices to send
+            // a new one.
             self.detached += u64::from(subscription.detach());
         }
         self.subscriptions.insert(subscription.id, subscription);
         Ok(())
     }
 
-    /// Adds the space of every pass, including superseded ones: only the worker can judge which
-    /// passes stand. The sweep releases a restored space that none of those names.
+    /// Adds the space that each pass in a carry space names. Superseded passes are included, because only
+    /// the worker can judge which passes stand. The sweep later releases a restored space that has no
+    /// standing pass.
     async fn add_passes(
         &mut self,
         bucket: &HostBucket,
@@ -268,7 +274,7 @@ impl Migration {
         }
     }
 
-    /// A summary of the data.
+    /// Summarizes the data that was read from the reference host's bucket.
     pub fn report(&self) -> MigrationReport {
         let funds = self.billing.funds.values();
         let unreadable = self.unreadable.iter().chain(&self.billing.unreadable);
@@ -287,9 +293,10 @@ impl Migration {
         }
     }
 
-    /// Converts the bucket, after which the reference host cannot use it. The database at the
-    /// watermark `database` then counts as rolled back, so no host serves before it has loaded all
-    /// of the data. `now` is in Unix seconds.
+    /// Converts the bucket, after which the reference host cannot use it. `now` is in Unix seconds.
+    ///
+    /// `database` is the database's current watermark. The bucket gets a later checkpoint, so the
+    /// database counts as rolled back and no host serves before the converted data is restored.
     ///
     /// # Errors
     /// [`BucketError::InvalidDocument`], before any change, if an object was unreadable. After any
@@ -319,7 +326,8 @@ impl Migration {
             }
         }
         bucket.put(keys::MIGRATION, "{}").await?;
-        // Markers make the old writers' objects the host's own to adopt, compact and delete.
+        // Mark the reference host's store writers as this host's own, so that their objects can be
+        // adopted, compacted and deleted.
         for_each(self.writers, |(space, writers)| async move {
             for writer in &writers {
                 bucket
@@ -350,7 +358,7 @@ impl Migration {
             bucket.put_ledger_entry(&id, &entry, secret).await
         })
         .await?;
-        // A long wait for the first start is an outage too.
+        // Write a heartbeat, so that a long delay until the host's first start counts as an outage.
         bucket.put_heartbeat(now, secret, random()?).await?;
         bucket.require_recovery(database).await?;
         bucket.delete(keys::MIGRATION).await

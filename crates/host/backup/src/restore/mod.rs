@@ -11,7 +11,7 @@
 //!    (`worker/src/space/bucket_reader`), and then calls `reconciliation` and `adoption` to record
 //!    which segments and files the bucket has.
 //!
-//! `rehearsal` only reads the same objects.
+//! `rehearsal` reads the objects that a restore would read, and changes nothing.
 
 mod adoption;
 mod merge;
@@ -59,7 +59,7 @@ pub enum RestoreError {
     /// [`Restore::read_secret`] failed.
     #[error(transparent)]
     Secret(SecretError),
-    /// A worker or a command is running.
+    /// Another process, such as a worker or a command, holds a shard's lease.
     #[error("another process keeps renewing a shard's lease: stop it and retry")]
     ShardBusy,
 }
@@ -100,25 +100,27 @@ pub struct RestoreSummary {
     pub migration: Option<MigrationReport>,
 }
 
-/// The database and the bucket of a restore, and the host's settings that it needs.
+/// Restores a database from its bucket. The fields are the two stores and the host settings that a
+/// restore needs.
 pub struct Restore<'a> {
     /// The database to restore.
     pub store: &'a Store,
-    /// The backup.
+    /// The bucket to restore from.
     pub bucket: &'a HostBucket,
     /// The lifetime of the shards' leases, which the restore holds and renews.
     pub lease_ttl: Duration,
-    /// The rules that the restored subscriptions will be under.
+    /// The hosting policy that applies to the restored subscriptions.
     pub policy: Policy,
-    /// Derives the secret from the host key. It is called only if there is something to merge.
+    /// Derives the secret that decrypts the backups from the host key. Called only if there is something
+    /// to merge.
     pub read_secret: Box<dyn Fn() -> Result<BucketSecret, SecretError> + Send + Sync + 'a>,
     /// Returns the current time, in seconds since 1970.
     pub clock: fn() -> u64,
 }
 
 impl Restore<'_> {
-    /// Converts a reference host's bucket, unless it has unreadable objects. `None` for other
-    /// buckets.
+    /// Converts a reference host's bucket, unless it has unreadable objects, and returns a report in both
+    /// cases. Returns `None` if the bucket needs no conversion.
     pub fn migrate(&self) -> BoxFuture<'_, Result<Option<MigrationReport>>> {
         Box::pin(async move {
             if !self.bucket.needs_migration().await? {
@@ -138,8 +140,8 @@ impl Restore<'_> {
         })
     }
 
-    /// Recovers the database if it is older than the bucket, or waits for another process to do so,
-    /// and then arms the rollback detector. `None` if this process had nothing to recover.
+    /// Recovers the database if it is older than the bucket, or waits for another process to do so. Then
+    /// arms the rollback detector. Returns `None` if this process recovered nothing.
     ///
     /// `holder` must be unique to this call.
     pub fn recover(&self, holder: Holder) -> BoxFuture<'_, Result<Option<RestoreSummary>>> {
@@ -149,7 +151,8 @@ impl Restore<'_> {
             loop {
                 let status = bucket.checkpoint_status(store).await?;
                 let watermark = status.watermark();
-                // Unlike a running host, a starting one has no other evidence against a rollback.
+                // Also recover if a damaged checkpoint could hide a rollback. Unlike a running host, a
+                // starting host cannot rule a rollback out.
                 if !status.needs_recovery() && !status.may_hide_rollback() {
                     status.repair_slots(bucket).await?;
                     store.detector().arm(watermark);
@@ -183,9 +186,9 @@ impl Restore<'_> {
         })
     }
 
-    /// Regardless of checkpoints, schedules a restore of every space that has newer data in the
-    /// bucket than in the database, or of every space if `all` is set. Also merges subscriptions and
-    /// ledgers. `first` is the lease of shard 0, which this releases.
+    /// Schedules a restore of every space that has newer data in the bucket than in the database, or of
+    /// every space if `all` is set, whatever the checkpoints say. Also merges the host records. `first`
+    /// is the lease of shard 0, which this call releases.
     pub fn merge(&self, first: Lease, all: bool) -> BoxFuture<'_, Result<RestoreSummary>> {
         Box::pin(async move {
             let merge = Merge::lock(self, first).await?;

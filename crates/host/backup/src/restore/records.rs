@@ -21,12 +21,13 @@ pub struct RestoredRecords {
     pub unreadable: u64,
 }
 
-/// Puts the operators' decisions in force. This precedes the merge of spaces, so that no suspended
-/// space is served and no erased space is restored.
+/// Restores and applies the operators' decisions. Call this before merging the spaces, so that no
+/// suspended space is served and no erased space is restored.
 pub(super) async fn restore_decisions(records: &Records<'_>) -> Result<(), BackupError> {
-    // This marks the restore as running, which defers the pauses that suspensions cause.
+    // Resetting the reviews also marks the restore as running. Until it ends, a restored suspension does
+    // not pause its subscription.
     records.store.reset_reviews().await?;
-    // A rollback brings back the sessions that have ended since.
+    // End all operator sessions, because a rollback revives the sessions that had been ended.
     records.store.end_sessions(None).await?;
     let mut pass = RecordPass::run_decisions(records, RecordMode::Restore).await?;
     pass.take_failure().map_or(Ok(()), Err)
@@ -36,7 +37,7 @@ pub(super) async fn restore_decisions(records: &Records<'_>) -> Result<(), Backu
 /// the bucket. `now` is in seconds since 1970.
 ///
 /// # Errors
-/// The store or the bucket failed. The records that did not fail are restored.
+/// The store or the bucket failed. The records that the failure did not affect are still restored.
 pub async fn restore_records(
     store: &Store,
     bucket: &HostBucket,
@@ -52,7 +53,8 @@ pub async fn restore_records(
     if store.milestone(Milestone::Heartbeat).await?.is_none()
         && let Some(heartbeat) = bucket.heartbeat(secret).await?
     {
-        // Balances are read at this time until the outage since then is recorded.
+        // Restore the time at which the host last ran. Balances are computed as of that time until the
+        // outage since then has been recorded.
         store.set_milestone(Milestone::Heartbeat, heartbeat).await?;
     }
     let records = Records {

@@ -14,22 +14,23 @@ use crate::host_bucket::HostBucket;
 use crate::records::RecordPass;
 use crate::segments::parse_segment;
 
-/// Spaces that are read concurrently. Each holds one segment in memory.
+/// The number of spaces that are read concurrently. Each holds one segment in memory.
 const CONCURRENT_SPACES: usize = 4;
 
-/// How often a space is listed while a running host's compaction removes listed segments.
+/// The maximum number of times that a space's segments are listed. The listing is repeated if a listed
+/// segment is gone, because a running host may have compacted it.
 const MAX_LISTINGS: usize = 5;
 
-/// What a restore would bring back.
+/// The result of a rehearsal: counts of what a restore would recover, and of what it could not read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rehearsal {
     /// Spaces with a readable metadata backup.
     pub spaces: u64,
-    /// Their distinct versions, in segments that match their hashes.
+    /// The distinct versions of all spaces, in segments that match their hashes.
     pub versions: u64,
-    /// Their files that have a matching chunk list. The contents are not read.
+    /// The files of all spaces that have a matching chunk list. The files' contents are not read.
     pub files: u64,
-    /// The total size of those files.
+    /// The total size of the files counted in `files`, in bytes.
     pub file_bytes: u64,
     /// Subscriptions that can be decrypted.
     pub subscriptions: u64,
@@ -45,15 +46,17 @@ pub struct Rehearsal {
     pub damaged_files: u64,
     /// Files that a version references and the bucket lacks. They were lost, or never uploaded.
     pub absent_files: u64,
-    /// Listed spaces without any segment. They lost them, or were never written to.
+    /// Spaces without any readable version. Either their segments were lost, or nothing was ever written
+    /// to them.
     pub empty_spaces: u64,
-    /// Spaces that the host has written to, but that have no metadata backup. They are retained, or they
-    /// lost it. They come back when they are hosted again, and the counts above include their data.
+    /// Spaces that have a writer marker but no metadata backup, because they are retained or the backup
+    /// was lost. Such a space is restored when it is hosted again. The other counts include its data.
     pub unlisted_spaces: u64,
 }
 
 impl HostBucket {
-    /// Rehearses a restore. It needs only read access, and a host may be running.
+    /// Reads what a restore would read, and reports what it would recover. Needs only read access to the
+    /// bucket, and is safe while a host is running.
     ///
     /// # Errors
     /// The bucket failed.

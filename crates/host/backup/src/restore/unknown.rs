@@ -1,5 +1,5 @@
-//! Spaces that the bucket has and the database has no row for. Either the row was lost, or the space was
-//! deleted and the bucket is an outdated copy. The tombstone's revision tells which.
+//! Handles spaces that are in the bucket but have no database row. Either the row was lost, or the space
+//! was deleted and the bucket is an outdated copy. The revision of the space's tombstone tells which.
 
 use std::collections::HashMap;
 
@@ -16,13 +16,14 @@ use crate::metadata::Writers;
 /// What [`settle_unknown_space`] did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settlement {
-    /// Nothing: the space is retained only in the bucket, or the listing was stale.
+    /// Nothing was changed, because the space is retained only in the bucket or the listing was stale.
     Unchanged,
     /// The space was scheduled for restore.
     Restoring,
     /// All of the space's objects are older than its tombstone, so its deletion was resumed.
     Deleting,
-    /// Nothing, because an object that would decide the matter is unreadable.
+    /// Nothing was changed, because the space's metadata backup or one of its writer markers is
+    /// unreadable.
     Unreadable,
 }
 
@@ -32,7 +33,8 @@ pub fn listed_spaces(bucket: &HostBucket) -> BoxStream<'_, Result<ContentId, Buc
     bucket.hosted_space_ids().chain(marked).boxed()
 }
 
-/// Restores a space that has no row, or deletes it again.
+/// Handles a space that is in the bucket but has no database row. Schedules the space for restore, or
+/// deletes it again if its objects are older than its tombstone.
 ///
 /// # Errors
 /// The store or the bucket failed, or the lease has expired.
@@ -50,12 +52,14 @@ pub async fn settle_unknown_space(
     };
     let tombstone = store.tombstones(&[space]).await?.remove(&space);
     if tombstone.is_some_and(|at| document.as_ref().is_none_or(|it| it.revision < at)) {
-        // The space may have been hosted again, with a document that is lost or outdated.
+        // Check the writer markers too: the space may have been hosted again, and its new metadata backup
+        // lost.
         let writers = Writers::read(store, bucket, &space).await?;
         if !writers.is_hosted_again && !writers.undecided.is_empty() {
             return Ok(Settlement::Unreadable);
         }
-        // Without a document, a marker that has no revision may belong to an import in progress.
+        // Without a metadata backup, delete only if every store writer is older than the tombstone. A
+        // marker that has no revision may belong to an import in progress.
         let is_deleted =
             document.is_some() || (!writers.deleted.is_empty() && writers.own.is_empty());
         if !writers.is_hosted_again && is_deleted {

@@ -20,7 +20,8 @@ use crate::segments::encode_version;
 /// Validates the versions of one space. Shared between threads.
 pub(super) struct VersionChecker {
     space: ContentId,
-    /// `None` if the access history is corrupt, or too long to replay.
+    /// Judges versions against the space's access history. `None` if that history is corrupt or too long
+    /// to replay, in which case access is not checked.
     judge: Option<Mutex<Judge>>,
     /// A pool that grows on demand to one validator per thread.
     validators: Mutex<Vec<Validator>>,
@@ -29,14 +30,15 @@ pub(super) struct VersionChecker {
 /// A batch of versions from one collection, with their rows.
 pub(super) struct VersionPage {
     pub(super) versions: Vec<StoredVersion>,
-    /// The timestamps of the sync items, in seconds.
+    /// The timestamp in each version's sync item, in seconds, by version id.
     pub(super) timestamps: Arc<HashMap<ContentId, u64>>,
-    /// The rows of the versions, of their records' first versions, and of the records' heads.
+    /// The database rows of the versions, and of the first and the current version of each one's record.
     pub(super) rows: RowSet,
 }
 
 impl VersionChecker {
-    /// Replays the access history, if a `constitution` is given and the history is intact.
+    /// Creates a checker. If a `constitution` is given and the access history is intact, replays the
+    /// history so that the checker can check access too.
     pub(super) async fn load(
         store: &Store,
         space: ContentId,
@@ -59,7 +61,8 @@ impl VersionChecker {
         })
     }
 
-    /// Checks a page. Signature verification dominates the cost.
+    /// Validates a page of versions and returns their inconsistencies. Signature verification dominates
+    /// the cost.
     pub(super) fn check(&self, page: &VersionPage) -> Vec<InconsistencyKind> {
         let pooled = self.validators.lock().pop();
         let mut validator = pooled.unwrap_or_default();
@@ -93,7 +96,8 @@ fn validate(
     validated.map_err(|refusal| refusal.reason())
 }
 
-/// Compares a valid version with its row and its record's head.
+/// Checks that a valid version matches its database row, and does not supersede the version that the
+/// database records as current.
 fn check_rows(
     page: &VersionPage,
     id: ContentId,
@@ -139,8 +143,8 @@ fn check_access(
     })
 }
 
-/// Waits for a check on a blocking thread. One that does not finish must fail the scrub: reporting
-/// it as damage would start repairs of intact data.
+/// Waits for a check that runs on a blocking thread. A check that panics or is cancelled fails the scrub,
+/// because reporting it as damage would start repairs of intact data.
 pub(super) async fn join_check<T>(check: tokio::task::JoinHandle<T>) -> Result<T, BucketError> {
     check.await.map_err(|_| BucketError::CheckInterrupted)
 }

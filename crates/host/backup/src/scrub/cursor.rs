@@ -1,7 +1,7 @@
 //! The state of a scrub that repairs what it finds.
 //!
-//! A pass that attempted a repair is followed by another, and a space counts as repaired only after a
-//! pass that found nothing.
+//! A pass over the space that attempted a repair is followed by another pass. The space counts as
+//! repaired only after a pass that found nothing.
 
 use serde::{Deserialize, Serialize};
 use store::ScrubEnd;
@@ -11,7 +11,8 @@ use super::repair::RepairOutcome;
 use super::report::{InconsistencyKind, ScrubReport};
 use super::{Checked, ScrubPosition};
 
-/// Enough for a rebuild, a restore, the repair of the bucket, and a check. The next scrub continues.
+/// The maximum number of passes in one scrub. It allows for a rebuild, a restore, a repair of the bucket
+/// and a final check. Anything that remains is left to the next scrub.
 const MAX_PASSES: u32 = 5;
 
 /// The state of an unfinished scrub. The default is the start of the first pass.
@@ -26,9 +27,10 @@ pub struct ScrubCursor {
     current: Findings,
     /// Whether this pass has attempted a repair.
     is_attempted: bool,
-    /// Whether this pass has found that a quarantined copy may still be needed.
+    /// Whether this pass has found that the space may lack versions, so that its quarantined copies must
+    /// be kept.
     needs_copies: bool,
-    /// What the survey before this pass has checked.
+    /// The checks that this pass can skip, because the preceding survey made them.
     checked: Checked,
 }
 
@@ -42,19 +44,19 @@ pub struct ScrubResult {
 }
 
 impl ScrubCursor {
-    /// The start of a scrub that confirms the repair of `report`.
+    /// Returns a cursor for a new scrub that confirms that the findings in `report` were repaired.
     pub fn after_repair(report: &ScrubReport) -> ScrubCursor {
         let mut cursor = ScrubCursor::default();
         cursor.earlier.add(report);
         cursor
     }
 
-    /// The next step.
+    /// Returns the position at which the scrub continues.
     pub fn position(&self) -> ScrubPosition {
         self.position
     }
 
-    /// What this pass need not check.
+    /// Returns the checks that this pass can skip, because a survey made them.
     pub fn checked(&self) -> Checked {
         self.checked
     }
@@ -64,16 +66,18 @@ impl ScrubCursor {
         self.current.is_empty()
     }
 
-    /// Whether the last pass has begun. A restore or a rebuild would need a further one.
+    /// Whether this is the last pass that the scrub may make. No further pass would check a restore or a
+    /// rebuild that started now.
     pub fn is_last_pass(&self) -> bool {
         self.passes + 1 >= MAX_PASSES
     }
 
-    /// Records a slice and its repair. Returns false if the scrub has ended.
+    /// Records the findings of one slice and the outcome of their repair, and moves to the next slice or
+    /// pass. Returns false if the scrub has ended.
     pub fn advance(&mut self, report: &ScrubReport, repair: RepairOutcome) -> bool {
         self.current.add(report);
         self.needs_copies |= report.kinds().any(InconsistencyKind::hides_versions);
-        // The rest of the pass would compare rows that are about to change.
+        // End the pass early before a rebuild or a restore, because the rows are about to change.
         let is_interrupted = repair.needs_rebuild || repair.needs_restore;
         self.is_attempted |= repair.is_attempted || is_interrupted;
         match report.next {
@@ -88,7 +92,7 @@ impl ScrubCursor {
         true
     }
 
-    /// Begins the first pass again, and keeps the findings.
+    /// Restarts the scrub from its first pass, and keeps the findings so far.
     pub fn restart(&mut self, checked: Checked) {
         let mut earlier = std::mem::take(&mut self.earlier);
         earlier.merge(&self.current);
@@ -99,7 +103,7 @@ impl ScrubCursor {
         };
     }
 
-    /// The result of a scrub that has ended.
+    /// Converts the cursor of a finished scrub to the result that the database stores.
     pub fn finish(mut self) -> ScrubEnd {
         self.earlier.merge(&self.current);
         let result = ScrubResult {

@@ -1,5 +1,5 @@
-//! Scrubs a space's files: verifies every chunk of the stored and the lost ones, and finds unrecorded
-//! files in the bucket.
+//! Scrubs a space's files. Verifies every chunk of the files that are recorded as stored or as lost, and
+//! finds unrecorded files in the bucket.
 
 use std::collections::HashSet;
 use std::ops::Bound;
@@ -18,12 +18,14 @@ use crate::metadata::Writers;
 /// Files per store query.
 const PAGE_SIZE: usize = 500;
 
-/// Looking for unrecorded files needs about 200 bytes per file, so it is skipped above this number.
+/// The search for unrecorded files is skipped in a space with more files than this, because it needs
+/// about 200 bytes of memory per file.
 const MAX_LISTED_FILES: u64 = 500_000;
 
 impl Scrubber<'_> {
-    /// Checks one file. If the host lacks an intact copy, also looks for one in the bucket. Returns the
-    /// findings, and the cost in the unit of [`ScrubThrottle`](super::ScrubThrottle).
+    /// Checks one file. If the file is not intact at its recorded location, also searches the bucket for
+    /// another copy. Returns the findings, and the cost in bytes as
+    /// [`ScrubThrottle`](super::ScrubThrottle) counts them.
     ///
     /// # Errors
     /// The store or the bucket failed.
@@ -58,7 +60,8 @@ impl Scrubber<'_> {
         ))))
     }
 
-    /// Returns whether the file's content is intact at its recorded location.
+    /// Verifies one file and reports any inconsistency. Returns whether the file's content is intact at
+    /// its recorded location.
     async fn check_file(&mut self, kept: KeptFile) -> Result<bool, BackupError> {
         let KeptFile { file, is_lost } = kept;
         let fault = self.verify_file(&file).await?;
@@ -87,7 +90,8 @@ impl Scrubber<'_> {
         Ok(source == RepairSource::Bucket)
     }
 
-    /// Compares the listing of the space's files, or of the file `only`, with the store.
+    /// Lists the space's files in the bucket, and reports the files that the database does not record and
+    /// the missing writer markers. If `only` is given, the other files are ignored.
     pub(super) async fn check_unrecorded_files(
         &mut self,
         row: &KeptSpace,
@@ -110,7 +114,8 @@ impl Scrubber<'_> {
         let stored = self.stored_locations().await?;
         for file in &listed {
             let writer = file.location.writer;
-            // A restore adopts files without recording their store writers.
+            // A writer with a stored file is the host's own, even if it has neither a marker nor a row: a
+            // restore adopts files without recording their store writers.
             if stored.contains(&file.location) && writers.own.insert(writer) {
                 writers.unmarked.insert(writer);
             }
@@ -125,7 +130,8 @@ impl Scrubber<'_> {
             !stored.contains(&file.location) && writers.own.contains(&file.location.writer)
         });
         for file in pending_copies(store, space, &listed).await? {
-            // A lost file was checked at its recorded location, and any other is being uploaded there.
+            // Skip a copy at the file's recorded location. Either the file is lost and `check_file` has
+            // verified that copy, or the upload is still in progress.
             let recorded = store.file_upload(space, &file.file_ref).await?;
             if recorded.is_none_or(|upload| upload.writer != file.writer)
                 && matches!(

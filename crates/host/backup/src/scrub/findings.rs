@@ -1,4 +1,4 @@
-//! A summary of a space's inconsistencies for the operator, whose size is bounded.
+//! A summary of a space's inconsistencies for the operator. The summary's size is bounded.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,8 @@ impl Findings {
         }
     }
 
-    /// Adds the kinds that only a later pass found. It may have found the others a second time.
+    /// Adds the findings of a `later` pass, but only the kinds of difference that are new. For the other
+    /// kinds, the later pass may have found the same differences again.
     pub(super) fn merge(&mut self, later: &Findings) {
         let new = later
             .differences

@@ -19,7 +19,8 @@ impl Scrubber<'_> {
         let store = self.store;
         let bucket = self.bucket;
         let space = self.space;
-        // A backup is written before it is recorded, so the row was read first.
+        // `row` must be read before the backup. A backup is written before the row records it, so in this
+        // order a concurrent backup cannot appear to be outdated.
         let backup = read_backup(bucket, space).await?;
         if is_row_damaged(space, row, backup.as_ref()) {
             let source = match intact_metadata(store, space, row, backup.as_ref()).await? {
@@ -30,7 +31,8 @@ impl Scrubber<'_> {
         }
         let is_outdated = match backup {
             Some(backup) if row.is_referenced => backup.revision < row.backup_revision,
-            // A restore would host the space again.
+            // The space is no longer referenced, so its backup should be gone. A restore would host the
+            // space again from a leftover backup.
             Some(backup) => backup.revision < row.revision && row.backup_revision == row.revision,
             None => row.is_referenced,
         };
@@ -47,14 +49,17 @@ impl Scrubber<'_> {
         Ok(())
     }
 
-    /// Without its marker, a restore would not recognize a store writer's objects as the host's.
+    /// Reports the store writers that lack a marker, and those whose objects may be older than the
+    /// space's tombstone. Without a marker, a restore would not recognize a writer's objects as the
+    /// host's own.
     async fn check_writers(&mut self) -> Result<(), BackupError> {
         let store = self.store;
         let space = self.space;
         if self.checked.markers && store.tombstones(&[*space]).await?.is_empty() {
             return Ok(());
         }
-        // A marker is written before the objects, so read in the opposite order.
+        // Read the segments before the markers. A marker is written before its segments, so a concurrent
+        // flush cannot make the marker appear to be missing.
         let segments = store.segment_keys(space).await?;
         let mut used: BTreeSet<_> = segments.iter().map(|segment| segment.writer).collect();
         let writers = Writers::read(store, self.bucket, space).await?;
@@ -78,7 +83,7 @@ impl Scrubber<'_> {
     }
 }
 
-/// A space's metadata backup. `None` if it is missing or unreadable.
+/// Reads a space's metadata backup. Returns `None` if it is missing or unreadable.
 pub(super) async fn read_backup(
     bucket: &HostBucket,
     space: &ContentId,
@@ -101,8 +106,9 @@ fn is_row_damaged(space: &ContentId, row: &KeptSpace, backup: Option<&SpaceMetad
         || !read_key.is_ok_and(|key| current.is_none_or(|backup| backup.read_key == key))
 }
 
-/// A space's constitution and read key, each from a copy that can be trusted. The space's id proves a
-/// constitution.
+/// Recovers a space's constitution and read key from the database and the backup. The constitution is any
+/// copy whose hash is the space's id. The read key is the backup's, unless the row is newer. Returns
+/// `None` if either has no intact copy.
 pub(super) async fn intact_metadata(
     store: &Store,
     space: &ContentId,

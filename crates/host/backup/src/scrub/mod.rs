@@ -40,36 +40,42 @@ pub use report::{
 };
 pub use survey::{Checked, Survey, survey_space};
 
-/// What a request or a signature check counts as; see [`ScrubThrottle::bytes_per_second`].
+/// The cost in bytes that the throttle charges for one request or one signature check; see
+/// [`ScrubThrottle::bytes_per_second`].
 const REQUEST_BYTES: u64 = 64 << 10;
 
-/// The next step of a pass. The variants are in the order of a pass.
+/// A position in a scrub's pass over a space, which says what the next step checks. A pass goes through
+/// the variants in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScrubPosition {
-    /// The space's row, its counters, its metadata backup and its store writers.
+    /// Checks the space's row, its counters, its metadata backup and its store writers.
     #[default]
     Metadata,
-    /// The first collection with at least this number, from the run with this timestamp and id on.
+    /// Checks the versions and sums of the first collection whose number is at least the first field. The
+    /// second field is the timestamp and id of the run to start at, or `None` for the collection's first
+    /// run.
     Versions(i64, Option<(u64, [u8; 32])>),
-    /// The versions that only unrecorded segments or quarantined copies have.
+    /// Looks for versions that exist only in unrecorded segments or quarantined copies.
     Unrestored,
-    /// Whether segments list the versions whose ids follow this one.
+    /// Checks that each version is recorded for a segment or waiting for a flush, starting after this
+    /// version id.
     Coverage(Option<[u8; 32]>),
-    /// The first segment with at least this store writer and counter.
+    /// Checks the first recorded segment at or after this store writer and counter.
     Segments(WriterId, u64),
-    /// The first file after this id.
+    /// Checks the first file after this file id, or the space's first file for `None`.
     Files(Option<[u8; 32]>),
-    /// The files that the bucket has and the store does not record as stored.
+    /// Looks for files that are in the bucket but not recorded as stored in the database.
     UnrecordedFiles,
 }
 
 impl ScrubPosition {
-    /// Whether the step validates rows. It can then also run during a restore.
+    /// Whether the step validates database rows. Such a step can also run while the space is being
+    /// restored.
     fn checks_rows(self) -> bool {
         matches!(self, Self::Metadata | Self::Versions(..))
     }
 
-    /// The first step of the next kind. `None` at the end of a pass.
+    /// Returns the first position of the next variant, or `None` at the end of a pass.
     fn next_phase(self) -> Option<ScrubPosition> {
         Some(match self {
             Self::Metadata => Self::Versions(0, None),
@@ -88,14 +94,15 @@ impl ScrubPosition {
 pub struct ScrubThrottle {
     /// The number of validation threads. At least one is used.
     pub threads: usize,
-    /// The most that is read per second. Each request and each signature check counts as 64 KiB.
+    /// The rate limit for reads. Each request and each signature check counts as an additional 64 KiB.
     pub bytes_per_second: u64,
-    /// A slice ends with the first step after this many bytes, counted in the same way.
+    /// The budget of one slice, in bytes as counted for `bytes_per_second`. The slice ends after the step
+    /// that uses up the budget.
     pub slice_bytes: u64,
 }
 
 impl ScrubThrottle {
-    /// Uses all cores and never sleeps. A slice covers about 60,000 versions.
+    /// Returns a throttle that uses all cores and never sleeps. Each slice covers about 60,000 versions.
     pub fn unlimited() -> ScrubThrottle {
         ScrubThrottle {
             threads: std::thread::available_parallelism().map_or(1, usize::from),
@@ -105,7 +112,7 @@ impl ScrubThrottle {
     }
 }
 
-/// One slice of the scrub of a space.
+/// Runs one slice of a space's scrub, that is, as many checks as the throttle's byte budget allows.
 pub struct Scrubber<'a> {
     store: &'a Store,
     bucket: &'a HostBucket,
@@ -114,7 +121,7 @@ pub struct Scrubber<'a> {
     started_at: Instant,
     /// The work done so far, in the unit of [`ScrubThrottle::bytes_per_second`].
     cost: u64,
-    /// Loaded by the first step that validates versions.
+    /// Validates versions. It is loaded on first use, because loading replays the access history.
     checker: Option<Arc<VersionChecker>>,
     checked: Checked,
     /// The findings of the current step.
@@ -142,7 +149,8 @@ impl<'a> Scrubber<'a> {
         }
     }
 
-    /// Omits the listings that a [survey](survey_space) has made unnecessary.
+    /// Makes the slice skip the checks that a [survey](survey_space) has already made, which saves their
+    /// listings.
     pub fn after_survey(self, checked: Checked) -> Scrubber<'a> {
         Scrubber { checked, ..self }
     }
@@ -177,7 +185,8 @@ impl<'a> Scrubber<'a> {
         })
     }
 
-    /// Validates the rows until a step finds damage, and reports only that damage.
+    /// Validates the space's database rows, and stops at the first step that finds damage in them.
+    /// Problems in the bucket are not reported.
     ///
     /// # Errors
     /// The store or the bucket as a whole failed.
@@ -196,7 +205,8 @@ impl<'a> Scrubber<'a> {
         Ok(report)
     }
 
-    /// Takes a step, and takes it again if it finds anything.
+    /// Runs the step at `position`. If the step finds anything, runs it again and keeps only the findings
+    /// of both runs, because a concurrent write can look like an inconsistency.
     async fn confirmed_step(
         &mut self,
         position: ScrubPosition,
@@ -239,7 +249,8 @@ impl<'a> Scrubber<'a> {
         Ok(std::mem::take(&mut self.report))
     }
 
-    /// Returns the next step of the same kind, if there is one.
+    /// Runs the check at `position`. Returns the next position within the same phase (variant), or `None`
+    /// if the phase is complete.
     async fn check(
         &mut self,
         position: ScrubPosition,
@@ -261,7 +272,7 @@ impl<'a> Scrubber<'a> {
         }
     }
 
-    /// Counts `bytes` and one request, and sleeps while the slice is ahead of its rate.
+    /// Adds `bytes` and one request to the slice's cost, and sleeps as long as the rate limit requires.
     async fn pace(&mut self, bytes: u64) {
         self.cost += bytes + REQUEST_BYTES;
         let seconds = self.cost as f64 / self.throttle.bytes_per_second.max(1) as f64;
@@ -272,8 +283,9 @@ impl<'a> Scrubber<'a> {
     }
 }
 
-/// Reads one object. Returns `None` if every attempt fails while the bucket answers other requests, so
-/// that one unreadable object counts as damaged and stops neither a scrub nor a restore.
+/// Calls `read`, with retries, to read one object. Returns `None` if every attempt fails while the bucket
+/// answers other requests. The caller can then treat that one object as damaged, instead of failing a
+/// whole scrub or restore.
 pub(crate) async fn read_object<T, F: Future<Output = Result<T, BucketError>>>(
     bucket: &HostBucket,
     read: impl Fn() -> F,
@@ -291,8 +303,8 @@ pub(crate) async fn read_object<T, F: Future<Output = Result<T, BucketError>>>(
     Ok(None)
 }
 
-/// Takes one whole pass over a space, and collects all findings in memory. Otherwise like
-/// [`Scrubber::slice`].
+/// Scrubs a whole space in one slice, without a rate limit, and collects all findings in memory. The
+/// result and the errors are those of [`Scrubber::slice`].
 pub async fn scrub_space(
     store: &Store,
     bucket: &HostBucket,

@@ -1,7 +1,7 @@
 //! Repairs the inconsistencies that a scrub found.
 //!
-//! A repair only adds, so it is harmless if the reads behind a finding were wrong. It deletes in two
-//! cases: a faulty segment once it has read the replacement back, and objects that are older than
+//! A repair normally only adds data, so it is harmless if a finding came from a faulty read. It deletes
+//! only two things: a faulty segment, after reading the replacement back, and objects that are older than
 //! their space's tombstone.
 
 use std::collections::HashSet;
@@ -26,11 +26,11 @@ const REQUEUE_BATCH_SIZE: usize = 10_000;
 pub struct Repair<'a> {
     /// The database.
     pub store: &'a Store,
-    /// The backup.
+    /// The bucket that holds the space's backup and files.
     pub bucket: &'a HostBucket,
     /// The lease of the space's shard.
     pub lease: &'a Lease,
-    /// The space.
+    /// The space to repair.
     pub space: &'a ContentId,
     /// 16 random bytes, used if the lease term has no store writer yet.
     pub new_writer_id: WriterId,
@@ -43,16 +43,17 @@ pub struct Repair<'a> {
 /// What a repair did, and what is left to the space's worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RepairOutcome {
-    /// Whether anything was attempted, so that another check may have another result.
+    /// Whether any repair was attempted, so that another scrub pass may find something different.
     pub is_attempted: bool,
     /// Whether rows are damaged, so that the space must be closed and quarantined.
     pub needs_rebuild: bool,
-    /// Whether the space must be restored over its rows.
+    /// Whether the space must be restored from the bucket, keeping its existing rows.
     pub needs_restore: bool,
 }
 
 impl Repair<'_> {
-    /// Repairs each finding. A repair that the bucket refuses is logged and blocks no other.
+    /// Repairs each finding in `report`. If one repair fails in the bucket, the failure is logged and the
+    /// other repairs continue.
     ///
     /// # Errors
     /// The store failed, or the lease has expired.
@@ -144,7 +145,7 @@ impl Repair<'_> {
         Ok(())
     }
 
-    /// Copies the constitution and the read key to the row, or else from the row to the bucket.
+    /// Rewrites the space's metadata backup from its database row.
     async fn repair_metadata(&self, is_row_damaged: bool) -> Result<(), BackupError> {
         let Repair {
             store,
@@ -175,11 +176,13 @@ impl Repair<'_> {
             by_operator: row.by_operator,
         };
         bucket.write_metadata(&metadata, row.is_referenced).await?;
-        // The metadata job writes it again, and handles a write that overlaps a change of owner.
+        // Queue the backup for the metadata job as well. Unlike this repair, the job handles a write that
+        // races with a change of the shard's owner.
         Ok(store.mark_metadata_backed_up(lease, space, 0).await?)
     }
 
-    /// Writes a file's chunk list if it is missing or invalid. False if the content is not intact either.
+    /// Recomputes and writes a file's chunk list if the list is missing or invalid. Returns false if that
+    /// is impossible because the file's content is damaged too.
     async fn ensure_chunk_list(&self, file: &StoredFile) -> Result<bool, BackupError> {
         let location = FileLocation::from_stored(self.space, file);
         let size = file.file_ref.size;
@@ -193,8 +196,8 @@ impl Repair<'_> {
         Ok(true)
     }
 
-    /// Deletes the objects that a store writer wrote before the space was deleted. The marker goes last,
-    /// because it is the evidence.
+    /// Deletes the objects that a store writer wrote before the space was deleted. The writer's marker is
+    /// deleted last, because a retry needs it to recognize the objects as deleted data.
     async fn delete_writer(&self, writer: WriterId) -> Result<(), BackupError> {
         let bucket = self.bucket;
         let space = self.space;
@@ -217,8 +220,8 @@ impl Repair<'_> {
         Ok(bucket.delete_writer_markers(space, [&writer]).await?)
     }
 
-    /// Flushes `versions` and those of the `faulty` segments. Then deletes each of those segments whose
-    /// versions all have an intact row and a verified copy in a new segment.
+    /// Writes `versions` and the versions of the `faulty` segments to new segments. Then deletes each
+    /// faulty segment whose versions all have an intact row and a verified copy in a new segment.
     async fn rewrite(
         &self,
         mut versions: Vec<ContentId>,
@@ -258,7 +261,8 @@ impl Repair<'_> {
             old: replaceable.into_iter().map(|(key, _)| key).collect(),
             ..SegmentReplacement::default()
         };
-        // The objects go first, because nothing could tell what a corrupt one without a row held.
+        // Delete the objects before their rows. If a corrupt object outlived its row, nothing would tell
+        // which versions it had held.
         let own = Writers::read(store, bucket, space).await?.own;
         let mut objects = replacement.old.clone();
         objects.retain(|segment| own.contains(&segment.writer));
@@ -266,7 +270,8 @@ impl Repair<'_> {
         Ok(store.replace_segments(lease, space, &replacement).await?)
     }
 
-    /// Flushes the versions that are queued now. Commits that arrive later do not prolong it.
+    /// Flushes the versions that are queued now. Does not wait for versions that are committed later, so
+    /// that it ends even in a busy space.
     async fn flush(&self) -> Result<(), BackupError> {
         let Repair {
             store,
@@ -299,7 +304,8 @@ impl Repair<'_> {
     }
 }
 
-/// Logs a failure that concerns only one repair. The next check finds what is left.
+/// Logs and ignores an error that affects only one repair, because the next pass finds the problem again.
+/// Returns any other database error.
 fn tolerate(result: Result<(), BackupError>) -> Result<(), StoreError> {
     match result {
         Err(BackupError::Store(error)) if !matches!(error, StoreError::Corrupt(_)) => {

@@ -17,7 +17,7 @@ pub struct ScrubReport {
     pub redundant_segments: u64,
     /// Stored files read.
     pub files: u64,
-    /// Total size of those files.
+    /// The total size of the files that were read, in bytes.
     pub file_bytes: u64,
     /// Complete files that the host wrote but no version references, for example because the
     /// version was deleted just before the database was lost. See [`crate::Repair::drop_orphans`].
@@ -36,7 +36,8 @@ impl ScrubReport {
         self.kinds().any(InconsistencyKind::is_about_rows)
     }
 
-    /// Adds the next step's report.
+    /// Adds the counts and findings of the following step to this report, and takes over that step's next
+    /// position.
     pub(super) fn append(&mut self, mut step: ScrubReport) {
         self.versions += step.versions;
         self.segments += step.segments;
@@ -93,7 +94,7 @@ pub enum InconsistencyKind {
         version: ContentId,
         reason: &'static str,
     },
-    /// The version supersedes the head that the store has for its record.
+    /// The version supersedes the one that the database records as its record's current version.
     Head { version: ContentId },
     /// The version is recorded for a segment but missing from the store.
     NotInStore { version: ContentId },
@@ -109,11 +110,11 @@ pub enum InconsistencyKind {
     MissingMarker { writer: WriterId },
     /// A store writer's objects are, or may be, older than the space's tombstone.
     DeletedWriter { writer: WriterId },
-    /// The bucket lists the space, and the store had no row for it.
+    /// The bucket has the space, but the database had no row for it.
     MissingSpace,
     /// A quarantined copy has an intact version that the space lacks.
     Quarantined,
-    /// The space has fewer versions than a quarantined copy counted.
+    /// The space has fewer versions than it had before a rebuild, according to its quarantined copy.
     LostVersions,
     /// A segment is missing from the bucket, is corrupt, or differs from its row.
     Segment {
@@ -159,19 +160,21 @@ pub enum RepairSource {
     Store,
     /// The bucket has the data that the store lacks, so the space must be restored.
     Bucket,
-    /// Neither has the data. Only a device with a copy can supply it.
+    /// Neither the database nor the bucket has the data. Only a device with a copy can supply it.
     Devices,
     /// There is no known repair.
     Unrepairable,
 }
 
 impl InconsistencyKind {
-    /// Whether the space may lack versions, or the rows that tell which it has.
+    /// Whether this inconsistency means that the space may have lost versions, or the rows that show
+    /// which versions it has.
     pub(super) fn hides_versions(&self) -> bool {
         self.is_about_rows() || matches!(self, Self::Quarantined | Self::LostVersions)
     }
 
-    /// Whether it shows that rows are missing or damaged, which only a rebuild repairs.
+    /// Whether this inconsistency means that database rows are missing or damaged, which only a rebuild
+    /// repairs.
     pub(super) fn is_about_rows(&self) -> bool {
         matches!(
             self,

@@ -21,25 +21,27 @@ use crate::segments::{SegmentEntry, UnrecordedSegments, encode_version, unrecord
 /// Ids per store query.
 const PAGE_SIZE: usize = 10_000;
 
-/// The pages of ids that one coverage step holds in memory: about 20 MB.
+/// The number of pages of version ids that one coverage step holds in memory. They take about 20 MB.
 const COVERAGE_PAGES: usize = 25;
 
-/// The comparison of one segment with the versions that its row lists.
+/// The result of comparing a segment in the bucket with the versions that the database lists for it.
 #[derive(Default)]
 pub(super) struct Comparison {
     pub(super) fault: Option<SegmentFault>,
-    /// The listed versions that have an intact row.
+    /// The versions listed for the segment whose database rows are intact.
     pub(super) intact: HashSet<ContentId>,
-    /// The listed versions that have no row and were not pruned.
+    /// The versions listed for the segment that have no database row, although they were not pruned.
     pub(super) absent: HashSet<ContentId>,
-    /// The listed versions that have a damaged row.
+    /// The versions listed for the segment whose database rows are damaged.
     pub(super) damaged: HashSet<ContentId>,
-    /// The versions of which the segment has a sufficient copy.
+    /// The versions that the segment backs up: its copy has everything that the database row has, or is
+    /// valid if there is no intact row.
     pub(super) backed_up: HashSet<ContentId>,
 }
 
 impl Scrubber<'_> {
-    /// Compares the first segment at or after `from` with its rows.
+    /// Compares the first recorded segment at or after `from` with the database's versions, and returns
+    /// the next position.
     pub(super) async fn check_segment(
         &mut self,
         from: (WriterId, u64),
@@ -55,8 +57,9 @@ impl Scrubber<'_> {
             .await?;
         let mut unbacked = &found.intact - &found.backed_up;
         self.remove_unflushed(&mut unbacked).await?;
-        // Writing the versions of a replaceable segment again costs less than searching for them. In an
-        // intact segment they are stubs whose bodies came later.
+        // Search the other segments for copies, unless this segment is faulty and can be replaced: then
+        // writing its versions again is cheaper. An intact segment fails to back up a version if it has a
+        // stub whose body arrived later.
         if found.fault.is_none() || !lost.is_empty() {
             self.remove_backed_up(&mut unbacked, |other| *other != key)
                 .await?;
@@ -90,7 +93,8 @@ impl Scrubber<'_> {
         Ok(Some(ScrubPosition::Segments(row.writer, row.counter + 1)))
     }
 
-    /// Finds the versions after `after` that no segment lists and no flush will write.
+    /// Reports the versions that are neither recorded for a segment nor queued for a flush. Checks a
+    /// bounded number of ids, starting after `after`.
     pub(super) async fn check_coverage(
         &mut self,
         after: Option<[u8; 32]>,
@@ -107,7 +111,8 @@ impl Scrubber<'_> {
                 break;
             }
         }
-        // A flush moves a version from the queue to a segment, so the queue is read first.
+        // Read the flush queue before the segments. A concurrent flush moves a version from the queue to
+        // a segment, so the opposite order could miss it in both.
         self.remove_unflushed(&mut unlisted).await?;
         let mut from = ([0; 16], 0);
         while !unlisted.is_empty()
@@ -140,7 +145,8 @@ impl Scrubber<'_> {
             unrecorded_segments(store, self.bucket, space).await?
         };
         self.report.redundant_segments = unrecorded.redundant;
-        // Another restore would get no further than the last one, unless a device has sent something.
+        // If the last restore could not ingest a segment, another restore would fail too. Only a device
+        // can supply what is missing.
         let unrestorable = row.unrestorable_segments.as_ref();
         for segment in unrecorded.newer {
             let source = match unrestorable {
@@ -151,7 +157,8 @@ impl Scrubber<'_> {
                 .add(InconsistencyKind::SegmentNotInStore { segment }, source);
         }
         for segment in unrecorded.unreadable {
-            // Only a row from before a rebuild can tell what the segment held.
+            // The segment can be replaced only if a row from before a rebuild lists its versions, and the
+            // database has all of them intact.
             let mut source = RepairSource::Devices;
             if let Some(former) = store.segment_row(space, &segment).await? {
                 let found = self.compare(&former).await?;
@@ -193,8 +200,8 @@ impl Scrubber<'_> {
         Ok(())
     }
 
-    /// Removes from `versions` those of which a recorded segment has a sufficient copy. Reads only the
-    /// segments that `is_candidate` accepts and whose rows list one of them.
+    /// Removes from `versions` each version that a recorded segment backs up. Reads only the segments
+    /// that `is_candidate` accepts and whose rows list one of `versions`.
     pub(super) async fn remove_backed_up(
         &mut self,
         versions: &mut HashSet<ContentId>,
@@ -216,7 +223,7 @@ impl Scrubber<'_> {
         Ok(())
     }
 
-    /// Reads a segment and the versions that its row lists.
+    /// Reads a segment from the bucket and its versions from the database, and compares them.
     pub(super) async fn compare(&mut self, row: &SegmentRow) -> Result<Comparison, BackupError> {
         let segment = self.fetch(row).await?;
         let mut stored = Vec::new();
@@ -277,7 +284,8 @@ fn compare(
         }
     };
     found.fault = (bytes.len() as u64 != row.bytes).then_some(SegmentFault::Length);
-    // The common case needs no parsing.
+    // Fast path: if encoding the stored versions reproduces the segment exactly, the segment need not be
+    // parsed.
     let mut expected = SegmentWriter::new();
     intact
         .iter()

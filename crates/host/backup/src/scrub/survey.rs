@@ -1,5 +1,5 @@
-//! The start of a scrub: one listing of a space's objects, which can show that the space is unchanged,
-//! and spares the later steps their own listings.
+//! The survey that precedes a scrub: one listing of a space's objects. It can show that the space is
+//! unchanged since the last scrub, and lets the scrub skip some listings of its own.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -17,28 +17,31 @@ use crate::keys;
 /// The result of [`survey_space`].
 #[derive(Clone, Copy, Debug)]
 pub struct Survey {
-    /// Changes with any write to the space, if it loses rows, and if any of its objects is added, replaced
-    /// or deleted.
+    /// A hash of the space's state. It changes if the space is written to or loses rows, and if any of
+    /// the space's objects is added, replaced or deleted.
     pub digest: i64,
-    /// What the scrub's first pass need not check again.
+    /// The checks that the scrub's first pass can skip.
     pub checked: Checked,
 }
 
-/// The checks that a survey has made. The default is none.
+/// The checks that a space has passed in a survey, and that the following scrub can therefore skip. The
+/// default skips nothing.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Checked {
-    /// Every store writer that has segments also has a marker.
+    /// Whether the survey found a marker for every store writer that has segments.
     pub(super) markers: bool,
-    /// Every listed segment has a row.
+    /// Whether every segment that the survey listed has a database row.
     pub(super) segments: bool,
-    /// The space references no file, and the survey found none or did not look.
+    /// Whether the scrub can skip listing files: the space references none, and the survey reported none.
     pub(super) files: bool,
 }
 
-/// Digests a space's counters and object metadata. Different values of `salt` give different digests.
+/// Computes a digest of a space's counters and of its objects' metadata. Different values of `salt` give
+/// different digests.
 ///
-/// It takes one listing, and a HEAD for the metadata backup and for each store writer that has
-/// segments. It lists the files too if the space references any, or if `seeks_orphans`.
+/// The survey sends one listing request for the segments, and a HEAD request each for the metadata backup
+/// and for the marker of every store writer that has segments. It also lists the files if the space
+/// references any, or if `seeks_orphans` is set.
 ///
 /// # Errors
 /// The store or the bucket failed.
@@ -61,7 +64,7 @@ pub async fn survey_space(
     let mut digest = hash(&format!(
         "{salt} {bytes} {constitution:?} {read_key:?} {lacks_rows} {segments:?}"
     ));
-    // A sum does not depend on the order of a listing.
+    // Add up the objects' hashes, so that the digest does not depend on the order of the listing.
     let mut add = |object: ObjectMeta| {
         let ObjectMeta {
             location,

@@ -17,18 +17,19 @@ use super::report::{InconsistencyKind, RepairSource};
 use super::{REQUEST_BYTES, ScrubPosition, Scrubber};
 use crate::error::BackupError;
 
-/// Runs per step and validation thread.
+/// The number of runs (groups of up to 128 versions) that one step checks for each validation thread.
 const RUNS_PER_STEP: usize = 4;
 
 /// Runs per query, when only their sums are read.
 const RUNS_PER_QUERY: usize = 10_000;
 
-/// A page has at most this many versions and bytes, or else one version.
+/// The maximum number of versions in a page. A page is also limited to [`PAGE_BYTES`], unless it has only
+/// one version.
 const PAGE_VERSIONS: usize = 500;
 const PAGE_BYTES: usize = 4 << 20;
 
-/// Each slice replays the access history again, and so does that only if the history is at most this
-/// fraction of the slice's budget.
+/// Access is checked only if the access history is no larger than the slice's byte budget divided by this
+/// number, because every slice must replay the history again.
 const HISTORY_SHARE: u64 = 32;
 
 impl Scrubber<'_> {
@@ -46,7 +47,7 @@ impl Scrubber<'_> {
         let from = from.filter(|_| collection.number == number);
         let from = from.map(|(timestamp, id)| Item { timestamp, id });
         let count = RUNS_PER_STEP * self.throttle.threads.max(1);
-        // The additional run gives the end of the last span.
+        // Read one more run than is checked, because its start is the end of the last checked run.
         let runs = store
             .run_page(space, collection.number, from, count + 1)
             .await?;
@@ -74,7 +75,7 @@ impl Scrubber<'_> {
             }
         }
         if !differing.is_empty() {
-            // A run that a commit has changed meanwhile proves nothing.
+            // Read the runs again, and ignore a mismatch in any run that a concurrent commit has changed.
             let now = store
                 .run_page(space, collection.number, from, count + 1)
                 .await?;
@@ -95,7 +96,8 @@ impl Scrubber<'_> {
         }))
     }
 
-    /// Whether the sums of a collection differ from those of its runs, although no commit changed them.
+    /// Whether a collection's stored sums differ from the total of its runs' sums. Returns false if a
+    /// commit changed the collection during the check.
     async fn is_total_wrong(&self, collection: &CollectionRow) -> Result<bool, StoreError> {
         let store = self.store;
         let space = self.space;
@@ -170,7 +172,8 @@ impl Scrubber<'_> {
         Ok(())
     }
 
-    /// Reads the next stored versions among `ids`, and advances `ids` past them.
+    /// Reads the next page of the versions in `ids`, and advances `ids` past that page. Returns `None`
+    /// once `ids` is empty.
     pub(super) async fn next_page(
         &self,
         ids: &mut &[ContentId],

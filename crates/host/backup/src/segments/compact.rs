@@ -27,8 +27,8 @@ const MERGE_THRESHOLD: usize = 8;
 /// The size of one step, in full segments. A step rewrites at least one segment.
 const SEGMENTS_PER_STEP: u64 = 32;
 
-/// Minimum age of a writer marker before it may be deleted. A paused process could still write a
-/// segment under it.
+/// The minimum age of a writer marker before it may be deleted. Until then, a paused process could still
+/// write a segment as that store writer.
 const MARKER_RETENTION_SECS: u64 = 86_400;
 
 /// The result of one compaction step.
@@ -42,14 +42,15 @@ pub struct CompactionStats {
     pub has_more: bool,
 }
 
-/// The compaction of one space. It is planned once, so that it terminates, and runs in steps, so
-/// that other spaces are not starved.
+/// The compaction of one space. The work is planned once, so that new segments cannot prolong it. It runs
+/// in steps, so that other spaces are not starved.
 #[derive(Debug)]
 pub struct Compaction {
     space: ContentId,
     lease: Lease,
     steps: VecDeque<Vec<SegmentRow>>,
-    /// Versions whose dropped data is gone from every segment once all steps are done.
+    /// The versions that were removed or lost their bodies. Once all steps are done, no segment contains
+    /// the dropped data.
     dropped: Vec<ContentId>,
     /// Store writers without objects, whose markers may be deleted.
     idle_writers: Vec<WriterId>,
@@ -65,9 +66,9 @@ impl Compaction {
     /// Selects the segments to rewrite: small ones, missing ones, and those that contain a dropped
     /// body or version. Only the host's own segments are considered. `now` is in Unix seconds.
     ///
-    /// The bucket is listed only if it [may differ](Store::needs_listing) from the rows. Segments that
-    /// an earlier lease term wrote but failed to record are then included, unless they contain data that
-    /// the store lacks, because the database may have been rolled back.
+    /// The bucket is listed only if it [may differ](Store::needs_listing) from the rows. The plan then
+    /// includes the segments that an earlier lease term wrote but failed to record. An unrecorded segment
+    /// with data that the database lacks is left alone, because the database may have been rolled back.
     pub async fn plan(
         store: &Store,
         bucket: &HostBucket,
@@ -80,7 +81,8 @@ impl Compaction {
         let replaced = store.replaced_segments(space).await?;
         let writers = store.store_writers(space).await?;
         let mut own: BTreeMap<WriterId, u64> = writers.into_iter().map(|id| (id, now)).collect();
-        // Only its marker can tell whether any other store writer is the host's own.
+        // If a segment's store writer is not recorded in the database, only the markers in the bucket can
+        // tell whether that writer is the host's own.
         let mut named =
             (segments.iter().map(|it| it.writer)).chain(replaced.iter().map(|it| it.writer));
         let is_listed = named.any(|writer| !own.contains_key(&writer))
@@ -151,7 +153,8 @@ impl Compaction {
             .sum()
     }
 
-    /// Runs the next step under the lease it was planned with. After an error, plan again.
+    /// Runs the next step, under the lease that was passed to [`Compaction::plan`]. After an error,
+    /// discard this compaction and plan a new one.
     ///
     /// `new_writer_id` is 16 random bytes, used if the lease term has no store writer yet. `now` is
     /// in Unix seconds.
@@ -190,8 +193,8 @@ impl Compaction {
             };
             stats.has_more = !self.steps.is_empty();
         }
-        // Delete only segments queued in the store, and only after this fenced write. A process
-        // that was paused after listing the bucket fails here.
+        // Delete only the segments that the database has queued for deletion, and only after this write
+        // has checked the lease. A process that was paused and has lost its lease fails here.
         store.replace_segments(lease, space, &replacement).await?;
         let mut replaced = store.replaced_segments(space).await?;
         replaced.retain(|segment| self.own_writers.contains(&segment.writer));
@@ -293,7 +296,7 @@ async fn repack(
         }
     }
     if !missing.is_empty() {
-        // The bucket may have the only copy.
+        // The database has lost versions, so the old segments may have the only copies.
         let reason = "versions in a recorded segment are missing";
         return Err(StoreError::Corrupt(reason.to_owned()));
     }

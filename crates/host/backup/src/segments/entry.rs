@@ -28,10 +28,11 @@ impl SegmentEntry {
     }
 }
 
-/// Every entry of a segment; `None` if it is malformed or has an unknown format.
+/// Parses a segment into its versions, as JSON. Returns `None` if the segment is malformed or has an
+/// unknown format.
 ///
-/// The protocol's reader treats such a segment as empty, which must not be mistaken for "safe to
-/// delete".
+/// The protocol's own parser treats such a segment as empty. The host must tell the two cases apart,
+/// because only an empty segment is safe to delete.
 pub fn parse_segment(bytes: &[u8]) -> Option<Vec<Value>> {
     let mut segment = json::from_slice(bytes, json::MAX_PARSE_DEPTH)
         .ok()?

@@ -22,7 +22,7 @@ pub struct FlushStats {
     pub bytes: u64,
     /// Whether versions are still pending, because they did not fit or were committed concurrently.
     pub has_more: bool,
-    /// The sequence number of the oldest of those.
+    /// The sequence number of the oldest version that is still waiting for a flush, if any.
     pub next: Option<u64>,
 }
 
@@ -56,7 +56,8 @@ pub async fn flush_space(
         .await
 }
 
-/// The two halves of [`flush_space`], for a caller that accounts for memory in between.
+/// A segment that is packed but not yet uploaded. It splits [`flush_space`] into two calls, so that the
+/// caller can account for the segment's memory in between.
 pub struct PendingSegment(Option<PackedSegment>);
 
 impl PendingSegment {
@@ -68,7 +69,7 @@ impl PendingSegment {
         PendingSegment(full.or_else(|| segmenter.finish()))
     }
 
-    /// The size of the segment; 0 if there was nothing to flush.
+    /// Returns the size of the segment in bytes, or 0 if there was nothing to flush.
     pub fn bytes(&self) -> u64 {
         self.0
             .as_ref()
@@ -108,8 +109,9 @@ impl PendingSegment {
 
 /// Uploads a segment and returns the row that the caller must record.
 ///
-/// Until the row is recorded, the segment is queued for deletion in the store. Otherwise the object
-/// could leak if the PUT takes effect but reports a failure and listings lag.
+/// The segment is queued for deletion in the database before the upload, and stays queued until the row
+/// is recorded. Otherwise an upload that takes effect but reports a failure could leave an object that is
+/// never deleted, if listings lag.
 pub(super) async fn upload_segment(
     store: &Store,
     bucket: &HostBucket,

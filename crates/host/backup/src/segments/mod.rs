@@ -28,7 +28,7 @@ pub use flush_policy::{FlushBacklog, FlushPolicy};
 pub(crate) use segmenter::{PackedSegment, Segmenter, encode_version};
 pub use unrecorded::{UnrecordedSegments, unrecorded_segments};
 
-/// Larger objects are never valid segments and are not read into memory.
+/// The size limit of a segment, in bytes. A larger object counts as corrupt and is not read into memory.
 pub const MAX_SEGMENT_BYTES: u64 = MAX_OBJECT_BYTES;
 
 /// Versions per store query.
@@ -37,7 +37,7 @@ const READ_BATCH_SIZE: usize = 1_000;
 /// A segment found in the bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedSegment {
-    /// The store writer that wrote it.
+    /// The store writer that wrote the segment.
     pub writer: WriterId,
     /// The object name, which includes the counter.
     pub name: SegmentName,

@@ -17,7 +17,7 @@ pub(crate) fn encode_version(version: &StoredVersion) -> Vec<u8> {
 pub(crate) struct PackedSegment {
     /// The encoded segment.
     pub(crate) bytes: Vec<u8>,
-    /// The ids of its versions, in order.
+    /// The ids of the segment's versions, in order.
     pub(crate) versions: Vec<ContentId>,
 }
 

@@ -51,13 +51,13 @@ pub async fn unrecorded_segments(
 
 /// The classification of a segment that is in the bucket but not recorded in the store.
 pub(super) enum UnrecordedSegment {
-    /// The store has all of its versions.
+    /// The database has all of the segment's versions. Contains a row that describes the segment.
     Redundant(SegmentRow),
-    /// It contains data that the store lacks.
+    /// The segment contains data that the database lacks.
     Newer,
-    /// It cannot be parsed.
+    /// The segment is corrupt or cannot be parsed.
     Unreadable,
-    /// It was deleted, and the listing is stale.
+    /// The segment no longer exists, so the listing was stale.
     Deleted,
 }
 
