@@ -3,10 +3,11 @@
 //! Each module depends only on those listed before it.
 //!
 //! - `keys` defines the key layout, and `error` the errors.
-//! - `host_bucket` has the [`HostBucket`] handle.
-//! - `metadata` stores the host's own documents, such as [`SpaceMetadata`].
+//! - `history` loads a space's access history ([`load_history`]).
+//! - `host_bucket` has the [`HostBucket`] handle, with its ownership checks and checkpoints.
 //! - `records` backs up subscriptions, ledgers and reminder addresses ([`Records`]), and compares them
 //!   with their backups ([`RecordPass`]).
+//! - `metadata` stores the host's own documents, such as [`SpaceMetadata`].
 //! - `strays` finds objects whose names are not part of the layout ([`Strays`]).
 //! - `files` uploads, reads and garbage-collects files.
 //! - `segments` backs up versions ([`flush_space`]) and compacts the backup ([`Compaction`]).
@@ -40,10 +41,10 @@ pub use files::{FILE_PART_BYTES, ListedFile, delete_dropped_files};
 pub use history::{HISTORY_PAGE_BYTES, HistoryError, Step, load_history, load_stored_history};
 pub use host_bucket::{
     BucketGuard, BucketProbe, CheckpointStatus, DeletionKind, DeletionLog, FolderIdentity,
-    HostBucket, Installation, LastRun, ReadAddress, Site,
+    HostBucket, Installation, LastRun, OwnerRecord, ReadAddress, Site,
 };
 pub use keys::{FileLocation, OWNER_KEY, WriterId};
-pub use metadata::{OwnerRecord, SpaceMetadata, Writers, back_up_metadata, store_writer};
+pub use metadata::{SpaceMetadata, Writers, back_up_metadata, store_writer};
 pub use records::{
     Backup, Recipient, RecordCounts, RecordMode, RecordPass, Records, encrypt_document,
 };

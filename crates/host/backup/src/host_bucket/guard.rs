@@ -14,9 +14,9 @@ use store::{Milestone, Store};
 use tokio::time::{Duration, Instant, sleep, timeout};
 
 use super::installation::{Installation, Site};
+use super::owner::OwnerRecord;
 use super::{HostBucket, ReadOutcome};
 use crate::error::{BackupError, BucketError};
-use crate::metadata::OwnerRecord;
 
 /// The name of the host property in which the database keeps its copy of the owner record, as JSON.
 const OWNER_PROPERTY: &str = "bucket-owner";

@@ -7,6 +7,7 @@ mod checkpoint;
 mod deletion_log;
 mod guard;
 mod installation;
+mod owner;
 mod probe;
 mod small_objects;
 
@@ -17,6 +18,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use store::Store;
 
+use crate::keys::OWNER_KEY;
 use checkpoint::Checkpointer;
 
 pub(crate) use bucket::{READ_ATTEMPTS, ReadOutcome};
@@ -24,8 +26,8 @@ pub use checkpoint::CheckpointStatus;
 pub use deletion_log::{DeletionKind, DeletionLog};
 pub use guard::{BucketGuard, LastRun, ReadAddress};
 pub use installation::{FolderIdentity, Installation, Site};
+pub use owner::OwnerRecord;
 pub use probe::BucketProbe;
-pub(crate) use small_objects::{decode_with_checksum, encode_with_checksum};
 
 /// The size limit of an object that is read into memory.
 pub(crate) const MAX_OBJECT_BYTES: u64 = 256 * 1024 * 1024;
@@ -148,4 +150,24 @@ impl HostBucket {
         }
         self.objects.delete_all(keys.into_iter(), folder).await
     }
+}
+
+/// Calls `read`, with retries, to read one object. Returns `None` if every attempt fails while the bucket
+/// answers other requests. The caller can then treat that one object as damaged, instead of failing a
+/// whole scrub or restore.
+pub(crate) async fn read_object<T, F: Future<Output = Result<T, BucketError>>>(
+    bucket: &HostBucket,
+    read: impl Fn() -> F,
+) -> Result<Option<T>, BucketError> {
+    for _ in 0..READ_ATTEMPTS {
+        match read().await {
+            Ok(found) => return Ok(Some(found)),
+            Err(error) => tracing::debug!(%error, "an object could not be read"),
+        }
+        match bucket.objects().get(OWNER_KEY, 0).await {
+            Ok(_) | Err(BucketError::NotFound) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
 }

@@ -2,7 +2,7 @@
 //! markers, and the heartbeat.
 
 mod heartbeat;
-mod owner;
+
 mod purge;
 mod spaces;
 mod writers;
@@ -17,7 +17,6 @@ use crate::host_bucket::HostBucket;
 use crate::keys;
 use crate::records::parse_document_id;
 
-pub use owner::OwnerRecord;
 pub use spaces::{SpaceMetadata, back_up_metadata};
 use spaces::{parse_checked, seal_checked};
 pub use writers::{Writers, store_writer};

@@ -8,7 +8,7 @@ use minca_record::did::Did;
 use minca_record::hash::sha256;
 use minca_record::hex;
 use minca_record::json::{self, Object, Value};
-use store::{HostedSpace, Lease, PendingMetadata, Store, StoreError};
+use store::{BackedUpSpace, HostedSpace, Lease, NewSpace, PendingMetadata, Store, StoreError};
 
 use super::{DOCUMENT_FORMAT, stop_after_fatal_error};
 use crate::error::{BackupError, BucketError};
@@ -57,6 +57,21 @@ impl From<&HostedSpace> for SpaceMetadata {
 }
 
 impl SpaceMetadata {
+    /// Converts the backup to the form in which the store schedules a restore. `last_written_at` is the
+    /// time of the space's newest writer marker in Unix seconds, or 0 if it is unknown.
+    pub(crate) fn into_backed_up_space(self, last_written_at: u64) -> BackedUpSpace {
+        BackedUpSpace {
+            last_written_at,
+            revision: self.revision,
+            by_operator: self.by_operator,
+            space: NewSpace {
+                space: self.space,
+                constitution: self.constitution,
+                read_key: self.read_key,
+            },
+        }
+    }
+
     /// The constitution in its shareable form, which includes the id.
     pub(crate) fn constitution_with_id(&self) -> Result<Object, BucketError> {
         let constitution = json::from_slice(&self.constitution, json::MAX_PARSE_DEPTH);

@@ -4,36 +4,12 @@ use store::{PendingBackup, RecordKey, StoreError};
 
 use super::Records;
 use super::history::{Backup, History, Reading, UNREADABLE};
-use super::kind::{Kind, Row};
+use super::kind::{Kind, Outcome, RecordMode, Row};
 use crate::error::BackupError;
 use crate::host_bucket::DeletionKind;
 
 /// The maximum number of attempts to compare or repair a record that is being changed concurrently.
 const MAX_ATTEMPTS: u32 = 8;
-
-/// What a comparison of host records with their backups may change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RecordMode {
-    /// Changes nothing, and only reports differences.
-    Verify,
-    /// Changes only the database.
-    Restore,
-    /// Changes both the database and the bucket.
-    Repair,
-}
-
-/// The result of comparing one host record's database row with its backup.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Outcome {
-    Consistent,
-    /// The backup is missing, outdated or damaged, and was not repaired.
-    WrongInBucket,
-    /// The row is missing, outdated or damaged, and was not repaired.
-    WrongInDatabase,
-    /// A difference was repaired, and a second comparison confirmed the repair.
-    Repaired,
-    Damaged,
-}
 
 /// The next change that is needed to make a record's row and its backup agree.
 enum Action<V> {

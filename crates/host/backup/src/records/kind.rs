@@ -5,9 +5,32 @@ use async_trait::async_trait;
 use minca_hosting::document::BucketSecret;
 use store::{RecordKey, RecordKind, StoreError};
 
-use super::comparison::Outcome;
-use super::{RecordMode, Records};
+use super::Records;
 use crate::error::{BackupError, BucketError};
+
+/// What a comparison of host records with their backups may change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordMode {
+    /// Changes nothing, and only reports differences.
+    Verify,
+    /// Changes only the database.
+    Restore,
+    /// Changes both the database and the bucket.
+    Repair,
+}
+
+/// The result of comparing one host record's database row with its backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Consistent,
+    /// The backup is missing, outdated or damaged, and was not repaired.
+    WrongInBucket,
+    /// The row is missing, outdated or damaged, and was not repaired.
+    WrongInDatabase,
+    /// A difference was repaired, and a second comparison confirmed the repair.
+    Repaired,
+    Damaged,
+}
 
 /// A record's state in the database.
 #[derive(Clone, PartialEq)]

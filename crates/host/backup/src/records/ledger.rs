@@ -11,9 +11,8 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{RecordKey, RecordKind, Store, StoreError};
 
-use super::comparison::Outcome;
 use super::history::{History, TOO_LARGE, escape};
-use super::kind::{Kind, Row};
+use super::kind::{Kind, Outcome, Row};
 use super::{RecordMode, Records};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;

@@ -58,9 +58,9 @@ use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 use crate::keys;
 
-pub use comparison::RecordMode;
 pub use history::Backup;
 pub(crate) use history::{escape, random};
+pub use kind::RecordMode;
 pub use pass::{RecordCounts, RecordPass};
 pub use recipient_document::{Recipient, encrypt_document};
 pub(crate) use recipients::parse_reference_token;

@@ -6,9 +6,9 @@ use minca_hosting::document::BucketSecret;
 use serde::{Deserialize, Serialize};
 use store::{RecordKind, StoreError};
 
-use super::comparison::{Comparison, Outcome};
+use super::comparison::Comparison;
 use super::history::{self, Backup, History, Ids};
-use super::kind::{Kind, Row};
+use super::kind::{Kind, Outcome, Row};
 use super::{RecordMode, Records};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;

@@ -11,9 +11,8 @@ use minca_hosting::pass::pass_key;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::{NewSpace, RecordKind, Store, StoreError, SubscriptionChange, WriteOutcome};
 
-use super::comparison::Outcome;
 use super::history::{Backup, History, TOO_LARGE, UNREADABLE, random, unescape};
-use super::kind::{Kind, Row};
+use super::kind::{Kind, Outcome, Row};
 use super::ledger::{LedgerEntries, list_ledger};
 use super::pass::read_all;
 use super::{RecordMode, RecordPass, Records};

@@ -1,11 +1,11 @@
 //! Merges the bucket's spaces into the database, under the leases of all shards.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use minca_record::content_id::ContentId;
-use store::{BackedUpSpace, Lease, NewSpace, Shard, SpacesToRestore, Store, StoreError};
+use store::{BackedUpSpace, Lease, Shard, SpacesToRestore, Store, StoreError};
 
 use super::records::restore_decisions;
 use super::unknown::settle_unknown_space;
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::error::BucketError;
 use crate::host_bucket::HostBucket;
-use crate::metadata::SpaceMetadata;
+
 use crate::records::Records;
 use crate::segments::unrecorded_segments;
 
@@ -140,10 +140,10 @@ impl<'a> Merge<'a> {
             match document {
                 Ok(document) => {
                     listed.insert(document.space);
-                    let spaces = by_shard.entry(self.store.shard_of(&document.space));
-                    spaces
-                        .or_default()
-                        .push(restore_entry(document, &last_written));
+                    let shard = self.store.shard_of(&document.space);
+                    let written_at = last_written.get(&document.space).copied().unwrap_or(0);
+                    let entry = document.into_backed_up_space(written_at);
+                    by_shard.entry(shard).or_default().push(entry);
                 }
                 Err(BucketError::InvalidDocument(_)) => restored.unreadable += 1,
                 Err(error) => return Err(error.into()),
@@ -291,24 +291,5 @@ impl<'a> Merge<'a> {
             }
         }
         Ok(count)
-    }
-}
-
-pub(super) fn restore_entry(
-    document: SpaceMetadata,
-    last_written: &HashMap<ContentId, u64>,
-) -> BackedUpSpace {
-    BackedUpSpace {
-        last_written_at: last_written
-            .get(&document.space)
-            .copied()
-            .unwrap_or_default(),
-        revision: document.revision,
-        by_operator: document.by_operator,
-        space: NewSpace {
-            space: document.space,
-            constitution: document.constitution,
-            read_key: document.read_key,
-        },
     }
 }

@@ -1,14 +1,11 @@
 //! Handles spaces that are in the bucket but have no database row. Either the row was lost, or the space
 //! was deleted and the bucket is an outdated copy. The revision of the space's tombstone tells which.
 
-use std::collections::HashMap;
-
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use minca_record::content_id::ContentId;
 use store::{Lease, Store};
 
-use super::merge::restore_entry;
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 use crate::metadata::Writers;
@@ -71,20 +68,14 @@ pub async fn settle_unknown_space(
             });
         }
     }
-    let entries: Vec<_> = document
-        .map(|document| restore_entry(document, &HashMap::new()))
-        .into_iter()
-        .collect();
-    Ok(
-        if !entries.is_empty()
-            && store
-                .schedule_restores(lease, &entries, store::SpacesToRestore::Unknown)
-                .await?
-                > 0
-        {
-            Settlement::Restoring
-        } else {
-            Settlement::Unchanged
-        },
-    )
+    let Some(document) = document else {
+        return Ok(Settlement::Unchanged);
+    };
+    let entries = [document.into_backed_up_space(0)];
+    let scope = store::SpacesToRestore::Unknown;
+    if store.schedule_restores(lease, &entries, scope).await? > 0 {
+        Ok(Settlement::Restoring)
+    } else {
+        Ok(Settlement::Unchanged)
+    }
 }

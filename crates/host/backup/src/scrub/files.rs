@@ -8,10 +8,10 @@ use minca_record::files::{ChunkList, FileId};
 use store::{KeptFile, KeptSpace, StoredFile};
 
 use super::report::{FileFault, InconsistencyKind, RepairSource, ScrubReport};
-use super::{ScrubPosition, Scrubber, read_object};
+use super::{ScrubPosition, Scrubber};
 use crate::error::{BackupError, BucketError};
 use crate::files::{SCAN_RANGE_BYTES, pending_copies};
-use crate::host_bucket::READ_ATTEMPTS;
+use crate::host_bucket::{READ_ATTEMPTS, read_object};
 use crate::keys::FileLocation;
 use crate::metadata::Writers;
 

@@ -8,10 +8,10 @@ use minca_record::did::Did;
 use minca_record::json::{self, Value};
 use store::{KeptSpace, NewSpace, Store};
 
+use super::Scrubber;
 use super::report::{InconsistencyKind, RepairSource};
-use super::{Scrubber, read_object};
 use crate::error::{BackupError, BucketError};
-use crate::host_bucket::HostBucket;
+use crate::host_bucket::{HostBucket, read_object};
 use crate::metadata::{SpaceMetadata, Writers};
 
 impl Scrubber<'_> {

@@ -27,9 +27,9 @@ use serde::{Deserialize, Serialize};
 use store::{KeptSpace, Store, StoreError};
 use tokio::time::{Duration, Instant};
 
-use crate::error::{BackupError, BucketError};
-use crate::host_bucket::{HostBucket, READ_ATTEMPTS};
-use crate::keys::{OWNER_KEY, WriterId};
+use crate::error::BackupError;
+use crate::host_bucket::HostBucket;
+use crate::keys::WriterId;
 use checker::VersionChecker;
 
 pub use cursor::{ScrubCursor, ScrubResult};
@@ -281,26 +281,6 @@ impl<'a> Scrubber<'a> {
             tokio::time::sleep_until(due).await;
         }
     }
-}
-
-/// Calls `read`, with retries, to read one object. Returns `None` if every attempt fails while the bucket
-/// answers other requests. The caller can then treat that one object as damaged, instead of failing a
-/// whole scrub or restore.
-pub(crate) async fn read_object<T, F: Future<Output = Result<T, BucketError>>>(
-    bucket: &HostBucket,
-    read: impl Fn() -> F,
-) -> Result<Option<T>, BucketError> {
-    for _ in 0..READ_ATTEMPTS {
-        match read().await {
-            Ok(found) => return Ok(Some(found)),
-            Err(error) => tracing::debug!(%error, "an object could not be read"),
-        }
-        match bucket.objects().get(OWNER_KEY, 0).await {
-            Ok(_) | Err(BucketError::NotFound) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(None)
 }
 
 /// Scrubs a whole space in one slice, without a rate limit, and collects all findings in memory. The

@@ -18,7 +18,7 @@ use minca_record::segment::SegmentName;
 use store::SegmentKey;
 
 use crate::error::BucketError;
-use crate::host_bucket::{DeletionKind, HostBucket, MAX_OBJECT_BYTES, ReadOutcome};
+use crate::host_bucket::{DeletionKind, HostBucket, MAX_OBJECT_BYTES, ReadOutcome, read_object};
 use crate::keys::{self, WriterId};
 
 pub use compact::{Compaction, CompactionStats};
@@ -110,7 +110,7 @@ impl HostBucket {
                 bytes => bytes.map(Ok),
             }
         };
-        let found = crate::scrub::read_object(self, read).await?;
+        let found = read_object(self, read).await?;
         found.unwrap_or(Err(BucketError::CorruptSegment))
     }
 

@@ -4,10 +4,10 @@ use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use store::Store;
 
+use super::installation::Installation;
+use super::small_objects::{decode_with_checksum, encode_with_checksum};
+use super::{HostBucket, ReadOutcome};
 use crate::error::{BackupError, BucketError};
-use crate::host_bucket::{
-    HostBucket, Installation, ReadOutcome, decode_with_checksum, encode_with_checksum,
-};
 use crate::keys::OWNER_KEY;
 
 /// The number of checkpoints by which a database may be ahead of its own bucket. The first checkpoint is
