@@ -82,8 +82,9 @@ pub async fn delete_space(
     while delete_dropped_files(store, bucket, lease, space, u64::MAX).await? {}
     for _ in 0..MAX_LISTINGS {
         let listed = bucket.list_files(space).await?;
-        let remaining = listed.iter().map(|file| file.location);
-        let remaining: Vec<FileLocation> = remaining
+        let remaining: Vec<FileLocation> = listed
+            .iter()
+            .map(|file| file.location)
             .filter(|location| own.contains(&location.writer))
             .collect();
         if remaining.is_empty() {

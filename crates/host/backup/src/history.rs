@@ -12,13 +12,13 @@ pub const HISTORY_PAGE_BYTES: usize = 1 << 20;
 
 const PAGE_VERSIONS: usize = 500;
 
-/// The replay budget of one [`Step`], in the engine's cost units. This much work takes a few
+/// The replay budget of one [`HistoryStep`], in the engine's cost units. This much work takes a few
 /// milliseconds.
 const REPLAY_STEPS: u64 = 200_000;
 
 /// A short piece of CPU-bound work that loads or replays part of an access history. Returns the updated
 /// [`Judge`], or `None` if a version is corrupt.
-pub type Step = Box<dyn FnOnce() -> Option<Box<Judge>> + Send>;
+pub type HistoryStep = Box<dyn FnOnce() -> Option<Box<Judge>> + Send>;
 
 /// The reason why [`load_history`] failed.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +29,7 @@ pub enum HistoryError {
     /// A stored version is damaged.
     #[error("a stored access version is corrupt")]
     Corrupt,
-    /// A [`Step`] did not finish, for example because it panicked.
+    /// A [`HistoryStep`] did not finish, for example because it panicked.
     #[error("the replay of an access history failed")]
     Interrupted,
 }
@@ -45,7 +45,7 @@ pub async fn load_history<F>(
     store: &Store,
     constitution: Constitution,
     preloaded: Option<Vec<StoredVersion>>,
-    run: impl Fn(Step) -> F,
+    run: impl Fn(HistoryStep) -> F,
 ) -> Result<Judge, HistoryError>
 where
     F: Future<Output = Option<Option<Box<Judge>>>>,

@@ -38,10 +38,10 @@ pub use archive::{
 pub use delete::delete_space;
 pub use error::BackupError;
 pub use files::{FILE_PART_BYTES, ListedFile, delete_dropped_files};
-pub use history::{HISTORY_PAGE_BYTES, HistoryError, Step, load_history, load_stored_history};
+pub use history::{HISTORY_PAGE_BYTES, HistoryError, HistoryStep, load_history, load_stored_history};
 pub use host_bucket::{
-    BucketGuard, BucketProbe, CheckpointStatus, DeletionKind, DeletionLog, FolderIdentity,
-    HostBucket, Installation, LastRun, OwnerRecord, ReadAddress, Site,
+    AddressReader, BucketGuard, BucketProbe, CheckpointStatus, DatabaseSharing, DeletionKind,
+    DeletionLog, FolderIdentity, HostBucket, Installation, LastRun, OwnerRecord, StorageLocation,
 };
 pub use keys::{FileLocation, OWNER_KEY, WriterId};
 pub use metadata::{SpaceMetadata, Writers, back_up_metadata, store_writer};
@@ -49,12 +49,12 @@ pub use records::{
     Backup, Recipient, RecordCounts, RecordMode, RecordPass, Records, encrypt_document,
 };
 pub use restore::{
-    Migration, MigrationReport, ReferenceBilling, Rehearsal, Restore, RestoreError, RestoreSummary,
-    RestoredRecords, SecretError, Settlement, adopt_files, forget_missing_segments, listed_spaces,
-    restore_records, settle_unknown_space,
+    Migration, MigrationReport, ReferenceBilling, RehearsalReport, Restore, RestoreError,
+    RestoreSummary, RestoredRecords, SecretError, UnknownSpaceOutcome, adopt_files,
+    forget_missing_segments, listed_spaces, resolve_unknown_space, restore_records,
 };
 pub use scrub::{
-    Checked, Difference, FileFault, Findings, Inconsistency, InconsistencyKind, Repair,
+    CompletedChecks, Difference, FileFault, Findings, Inconsistency, InconsistencyKind, Repair,
     RepairOutcome, RepairSource, ScrubCursor, ScrubPosition, ScrubReport, ScrubResult,
     ScrubThrottle, Scrubber, SegmentFault, Survey, scrub_space, survey_space,
 };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use backup::{HISTORY_PAGE_BYTES, HistoryError, Step, load_history};
+use backup::{HISTORY_PAGE_BYTES, HistoryError, HistoryStep, load_history};
 use engine::Judge;
 use rows::{LoadSize, OpenedSpace};
 use store::{Store, StoreError};
@@ -69,7 +69,7 @@ impl HistoryLoader {
             (!HistoryLoader::is_paged(size)).then(|| std::mem::take(&mut stored.access));
         let micros = STEP_MICROS.min(100 * size.access.count)
             + size.access.bytes.min(HISTORY_PAGE_BYTES as u64) / 100;
-        let run = |step: Step| self.run(account, micros, step);
+        let run = |step: HistoryStep| self.run(account, micros, step);
         load_history(&self.store, constitution, preloaded, run).await
     }
 

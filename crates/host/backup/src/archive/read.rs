@@ -106,7 +106,9 @@ impl<R: Read + Seek> ArchiveReader<R> {
                 Some(EntryPath::Manifest) => {
                     manifest = Some(parse_manifest(read_json_entry(&mut entry, index)?, index)?)
                 }
-                Some(EntryPath::ChunkList(..)) => drop(read_chunk_list_entry(&mut entry, index)?),
+                Some(EntryPath::ChunkList(..)) => {
+                    read_chunk_list_entry(&mut entry, index)?;
+                }
                 Some(EntryPath::HostDocument) | None => {}
             }
         }

@@ -98,16 +98,17 @@ impl HostBucket {
                 None => *has_list = true,
             }
         }
-        let files = files.into_iter();
-        let files = files.map(|((writer, file), (size, has_list))| ListedFile {
-            location: FileLocation {
-                space: *space,
-                writer,
-                file,
-            },
-            size,
-            has_list,
-        });
+        let files = files
+            .into_iter()
+            .map(|((writer, file), (size, has_list))| ListedFile {
+                location: FileLocation {
+                    space: *space,
+                    writer,
+                    file,
+                },
+                size,
+                has_list,
+            });
         Ok(files.collect())
     }
 

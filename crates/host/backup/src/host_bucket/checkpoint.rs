@@ -25,14 +25,30 @@ use crate::keys;
 /// of other processes.
 const SLOTS: u64 = 16;
 
+/// Whether more than one process writes to a database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DatabaseSharing {
+    /// Only this process writes to the database.
+    Exclusive,
+    /// Other processes may write to the database too.
+    Shared,
+}
+
+/// An attempt to write a checkpoint.
+struct Attempt {
+    /// The number of calls to [`Checkpointer::advance`] that began before the attempt.
+    covered_requests: u64,
+    result: Result<(), BucketError>,
+}
+
 /// Writes the checkpoints of one process. Concurrent changes share a checkpoint, as in a group
 /// commit.
 pub(super) struct Checkpointer {
     store: Arc<Store>,
-    is_shared: bool,
+    sharing: DatabaseSharing,
     requests: AtomicU64,
     /// The last attempt to write a checkpoint. Locked while a checkpoint is being written.
-    last: Mutex<(u64, Result<(), BucketError>)>,
+    last: Mutex<Attempt>,
 }
 
 impl fmt::Debug for Checkpointer {
@@ -42,12 +58,15 @@ impl fmt::Debug for Checkpointer {
 }
 
 impl Checkpointer {
-    pub(super) fn new(store: Arc<Store>, is_shared: bool) -> Checkpointer {
+    pub(super) fn new(store: Arc<Store>, sharing: DatabaseSharing) -> Checkpointer {
         Checkpointer {
             store,
-            is_shared,
+            sharing,
             requests: AtomicU64::new(0),
-            last: Mutex::new((0, Ok(()))),
+            last: Mutex::new(Attempt {
+                covered_requests: 0,
+                result: Ok(()),
+            }),
         }
     }
 
@@ -55,12 +74,15 @@ impl Checkpointer {
     pub(super) async fn advance(&self, bucket: &HostBucket) -> Result<(), BucketError> {
         let request = self.requests.fetch_add(1, Ordering::SeqCst);
         let mut last = self.last.lock().await;
-        if last.0 <= request {
-            let covered = self.requests.load(Ordering::SeqCst);
+        if last.covered_requests <= request {
+            let covered_requests = self.requests.load(Ordering::SeqCst);
             let result = self.write(bucket).await.map_err(BucketError::from);
-            *last = (covered, result);
+            *last = Attempt {
+                covered_requests,
+                result,
+            };
         }
-        last.1.clone()
+        last.result.clone()
     }
 
     async fn write(&self, bucket: &HostBucket) -> Result<(), BackupError> {
@@ -68,7 +90,7 @@ impl Checkpointer {
         // database's counter with the bucket's. Compare before incrementing, so that failed attempts do
         // not let a stale counter catch up.
         let mut compared = None;
-        if self.is_shared {
+        if self.sharing == DatabaseSharing::Shared {
             let next = self.store.watermark().await?.checkpoint + 1;
             let found = bucket.read_slot(next % SLOTS).await?;
             if found.is_none() {
@@ -99,7 +121,9 @@ impl Checkpointer {
             return Ok(self.store.check_counters().await?);
         }
         bucket.write_slot(slot, checkpoint).await?;
-        (bucket.guard.iter()).for_each(|guard| guard.record_checkpoint(checkpoint));
+        if let Some(guard) = &bucket.guard {
+            guard.record_checkpoint(checkpoint);
+        }
         Ok(())
     }
 }

@@ -13,7 +13,7 @@ use prometheus::IntCounter;
 use store::{Milestone, Store};
 use tokio::time::{Duration, Instant, sleep, timeout};
 
-use super::installation::{Installation, Site};
+use super::installation::{DatabaseState, Installation, ProcessPhase, StorageLocation};
 use super::owner::OwnerRecord;
 use super::{HostBucket, ReadOutcome};
 use crate::error::{BackupError, BucketError};
@@ -26,28 +26,28 @@ const OWNER_PROPERTY: &str = "bucket-owner";
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A process that writes nothing still checks the owner record once in this many check periods.
-const IDLE_PERIODS: u32 = 60;
+const IDLE_CHECK_PERIODS: u32 = 60;
 
 /// Remembers which run (one start) of the database server this process used when it last owned the
 /// bucket. Clones share the value, so that it survives when the process replaces its [`BucketGuard`].
 #[derive(Clone, Debug, Default)]
 pub struct LastRun(Arc<Mutex<Option<String>>>);
 
-/// A function that reads the current value of [`Site::address`], and returns `None` if that fails.
-pub type ReadAddress = Box<dyn Fn() -> Option<String> + Send + Sync>;
+/// A function that reads the current [`StorageLocation::address`], or returns `None` if that fails.
+pub type AddressReader = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// Checks, before a process changes the bucket, that the process's installation owns the bucket.
 pub struct BucketGuard {
     /// A bucket handle without a guard, for the guard's own requests.
     bucket: HostBucket,
     store: Arc<Store>,
-    site: Mutex<Site>,
-    read_address: Option<ReadAddress>,
+    location: Mutex<StorageLocation>,
+    read_address: Option<AddressReader>,
     last_run: LastRun,
     period: Duration,
     /// Held during an ownership check, so that only one runs at a time.
     checking: tokio::sync::Mutex<()>,
-    status: Mutex<Status>,
+    status: Mutex<CheckStatus>,
     /// The latest checkpoint that this process wrote to the bucket, or 0 once [`Self::save_checkpoint`]
     /// has saved it in the database.
     checkpoint: AtomicU64,
@@ -55,7 +55,7 @@ pub struct BucketGuard {
 }
 
 #[derive(Default)]
-struct Status {
+struct CheckStatus {
     /// The start time of the last successful check, and the owner record after that check.
     confirmed: Option<(Instant, OwnerRecord)>,
     refused_since: Option<Instant>,
@@ -63,13 +63,14 @@ struct Status {
 
 /// A snapshot of the owner record in the database and in the bucket, with this process's own
 /// installation.
-struct Reading {
+struct OwnerSnapshot {
     own: Installation,
     in_database: Option<OwnerRecord>,
     in_bucket: ReadOutcome<OwnerRecord>,
 }
 
-impl Reading {
+impl OwnerSnapshot {
+    /// Returns the bucket's owner record, or the database's copy if the bucket's is missing or damaged.
     fn record(&self) -> Option<&OwnerRecord> {
         match &self.in_bucket {
             ReadOutcome::Valid(record) => Some(record),
@@ -80,7 +81,7 @@ impl Reading {
     fn database_revision(&self) -> u64 {
         self.in_database
             .as_ref()
-            .map_or(0, |it| it.installation.revision)
+            .map_or(0, |record| record.installation.revision)
     }
 }
 
@@ -96,14 +97,14 @@ impl BucketGuard {
     pub fn new(
         bucket: HostBucket,
         store: Arc<Store>,
-        site: Site,
+        location: StorageLocation,
         last_run: LastRun,
         period: Duration,
     ) -> BucketGuard {
         BucketGuard {
             bucket,
             store,
-            site: Mutex::new(site),
+            location: Mutex::new(location),
             read_address: None,
             last_run,
             period,
@@ -124,7 +125,7 @@ impl BucketGuard {
     /// Makes each check read the database's address again and update the owner record. Use this if the
     /// address can change while the process runs.
     #[must_use]
-    pub fn with_changing_address(self, read_address: ReadAddress) -> BucketGuard {
+    pub fn with_changing_address(self, read_address: AddressReader) -> BucketGuard {
         let read_address = Some(read_address);
         BucketGuard {
             read_address,
@@ -134,18 +135,19 @@ impl BucketGuard {
 
     /// Checks that this installation may use the bucket, without writing anything.
     ///
-    /// If the database is refused but has the same lineage as the owner's, retries for up to `patience`.
+    /// If the database is refused but has the same lineage as the owner's, retries for up to `max_wait`.
     /// The owner's running processes may be about to record a restart or a failover.
     ///
     /// # Errors
     /// [`BucketError::OtherOwner`], or the store or the bucket failed.
-    pub async fn verify(&self, patience: Duration) -> Result<(), BackupError> {
-        let deadline = Instant::now() + patience;
+    pub async fn verify(&self, max_wait: Duration) -> Result<(), BackupError> {
+        let deadline = Instant::now() + max_wait;
         loop {
-            let reading = self.read().await?;
-            let is_related =
-                (reading.record()).is_some_and(|it| it.installation.lineage == reading.own.lineage);
-            match self.admit(&reading).await {
+            let snapshot = self.read().await?;
+            let is_related = snapshot
+                .record()
+                .is_some_and(|record| record.installation.lineage == snapshot.own.lineage);
+            match self.admit(&snapshot).await {
                 Err(BackupError::Bucket(BucketError::OtherOwner(_)))
                     if is_related && Instant::now() < deadline =>
                 {
@@ -166,17 +168,17 @@ impl BucketGuard {
         let last_run = self.last_run.0.lock().clone();
         Ok(in_database.is_some_and(|OwnerRecord { installation, .. }| {
             installation.bucket == own.bucket
-                && installation.admits(&own, last_run.as_deref(), false)
+                && installation.admits(&own, last_run.as_deref(), DatabaseState::Current)
         }))
     }
 
     /// Records this installation as the owner, if it may use the bucket. The kind of database, the
-    /// database id and the host's DID are taken from `names`.
+    /// database id and the host's DID are taken from `identity`.
     ///
     /// # Errors
     /// As for [`BucketGuard::verify`].
-    pub async fn claim(&self, names: &OwnerRecord) -> Result<(), BackupError> {
-        self.update(Some(names)).await
+    pub async fn claim(&self, identity: &OwnerRecord) -> Result<(), BackupError> {
+        self.update(Some(identity)).await
     }
 
     /// Makes this installation the owner regardless of the current owner, and forgets the earlier
@@ -186,20 +188,20 @@ impl BucketGuard {
     /// # Errors
     /// The store or the bucket failed. Repeating the call is safe.
     pub async fn take_over(&self) -> Result<bool, BackupError> {
-        let reading = self.read().await?;
-        let Some(previous) = reading.record() else {
+        let snapshot = self.read().await?;
+        let Some(previous) = snapshot.record() else {
             return Ok(false);
         };
-        let installation = reading.own.clone();
+        let installation = snapshot.own.clone();
         self.write(
-            &reading,
+            &snapshot,
             OwnerRecord {
                 installation,
                 ..previous.clone()
             },
         )
         .await?;
-        Ok(previous.installation.run != reading.own.run)
+        Ok(previous.installation.run != snapshot.own.run)
     }
 
     /// Does the guard's periodic work. Call it three times per period, with the time of the previous
@@ -216,10 +218,13 @@ impl BucketGuard {
         let (own, in_database) = self.read_database().await?;
         let confirmed = self.status.lock().confirmed.clone();
         if confirmed.is_some_and(|(at, record)| {
-            record.installation.continued_by(&own, false) == record.installation
+            record
+                .installation
+                .continued_by(&own, ProcessPhase::Running)
+                == record.installation
                 && in_database == Some(record)
                 && last_call.elapsed() < self.period
-                && at.elapsed() < self.period * IDLE_PERIODS
+                && at.elapsed() < self.period * IDLE_CHECK_PERIODS
         }) {
             return Ok(());
         }
@@ -246,7 +251,7 @@ impl BucketGuard {
     /// The bucket failed.
     pub async fn is_answered(&self, revision: u64) -> Result<bool, BucketError> {
         let found = self.bucket.get_owner().await?;
-        Ok(matches!(found, ReadOutcome::Valid(it) if it.installation.revision >= revision))
+        Ok(matches!(found, ReadOutcome::Valid(record) if record.installation.revision >= revision))
     }
 
     /// Whether the ownership checks have found another owner for longer than one period. A shorter
@@ -284,16 +289,16 @@ impl BucketGuard {
         self.checkpoint.fetch_max(checkpoint, Ordering::Relaxed);
     }
 
-    async fn lacks_writes(&self, reading: &Reading) -> Result<bool, BackupError> {
+    async fn lacks_writes(&self, snapshot: &OwnerSnapshot) -> Result<bool, BackupError> {
         let saved = self.store.milestone(Milestone::BucketCheckpoint).await?;
         let checkpoint = self
             .checkpoint
             .load(Ordering::Relaxed)
             .max(saved.unwrap_or(0));
-        Ok(
-            (matches!(reading.in_bucket, ReadOutcome::Missing) && reading.in_database.is_some())
-                || (checkpoint > 0 && self.bucket.has_lost_checkpoint(checkpoint).await?),
-        )
+        if matches!(snapshot.in_bucket, ReadOutcome::Missing) && snapshot.in_database.is_some() {
+            return Ok(true);
+        }
+        Ok(checkpoint > 0 && self.bucket.has_lost_checkpoint(checkpoint).await?)
     }
 
     /// Requests a scrub of all spaces and logs a warning, because the bucket has lost something that the
@@ -304,7 +309,9 @@ impl BucketGuard {
         self.store
             .set_milestone(Milestone::BucketCheckpoint, 0)
             .await?;
-        self.outdated.iter().for_each(IntCounter::inc);
+        if let Some(outdated) = &self.outdated {
+            outdated.inc();
+        }
         tracing::warn!(
             "the bucket is older than the database, so all backups will be checked and completed; \
              if this repeats, the processes use different buckets: check the bucket settings"
@@ -343,12 +350,12 @@ impl BucketGuard {
             .unwrap_or(Err(timed_out.into()))
     }
 
-    /// Checks ownership, and then updates the owner record in the database and the bucket. If `names` is
+    /// Checks ownership, and then updates the owner record in the database and the bucket. If `identity` is
     /// given, its fields other than `installation` replace the record's.
-    async fn update(&self, names: Option<&OwnerRecord>) -> Result<(), BackupError> {
+    async fn update(&self, identity: Option<&OwnerRecord>) -> Result<(), BackupError> {
         let started_at = Instant::now();
-        let reading = self.read().await?;
-        let admitted = self.admit(&reading).await;
+        let snapshot = self.read().await?;
+        let admitted = self.admit(&snapshot).await;
         if matches!(
             admitted,
             Err(BackupError::Bucket(BucketError::OtherOwner(_)))
@@ -356,38 +363,43 @@ impl BucketGuard {
             self.status.lock().refused_since.get_or_insert(started_at);
         }
         admitted?;
-        if self.lacks_writes(&reading).await? {
+        if self.lacks_writes(&snapshot).await? {
             self.report_outdated().await?;
         }
-        let is_starting = self.status.lock().confirmed.is_none();
-        let installation = match reading.record() {
-            Some(record) => record.installation.continued_by(&reading.own, is_starting),
-            None => reading.own.clone(),
+        let phase = if self.status.lock().confirmed.is_none() {
+            ProcessPhase::Starting
+        } else {
+            ProcessPhase::Running
         };
-        let names = names.or(reading.record()).cloned().unwrap_or_default();
+        let installation = match snapshot.record() {
+            Some(record) => record.installation.continued_by(&snapshot.own, phase),
+            None => snapshot.own.clone(),
+        };
+        let identity = identity.or(snapshot.record()).cloned().unwrap_or_default();
         let record = self
             .write(
-                &reading,
+                &snapshot,
                 OwnerRecord {
                     installation,
-                    ..names
+                    ..identity
                 },
             )
             .await?;
-        *self.last_run.0.lock() = Some(reading.own.run);
-        *self.status.lock() = Status {
+        *self.last_run.0.lock() = Some(snapshot.own.run);
+        *self.status.lock() = CheckStatus {
             confirmed: Some((started_at, record)),
             refused_since: None,
         };
         Ok(())
     }
 
-    async fn admit(&self, reading: &Reading) -> Result<(), BackupError> {
+    /// Fails with [`BucketError::OtherOwner`] unless the owner record admits this installation.
+    async fn admit(&self, snapshot: &OwnerSnapshot) -> Result<(), BackupError> {
         let Some(OwnerRecord {
             installation,
             store,
             ..
-        }) = reading.record()
+        }) = snapshot.record()
         else {
             return Ok(());
         };
@@ -396,28 +408,28 @@ impl BucketGuard {
         // timeline in this database's own copy of the record, so that its promotion still counts as a
         // failover.
         let mut installation = installation.clone();
-        if let Some(saved) = &reading.in_database
-            && reading.own.timeline == installation.timeline
+        if let Some(saved) = &snapshot.in_database
+            && snapshot.own.timeline == installation.timeline
         {
             installation.timeline = installation.timeline.min(saved.installation.timeline);
         }
-        let admits = |is_behind| installation.admits(&reading.own, last_run.as_deref(), is_behind);
-        if admits(true) {
+        let admits = |database| installation.admits(&snapshot.own, last_run.as_deref(), database);
+        if admits(DatabaseState::Behind) {
             return Ok(());
         }
-        let mut is_behind = reading.database_revision() < installation.revision;
+        let mut is_behind = snapshot.database_revision() < installation.revision;
         if !is_behind {
             match self.bucket.checkpoint_status(&self.store).await {
                 Ok(status) => is_behind = status.is_ahead(),
-                Err(error) if admits(false) => return Err(error),
+                Err(error) if admits(DatabaseState::Current) => return Err(error),
                 // The process is refused either way. The checkpoints would only add detail to the error.
                 Err(_) => {}
             }
         }
-        if admits(is_behind) {
+        if !is_behind && admits(DatabaseState::Current) {
             return Ok(());
         }
-        let mut differences = installation.differences(&reading.own, store);
+        let mut differences = installation.differences(&snapshot.own, store);
         if is_behind {
             differences.push("the database is older than the bucket, as after a reverted snapshot or a restored backup");
         }
@@ -428,16 +440,18 @@ impl BucketGuard {
     /// date. Returns the record with its new revision.
     async fn write(
         &self,
-        reading: &Reading,
+        snapshot: &OwnerSnapshot,
         mut record: OwnerRecord,
     ) -> Result<OwnerRecord, BackupError> {
-        let revision = reading.record().map_or(0, |it| it.installation.revision);
-        record.installation.revision = revision.max(reading.database_revision())
-            + u64::from(reading.record() != Some(&record));
-        if reading.in_database.as_ref() != Some(&record) {
+        let revision = snapshot
+            .record()
+            .map_or(0, |record| record.installation.revision);
+        record.installation.revision = revision.max(snapshot.database_revision())
+            + u64::from(snapshot.record() != Some(&record));
+        if snapshot.in_database.as_ref() != Some(&record) {
             self.write_database(&record).await?;
         }
-        if !matches!(&reading.in_bucket, ReadOutcome::Valid(found) if *found == record) {
+        if !matches!(&snapshot.in_bucket, ReadOutcome::Valid(found) if *found == record) {
             self.bucket.put_owner(&record).await?;
         }
         Ok(record)
@@ -453,10 +467,10 @@ impl BucketGuard {
 
     /// Reads both copies of the owner record. The bucket is read first because it is written last, so a
     /// concurrent update cannot make the database appear to be behind.
-    async fn read(&self) -> Result<Reading, BackupError> {
+    async fn read(&self) -> Result<OwnerSnapshot, BackupError> {
         let in_bucket = self.bucket.get_owner().await?;
         let (own, in_database) = self.read_database().await?;
-        Ok(Reading {
+        Ok(OwnerSnapshot {
             own,
             in_database,
             in_bucket,
@@ -466,9 +480,9 @@ impl BucketGuard {
     async fn read_database(&self) -> Result<(Installation, Option<OwnerRecord>), BackupError> {
         let server = self.store.server_identity().await?;
         if let Some(address) = self.read_address.as_ref().and_then(|read| read()) {
-            self.site.lock().address = address;
+            self.location.lock().address = address;
         }
-        let own = Installation::new(&self.site.lock(), &server);
+        let own = Installation::new(&self.location.lock(), &server);
         let text = self.store.host_property(OWNER_PROPERTY).await?;
         Ok((own, text.and_then(|text| serde_json::from_str(&text).ok())))
     }

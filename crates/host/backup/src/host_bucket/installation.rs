@@ -12,7 +12,7 @@ const MAX_ENTRIES: usize = 48;
 
 /// The locations of a process's database and bucket, according to its settings and its file system.
 #[derive(Clone, Debug, Default)]
-pub struct Site {
+pub struct StorageLocation {
     /// Identifies the bucket. A copy of the bucket has a different value.
     pub bucket: String,
     /// The configured address of Postgres, or the path of SQLite's folder.
@@ -57,14 +57,29 @@ pub struct Installation {
     machines: Vec<String>,
 }
 
+/// Whether a process's database has every change that the bucket has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DatabaseState {
+    Current,
+    /// The database has an older owner record or an older checkpoint than the bucket.
+    Behind,
+}
+
+/// Whether a process has passed an ownership check since its guard was created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ProcessPhase {
+    Starting,
+    Running,
+}
+
 fn hash(parts: &[&str]) -> String {
     hex::encode(&sha256(parts.join("\n").as_bytes())[..8])
 }
 
 impl Installation {
     /// The installation of a process that is connected to `server`.
-    pub(super) fn new(site: &Site, server: &ServerIdentity) -> Installation {
-        let folder = site.folder.clone().unwrap_or_default();
+    pub(super) fn new(location: &StorageLocation, server: &ServerIdentity) -> Installation {
+        let folder = location.folder.clone().unwrap_or_default();
         // SQLite has no server, so the identity of the data folder takes the place of the server's.
         let (lineage, started) = match server.lineage.as_str() {
             "" => (hash(&[&folder.inode]), &folder.mount),
@@ -73,18 +88,17 @@ impl Installation {
         let timeline = server.timeline.to_string();
         Installation {
             revision: 0,
-            bucket: hash(&[&site.bucket]),
+            bucket: hash(&[&location.bucket]),
             run: hash(&[&lineage, started, &timeline]),
             lineage,
             timeline: server.timeline,
             ended_runs: Vec::new(),
-            addresses: vec![hash(&[&site.address])],
-            machines: site
+            addresses: vec![hash(&[&location.address])],
+            machines: location
                 .folder
-                .as_ref()
-                .map(|it| hash(&[&it.inode, &it.mount, &site.address]))
-                .into_iter()
-                .collect::<Vec<_>>(),
+                .iter()
+                .map(|folder| hash(&[&folder.inode, &folder.mount, &location.address]))
+                .collect(),
         }
     }
 
@@ -96,10 +110,15 @@ impl Installation {
         &self,
         own: &Installation,
         last_run: Option<&str>,
-        is_behind: bool,
+        database: DatabaseState,
     ) -> bool {
+        let is_behind = database == DatabaseState::Behind;
         let has_lineage = self.lineage == own.lineage;
-        let is_in_place = has_lineage && own.addresses.iter().all(|it| self.addresses.contains(it));
+        let is_in_place = has_lineage
+            && own
+                .addresses
+                .iter()
+                .all(|address| self.addresses.contains(address));
         let has_restarted = own.timeline == self.timeline && !is_behind;
         self.run == own.run
             // The owner record was copied from another bucket, so it says nothing about who owns this
@@ -110,7 +129,7 @@ impl Installation {
             // A running process of the owner now finds a different database server.
             || (last_run == Some(&self.run) && (has_lineage || !is_behind))
             // A process starts on one of the owner's machines, with the usual database address.
-            || (last_run.is_none() && own.machines.iter().any(|it| self.machines.contains(it)))
+            || (last_run.is_none() && own.machines.iter().any(|machine| self.machines.contains(machine)))
             || (is_in_place && (has_restarted || own.timeline > self.timeline))
     }
 
@@ -151,7 +170,8 @@ impl Installation {
     ///
     /// Only a starting process or a restart of the database may evict entries from a full list. Otherwise
     /// the running processes would keep evicting each other's entries, and rewriting the owner record.
-    pub(super) fn continued_by(&self, own: &Installation, is_starting: bool) -> Installation {
+    pub(super) fn continued_by(&self, own: &Installation, phase: ProcessPhase) -> Installation {
+        let is_starting = phase == ProcessPhase::Starting;
         // Start afresh if the record was written by a copy of the database, or for another bucket. Its
         // addresses and machines must not be admitted later.
         if self.ended_runs.contains(&own.run) || (is_starting && self.bucket != own.bucket) {
@@ -166,8 +186,9 @@ impl Installation {
             if own.lineage == self.lineage && own.timeline <= self.timeline {
                 ended.push(self.run.clone());
             }
-            (next.lineage, next.timeline, next.run) =
-                (own.lineage.clone(), own.timeline, own.run.clone());
+            next.lineage = own.lineage.clone();
+            next.timeline = own.timeline;
+            next.run = own.run.clone();
         }
         for (list, entries) in [
             (&mut next.addresses, &own.addresses),
@@ -189,18 +210,20 @@ impl Installation {
 
 #[cfg(test)]
 mod tests {
+    use super::DatabaseState::{Behind, Current};
+    use super::ProcessPhase::{Running, Starting};
     use super::*;
 
     /// Returns the installation of a Postgres database without a data folder.
     fn postgres(lineage: &str, address: &str, timeline: u64, started_at: &str) -> Installation {
-        let site = Site {
+        let location = StorageLocation {
             address: address.to_owned(),
-            ..Site::default()
+            ..StorageLocation::default()
         };
         let lineage = lineage.to_owned();
         let started_at = started_at.to_owned();
         Installation::new(
-            &site,
+            &location,
             &ServerIdentity {
                 lineage,
                 timeline,
@@ -243,7 +266,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                [false, true].map(|it| owner.admits(&own, None, it)),
+                [Current, Behind].map(|database| owner.admits(&own, None, database)),
                 expected,
                 "{name}"
             );
@@ -269,10 +292,10 @@ mod tests {
     #[test]
     fn a_running_owner_follows_a_rollback_or_a_complete_logical_copy() {
         let owner = postgres("a", "db", 2, "monday");
-        let follows = |own, is_behind| owner.admits(&own, Some(&owner.run), is_behind);
-        assert!(follows(postgres("a", "db", 2, "friday"), true));
-        assert!(follows(postgres("b", "db", 1, "friday"), false));
-        assert!(!follows(postgres("b", "db", 1, "friday"), true));
+        let follows = |own, database| owner.admits(&own, Some(&owner.run), database);
+        assert!(follows(postgres("a", "db", 2, "friday"), Behind));
+        assert!(follows(postgres("b", "db", 1, "friday"), Current));
+        assert!(!follows(postgres("b", "db", 1, "friday"), Behind));
     }
 
     #[test]
@@ -282,13 +305,13 @@ mod tests {
                 inode: inode.to_owned(),
                 mount: String::new(),
             });
-            let site = Site {
+            let location = StorageLocation {
                 address: address.to_owned(),
                 folder,
-                ..Site::default()
+                ..StorageLocation::default()
             };
             Installation::new(
-                &site,
+                &location,
                 &ServerIdentity {
                     lineage: lineage.to_owned(),
                     ..Default::default()
@@ -296,9 +319,9 @@ mod tests {
             )
         };
         let owner = on_machine("own", "db", "a");
-        assert!(owner.admits(&on_machine("own", "db", "b"), None, true));
-        assert!(!owner.admits(&on_machine("own", "staging", "b"), None, false));
-        assert!(!owner.admits(&on_machine("copied", "db", "b"), None, false));
+        assert!(owner.admits(&on_machine("own", "db", "b"), None, Behind));
+        assert!(!owner.admits(&on_machine("own", "staging", "b"), None, Current));
+        assert!(!owner.admits(&on_machine("copied", "db", "b"), None, Current));
     }
 
     #[test]
@@ -306,17 +329,17 @@ mod tests {
         let original = postgres("a", "db", 1, "monday");
         let clone = postgres("a", "db", 1, "friday");
         let taken = original
-            .continued_by(&postgres("a", "db", 1, "thursday"), true)
-            .continued_by(&clone, true);
-        assert!(taken.admits(&original, None, true));
-        let returned = taken.continued_by(&original, false);
-        assert!(!returned.admits(&clone, Some(&clone.run), true));
+            .continued_by(&postgres("a", "db", 1, "thursday"), Starting)
+            .continued_by(&clone, Starting);
+        assert!(taken.admits(&original, None, Behind));
+        let returned = taken.continued_by(&original, Running);
+        assert!(!returned.admits(&clone, Some(&clone.run), Behind));
 
         // A former primary that keeps running does not undo a failover.
-        let promoted = original.continued_by(&postgres("a", "db", 2, "friday"), false);
-        assert!(!promoted.admits(&original, Some(&original.run), true));
+        let promoted = original.continued_by(&postgres("a", "db", 2, "friday"), Running);
+        assert!(!promoted.admits(&original, Some(&original.run), Behind));
         // The source of a logical replica that keeps running does not undo the move to that replica.
-        let moved = original.continued_by(&postgres("b", "db", 1, "friday"), false);
-        assert!(!moved.admits(&original, None, true));
+        let moved = original.continued_by(&postgres("b", "db", 1, "friday"), Running);
+        assert!(!moved.admits(&original, None, Behind));
     }
 }

@@ -22,10 +22,10 @@ use crate::keys::OWNER_KEY;
 use checkpoint::Checkpointer;
 
 pub(crate) use bucket::{READ_ATTEMPTS, ReadOutcome};
-pub use checkpoint::CheckpointStatus;
+pub use checkpoint::{CheckpointStatus, DatabaseSharing};
 pub use deletion_log::{DeletionKind, DeletionLog};
-pub use guard::{BucketGuard, LastRun, ReadAddress};
-pub use installation::{FolderIdentity, Installation, Site};
+pub use guard::{AddressReader, BucketGuard, LastRun};
+pub use installation::{FolderIdentity, Installation, StorageLocation};
 pub use owner::OwnerRecord;
 pub use probe::BucketProbe;
 
@@ -69,8 +69,8 @@ impl HostBucket {
     ///
     /// The rollback detector of `store` must be armed.
     #[must_use]
-    pub fn with_checkpoints(mut self, store: Arc<Store>, is_shared: bool) -> Self {
-        self.checkpointer = Some(Arc::new(Checkpointer::new(store, is_shared)));
+    pub fn with_checkpoints(mut self, store: Arc<Store>, sharing: DatabaseSharing) -> Self {
+        self.checkpointer = Some(Arc::new(Checkpointer::new(store, sharing)));
         self
     }
 

@@ -18,7 +18,7 @@ use crate::keys;
 use crate::records::parse_document_id;
 
 pub use spaces::{SpaceMetadata, back_up_metadata};
-use spaces::{parse_checked, seal_checked};
+use spaces::{encode_document, parse_document};
 pub use writers::{Writers, store_writer};
 pub(crate) use writers::{encode_writer_marker, ensure_marked_writer};
 

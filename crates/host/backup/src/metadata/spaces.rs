@@ -24,7 +24,7 @@ const CHECKSUM_MEMBER: &str = "sum";
 
 /// The name of the JSON member that is true if only subscriptions, and not the operator, reference the
 /// space. A restore then checks whether a subscription still references it.
-const SUBSCRIPTION_ONLY_FIELD: &str = "passed";
+const SUBSCRIPTION_ONLY_MEMBER: &str = "passed";
 
 const CONCURRENT_READS: usize = 8;
 
@@ -93,13 +93,13 @@ impl SpaceMetadata {
         }
         document.insert("rev", self.revision);
         if !self.by_operator {
-            document.insert(SUBSCRIPTION_ONLY_FIELD, true);
+            document.insert(SUBSCRIPTION_ONLY_MEMBER, true);
         }
-        Ok(seal_checked(document))
+        Ok(encode_document(document))
     }
 
     fn parse(bytes: &[u8], expected: &ContentId) -> Result<Self, BucketError> {
-        let mut document = parse_checked(bytes)?;
+        let mut document = parse_document(bytes)?;
         let space = document.remove("space");
         let constitution = space.and_then(|space| Constitution::check(space).ok());
         let constitution = constitution.ok_or(BucketError::InvalidDocument(
@@ -123,7 +123,7 @@ impl SpaceMetadata {
             read_key,
             revision: document.get("rev").and_then(Value::as_u64).unwrap_or(0),
             by_operator: document
-                .get(SUBSCRIPTION_ONLY_FIELD)
+                .get(SUBSCRIPTION_ONLY_MEMBER)
                 .and_then(Value::as_bool)
                 != Some(true),
         })
@@ -153,13 +153,13 @@ pub async fn back_up_metadata(
 }
 
 /// Encodes a document with its checksum.
-pub(super) fn seal_checked(mut document: Object) -> Vec<u8> {
+pub(super) fn encode_document(mut document: Object) -> Vec<u8> {
     document.insert(CHECKSUM_MEMBER, document_checksum(&document));
     document.canonical()
 }
 
 /// Parses a document, and verifies its format version and its checksum.
-pub(super) fn parse_checked(bytes: &[u8]) -> Result<Object, BucketError> {
+pub(super) fn parse_document(bytes: &[u8]) -> Result<Object, BucketError> {
     let document = json::from_slice(bytes, json::MAX_PARSE_DEPTH)
         .ok()
         .and_then(Value::into_object);
@@ -253,10 +253,10 @@ impl HostBucket {
             .objects()
             .list_parsed(&folder, |name, _| ContentId::parse(name).ok());
         let copies: Vec<ContentId> = copies.try_collect().await?;
-        (self.delete_all(
+        self.delete_all(
             copies.iter().map(|copy| format!("{folder}/{copy}")),
             &folder,
-        ))
+        )
         .await
     }
 

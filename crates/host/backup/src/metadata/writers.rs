@@ -13,7 +13,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 use store::{Lease, Store, StoreWriter};
 
-use super::{parse_checked, seal_checked};
+use super::{encode_document, parse_document};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::{DeletionKind, HostBucket, ReadOutcome};
 use crate::keys::{self, WriterId};
@@ -98,11 +98,17 @@ impl Writers {
         let Some(tombstone) = store.tombstones(&[*space]).await?.remove(space) else {
             return Ok(writers);
         };
-        in_use.extend(store.segment_keys(space).await?.iter().map(|it| it.writer));
+        in_use.extend(
+            store
+                .segment_keys(space)
+                .await?
+                .iter()
+                .map(|segment| segment.writer),
+        );
         for writer in &writers.own - &in_use {
             let key = keys::writer_marker(space, &writer);
             let parse = |bytes: bytes::Bytes| {
-                Some(parse_checked(&bytes).ok()?.get("rev").map(Value::as_u64))
+                Some(parse_document(&bytes).ok()?.get("rev").map(Value::as_u64))
             };
             match bucket
                 .objects()
@@ -114,13 +120,17 @@ impl Writers {
                 ReadOutcome::Valid(Some(Some(revision))) if revision >= tombstone => {
                     writers.is_hosted_again = true
                 }
-                ReadOutcome::Valid(Some(Some(_))) => drop(writers.deleted.insert(writer)),
-                _ => drop(writers.undecided.insert(writer)),
+                ReadOutcome::Valid(Some(Some(_))) => {
+                    writers.deleted.insert(writer);
+                }
+                _ => {
+                    writers.undecided.insert(writer);
+                }
             }
         }
-        writers
-            .own
-            .retain(|it| !writers.deleted.contains(it) && !writers.undecided.contains(it));
+        writers.own.retain(|writer| {
+            !writers.deleted.contains(writer) && !writers.undecided.contains(writer)
+        });
         Ok(writers)
     }
 
@@ -192,10 +202,10 @@ impl HostBucket {
         space: &ContentId,
         writers: impl IntoIterator<Item = &WriterId>,
     ) -> Result<(), BucketError> {
-        let markers = writers
+        let markers: Vec<String> = writers
             .into_iter()
-            .map(|writer| keys::writer_marker(space, writer));
-        let markers: Vec<String> = markers.collect();
+            .map(|writer| keys::writer_marker(space, writer))
+            .collect();
         let count = markers.len();
         self.delete_all(markers.into_iter(), &keys::writer_markers(space))
             .await?;
@@ -213,5 +223,5 @@ pub(crate) fn encode_writer_marker(timestamp: u64, revision: Option<u64>) -> Vec
         return record.canonical();
     };
     record.insert("rev", revision);
-    seal_checked(record)
+    encode_document(record)
 }

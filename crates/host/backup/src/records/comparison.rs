@@ -3,7 +3,7 @@
 use store::{PendingBackup, RecordKey, StoreError};
 
 use super::Records;
-use super::history::{Backup, History, Reading, UNREADABLE};
+use super::history::{Backup, BackupSnapshot, ExistingObject, History, UNREADABLE};
 use super::kind::{Kind, Outcome, RecordMode, Row};
 use crate::error::BackupError;
 use crate::host_bucket::DeletionKind;
@@ -34,7 +34,7 @@ pub(super) struct Comparison<'a, K: Kind> {
     history: History<'a, K>,
     key: RecordKey,
     pending: Option<PendingBackup>,
-    reading: Reading<K::Value>,
+    snapshot: BackupSnapshot<K::Value>,
     action: Action<K::Value>,
 }
 
@@ -45,12 +45,12 @@ impl<'a, K: Kind> Comparison<'a, K> {
         let key = RecordKey::new(K::KIND, id);
         let mut state = read_row::<K>(records, &key, &history.id).await?;
         for _ in 0..MAX_ATTEMPTS {
-            let reading = history.read().await?;
-            let action = decide::<K>(records, &state.0, state.1.is_some(), &reading).await?;
+            let snapshot = history.read().await?;
+            let action = decide::<K>(records, &state, &snapshot).await?;
             // Before acting, read the row again: a change that was committed and backed up between the
             // two reads would look like a difference. Backing up a pending revision needs no second read,
             // because that is safe even if the row has changed since.
-            let needs_confirmation = match (&action, &state.1) {
+            let needs_confirmation = match (&action, &state.pending) {
                 (Action::None, None) => false,
                 (Action::Write(row), Some(pending)) => !is_change_to::<K>(pending, row),
                 _ => true,
@@ -66,8 +66,8 @@ impl<'a, K: Kind> Comparison<'a, K> {
                 records,
                 history,
                 key,
-                pending: state.1,
-                reading,
+                pending: state.pending,
+                snapshot,
                 action,
             });
         }
@@ -76,7 +76,7 @@ impl<'a, K: Kind> Comparison<'a, K> {
 
     /// Whether the bucket has a readable backup.
     pub(super) fn has_backup(&self) -> bool {
-        matches!(self.reading.backup, Backup::Present(_))
+        matches!(self.snapshot.backup, Backup::Present(_))
     }
 
     /// Returns the record's id and its backed-up value, if the database has lost the row.
@@ -97,7 +97,7 @@ impl<'a, K: Kind> Comparison<'a, K> {
         // already.
         if let Some((id, value)) = self.lost_row()
             && K::load(self.records, &id).await? == Row::Present(value)
-            && (mode == RecordMode::Restore || self.reading.is_complete)
+            && (mode == RecordMode::Restore || self.snapshot.is_complete)
         {
             return Ok(Outcome::Repaired);
         }
@@ -114,7 +114,7 @@ impl<'a, K: Kind> Comparison<'a, K> {
     }
 
     fn difference(&self, mode: RecordMode) -> Outcome {
-        let is_unreadable = matches!(self.reading.backup, Backup::Unreadable(_));
+        let is_unreadable = matches!(self.snapshot.backup, Backup::Unreadable(_));
         match self.action {
             Action::None => Outcome::Consistent,
             Action::Keep => Outcome::Damaged,
@@ -136,7 +136,7 @@ impl<'a, K: Kind> Comparison<'a, K> {
     async fn apply(&self, mode: RecordMode) -> Result<(), BackupError> {
         let records = self.records;
         let history = &self.history;
-        let backup = &self.reading.backup;
+        let backup = &self.snapshot.backup;
         let store = records.store;
         let id = &history.id;
         match &self.action {
@@ -144,16 +144,19 @@ impl<'a, K: Kind> Comparison<'a, K> {
             Action::Write(row) => {
                 let revision = K::revision(row);
                 match backup {
-                    Backup::Present(stored) if stored == row && self.reading.is_authentic => {
+                    Backup::Present(stored) if stored == row && self.snapshot.is_authentic => {
                         history.complete(revision).await?;
                     }
                     Backup::Present(stored) if K::revision(stored) == revision => {
-                        history.write(row, true).await?;
+                        history.write(row, ExistingObject::Quarantine).await?;
                     }
-                    Backup::Unreadable(_) => history.write(row, true).await?,
+                    Backup::Unreadable(_) => history.write(row, ExistingObject::Quarantine).await?,
                     // If no backup is pending, this revision was written before. Its object may exist
                     // although the read missed it.
-                    _ => history.write(row, self.pending.is_none()).await?,
+                    _ if self.pending.is_none() => {
+                        history.write(row, ExistingObject::Quarantine).await?
+                    }
+                    _ => history.write(row, ExistingObject::Overwrite).await?,
                 }
                 store
                     .mark_backed_up(&self.key, revision, store::BackupKind::Revision)
@@ -162,7 +165,10 @@ impl<'a, K: Kind> Comparison<'a, K> {
             Action::Delete(revision) => {
                 history.delete(*revision).await?;
                 if K::KIND == store::RecordKind::Subscription {
-                    (records.bucket.deletions()).record(DeletionKind::SubscriptionBackup, 1);
+                    records
+                        .bucket
+                        .deletions()
+                        .record(DeletionKind::SubscriptionBackup, 1);
                 }
             }
             Action::Insert(value) => K::insert(records, &[(*id, value.clone())], mode).await?,
@@ -196,7 +202,7 @@ pub(super) async fn back_up<K: Kind>(records: &Records<'_>, id: &str) -> Result<
         };
         found.apply(RecordMode::Repair).await?;
         match &found.action {
-            Action::Keep if matches!(found.reading.backup, Backup::Unreadable(_)) => {
+            Action::Keep if matches!(found.snapshot.backup, Backup::Unreadable(_)) => {
                 return Err(UNREADABLE.into());
             }
             Action::Keep => return Err(StoreError::Corrupt("a record is damaged".into()).into()),
@@ -223,7 +229,12 @@ fn is_change_to<K: Kind>(pending: &PendingBackup, row: &K::Value) -> bool {
     !pending.is_deletion && pending.revision == K::revision(row)
 }
 
-type RowState<V> = (Row<V>, Option<PendingBackup>);
+/// A record's database row, and the change to the row that is waiting for a backup.
+#[derive(PartialEq)]
+struct RowState<V> {
+    row: Row<V>,
+    pending: Option<PendingBackup>,
+}
 
 /// Reads a record's row, and then its pending backup. With this order, a row that is returned without a
 /// pending backup is known to have been backed up.
@@ -239,22 +250,24 @@ async fn read_row<K: Kind>(
     {
         row = Row::Deleted(revision);
     }
-    Ok((row, records.store.pending_backup(key).await?))
+    let pending = records.store.pending_backup(key).await?;
+    Ok(RowState { row, pending })
 }
 
+/// Chooses the action that brings a record's row and its backup into agreement.
 async fn decide<K: Kind>(
     records: &Records<'_>,
-    row: &Row<K::Value>,
-    is_pending: bool,
-    reading: &Reading<K::Value>,
+    state: &RowState<K::Value>,
+    snapshot: &BackupSnapshot<K::Value>,
 ) -> Result<Action<K::Value>, StoreError> {
-    Ok(match (row, &reading.backup) {
+    let is_pending = state.pending.is_some();
+    Ok(match (&state.row, &snapshot.backup) {
         (Row::Present(row), backup) => {
             let revision = K::revision(row);
             let write = Action::Write(row.clone());
             match backup {
                 Backup::Present(backup) if backup == row => {
-                    if reading.is_complete && !is_pending {
+                    if snapshot.is_complete && !is_pending {
                         Action::None
                     } else {
                         write
@@ -263,7 +276,7 @@ async fn decide<K: Kind>(
                 // The row and the backup differ although they have the same revision, so one of them is
                 // damaged. Trust the backup only if it is authenticated.
                 Backup::Present(backup) if K::revision(backup) == revision && !is_pending => {
-                    if reading.is_authentic {
+                    if snapshot.is_authentic {
                         Action::Replace(backup.clone(), revision)
                     } else {
                         write
@@ -296,7 +309,7 @@ async fn decide<K: Kind>(
         (Row::Deleted(deleted), Backup::Deleted(latest)) if is_pending || latest < deleted => {
             Action::Delete(*deleted.max(latest))
         }
-        (_, Backup::Deleted(latest)) if !reading.is_complete => Action::Delete(*latest),
+        (_, Backup::Deleted(latest)) if !snapshot.is_complete => Action::Delete(*latest),
         (_, Backup::Present(backup)) => Action::Insert(backup.clone()),
         (_, Backup::Unreadable(_)) => Action::Keep,
         (_, Backup::Missing | Backup::Deleted(_)) => Action::None,

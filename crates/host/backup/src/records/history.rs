@@ -45,7 +45,7 @@ pub enum Backup<V> {
 }
 
 /// The result of [`History::read`]: a record's backup, and the condition of the objects that store it.
-pub(super) struct Reading<V> {
+pub(super) struct BackupSnapshot<V> {
     pub(super) backup: Backup<V>,
     /// Whether the value was read from a revision object, which is fully authenticated, rather than from
     /// the head (the protocol's copy of the latest revision).
@@ -55,25 +55,34 @@ pub(super) struct Reading<V> {
     pub(super) is_complete: bool,
 }
 
+/// What [`History::write`] does with an object that already exists at the revision's key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ExistingObject {
+    /// Overwrites the object without looking for it, because the revision is expected to be new.
+    Overwrite,
+    /// Copies the object to the quarantine folder first.
+    Quarantine,
+}
+
 /// One object of a [`History`]: a revision or a tombstone. A tombstone sorts after the revision that it
 /// deletes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Entry {
+struct HistoryEntry {
     revision: u64,
     is_tombstone: bool,
 }
 
-impl Entry {
-    fn document(revision: u64) -> Entry {
-        Entry {
+impl HistoryEntry {
+    fn document(revision: u64) -> HistoryEntry {
+        HistoryEntry {
             revision,
             is_tombstone: false,
         }
     }
 
-    fn parse(name: &str) -> Option<Entry> {
+    fn parse(name: &str) -> Option<HistoryEntry> {
         let (revision, extension) = name.split_once('.')?;
-        let entry = Entry {
+        let entry = HistoryEntry {
             revision: revision.parse().ok()?,
             is_tombstone: extension == "deleted",
         };
@@ -114,12 +123,14 @@ impl<'a, K: Kind> History<'a, K> {
     /// Reads the record's latest state, from the highest listed entry or from the head, whichever is
     /// newer. The head is needed because a listing can be stale, and because a reference host writes only
     /// heads.
-    pub(super) async fn read(&self) -> Result<Reading<K::Value>, BucketError> {
+    pub(super) async fn read(&self) -> Result<BackupSnapshot<K::Value>, BucketError> {
         loop {
             let (entries, head) = tokio::try_join!(self.entries(), self.read_head())?;
             let has_head = !matches!(head, ReadOutcome::Missing);
-            let head = valid(head);
-            let head_entry = (head.as_ref()).map(|head| Entry::document(K::revision(head)));
+            let head = into_valid(head);
+            let head_entry = head
+                .as_ref()
+                .map(|head| HistoryEntry::document(K::revision(head)));
             let mut is_authentic = false;
             let mut is_complete = false;
             let backup = match entries.last().copied().max(head_entry) {
@@ -132,7 +143,7 @@ impl<'a, K: Kind> History<'a, K> {
                 Some(latest) => match (self.read_entry(latest).await?, head) {
                     (ReadOutcome::Valid((value, _)), head) => {
                         is_authentic = true;
-                        is_complete = K::HEADS.is_none() || head.as_ref() == Some(&value);
+                        is_complete = K::HEAD_PREFIX.is_none() || head.as_ref() == Some(&value);
                         Backup::Present(value)
                     }
                     (ReadOutcome::Missing, _) if K::IS_IMMUTABLE => Backup::Missing,
@@ -143,7 +154,7 @@ impl<'a, K: Kind> History<'a, K> {
                     _ => Backup::Unreadable(Some(latest.revision)),
                 },
             };
-            return Ok(Reading {
+            return Ok(BackupSnapshot {
                 backup,
                 is_authentic,
                 is_complete,
@@ -152,12 +163,18 @@ impl<'a, K: Kind> History<'a, K> {
     }
 
     /// Stores `value` as a revision, then updates the head and removes the superseded revisions.
-    pub(super) async fn write(&self, value: &K::Value, may_exist: bool) -> Result<(), BucketError> {
-        let entry = Entry::document(K::revision(value));
+    pub(super) async fn write(
+        &self,
+        value: &K::Value,
+        existing: ExistingObject,
+    ) -> Result<(), BucketError> {
+        let entry = HistoryEntry::document(K::revision(value));
         let key = self.key(entry);
-        let sealed = (self.secret).encrypt(&key, &K::encode(value, self.secret)?, random()?);
+        let sealed = self
+            .secret
+            .encrypt(&key, &K::encode(value, self.secret)?, random()?);
         self.bucket.checkpoint().await?;
-        if may_exist {
+        if existing == ExistingObject::Quarantine {
             self.quarantine(&key).await?;
         }
         self.bucket
@@ -172,12 +189,12 @@ impl<'a, K: Kind> History<'a, K> {
         if K::IS_IMMUTABLE {
             return Ok(());
         }
-        self.supersede(Entry::document(revision)).await
+        self.supersede(HistoryEntry::document(revision)).await
     }
 
     /// Stores a tombstone, and removes all earlier objects, including damaged and quarantined ones.
     pub(super) async fn delete(&self, revision: u64) -> Result<(), BucketError> {
-        let tombstone = Entry {
+        let tombstone = HistoryEntry {
             revision,
             is_tombstone: true,
         };
@@ -188,7 +205,7 @@ impl<'a, K: Kind> History<'a, K> {
 
     /// Updates the head to match `entry`, or a later entry if one appears meanwhile. Then removes the
     /// earlier entries.
-    async fn supersede(&self, mut entry: Entry) -> Result<(), BucketError> {
+    async fn supersede(&self, mut entry: HistoryEntry) -> Result<(), BucketError> {
         let entries = loop {
             let is_stored = self.update_head(entry).await?;
             let entries = self.entries().await?;
@@ -203,20 +220,19 @@ impl<'a, K: Kind> History<'a, K> {
         if entry.is_tombstone {
             let bucket = self.bucket;
             let folder = self.quarantine_folder();
-            let names = (bucket.objects()).list_parsed(&folder, |name, _| Some(name.to_owned()));
+            let names = bucket
+                .objects()
+                .list_parsed(&folder, |name, _| Some(name.to_owned()));
             let names: Vec<String> = names.try_collect().await?;
-            let keys: Vec<_> = names
-                .iter()
-                .map(|name| format!("{folder}/{name}"))
-                .collect();
-            bucket.delete_all(keys.into_iter(), &folder).await?;
+            let keys = names.into_iter().map(|name| format!("{folder}/{name}"));
+            bucket.delete_all(keys, &folder).await?;
         }
         for old in entries.into_iter().filter(|old| *old < entry) {
             // Keep an unreadable revision unless the record is deleted, because it may hold changes that
             // the later revisions lack.
             if entry.is_tombstone
                 || old.is_tombstone
-                || valid(self.read_entry(old).await?).is_some()
+                || into_valid(self.read_entry(old).await?).is_some()
             {
                 self.bucket.delete(&self.key(old)).await?;
             }
@@ -226,10 +242,10 @@ impl<'a, K: Kind> History<'a, K> {
 
     /// Reads `entry` back and copies it to the head, or deletes the head if `entry` is a tombstone.
     /// Returns false if the entry's object is missing or damaged.
-    async fn update_head(&self, entry: Entry) -> Result<bool, BucketError> {
+    async fn update_head(&self, entry: HistoryEntry) -> Result<bool, BucketError> {
         let mut document = None;
         if !entry.is_tombstone {
-            let Some((_, stored)) = valid(self.read_entry(entry).await?) else {
+            let Some((_, stored)) = into_valid(self.read_entry(entry).await?) else {
                 return Ok(false);
             };
             document = Some(stored);
@@ -269,13 +285,16 @@ impl<'a, K: Kind> History<'a, K> {
     }
 
     /// Lists the record's revisions and tombstones in ascending order.
-    async fn entries(&self) -> Result<Vec<Entry>, BucketError> {
+    async fn entries(&self) -> Result<Vec<HistoryEntry>, BucketError> {
         if K::IS_IMMUTABLE {
-            return Ok(vec![Entry::document(0)]);
+            return Ok(vec![HistoryEntry::document(0)]);
         }
         let folder = format!("{}/{}", K::PREFIX, self.name);
-        let listed = (self.bucket.objects()).list_parsed(&folder, |key, _| Entry::parse(key));
-        let mut entries: Vec<Entry> = listed.try_collect().await?;
+        let listed = self
+            .bucket
+            .objects()
+            .list_parsed(&folder, |key, _| HistoryEntry::parse(key));
+        let mut entries: Vec<HistoryEntry> = listed.try_collect().await?;
         entries.sort_unstable();
         Ok(entries)
     }
@@ -283,14 +302,15 @@ impl<'a, K: Kind> History<'a, K> {
     /// Reads a revision's value and its decrypted document.
     async fn read_entry(
         &self,
-        entry: Entry,
+        entry: HistoryEntry,
     ) -> Result<ReadOutcome<(K::Value, Vec<u8>)>, BucketError> {
         let key = self.key(entry);
         let open = |sealed: Bytes| {
             let document = self.secret.decrypt(&key, &sealed)?.to_vec();
             Some((K::decode(&self.id, &document, self.secret)?, document))
         };
-        (self.bucket.objects())
+        self.bucket
+            .objects()
             .get_parsed(&key, MAX_DOCUMENT_BYTES, open)
             .await
     }
@@ -300,12 +320,13 @@ impl<'a, K: Kind> History<'a, K> {
             return Ok(ReadOutcome::Missing);
         };
         let decode = |document: Bytes| K::decode(&self.id, &document, self.secret);
-        (self.bucket.objects())
+        self.bucket
+            .objects()
             .get_latest(&key, MAX_DOCUMENT_BYTES, decode, K::revision)
             .await
     }
 
-    fn key(&self, entry: Entry) -> String {
+    fn key(&self, entry: HistoryEntry) -> String {
         if K::IS_IMMUTABLE {
             return format!("{}/{}", K::PREFIX, self.name);
         }
@@ -313,7 +334,7 @@ impl<'a, K: Kind> History<'a, K> {
     }
 
     fn head_key(&self) -> Option<String> {
-        K::HEADS.map(|heads| format!("{heads}/{}{DOCUMENT_SUFFIX}", self.name))
+        K::HEAD_PREFIX.map(|heads| format!("{heads}/{}{DOCUMENT_SUFFIX}", self.name))
     }
 
     fn quarantine_folder(&self) -> String {
@@ -322,12 +343,12 @@ impl<'a, K: Kind> History<'a, K> {
 }
 
 /// A stream of host record ids, in no particular order.
-pub(super) type Ids = BoxStream<'static, Result<String, BucketError>>;
+pub(super) type IdStream = BoxStream<'static, Result<String, BucketError>>;
 
 /// Lists the ids of the records of kind `K` that have a revision, a tombstone or a head in the bucket.
-pub(super) fn list<K: Kind>(bucket: &HostBucket) -> Ids {
+pub(super) fn list<K: Kind>(bucket: &HostBucket) -> IdStream {
     let mut ids = list_revisions::<K>(bucket);
-    if let Some(heads) = K::HEADS {
+    if let Some(heads) = K::HEAD_PREFIX {
         let heads = bucket.objects().list_parsed(heads, |key, _| {
             unescape::<K>(key.strip_suffix(DOCUMENT_SUFFIX)?)
         });
@@ -338,7 +359,7 @@ pub(super) fn list<K: Kind>(bucket: &HostBucket) -> Ids {
         // Remove duplicates. A record's objects are listed consecutively, so remembering the last id is
         // usually enough. Subscriptions need the whole set: their heads are listed separately, and their
         // ids can be escaped in two ways, which gives two folders.
-        if K::HEADS.is_none() && !seen.contains(id) {
+        if K::HEAD_PREFIX.is_none() && !seen.contains(id) {
             seen.clear();
         }
         future::ready(seen.insert(id.clone()))
@@ -347,8 +368,10 @@ pub(super) fn list<K: Kind>(bucket: &HostBucket) -> Ids {
 }
 
 /// Lists the revisions and tombstones of kind `K`, and yields the record id of each. Ids can repeat.
-pub(super) fn list_revisions<K: Kind>(bucket: &HostBucket) -> Ids {
-    (bucket.objects()).list_parsed(K::PREFIX, |key, _| parse_revision_key::<K>(key))
+pub(super) fn list_revisions<K: Kind>(bucket: &HostBucket) -> IdStream {
+    bucket
+        .objects()
+        .list_parsed(K::PREFIX, |key, _| parse_revision_key::<K>(key))
 }
 
 /// Parses the record id from the key of a revision or a tombstone. `key` is relative to [`Kind::PREFIX`].
@@ -357,7 +380,7 @@ pub(super) fn parse_revision_key<K: Kind>(key: &str) -> Option<String> {
         return unescape::<K>(key);
     }
     let (name, entry) = key.rsplit_once('/')?;
-    Entry::parse(entry).and(unescape::<K>(name))
+    HistoryEntry::parse(entry).and(unescape::<K>(name))
 }
 
 /// Escapes a record id for use in an object key. Only colons need escaping.

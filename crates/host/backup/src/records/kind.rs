@@ -58,7 +58,7 @@ pub(super) trait Kind: Send + Sync + 'static {
     const IS_IMMUTABLE: bool = false;
     /// The bucket folder for heads, if this kind has them. A head is a copy of a record's latest revision
     /// at the key that the protocol specifies.
-    const HEADS: Option<&str> = None;
+    const HEAD_PREFIX: Option<&str> = None;
 
     fn parse_id(id: &str) -> Option<Self::Id>;
 

@@ -11,7 +11,7 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{RecordKey, RecordKind, Store, StoreError};
 
-use super::history::{History, TOO_LARGE, escape};
+use super::history::{ExistingObject, History, TOO_LARGE, escape};
 use super::kind::{Kind, Outcome, Row};
 use super::{RecordMode, Records};
 use crate::error::{BackupError, BucketError};
@@ -35,7 +35,9 @@ impl Kind for LedgerEntries {
 
     fn parse_id(id: &str) -> Option<Self::Id> {
         let (subscription, name) = id.split_once('/')?;
-        (SubscriptionId::parse(subscription).ok()).zip(ContentId::parse(name).ok())
+        SubscriptionId::parse(subscription)
+            .ok()
+            .zip(ContentId::parse(name).ok())
     }
 
     fn revision(_: &Entry) -> u64 {
@@ -53,15 +55,16 @@ impl Kind for LedgerEntries {
     /// Returns the entry's subscription and the ledger's earlier entries, if their backups are pending. A
     /// restore then never finds a payment without its subscription, or a gap in a ledger.
     async fn predecessors(records: &Records<'_>, id: &str) -> Result<Vec<RecordKey>, StoreError> {
-        let (store, Some(id)) = (records.store, Self::parse_id(id)) else {
+        let store = records.store;
+        let Some(id) = Self::parse_id(id) else {
             return Ok(Vec::new());
         };
         let subscription = store
             .pending_backup(&RecordKey::subscription(&id.0))
             .await?;
         let mut keys: Vec<_> = subscription
-            .filter(|it| !it.is_deletion)
-            .map(|it| it.key)
+            .filter(|pending| !pending.is_deletion)
+            .map(|pending| pending.key)
             .into_iter()
             .collect();
         let ledger = RecordKey::new(Self::KIND, format!("{}/", id.0));
@@ -75,7 +78,7 @@ impl Kind for LedgerEntries {
             .await?
         {
             if pending.key.kind == Self::KIND
-                && let Some(other) = Self::parse_id(&pending.key.id).filter(|it| it.0 == id.0)
+                && let Some(other) = Self::parse_id(&pending.key.id).filter(|other| other.0 == id.0)
                 && let Row::Present(entry) = Self::load(records, &other).await?
             {
                 entries.push((entry.sequence, other.1, pending.key));
@@ -174,7 +177,9 @@ pub(super) async fn list_ledger(
     id: &SubscriptionId,
 ) -> Result<Vec<String>, BucketError> {
     let folder = format!("{LEDGER}/{}", escape(&id.to_string()));
-    let names = (bucket.objects()).list_parsed(&folder, |name, _| ContentId::parse(name).ok());
+    let names = bucket
+        .objects()
+        .list_parsed(&folder, |name, _| ContentId::parse(name).ok());
     names
         .map_ok(|name| format!("{id}/{name}"))
         .try_collect()
@@ -191,7 +196,7 @@ impl HostBucket {
     ) -> Result<(), BucketError> {
         let key = RecordKey::ledger_entry(id, &entry.key);
         History::<LedgerEntries>::new(self, secret, &key.id)?
-            .write(entry, false)
+            .write(entry, ExistingObject::Overwrite)
             .await
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use store::{RecordKind, StoreError};
 
 use super::comparison::Comparison;
-use super::history::{self, Backup, History, Ids};
+use super::history::{self, Backup, History, IdStream};
 use super::kind::{Kind, Outcome, Row};
 use super::{RecordMode, Records};
 use crate::error::{BackupError, BucketError};
@@ -35,6 +35,14 @@ pub struct RecordCounts {
     pub damaged: u64,
 }
 
+/// Which of the given records [`RecordPass::compare`] compares.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Selection {
+    All,
+    /// Only the records that have no database row.
+    WithoutRow,
+}
+
 /// The progress of a comparison of all host records with their backups. Each kind of record takes two
 /// steps: one lists the bucket to find the records that have no row, and the other pages through the
 /// rows.
@@ -46,7 +54,7 @@ pub struct RecordPass {
     /// The last id of the previous page of rows.
     after: Option<String>,
     #[serde(skip)]
-    listing: Option<Ids>,
+    listing: Option<IdStream>,
     counts: [RecordCounts; RecordKind::ALL.len()],
     /// The first error of a record's check that may be transient.
     #[serde(skip)]
@@ -122,15 +130,22 @@ impl RecordPass {
             let after = self.after.as_deref();
             records.store.record_ids(kind, after, PAGE_SIZE).await?
         };
+        let selection = if is_listing {
+            Selection::WithoutRow
+        } else {
+            Selection::All
+        };
         with_kind!(kind, K => {
-            Box::pin(self.compare::<K>(records, &ids, is_listing, mode)).await?;
+            Box::pin(self.compare::<K>(records, &ids, selection, mode)).await?;
             if !is_listing {
                 Box::pin(self.check_derived::<K>(records, &ids, mode)).await?;
             }
         });
         self.after = ids.last().filter(|_| !is_listing).cloned();
         if ids.len() < PAGE_SIZE {
-            (self.step, self.after, self.listing) = (self.step + 1, None, None);
+            self.step += 1;
+            self.after = None;
+            self.listing = None;
         }
         Ok(self.step < 2 * RecordKind::ALL.len())
     }
@@ -157,13 +172,14 @@ impl RecordPass {
         &mut self,
         records: &Records<'_>,
         ids: &[String],
-        only_without_row: bool,
+        selection: Selection,
         mode: RecordMode,
     ) -> Result<(), BackupError> {
         let mut reads: Vec<BoxFuture<'_, Result<_, BackupError>>> = Vec::new();
         for id in ids {
             reads.push(Box::pin(async move {
-                if let Some(id) = K::parse_id(id).filter(|_| only_without_row)
+                if selection == Selection::WithoutRow
+                    && let Some(id) = K::parse_id(id)
                     && K::load(records, &id).await? != Row::Missing
                 {
                     return Ok(None);

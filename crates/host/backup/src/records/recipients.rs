@@ -104,7 +104,8 @@ impl HostBucket {
     }
 
     fn reference_tokens(&self) -> BoxStream<'static, Result<String, BucketError>> {
-        (self.objects()).list_parsed(REFERENCE_REMINDERS, |name, _| parse_reference_token(name))
+        self.objects()
+            .list_parsed(REFERENCE_REMINDERS, |name, _| parse_reference_token(name))
     }
 
     /// Whether the bucket has a tombstone for recipient `id`.

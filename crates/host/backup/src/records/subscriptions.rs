@@ -11,10 +11,10 @@ use minca_hosting::pass::pass_key;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::{NewSpace, RecordKind, Store, StoreError, SubscriptionChange, WriteOutcome};
 
-use super::history::{Backup, History, TOO_LARGE, UNREADABLE, random, unescape};
+use super::history::{Backup, ExistingObject, History, TOO_LARGE, UNREADABLE, random, unescape};
 use super::kind::{Kind, Outcome, Row};
 use super::ledger::{LedgerEntries, list_ledger};
-use super::pass::read_all;
+use super::pass::{Selection, read_all};
 use super::{RecordMode, RecordPass, Records};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
@@ -31,7 +31,7 @@ impl Kind for Subscriptions {
 
     const KIND: RecordKind = RecordKind::Subscription;
     const PREFIX: &str = REVISIONS;
-    const HEADS: Option<&str> = Some(SUBSCRIPTIONS_PREFIX);
+    const HEAD_PREFIX: Option<&str> = Some(SUBSCRIPTIONS_PREFIX);
 
     fn parse_id(id: &str) -> Option<SubscriptionId> {
         SubscriptionId::parse(id).ok()
@@ -184,9 +184,11 @@ impl Records<'_> {
         let mode = RecordMode::Restore;
         if self.policy.pricing.is_some() {
             let entries = list_ledger(self.bucket, id).await?;
-            Box::pin(pass.compare::<LedgerEntries>(self, &entries, true, mode)).await?;
+            Box::pin(pass.compare::<LedgerEntries>(self, &entries, Selection::WithoutRow, mode))
+                .await?;
         }
-        Box::pin(pass.compare::<Subscriptions>(self, &[id.to_string()], false, mode)).await?;
+        Box::pin(pass.compare::<Subscriptions>(self, &[id.to_string()], Selection::All, mode))
+            .await?;
         if pass.total(|counts| counts.damaged) > 0 {
             return Err(pass.take_failure().unwrap_or(UNREADABLE.into()));
         }
@@ -228,7 +230,7 @@ impl HostBucket {
         secret: &BucketSecret,
     ) -> Result<(), BucketError> {
         let history = History::<Subscriptions>::new(self, secret, &subscription.id.to_string())?;
-        Box::pin(history.write(subscription, false)).await
+        Box::pin(history.write(subscription, ExistingObject::Overwrite)).await
     }
 }
 

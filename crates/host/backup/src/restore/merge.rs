@@ -8,7 +8,7 @@ use minca_record::content_id::ContentId;
 use store::{BackedUpSpace, Lease, Shard, SpacesToRestore, Store, StoreError};
 
 use super::records::restore_decisions;
-use super::unknown::settle_unknown_space;
+use super::unknown::resolve_unknown_space;
 use super::{
     PAGE_SIZE, POLL_INTERVAL, Restore, RestoreError, RestoreSummary, Result, restore_records,
 };
@@ -33,7 +33,7 @@ async fn acquire_all(store: &Store, first: Lease, ttl: Duration) -> Result<Vec<L
 
 /// Which of the database's existing spaces are restored.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scope {
+pub(super) enum MergeScope {
     /// Restores the spaces whose segments hold versions that the database lacks.
     Differing,
     All,
@@ -119,7 +119,7 @@ impl<'a> Merge<'a> {
         Ok(())
     }
 
-    pub(super) async fn run(&self, scope: Scope) -> Result<RestoreSummary> {
+    pub(super) async fn run(&self, scope: MergeScope) -> Result<RestoreSummary> {
         let mut restored = RestoreSummary::default();
         let secret = self.restore.secret()?;
         let policy = &self.restore.policy;
@@ -156,7 +156,7 @@ impl<'a> Merge<'a> {
                 restored.scheduled += self.merge_spaces(lease, page, scope).await?;
             }
         }
-        if scope == Scope::Recovery {
+        if scope == MergeScope::Recovery {
             restored.released = self.release_removed_spaces(listed).await?;
         }
         restored.deleting = self.resume_deletions().await?;
@@ -175,25 +175,25 @@ impl<'a> Merge<'a> {
         &self,
         lease: &Lease,
         page: &[BackedUpSpace],
-        scope: Scope,
+        scope: MergeScope,
     ) -> Result<u64> {
         let store = self.store;
         let mut page = page.to_vec();
         let ids: Vec<_> = page.iter().map(|entry| entry.space.space).collect();
         let tombstones = store.tombstones(&ids).await?;
-        let is_deleted = |it: &mut BackedUpSpace| {
+        let is_deleted = |entry: &mut BackedUpSpace| {
             tombstones
-                .get(&it.space.space)
-                .is_some_and(|at| it.revision < *at)
+                .get(&entry.space.space)
+                .is_some_and(|at| entry.revision < *at)
         };
         let deleted: Vec<_> = page
             .extract_if(.., is_deleted)
-            .map(|it| it.space.space)
+            .map(|entry| entry.space.space)
             .collect();
         // These backups are older than their spaces' tombstones. Ignore them for the spaces that have a
         // row, which may be hosted again, and decide about the others one by one.
         for space in store.unknown_spaces(&deleted).await? {
-            settle_unknown_space(store, self.bucket, lease, space).await?;
+            resolve_unknown_space(store, self.bucket, lease, space).await?;
         }
         let page = &page[..];
         let deleting = store.update_stale_spaces(lease, page);
@@ -202,13 +202,13 @@ impl<'a> Merge<'a> {
             // the old rows.
             store.quarantine(lease, &space).await?;
         }
-        let selection = if scope == Scope::Differing {
+        let selection = if scope == MergeScope::Differing {
             SpacesToRestore::Unknown
         } else {
             SpacesToRestore::UnknownAndKept
         };
         let mut count = store.schedule_restores(lease, page, selection).await?;
-        if scope == Scope::Differing {
+        if scope == MergeScope::Differing {
             for entry in page {
                 let space = &entry.space.space;
                 if store

@@ -55,7 +55,7 @@ pub struct Migration {
     writers: BTreeMap<ContentId, BTreeSet<WriterId>>,
     /// The constitutions of the spaces in `writers` that a subscription or a pass names.
     spaces: BTreeMap<ContentId, Constitution>,
-    detached: u64,
+    detached_subscriptions: u64,
     unreadable: Vec<String>,
 }
 
@@ -193,7 +193,7 @@ impl Migration {
             subscriptions: BTreeMap::new(),
             writers: BTreeMap::new(),
             spaces: BTreeMap::new(),
-            detached: 0,
+            detached_subscriptions: 0,
             unreadable: Vec::new(),
         };
         let mut keys = bucket.objects().list_keys();
@@ -230,7 +230,7 @@ impl Migration {
         } else {
             // Remove any invalid invite or pass. The subscription's status then tells the devices to send
             // a new one.
-            self.detached += u64::from(subscription.detach());
+            self.detached_subscriptions += u64::from(subscription.detach());
         }
         self.subscriptions.insert(subscription.id, subscription);
         Ok(())
@@ -277,19 +277,19 @@ impl Migration {
     /// Summarizes the data that was read from the reference host's bucket.
     pub fn report(&self) -> MigrationReport {
         let funds = self.billing.funds.values();
-        let unreadable = self.unreadable.iter().chain(&self.billing.unreadable);
+        let unreadable: BTreeSet<_> = self
+            .unreadable
+            .iter()
+            .chain(&self.billing.unreadable)
+            .collect();
         MigrationReport {
             spaces: self.spaces.len() as u64,
             unnamed_spaces: (self.writers.len() - self.spaces.len()) as u64,
-            detached_subscriptions: self.detached,
+            detached_subscriptions: self.detached_subscriptions,
             funds: funds.len() as u64,
             total_balance: funds.fold(Money::ZERO, |sum, fund| sum + fund.amount()),
             spent_payments: self.billing.payments.len() as u64,
-            unreadable: unreadable
-                .cloned()
-                .collect::<BTreeSet<_>>()
-                .into_iter()
-                .collect::<Vec<_>>(),
+            unreadable: unreadable.into_iter().cloned().collect(),
         }
     }
 

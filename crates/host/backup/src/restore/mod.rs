@@ -30,14 +30,14 @@ use store::{AcquireOutcome, Holder, Lease, Shard, Store, StoreError};
 
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
-use merge::{Merge, Scope};
+use merge::{Merge, MergeScope};
 
 pub use adoption::adopt_files;
 pub use migration::{Migration, MigrationReport, ReferenceBilling};
 pub use reconciliation::forget_missing_segments;
 pub use records::{RestoredRecords, restore_records};
-pub use rehearsal::Rehearsal;
-pub use unknown::{Settlement, listed_spaces, settle_unknown_space};
+pub use rehearsal::RehearsalReport;
+pub use unknown::{UnknownSpaceOutcome, listed_spaces, resolve_unknown_space};
 
 /// Rows written to the database in one step.
 const PAGE_SIZE: usize = 500;
@@ -176,7 +176,7 @@ impl Restore<'_> {
                 let merge = Merge::lock(self, first).await?;
                 let steps = async {
                     merge.invalidate_shards().await?;
-                    let restored = merge.run(Scope::Recovery).await?;
+                    let restored = merge.run(MergeScope::Recovery).await?;
                     status.repair_slots(bucket).await?;
                     store.finish_recovery(watermark.epoch).await?;
                     Ok(restored)
@@ -192,7 +192,11 @@ impl Restore<'_> {
     pub fn merge(&self, first: Lease, all: bool) -> BoxFuture<'_, Result<RestoreSummary>> {
         Box::pin(async move {
             let merge = Merge::lock(self, first).await?;
-            let scope = if all { Scope::All } else { Scope::Differing };
+            let scope = if all {
+                MergeScope::All
+            } else {
+                MergeScope::Differing
+            };
             merge.with_leases(Box::pin(merge.run(scope))).await
         })
     }

@@ -25,7 +25,9 @@ pub async fn forget_missing_segments(
         };
         // A listing can lag, so confirm with a direct request.
         match bucket.get_segment(space, &key.writer, &name).await {
-            Err(BucketError::NotFound) => drop(missing.insert(key)),
+            Err(BucketError::NotFound) => {
+                missing.insert(key);
+            }
             Ok(_) | Err(BucketError::CorruptSegment) => {}
             Err(error) => return Err(error.into()),
         }

@@ -25,7 +25,7 @@ pub struct RestoredRecords {
 /// suspended space is served and no erased space is restored.
 pub(super) async fn restore_decisions(records: &Records<'_>) -> Result<(), BackupError> {
     // Resetting the reviews also marks the restore as running. Until it ends, a restored suspension does
-    // not pause its subscription.
+    // not pause the affected carry space.
     records.store.reset_reviews().await?;
     // End all operator sessions, because a rollback revives the sessions that had been ended.
     records.store.end_sessions(None).await?;

@@ -23,7 +23,7 @@ const MAX_LISTINGS: usize = 5;
 
 /// The result of a rehearsal: counts of what a restore would recover, and of what it could not read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rehearsal {
+pub struct RehearsalReport {
     /// Spaces with a readable metadata backup.
     pub spaces: u64,
     /// The distinct versions of all spaces, in segments that match their hashes.
@@ -60,8 +60,11 @@ impl HostBucket {
     ///
     /// # Errors
     /// The bucket failed.
-    pub async fn rehearse_restore(&self, secret: &BucketSecret) -> Result<Rehearsal, BucketError> {
-        let mut total = Rehearsal::default();
+    pub async fn rehearse_restore(
+        &self,
+        secret: &BucketSecret,
+    ) -> Result<RehearsalReport, BucketError> {
+        let mut total = RehearsalReport::default();
         let mut ids: HashSet<ContentId> = super::listed_spaces(self).try_collect().await?;
         for space in self.pending_purges().await? {
             if self.may_resume_purge(&space).await? {
@@ -90,8 +93,8 @@ impl HostBucket {
         Ok(total)
     }
 
-    async fn rehearse_space(&self, space: &ContentId) -> Result<Rehearsal, BucketError> {
-        let mut found = Rehearsal::default();
+    async fn rehearse_space(&self, space: &ContentId) -> Result<RehearsalReport, BucketError> {
+        let mut found = RehearsalReport::default();
         let mut versions = HashSet::new();
         match self.get_metadata(space).await {
             Ok(_) => found.spaces = 1,

@@ -10,9 +10,9 @@ use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 use crate::metadata::Writers;
 
-/// What [`settle_unknown_space`] did.
+/// What [`resolve_unknown_space`] did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Settlement {
+pub enum UnknownSpaceOutcome {
     /// Nothing was changed, because the space is retained only in the bucket or the listing was stale.
     Unchanged,
     /// The space was scheduled for restore.
@@ -35,25 +35,29 @@ pub fn listed_spaces(bucket: &HostBucket) -> BoxStream<'_, Result<ContentId, Buc
 ///
 /// # Errors
 /// The store or the bucket failed, or the lease has expired.
-pub async fn settle_unknown_space(
+pub async fn resolve_unknown_space(
     store: &Store,
     bucket: &HostBucket,
     lease: &Lease,
     space: ContentId,
-) -> Result<Settlement, BackupError> {
+) -> Result<UnknownSpaceOutcome, BackupError> {
     // Listings can be stale, so fetch the document directly.
     let document = match bucket.get_metadata(&space).await {
-        Err(BucketError::InvalidDocument(_)) => return Ok(Settlement::Unreadable),
+        Err(BucketError::InvalidDocument(_)) => return Ok(UnknownSpaceOutcome::Unreadable),
         Err(BucketError::NotFound) => None,
         document => Some(document?),
     };
     let tombstone = store.tombstones(&[space]).await?.remove(&space);
-    if tombstone.is_some_and(|at| document.as_ref().is_none_or(|it| it.revision < at)) {
+    if tombstone.is_some_and(|at| {
+        document
+            .as_ref()
+            .is_none_or(|document| document.revision < at)
+    }) {
         // Check the writer markers too: the space may have been hosted again, and its new metadata backup
         // lost.
         let writers = Writers::read(store, bucket, &space).await?;
         if !writers.is_hosted_again && !writers.undecided.is_empty() {
-            return Ok(Settlement::Unreadable);
+            return Ok(UnknownSpaceOutcome::Unreadable);
         }
         // Without a metadata backup, delete only if every store writer is older than the tombstone. A
         // marker that has no revision may belong to an import in progress.
@@ -62,20 +66,20 @@ pub async fn settle_unknown_space(
         if !writers.is_hosted_again && is_deleted {
             let is_recorded = store.insert_deleted_space(lease, &space).await?;
             return Ok(if is_recorded {
-                Settlement::Deleting
+                UnknownSpaceOutcome::Deleting
             } else {
-                Settlement::Unchanged
+                UnknownSpaceOutcome::Unchanged
             });
         }
     }
     let Some(document) = document else {
-        return Ok(Settlement::Unchanged);
+        return Ok(UnknownSpaceOutcome::Unchanged);
     };
     let entries = [document.into_backed_up_space(0)];
     let scope = store::SpacesToRestore::Unknown;
     if store.schedule_restores(lease, &entries, scope).await? > 0 {
-        Ok(Settlement::Restoring)
+        Ok(UnknownSpaceOutcome::Restoring)
     } else {
-        Ok(Settlement::Unchanged)
+        Ok(UnknownSpaceOutcome::Unchanged)
     }
 }

@@ -9,7 +9,7 @@ use store::ScrubEnd;
 use super::findings::Findings;
 use super::repair::RepairOutcome;
 use super::report::{InconsistencyKind, ScrubReport};
-use super::{Checked, ScrubPosition};
+use super::{CompletedChecks, ScrubPosition};
 
 /// The maximum number of passes in one scrub. It allows for a rebuild, a restore, a repair of the bucket
 /// and a final check. Anything that remains is left to the next scrub.
@@ -31,7 +31,7 @@ pub struct ScrubCursor {
     /// be kept.
     needs_copies: bool,
     /// The checks that this pass can skip, because the preceding survey made them.
-    checked: Checked,
+    checked: CompletedChecks,
 }
 
 /// What a scrub found in a space that was not intact.
@@ -57,7 +57,7 @@ impl ScrubCursor {
     }
 
     /// Returns the checks that this pass can skip, because a survey made them.
-    pub fn checked(&self) -> Checked {
+    pub fn checked(&self) -> CompletedChecks {
         self.checked
     }
 
@@ -76,7 +76,9 @@ impl ScrubCursor {
     /// pass. Returns false if the scrub has ended.
     pub fn advance(&mut self, report: &ScrubReport, repair: RepairOutcome) -> bool {
         self.current.add(report);
-        self.needs_copies |= report.kinds().any(InconsistencyKind::hides_versions);
+        self.needs_copies |= report
+            .kinds()
+            .any(InconsistencyKind::may_have_lost_versions);
         // End the pass early before a rebuild or a restore, because the rows are about to change.
         let is_interrupted = repair.needs_rebuild || repair.needs_restore;
         self.is_attempted |= repair.is_attempted || is_interrupted;
@@ -84,7 +86,7 @@ impl ScrubCursor {
             Some(next) if !is_interrupted => self.position = next,
             _ if self.is_attempted && !self.is_last_pass() => {
                 let passes = self.passes + 1;
-                self.restart(Checked::default());
+                self.restart(CompletedChecks::default());
                 self.passes = passes;
             }
             _ => return false,
@@ -93,7 +95,7 @@ impl ScrubCursor {
     }
 
     /// Restarts the scrub from its first pass, and keeps the findings so far.
-    pub fn restart(&mut self, checked: Checked) {
+    pub fn restart(&mut self, checked: CompletedChecks) {
         let mut earlier = std::mem::take(&mut self.earlier);
         earlier.merge(&self.current);
         *self = ScrubCursor {

@@ -162,7 +162,10 @@ impl Scrubber<'_> {
                 .store
                 .stored_files(self.space, after, PAGE_SIZE)
                 .await?;
-            known.extend((page.iter()).map(|file| FileLocation::from_stored(self.space, file)));
+            known.extend(
+                page.iter()
+                    .map(|file| FileLocation::from_stored(self.space, file)),
+            );
             after = page.last().map(|file| file.file_ref.id);
             if page.len() < PAGE_SIZE {
                 return Ok(known);

@@ -72,7 +72,7 @@ impl Findings {
         let new = later
             .differences
             .iter()
-            .filter(|it| !self.counts.contains_key(&it.kind));
+            .filter(|difference| !self.counts.contains_key(&difference.kind));
         self.differences.extend(new.cloned());
         for (kind, counts) in &later.counts {
             self.counts

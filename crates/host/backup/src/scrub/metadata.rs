@@ -100,8 +100,8 @@ pub(super) async fn read_backup(
 /// Whether the constitution or the read key in the database is damaged.
 fn is_row_damaged(space: &ContentId, row: &KeptSpace, backup: Option<&SpaceMetadata>) -> bool {
     let read_key = row.read_key.as_deref().map(Did::parse).transpose();
-    let current =
-        backup.filter(|it| it.revision == row.revision && it.revision == row.backup_revision);
+    let current = backup
+        .filter(|backup| backup.revision == row.revision && backup.revision == row.backup_revision);
     parse_constitution(*space, &row.constitution).is_none()
         || !read_key.is_ok_and(|key| current.is_none_or(|backup| backup.read_key == key))
 }

@@ -38,7 +38,7 @@ pub use repair::{Repair, RepairOutcome};
 pub use report::{
     FileFault, Inconsistency, InconsistencyKind, RepairSource, ScrubReport, SegmentFault,
 };
-pub use survey::{Checked, Survey, survey_space};
+pub use survey::{CompletedChecks, Survey, survey_space};
 
 /// The cost in bytes that the throttle charges for one request or one signature check; see
 /// [`ScrubThrottle::bytes_per_second`].
@@ -123,7 +123,7 @@ pub struct Scrubber<'a> {
     cost: u64,
     /// Validates versions. It is loaded on first use, because loading replays the access history.
     checker: Option<Arc<VersionChecker>>,
-    checked: Checked,
+    checked: CompletedChecks,
     /// The findings of the current step.
     report: ScrubReport,
 }
@@ -144,14 +144,14 @@ impl<'a> Scrubber<'a> {
             started_at: Instant::now(),
             cost: 0,
             checker: None,
-            checked: Checked::default(),
+            checked: CompletedChecks::default(),
             report: ScrubReport::default(),
         }
     }
 
     /// Makes the slice skip the checks that a [survey](survey_space) has already made, which saves their
     /// listings.
-    pub fn after_survey(self, checked: Checked) -> Scrubber<'a> {
+    pub fn after_survey(self, checked: CompletedChecks) -> Scrubber<'a> {
         Scrubber { checked, ..self }
     }
 
@@ -176,7 +176,8 @@ impl<'a> Scrubber<'a> {
                     return Ok(None);
                 };
                 if row.needs_restore {
-                    (total.is_restore_pending, total.next) = (true, None);
+                    total.is_restore_pending = true;
+                    total.next = None;
                 } else {
                     total.append(self.confirmed_step(position, &row).await?);
                 }
@@ -200,7 +201,7 @@ impl<'a> Scrubber<'a> {
             && let Some(row) = self.store.kept_space(self.space).await?
         {
             report = self.confirmed_step(position, &row).await?;
-            report.remove(|kind| !kind.is_about_rows() && *kind != InconsistencyKind::Constitution);
+            report.remove(|kind| !kind.is_row_damage() && *kind != InconsistencyKind::Constitution);
         }
         Ok(report)
     }
@@ -225,7 +226,9 @@ impl<'a> Scrubber<'a> {
             let confirmed: HashSet<_> = again.kinds().collect();
             report.remove(|kind| !confirmed.contains(kind));
             let confirmed: HashSet<_> = again.orphaned_files.iter().collect();
-            (report.orphaned_files).retain(|file| confirmed.contains(file));
+            report
+                .orphaned_files
+                .retain(|file| confirmed.contains(file));
         }
         Ok(report)
     }

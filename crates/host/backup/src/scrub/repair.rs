@@ -63,7 +63,7 @@ impl Repair<'_> {
         let mut faulty = Vec::new();
         for found in &report.inconsistencies {
             match (&found.kind, found.repair_source) {
-                (kind, _) if kind.is_about_rows() => outcome.needs_rebuild = true,
+                (kind, _) if kind.is_row_damage() => outcome.needs_rebuild = true,
                 (InconsistencyKind::File { file, .. }, RepairSource::Devices) => {
                     let lost = self
                         .store
@@ -81,13 +81,13 @@ impl Repair<'_> {
                 (InconsistencyKind::Segment { segment, .. }, _) => faulty.push(segment),
                 (kind, _) => {
                     outcome.is_attempted = true;
-                    tolerate(Box::pin(self.repair_object(kind)).await)?;
+                    log_unless_fatal(Box::pin(self.repair_object(kind)).await)?;
                 }
             }
         }
         if !unbacked.is_empty() || !faulty.is_empty() {
             outcome.is_attempted = true;
-            tolerate(Box::pin(self.rewrite(unbacked, &faulty)).await)?;
+            log_unless_fatal(Box::pin(self.rewrite(unbacked, &faulty)).await)?;
         }
         if report.redundant_segments > 0 {
             self.store
@@ -105,10 +105,9 @@ impl Repair<'_> {
     pub async fn drop_orphans(&self, files: &[StoredFile]) -> Result<(), StoreError> {
         for file in files {
             // Recording an unreferenced file marks it as dropped.
-            (self
-                .store
-                .finish_file_upload(self.lease, self.space, &file.file_ref, file.writer))
-            .await?;
+            self.store
+                .finish_file_upload(self.lease, self.space, &file.file_ref, file.writer)
+                .await?;
         }
         Ok(())
     }
@@ -123,10 +122,8 @@ impl Repair<'_> {
             ..
         } = *self;
         match *kind {
-            InconsistencyKind::Constitution | InconsistencyKind::MissingMetadata => {
-                self.repair_metadata(*kind == InconsistencyKind::Constitution)
-                    .await?;
-            }
+            InconsistencyKind::Constitution => self.repair_space_row().await?,
+            InconsistencyKind::MissingMetadata => self.repair_metadata_backup().await?,
             InconsistencyKind::MissingMarker { writer } => {
                 let revision = store.space_revision(space).await?;
                 bucket
@@ -134,7 +131,9 @@ impl Repair<'_> {
                     .await?;
             }
             InconsistencyKind::DeletedWriter { writer } => self.delete_writer(writer).await?,
-            InconsistencyKind::File { file, .. } => drop(self.ensure_chunk_list(&file).await?),
+            InconsistencyKind::File { file, .. } => {
+                self.ensure_chunk_list(&file).await?;
+            }
             InconsistencyKind::FileNotInStore { file } if self.ensure_chunk_list(&file).await? => {
                 store
                     .finish_file_upload(lease, space, &file.file_ref, file.writer)
@@ -145,8 +144,25 @@ impl Repair<'_> {
         Ok(())
     }
 
+    /// Restores the constitution and the read key in the space's database row from intact copies.
+    async fn repair_space_row(&self) -> Result<(), BackupError> {
+        let row = self
+            .store
+            .kept_space(self.space)
+            .await?
+            .ok_or(StoreError::NotHosted)?;
+        let backup = read_backup(self.bucket, self.space).await?;
+        if let Some(intact) = intact_metadata(self.store, self.space, &row, backup.as_ref()).await?
+        {
+            self.store
+                .restore_metadata(self.lease, &intact, row.revision)
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Rewrites the space's metadata backup from its database row.
-    async fn repair_metadata(&self, is_row_damaged: bool) -> Result<(), BackupError> {
+    async fn repair_metadata_backup(&self) -> Result<(), BackupError> {
         let Repair {
             store,
             bucket,
@@ -158,13 +174,6 @@ impl Repair<'_> {
             .kept_space(space)
             .await?
             .ok_or(StoreError::NotHosted)?;
-        if is_row_damaged {
-            let backup = read_backup(bucket, space).await?;
-            if let Some(intact) = intact_metadata(store, space, &row, backup.as_ref()).await? {
-                store.restore_metadata(lease, &intact, row.revision).await?;
-            }
-            return Ok(());
-        }
         let Ok(read_key) = row.read_key.as_deref().map(Did::parse).transpose() else {
             return Ok(());
         };
@@ -213,7 +222,7 @@ impl Repair<'_> {
             .list_files(space)
             .await?
             .iter()
-            .map(|it| it.location)
+            .map(|file| file.location)
             .collect();
         files.retain(|file| file.writer == writer);
         bucket.delete_files(&files).await?;
@@ -255,7 +264,9 @@ impl Repair<'_> {
             .flat_map(|(_, ids)| ids)
             .copied()
             .collect();
-        (scrubber.remove_backed_up(&mut unverified, |key| !earlier.contains(key))).await?;
+        scrubber
+            .remove_backed_up(&mut unverified, |key| !earlier.contains(key))
+            .await?;
         replaceable.retain(|(_, ids)| ids.is_disjoint(&unverified));
         let replacement = SegmentReplacement {
             old: replaceable.into_iter().map(|(key, _)| key).collect(),
@@ -306,7 +317,7 @@ impl Repair<'_> {
 
 /// Logs and ignores an error that affects only one repair, because the next pass finds the problem again.
 /// Returns any other database error.
-fn tolerate(result: Result<(), BackupError>) -> Result<(), StoreError> {
+fn log_unless_fatal(result: Result<(), BackupError>) -> Result<(), StoreError> {
     match result {
         Err(BackupError::Store(error)) if !matches!(error, StoreError::Corrupt(_)) => {
             return Err(error);

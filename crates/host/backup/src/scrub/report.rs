@@ -33,7 +33,7 @@ pub struct ScrubReport {
 impl ScrubReport {
     /// Whether rows are missing or corrupt, so that the space must be rebuilt.
     pub fn needs_rebuild(&self) -> bool {
-        self.kinds().any(InconsistencyKind::is_about_rows)
+        self.kinds().any(InconsistencyKind::is_row_damage)
     }
 
     /// Adds the counts and findings of the following step to this report, and takes over that step's next
@@ -169,13 +169,13 @@ pub enum RepairSource {
 impl InconsistencyKind {
     /// Whether this inconsistency means that the space may have lost versions, or the rows that show
     /// which versions it has.
-    pub(super) fn hides_versions(&self) -> bool {
-        self.is_about_rows() || matches!(self, Self::Quarantined | Self::LostVersions)
+    pub(super) fn may_have_lost_versions(&self) -> bool {
+        self.is_row_damage() || matches!(self, Self::Quarantined | Self::LostVersions)
     }
 
     /// Whether this inconsistency means that database rows are missing or damaged, which only a rebuild
     /// repairs.
-    pub(super) fn is_about_rows(&self) -> bool {
+    pub(super) fn is_row_damage(&self) -> bool {
         matches!(
             self,
             Self::Corrupt { .. }

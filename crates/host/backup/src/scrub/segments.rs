@@ -26,7 +26,7 @@ const COVERAGE_PAGES: usize = 25;
 
 /// The result of comparing a segment in the bucket with the versions that the database lists for it.
 #[derive(Default)]
-pub(super) struct Comparison {
+pub(super) struct SegmentComparison {
     pub(super) fault: Option<SegmentFault>,
     /// The versions listed for the segment whose database rows are intact.
     pub(super) intact: HashSet<ContentId>,
@@ -187,12 +187,8 @@ impl Scrubber<'_> {
     }
 
     async fn remove_unflushed(&self, versions: &mut HashSet<ContentId>) -> Result<(), StoreError> {
-        for page in versions
-            .iter()
-            .copied()
-            .collect::<Vec<_>>()
-            .chunks(PAGE_SIZE)
-        {
+        let ids: Vec<_> = versions.iter().copied().collect();
+        for page in ids.chunks(PAGE_SIZE) {
             for id in self.store.unflushed_among(self.space, page).await? {
                 versions.remove(&id);
             }
@@ -224,7 +220,10 @@ impl Scrubber<'_> {
     }
 
     /// Reads a segment from the bucket and its versions from the database, and compares them.
-    pub(super) async fn compare(&mut self, row: &SegmentRow) -> Result<Comparison, BackupError> {
+    pub(super) async fn compare(
+        &mut self,
+        row: &SegmentRow,
+    ) -> Result<SegmentComparison, BackupError> {
         let segment = self.fetch(row).await?;
         let mut stored = Vec::new();
         let mut remaining = &row.versions[..];
@@ -265,19 +264,20 @@ fn compare(
     row: &SegmentRow,
     stored: &[StoredVersion],
     segment: Result<Bytes, SegmentFault>,
-) -> Comparison {
-    let (damaged, intact): (Vec<_>, Vec<_>) = stored.iter().partition(|it| it.is_damaged());
-    let mut found = Comparison {
-        intact: intact.iter().map(|it| it.id).collect(),
-        damaged: damaged.iter().map(|it| it.id).collect(),
-        ..Comparison::default()
+) -> SegmentComparison {
+    let (damaged, intact): (Vec<_>, Vec<_>) =
+        stored.iter().partition(|version| version.is_damaged());
+    let mut found = SegmentComparison {
+        intact: intact.iter().map(|version| version.id).collect(),
+        damaged: damaged.iter().map(|version| version.id).collect(),
+        ..SegmentComparison::default()
     };
     let mut unseen: HashSet<ContentId> = row.versions.iter().copied().collect();
     found.absent = &(&unseen - &found.intact) - &found.damaged;
     let bytes = match segment {
         Ok(bytes) => bytes,
         Err(fault) => {
-            return Comparison {
+            return SegmentComparison {
                 fault: Some(fault),
                 ..found
             };
@@ -287,14 +287,17 @@ fn compare(
     // Fast path: if encoding the stored versions reproduces the segment exactly, the segment need not be
     // parsed.
     let mut expected = SegmentWriter::new();
-    intact
-        .iter()
-        .for_each(|version| expected.push(&encode_version(version)));
+    for version in &intact {
+        expected.push(&encode_version(version));
+    }
     if found.intact == unseen && expected.finish() == bytes {
         found.backed_up = unseen;
         return found;
     }
-    let intact: HashMap<_, _> = intact.into_iter().map(|it| (it.id, it)).collect();
+    let intact: HashMap<_, _> = intact
+        .into_iter()
+        .map(|version| (version.id, version))
+        .collect();
     let mut validator = Validator::default();
     for copy in segment_versions(&bytes) {
         let Some(id) = SegmentEntry::from_json(&copy).map(|entry| entry.id) else {
@@ -305,7 +308,9 @@ fn compare(
             Some(stored) => Version::from_json(copy).is_ok_and(|copy| is_backup_of(&copy, stored)),
             None => validator.validate(copy, space).is_ok(),
         };
-        found.backed_up.extend(is_sufficient.then_some(id));
+        if is_sufficient {
+            found.backed_up.insert(id);
+        }
     }
     if !unseen.is_empty() {
         found.fault = Some(SegmentFault::Versions);

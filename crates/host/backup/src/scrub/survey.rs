@@ -21,13 +21,13 @@ pub struct Survey {
     /// the space's objects is added, replaced or deleted.
     pub digest: i64,
     /// The checks that the scrub's first pass can skip.
-    pub checked: Checked,
+    pub checked: CompletedChecks,
 }
 
 /// The checks that a space has passed in a survey, and that the following scrub can therefore skip. The
 /// default skips nothing.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct Checked {
+pub struct CompletedChecks {
     /// Whether the survey found a marker for every store writer that has segments.
     pub(super) markers: bool,
     /// Whether every segment that the survey listed has a database row.
@@ -77,7 +77,7 @@ pub async fn survey_space(
             "{location} {size} {e_tag:?} {last_modified}"
         )));
     };
-    let mut checked = Checked {
+    let mut checked = CompletedChecks {
         markers: true,
         segments: true,
         files: row.file_refs == 0,
@@ -91,7 +91,7 @@ pub async fn survey_space(
     }
     let recorded = segments
         .iter()
-        .map(|it| keys::segment(space, &it.writer, &it.name));
+        .map(|segment| keys::segment(space, &segment.writer, &segment.name));
     let recorded: HashSet<_> = recorded.map(|key| bucket.objects().path(&key)).collect();
     let mut objects = bucket.objects().list(&keys::space(space));
     while let Some(object) = objects.try_next().await? {

@@ -30,7 +30,7 @@ const PAGE_BYTES: usize = 4 << 20;
 
 /// Access is checked only if the access history is no larger than the slice's byte budget divided by this
 /// number, because every slice must replay the history again.
-const HISTORY_SHARE: u64 = 32;
+const HISTORY_BUDGET_DIVISOR: u64 = 32;
 
 impl Scrubber<'_> {
     pub(super) async fn check_versions(
@@ -68,7 +68,9 @@ impl Scrubber<'_> {
             let found = store.items(space, &collection.name, depth, &spans).await?;
             for (index, (items, run)) in found.iter().zip(&runs).enumerate() {
                 let sum: Sum = items.iter().map(|item| &item.id).collect();
-                differing.extend((sum != run.1.at(depth)).then_some(index));
+                if sum != run.1.at(depth) {
+                    differing.push(index);
+                }
             }
             if depth == Depth::Full {
                 items = found.concat();
@@ -79,8 +81,9 @@ impl Scrubber<'_> {
             let now = store
                 .run_page(space, collection.number, from, count + 1)
                 .await?;
-            differing
-                .retain(|&it| now.get(it) == runs.get(it) && ends(&now, it) == ends(&runs, it));
+            differing.retain(|&index| {
+                now.get(index) == runs.get(index) && ends(&now, index) == ends(&runs, index)
+            });
         }
         if !differing.is_empty() || (from.is_none() && self.is_total_wrong(&collection).await?) {
             let collection = collection.name.clone();
@@ -108,7 +111,9 @@ impl Scrubber<'_> {
             let runs = store
                 .run_page(space, number, from, RUNS_PER_QUERY + 1)
                 .await?;
-            (runs.iter().take(RUNS_PER_QUERY)).for_each(|run| remaining.subtract(&run.1));
+            for (_, sums) in runs.iter().take(RUNS_PER_QUERY) {
+                remaining.subtract(sums);
+            }
             let Some(next) = runs.get(RUNS_PER_QUERY) else {
                 break;
             };
@@ -123,7 +128,7 @@ impl Scrubber<'_> {
         let checker = self.load_checker(row).await?;
         let timestamps = items
             .iter()
-            .map(|it| (ContentId::from_digest(it.id), it.timestamp));
+            .map(|item| (ContentId::from_digest(item.id), item.timestamp));
         let ids: Vec<ContentId> = timestamps.clone().map(|(id, _)| id).collect();
         let timestamps: Arc<HashMap<_, _>> = Arc::new(timestamps.collect());
         let mut remaining = &ids[..];
@@ -132,10 +137,10 @@ impl Scrubber<'_> {
         let mut cost = 0;
         while let Some(versions) = self.next_page(&mut remaining).await? {
             self.report.versions += versions.len() as u64;
-            cost += (versions
+            cost += versions
                 .iter()
-                .map(|it| it.stored_bytes() as u64 + REQUEST_BYTES))
-            .sum::<u64>();
+                .map(|version| version.stored_bytes() as u64 + REQUEST_BYTES)
+                .sum::<u64>();
             let page = VersionPage {
                 timestamps: Arc::clone(&timestamps),
                 rows: self.load_rows(&versions).await?,
@@ -157,7 +162,7 @@ impl Scrubber<'_> {
         let mut lost: HashSet<_> = found
             .iter()
             .filter(is_corrupt)
-            .filter_map(|it| it.version())
+            .filter_map(|kind| kind.version())
             .collect();
         self.remove_backed_up(&mut lost, |_| true).await?;
         for kind in found {
@@ -200,7 +205,7 @@ impl Scrubber<'_> {
         let store = self.store;
         let space = self.space;
         let is_small =
-            store.access_bytes(space).await? <= self.throttle.slice_bytes / HISTORY_SHARE;
+            store.access_bytes(space).await? <= self.throttle.slice_bytes / HISTORY_BUDGET_DIVISOR;
         let constitution = parse_constitution(*space, &row.constitution).filter(|_| is_small);
         let checker = VersionChecker::load(store, *space, constitution).await?;
         Ok(Arc::clone(self.checker.insert(Arc::new(checker))))
@@ -220,13 +225,15 @@ impl Scrubber<'_> {
             .filter_map(|row| row.genesis)
             .collect();
         let wanted = RowQuery {
-            versions: (first
+            versions: first
                 .into_iter()
-                .filter(|id| !found.versions.contains_key(id)))
-            .collect(),
+                .filter(|id| !found.versions.contains_key(id))
+                .collect(),
             ..RowQuery::default()
         };
-        (found.versions).extend(self.store.read(self.space, &wanted).await?.versions);
+        found
+            .versions
+            .extend(self.store.read(self.space, &wanted).await?.versions);
         Ok(found)
     }
 }

@@ -83,8 +83,10 @@ impl Compaction {
         let mut own: BTreeMap<WriterId, u64> = writers.into_iter().map(|id| (id, now)).collect();
         // If a segment's store writer is not recorded in the database, only the markers in the bucket can
         // tell whether that writer is the host's own.
-        let mut named =
-            (segments.iter().map(|it| it.writer)).chain(replaced.iter().map(|it| it.writer));
+        let mut named = segments
+            .iter()
+            .map(|segment| segment.writer)
+            .chain(replaced.iter().map(|segment| segment.writer));
         let is_listed = named.any(|writer| !own.contains_key(&writer))
             || store.needs_listing(lease, space).await?;
         let mut listed = Vec::new();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::HostBucket;
+use backup::{DatabaseSharing, HostBucket};
 use bucket::BucketError;
 use futures::future::try_join_all;
 use minca_record::content_id::ContentId;
@@ -19,7 +19,9 @@ async fn process(server: &Server, bucket: &HostBucket) -> (Arc<Store>, HostBucke
     migrate(&options, Some(1)).await.unwrap();
     let store = Arc::new(Store::open_postgres(&options).await.unwrap());
     store.detector().arm(store.watermark().await.unwrap());
-    let bucket = bucket.clone().with_checkpoints(Arc::clone(&store), true);
+    let bucket = bucket
+        .clone()
+        .with_checkpoints(Arc::clone(&store), DatabaseSharing::Shared);
     (store, bucket)
 }
 

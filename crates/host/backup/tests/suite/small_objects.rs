@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup::{
-    BucketGuard, FolderIdentity, HostBucket, LastRun, OWNER_KEY, OwnerRecord, Restore, Site,
+    BucketGuard, DatabaseSharing, FolderIdentity, HostBucket, LastRun, OWNER_KEY, OwnerRecord,
+    Restore, StorageLocation,
 };
 use bucket::{BucketError, ReadOutcome};
 use minca_hosting::document::BucketSecret;
@@ -33,7 +34,9 @@ impl Setup {
         store.detector().arm(store.watermark().await.unwrap());
         let objects = FlakyBucket::without_faults(Arc::new(InMemory::new()));
         let bucket = HostBucket::new(Arc::new(objects.clone()), "").unwrap();
-        let guarded = bucket.clone().with_checkpoints(Arc::clone(&store), false);
+        let guarded = bucket
+            .clone()
+            .with_checkpoints(Arc::clone(&store), DatabaseSharing::Exclusive);
         for _ in 0..count {
             guarded.checkpoint().await.unwrap();
         }
@@ -78,18 +81,18 @@ impl Setup {
 
     /// The bucket behind a guard that checks before every change. `folder` identifies the database.
     fn guarded(&self, folder: &str) -> HostBucket {
-        let site = Site {
+        let location = StorageLocation {
             folder: Some(FolderIdentity {
                 inode: folder.to_owned(),
                 mount: String::new(),
             }),
-            ..Site::default()
+            ..StorageLocation::default()
         };
         let bucket = self.bucket.clone();
         let store = Arc::clone(&self.store);
-        let guard = BucketGuard::new(bucket, store, site, LastRun::default(), Duration::ZERO);
+        let guard = BucketGuard::new(bucket, store, location, LastRun::default(), Duration::ZERO);
         let bucket = self.bucket.clone().with_guard(Arc::new(guard));
-        bucket.with_checkpoints(Arc::clone(&self.store), false)
+        bucket.with_checkpoints(Arc::clone(&self.store), DatabaseSharing::Exclusive)
     }
 
     async fn is_scrub_requested(&self) -> bool {

@@ -114,7 +114,7 @@ impl ProcessState {
         if store.watermark().await?.checkpoint == 0 {
             store.advance_checkpoint().await?;
         }
-        Ok(bucket.with_checkpoints(Arc::clone(store), database.is_shared()))
+        Ok(bucket.with_checkpoints(Arc::clone(store), database.sharing()))
     }
 }
 

@@ -81,7 +81,7 @@ impl RepairWorker {
         let has_recovered = recovery::recover(config, database, &bucket)
             .await?
             .is_some();
-        let bucket = bucket.with_checkpoints(Arc::clone(store), database.is_shared());
+        let bucket = bucket.with_checkpoints(Arc::clone(store), database.sharing());
 
         let secret = host_key::read_bucket_secret(&config.host_key_file())?;
         let policy = config.hosting()?.unwrap_or_else(Policy::paid);

@@ -117,6 +117,15 @@ impl Database {
         self.is_shared
     }
 
+    /// [`Self::is_shared`], in the form that the bucket's checkpoints need.
+    pub(crate) fn sharing(&self) -> backup::DatabaseSharing {
+        if self.is_shared {
+            backup::DatabaseSharing::Shared
+        } else {
+            backup::DatabaseSharing::Exclusive
+        }
+    }
+
     /// Whether any worker has an unexpired registration. A killed worker's registration expires
     /// after one lease TTL.
     pub async fn has_workers(&self) -> Result<bool, store::StoreError> {

@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use backup::{BucketGuard, FolderIdentity, HostBucket, LastRun, OwnerRecord, Site};
+use backup::{BucketGuard, FolderIdentity, HostBucket, LastRun, OwnerRecord, StorageLocation};
 use bucket::{BucketError, ReadOutcome};
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -215,13 +215,13 @@ pub fn guard(
                 mount: format!("{boot} {}", folder.dev()),
             }
         });
-    let site = Site {
+    let location = StorageLocation {
         bucket: name,
         address,
         folder,
     };
     let store = Arc::clone(database.store());
-    let guard = BucketGuard::new(bucket.clone(), store, site, last_run, config.lease_ttl);
+    let guard = BucketGuard::new(bucket.clone(), store, location, last_run, config.lease_ttl);
     Ok(match postgres {
         // New connections read `store.url-file` again.
         Some(options) => guard.with_changing_address(Box::new(move || options.address().ok())),

@@ -1,7 +1,7 @@
 //! Runs a [`Restore`] on the database, bucket and host key that the settings name.
 
 use anyhow::{Result, bail};
-use backup::{HostBucket, Rehearsal, Restore, RestoreSummary};
+use backup::{HostBucket, RehearsalReport, Restore, RestoreSummary};
 use futures::future::BoxFuture;
 use minca_hosting::policy::Policy;
 use store::{Holder, Shard};
@@ -52,7 +52,7 @@ async fn restore_into(config: &Config, database: &Database, all: bool) -> Result
 ///
 /// # Errors
 /// The bucket cannot be read or is empty, or the host key is another host's.
-pub async fn rehearse(config: &Config) -> Result<Rehearsal> {
+pub async fn rehearse(config: &Config) -> Result<RehearsalReport> {
     let key_file = config.host_key_file();
     let did = read_did(&key_file)?;
     let secret = read_bucket_secret(&key_file)?;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use backup::{
-    Checked, InconsistencyKind, RepairSource, ScrubCursor, ScrubPosition, ScrubReport,
-    ScrubThrottle, Settlement, listed_spaces, settle_unknown_space, survey_space,
+    CompletedChecks, InconsistencyKind, RepairSource, ScrubCursor, ScrubPosition, ScrubReport,
+    ScrubThrottle, UnknownSpaceOutcome, listed_spaces, resolve_unknown_space, survey_space,
 };
 use futures::{StreamExt, TryStreamExt};
 use jobs::{Error, Job, Next, Queue, Runner};
@@ -239,16 +239,16 @@ impl Scrubber {
         let Some(lease) = leases.for_space(&space) else {
             return Ok(());
         };
-        match settle_unknown_space(store, bucket, &lease, space).await? {
-            Settlement::Unchanged => {}
-            Settlement::Unreadable => {
+        match resolve_unknown_space(store, bucket, &lease, space).await? {
+            UnknownSpaceOutcome::Unchanged => {}
+            UnknownSpaceOutcome::Unreadable => {
                 return Err("its metadata or a writer marker is unreadable".into());
             }
-            Settlement::Deleting => {
+            UnknownSpaceOutcome::Deleting => {
                 tracing::warn!("the bucket has objects of a deleted space; deleting them again");
                 queues.delete_space.scan(lease.shard);
             }
-            Settlement::Restoring => {
+            UnknownSpaceOutcome::Restoring => {
                 tracing::warn!("the bucket has a space that the database lacks; restoring it");
                 let mut report = ScrubReport::default();
                 report.add(InconsistencyKind::MissingSpace, RepairSource::Bucket);
@@ -314,7 +314,7 @@ impl Scrubber {
                     return Ok(Next::Done);
                 }
             },
-            Some(_) => cursor.restart(Checked::default()),
+            Some(_) => cursor.restart(CompletedChecks::default()),
         }
         let cursor = serde_json::to_string(&cursor)?;
         store
@@ -331,7 +331,7 @@ impl Scrubber {
         space: &ContentId,
         row: &KeptSpace,
         times: ScrubTimes,
-    ) -> Result<Option<Checked>, StoreError> {
+    ) -> Result<Option<CompletedChecks>, StoreError> {
         let Repairer { store, bucket, .. } = &*self.repairer;
         let turn = times.now / self.interval.as_secs().max(1) + u64::from(space.digest()[0]);
         let is_requested = row.schedule.scrubbed_at <= times.requested_at && times.requested_at > 0;
@@ -342,7 +342,7 @@ impl Scrubber {
         // If the survey fails or is paused, scrub the space in full. The scrub shows whether one
         // object or the whole bucket is failing.
         let Some(Ok(survey)) = self.pause.unless_paused(survey).await else {
-            return Ok(Some(Checked::default()));
+            return Ok(Some(CompletedChecks::default()));
         };
         let is_skipped =
             store.skip_scrub(lease, space, survey.digest, MAX_SKIPPED_SCRUBS, times.now);

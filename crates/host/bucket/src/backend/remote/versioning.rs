@@ -43,7 +43,7 @@ impl RemoteBucket {
         let bucket = self.open()?;
         let key = format!(
             "{PROBE_PREFIX}/{:x}",
-            getrandom::u64().map_err(|it| it.to_string())?
+            getrandom::u64().map_err(|error| error.to_string())?
         );
         let written = bucket.store().put(&bucket.path(&key), "".into()).await?;
         bucket.delete(&key).await?;

@@ -276,7 +276,7 @@ async fn a_quadratic_replay_runs_in_many_steps_and_is_charged_at_each_opening() 
 
     let store = &fixture.store;
     let steps = std::sync::atomic::AtomicU64::new(0);
-    let run = |step: backup::Step| {
+    let run = |step: backup::HistoryStep| {
         steps.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         std::future::ready(Some(step()))
     };
