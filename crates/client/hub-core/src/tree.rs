@@ -67,9 +67,9 @@ impl Tree {
         let mut all: Vec<_> = (1..slots.len()).filter(|&slot| live[slot]).collect();
         all.sort_by_key(|&slot| (slots[slot].parent, &slots[slot].name));
         let duplicates = Duplicates::find(history, steps, &slots, &all);
-        let shown = all.into_iter().filter(|&it| duplicates.shown(it) == it);
+        let shown = all.into_iter().filter(|&slot| duplicates.shown(slot) == slot);
         let mut siblings: Vec<_> = shown
-            .map(|it| (duplicates.shown(slots[it].parent), it))
+            .map(|slot| (duplicates.shown(slots[slot].parent), slot))
             .collect();
         if !duplicates.is_empty() {
             siblings.sort_by_key(|&(parent, slot)| (parent, &slots[slot].name, slot));
@@ -181,9 +181,9 @@ impl Tree {
         let mut too_long = Vec::new();
         let mut directories = vec![(ROOT_SLOT, String::new())];
         while let Some((directory, prefix)) = directories.pop() {
-            let first = self.siblings.partition_point(|it| it.0 < directory);
+            let first = self.siblings.partition_point(|sibling| sibling.0 < directory);
             let children = self.siblings[first..].iter();
-            for &(_, slot) in children.take_while(|it| it.0 == directory) {
+            for &(_, slot) in children.take_while(|sibling| sibling.0 == directory) {
                 let Slot {
                     id,
                     kind,
@@ -282,7 +282,7 @@ fn resolve_collisions(
         for loser in losers {
             let Slot { id, kind, name, .. } = &slots[loser];
             let name = suffixed_name(name, *kind, *id, |name| {
-                let plain = children.binary_search_by_key(&name, |it| &slots[it.1].name);
+                let plain = children.binary_search_by_key(&name, |child| &slots[child.1].name);
                 plain.is_ok() || assigned.contains(name)
             });
             assigned.insert(name.clone());

@@ -184,7 +184,7 @@ properties! { 400;
     fn a_draft_changes_the_live_tree_exactly_as_asked(random) {
         let mut peer = random_peer(random);
         let is_merged = |tree: &Tree, node: &NodeId| tree.merged_nodes(*node).len() > 1;
-        while let Some((node, (parent, ..))) = live(&peer.tree()).into_iter().find(|it| is_merged(&peer.tree(), &it.0)) {
+        while let Some((node, (parent, ..))) = live(&peer.tree()).into_iter().find(|entry| is_merged(&peer.tree(), &entry.0)) {
             peer.write(mv(node, parent, &node.to_string()));
         }
         let mut expected = live(&peer.tree());

@@ -278,9 +278,9 @@ impl Model {
                     .find(|m| self.before[&m.0][&node].parent != parent)
                     .map_or(node, |m| m.0)
             };
-            let is_seen = |node: &NodeId| deletes.iter().any(|&it| self.saw(it, arrival(*node)));
+            let is_seen = |node: &NodeId| deletes.iter().any(|&delete| self.saw(delete, arrival(*node)));
             let has_content = self.state[&node].kind == Kind::File
-                || self.state.values().any(|it| it.parent == Some(node));
+                || self.state.values().any(|other| other.parent == Some(node));
             if let (Some(&delete), [_, above @ ..]) = (deletes.first(), below)
                 && has_content
                 && !is_seen(&node)
@@ -307,11 +307,11 @@ impl Model {
     fn project(&mut self, directories: &[NodeId], prefix: &str) {
         let mut groups: Vec<Vec<NodeId>> = Vec::new();
         for (&node, record) in &self.state {
-            if !record.parent.is_some_and(|it| directories.contains(&it)) {
+            if !record.parent.is_some_and(|parent| directories.contains(&parent)) {
                 continue;
             }
             let is_related =
-                |it: &&mut Vec<_>| self.includes(it[0], node) || self.includes(node, it[0]);
+                |group: &&mut Vec<_>| self.includes(group[0], node) || self.includes(node, group[0]);
             match groups.iter_mut().find(is_related) {
                 Some(group) => group.insert(usize::from(self.includes(group[0], node)), node),
                 None => groups.push(vec![node]),
@@ -320,7 +320,7 @@ impl Model {
         groups.sort();
         let names: Vec<_> = groups
             .iter()
-            .map(|it| self.state[&it[0]].name.clone())
+            .map(|group| self.state[&group[0]].name.clone())
             .collect();
         let mut taken: BTreeSet<_> = names.clone().into_iter().collect();
         for group in &groups {
@@ -332,7 +332,7 @@ impl Model {
                 executable,
                 ..
             } = self.state[&node].clone();
-            let winner = groups[names.iter().position(|it| *it == name).unwrap()][0];
+            let winner = groups[names.iter().position(|other| *other == name).unwrap()][0];
             if winner != node {
                 self.conflicts
                     .push((node, ConflictKind::NameCollision { winner }));

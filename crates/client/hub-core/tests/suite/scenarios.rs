@@ -315,7 +315,7 @@ fn identical_changes_are_settled_and_a_rename_does_not_settle_edits() {
 
 fn resolve_all(peer: &mut Peer) {
     let tree = peer.tree();
-    let open = tree.conflicts().iter().filter(|it| !it.settled);
+    let open = tree.conflicts().iter().filter(|conflict| !conflict.settled);
     peer.draft(|draft| open.for_each(|conflict| draft.resolve(conflict)));
 }
 
@@ -333,7 +333,7 @@ fn derive(node: NodeId, content: &str, replaces: &[&str]) -> Payload {
     Payload::SetContent {
         node,
         blob: blob(content),
-        replaces: replaces.iter().map(|it| blob(it)).collect(),
+        replaces: replaces.iter().map(|replaced| blob(replaced)).collect(),
     }
 }
 
@@ -427,12 +427,12 @@ fn directories_created_with_one_name_merge_and_change_together() {
     let paths = peers[0].tree().projection();
     let [year, month] = ["2026", "2026/12"].map(|path| paths.get(path).unwrap().node);
     assert_eq!(
-        peers[0].draft(|it| it.move_to(year, id(2, 2), "y")),
+        peers[0].draft(|draft| draft.move_to(year, id(2, 2), "y")),
         Err(DraftError::Cycle)
     );
-    peers[0].draft(|it| it.move_to(month, ROOT, "m")).unwrap();
+    peers[0].draft(|draft| draft.move_to(month, ROOT, "m")).unwrap();
     expect(&peers, &["2026", "m", "m/a", "m/b"], &[]);
-    peers[0].draft(|it| it.delete(month)).unwrap();
+    peers[0].draft(|draft| draft.delete(month)).unwrap();
     expect(&peers, &["2026"], &[]);
 }
 
@@ -458,7 +458,7 @@ fn equal_files_merge_even_if_one_of_them_was_edited_since() {
         peers[0].tree().projection().get("f").unwrap().blob,
         blob("newer")
     );
-    peers[0].draft(|it| it.delete(files[1])).unwrap();
+    peers[0].draft(|draft| draft.delete(files[1])).unwrap();
     expect(&peers, &[], &[]);
 }
 

@@ -104,7 +104,7 @@ fn edited(repository: &Repository, changes: Vec<Change>) -> Recorded {
 fn not_downloaded(repository: &Repository, scope: &str) -> Option<String> {
     let mut paths = repository.index().unmaterialized();
     let (path, reason) = paths
-        .find(|(path, it)| *it == Reason::NotDownloaded && Path::new(path).starts_with(scope))?;
+        .find(|(path, reason)| *reason == Reason::NotDownloaded && Path::new(path).starts_with(scope))?;
     Some(format!(
         "{path:?} is not updated: {reason}. `hub status` lists all such files"
     ))

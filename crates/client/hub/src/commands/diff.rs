@@ -76,7 +76,7 @@ pub(super) async fn diff(
     let versions: Vec<_> = arguments
         .iter()
         .take(2)
-        .map_while(|it| repository.resolve(it).ok())
+        .map_while(|argument| repository.resolve(argument).ok())
         .collect();
     let old = files_of(
         repository,
@@ -108,7 +108,7 @@ pub(super) async fn diff(
                 || old
                     .iter()
                     .chain(&new)
-                    .any(|it| Path::new(&it.path).starts_with(&scope)),
+                    .any(|side| Path::new(&side.path).starts_with(&scope)),
             "{argument:?} is neither a version nor a path: see `hub log` and `hub ls`"
         );
         scopes.push(scope);
@@ -117,7 +117,7 @@ pub(super) async fn diff(
         scopes.is_empty()
             || scopes
                 .iter()
-                .any(|it| Path::new(&side.path).starts_with(it))
+                .any(|scope| Path::new(&side.path).starts_with(scope))
     };
     let mut pairs = pair(old, new);
     pairs.retain(|sides| match sides {
@@ -130,9 +130,9 @@ pub(super) async fn diff(
         .filter(is_changed)
         .flatten()
         .flatten()
-        .filter_map(|it| it.blob);
+        .filter_map(|side| side.blob);
     let blobs = blobs
-        .filter(|it| repository.store().blob_size(it) <= Some(MAX_TEXT_BYTES))
+        .filter(|blob| repository.store().blob_size(blob) <= Some(MAX_TEXT_BYTES))
         .collect();
     repository.require(blobs).await?;
     let mut files = Vec::new();
@@ -145,8 +145,8 @@ pub(super) async fn diff(
         };
         let [from, to] = sides
             .each_ref()
-            .map(|side| side.as_ref().map(|it| it.path.clone()));
-        if from != to || hunks.as_ref().is_none_or(|it| !it.is_empty()) {
+            .map(|side| side.as_ref().map(|file| file.path.clone()));
+        if from != to || hunks.as_ref().is_none_or(|text| !text.is_empty()) {
             files.push(FileDiff { from, to, hunks });
         }
     }
@@ -159,10 +159,10 @@ fn files_of(repository: &mut Repository, version: &Frontier) -> Result<Vec<Side>
         .iter()
         .filter(|(_, entry)| entry.kind == Kind::File);
     Ok(files
-        .map(|(path, it)| Side {
+        .map(|(path, entry)| Side {
             path: path.to_owned(),
-            node: Some(it.node),
-            blob: Some(it.blob),
+            node: Some(entry.node),
+            blob: Some(entry.blob),
         })
         .collect())
 }
@@ -182,7 +182,7 @@ fn pair(old: Vec<Side>, new: Vec<Side>) -> Vec<[Option<Side>; 2]> {
         }
     }
     replaced.extend(by_path.into_values());
-    replaced.sort_by_cached_key(|sides| sides.iter().flatten().last().map(|it| it.path.clone()));
+    replaced.sort_by_cached_key(|sides| sides.iter().flatten().last().map(|side| side.path.clone()));
     replaced
 }
 

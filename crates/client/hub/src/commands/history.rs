@@ -191,7 +191,7 @@ impl fmt::Display for Log {
                 .changes
                 .iter()
                 .take(MAX_LOGGED_CHANGES)
-                .try_for_each(|it| writeln!(f, "    {it}"))?;
+                .try_for_each(|change| writeln!(f, "    {change}"))?;
             if let more @ 1.. = entry.changes.len().saturating_sub(MAX_LOGGED_CHANGES) {
                 writeln!(
                     f,
@@ -219,7 +219,7 @@ pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Lo
     let mut changes = changes_by_batch(repository, &tree, selected.as_ref());
     let open = tree.conflicts().iter().filter(|conflict| !conflict.settled);
     let losers: HashSet<_> = open
-        .filter_map(|it| Some(it.kind.ops().get(1)?.replica))
+        .filter_map(|conflict| Some(conflict.kind.ops().get(1)?.replica))
         .collect();
     let mut labels = repository.label_names()?;
     let names = repository.member_names();

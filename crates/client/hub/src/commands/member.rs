@@ -24,7 +24,7 @@ struct MemberCli {
 pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result<()> {
     let mut arguments = arguments.to_vec();
     if session.console.is_json() && !arguments.contains(&"--json".into()) {
-        let end_of_flags = arguments.iter().take_while(|it| *it != "--").count();
+        let end_of_flags = arguments.iter().take_while(|argument| *argument != "--").count();
         arguments.insert(end_of_flags, "--json".into());
     }
     let flags = session.account;
@@ -68,8 +68,8 @@ pub(super) fn account_flags(session: &Session<'_>) -> Result<FolderArgs> {
     let flags = session.account;
     let location = Location::discover().ok().filter(|_| flags.folder.is_none());
     let config = location.map(|location| location.config()).transpose()?;
-    let (folder, state, account) = config.map_or_else(Default::default, |it| {
-        (Some(it.folder), it.state, Some(it.account))
+    let (folder, state, account) = config.map_or_else(Default::default, |config| {
+        (Some(config.folder), config.state, Some(config.account))
     });
     Ok(FolderArgs::new(
         flags.folder.clone().or(folder),

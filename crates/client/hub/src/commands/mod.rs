@@ -53,7 +53,7 @@ pub fn run(cli: &Cli) -> ExitCode {
         // The report has listed them, so JSON output remains one object.
         problems
             .lines()
-            .for_each(|it| session.console.notify(&format!("hub: {it}")));
+            .for_each(|problem| session.console.notify(&format!("hub: {problem}")));
         return ExitCode::FAILURE;
     }
     let message = session.console.explain(error);

@@ -155,7 +155,7 @@ pub(super) async fn clone(
         None => ensure!(
             directory.is_some()
                 || fs::read_dir(root)?
-                    .all(|it| it.is_ok_and(|it| it.file_name() == STATE_DIRECTORY)),
+                    .all(|entry| entry.is_ok_and(|entry| entry.file_name() == STATE_DIRECTORY)),
             "{root:?} is not empty: name a new directory, as in `hub clone INVITE DIR`, or name `.` to \
              add this directory's files to the folder"
         ),
@@ -210,16 +210,16 @@ pub(super) async fn clone(
 async fn folder_named(session: &Session<'_>, name: &str) -> Result<Option<ContentId>> {
     let folders = super::folders::list(session)
         .await
-        .map(|it| it.folders)
+        .map(|listing| listing.folders)
         .unwrap_or_default();
-    let mut named = folders.iter().filter(|it| it.name.as_deref() == Some(name));
+    let mut named = folders.iter().filter(|folder| folder.name.as_deref() == Some(name));
     let first = named.next();
     let second = named.next();
     ensure!(
         second.is_none(),
         "several folders are named {name:?}: use an id from `hub folders`"
     );
-    Ok(first.map(|it| ContentId::parse(&it.space)).transpose()?)
+    Ok(first.map(|folder| ContentId::parse(&folder.space)).transpose()?)
 }
 
 fn warn_if_nested(location: &Location, console: &Console) {

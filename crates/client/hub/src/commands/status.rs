@@ -152,7 +152,7 @@ pub(super) async fn status(session: &Session<'_>, list_ignored: bool) -> Result<
     };
     let scan = worktree.scan(&index)?;
     let mut warnings = [&summary.waiting[..], &summary.warnings[..]].concat();
-    warnings.extend(scan.mass_deletion(0).map(|it| it.to_string()));
+    warnings.extend(scan.mass_deletion(0).map(|deletion| deletion.to_string()));
     warnings.extend(scan.formerly_ignored().map(|path| {
         format!("{path:?} stays ignored although no rule matches it: save any change to .hubignore to sync it, or add a rule")
     }));

@@ -110,7 +110,7 @@ pub(super) fn list_conflicts(
     conflicts
         .iter()
         .take(MAX_LISTED_CONFLICTS)
-        .try_for_each(|it| write!(f, "  {it}"))?;
+        .try_for_each(|conflict| write!(f, "  {conflict}"))?;
     match conflicts.len().saturating_sub(MAX_LISTED_CONFLICTS) {
         0 => Ok(()),
         more => writeln!(f, "  and {more} more: see `hub status`."),
@@ -224,7 +224,7 @@ impl fmt::Display for EventReport {
         self.conflicts
             .iter()
             .take(MAX_LISTED_CONFLICTS)
-            .try_for_each(|it| write!(f, "  {it}"))
+            .try_for_each(|conflict| write!(f, "  {conflict}"))
     }
 }
 

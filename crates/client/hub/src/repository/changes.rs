@@ -135,8 +135,8 @@ impl Recording {
         let failed = self
             .skipped
             .iter()
-            .filter(|it| it.reason == SkipReason::NoSpace);
-        let failed = failed.map(|it| format!("{:?} is not recorded: {}", it.path, it.reason));
+            .filter(|skipped| skipped.reason == SkipReason::NoSpace);
+        let failed = failed.map(|skipped| format!("{:?} is not recorded: {}", skipped.path, skipped.reason));
         self.withheld
             .iter()
             .map(ToString::to_string)
@@ -307,7 +307,7 @@ impl Repository {
         let kept = checkout.index.kept_directories();
         for path in kept
             .iter()
-            .filter(|it| !self.index.kept_directories().contains(it))
+            .filter(|path| !self.index.kept_directories().contains(path))
         {
             if !kept.iter().any(|other| other == split(path).0) {
                 console.warn(format!("kept the deleted directory {path:?}, because it has files that hub does not sync"));

@@ -50,11 +50,11 @@ impl Repository {
     pub(super) fn disk_space(&self) -> DiskSpace {
         let own = self.location().state_directory();
         let folder = self.login.data_folder();
-        let device = |path: &std::path::Path| path.metadata().map(|it| it.dev()).ok();
+        let device = |path: &std::path::Path| path.metadata().map(|metadata| metadata.dev()).ok();
         let free = |path: &std::path::Path| {
             // Some network file systems report no blocks at all.
-            let status = rustix::fs::statvfs(path).ok().filter(|it| it.f_blocks > 0);
-            status.map_or(u64::MAX, |it| it.f_bavail.saturating_mul(it.f_frsize))
+            let status = rustix::fs::statvfs(path).ok().filter(|status| status.f_blocks > 0);
+            status.map_or(u64::MAX, |status| status.f_bavail.saturating_mul(status.f_frsize))
         };
         let free = free(&own).min(free(folder));
         let reserved = RESERVED_BYTES + RESERVED_BYTES_PER_FILE * self.index.files().count() as u64;
@@ -73,16 +73,16 @@ impl Repository {
             let blobs = divergence.blobs();
             if blobs
                 .iter()
-                .all(|it| self.store.blob_size(it) <= Some(MAX_TEXT_BYTES))
+                .all(|blob| self.store.blob_size(blob) <= Some(MAX_TEXT_BYTES))
             {
                 wanted.extend(blobs);
             }
         }
         if version != self.index.base() || self.index.unmaterialized().len() > 0 {
             let on_disk: HashSet<_> = self.index.files().collect();
-            let files = tree.nodes().filter(|it| it.live && it.kind == Kind::File);
-            let changed = files.filter(|it| !on_disk.contains(&(it.id, it.blob)));
-            let shown = changed.filter(|it| tree.merged_nodes(it.id)[0] == it.id);
+            let files = tree.nodes().filter(|node| node.live && node.kind == Kind::File);
+            let changed = files.filter(|node| !on_disk.contains(&(node.id, node.blob)));
+            let shown = changed.filter(|node| tree.merged_nodes(node.id)[0] == node.id);
             wanted.extend(shown.map(|node| node.blob));
         }
         let mut missing = self.store.missing_blobs(&mut self.replica, wanted)?;
@@ -108,7 +108,7 @@ impl Repository {
             let projection = self.store.history().tree(version)?.projection();
             let changed = projection
                 .iter()
-                .filter(|(path, it)| !intact.contains(&(path, it.blob)));
+                .filter(|(path, entry)| !intact.contains(&(path, entry.blob)));
             missing.extend(changed.map(|(_, entry)| entry.blob));
         }
         if let Err(error) = self.download(missing, SyncOptions::default().timeout).await {
@@ -250,7 +250,7 @@ impl Repository {
         for (path, reason) in self
             .index
             .unmaterialized()
-            .filter(|(_, it)| is_selected(*it))
+            .filter(|(_, reason)| is_selected(*reason))
         {
             match first.iter_mut().find(|(_, known, _)| *known == reason) {
                 Some((_, _, others)) => *others += 1,

@@ -75,7 +75,7 @@ impl Repository {
         recording
             .problems()
             .iter()
-            .for_each(|it| self.login.console.warn(it));
+            .for_each(|problem| self.login.console.warn(problem));
         Ok(recording.changes)
     }
 
@@ -131,7 +131,7 @@ impl Repository {
         };
         let file = worktree.root().join(IGNORE_FILE);
         let is_line_open =
-            fs::read(&file).is_ok_and(|text| text.last().is_some_and(|&it| it != b'\n'));
+            fs::read(&file).is_ok_and(|text| text.last().is_some_and(|&byte| byte != b'\n'));
         let rule: String = path.chars().map(escape).collect();
         let line = format!("{}/{rule}\n", if is_line_open { "\n" } else { "" });
         let opened = fs::File::options().append(true).create(true).open(&file);

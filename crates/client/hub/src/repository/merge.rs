@@ -66,7 +66,7 @@ impl Repository {
     pub(super) fn merge(&mut self) -> Result<(usize, Vec<Version>)> {
         let tree = self.tree(&self.store.head().clone())?;
         let open: Vec<_> = divergences(&tree)
-            .filter(|it| !self.unmergeable.contains(it))
+            .filter(|divergence| !self.unmergeable.contains(divergence))
             .collect();
         if open.is_empty() || check_writable(&mut self.replica).is_err() {
             return Ok((0, Vec::new()));
@@ -164,7 +164,7 @@ fn merge_adjacent(base: &[u8], ours: &[u8], theirs: &[u8]) -> Option<Vec<u8>> {
     const SEPARATOR: &[u8] = b"\0\n";
     let separate = |text| {
         let separated =
-            lines(text).flat_map(|it| [it, if it.ends_with(b"\n") { SEPARATOR } else { b"" }]);
+            lines(text).flat_map(|line| [line, if line.ends_with(b"\n") { SEPARATOR } else { b"" }]);
         separated.collect::<Vec<_>>().concat()
     };
     let merged = diffy::merge_bytes(&separate(base), &separate(ours), &separate(theirs)).ok()?;
@@ -186,7 +186,7 @@ fn union_of_lines(ours: &[u8], theirs: &[u8]) -> Vec<u8> {
     let added = lines(theirs).filter(|line| !known.contains(line.trim_ascii_end()));
     let ended = lines(ours)
         .chain(added)
-        .flat_map(|it| [it, if it.ends_with(b"\n") { b"" } else { b"\n" }]);
+        .flat_map(|line| [line, if line.ends_with(b"\n") { b"" } else { b"\n" }]);
     ended.collect::<Vec<_>>().concat()
 }
 
@@ -206,7 +206,7 @@ mod tests {
 
     /// Each letter is a line. A final `!` removes the last line break.
     fn text(letters: &str) -> Vec<u8> {
-        let text: String = letters.chars().flat_map(|it| [it, '\n']).collect();
+        let text: String = letters.chars().flat_map(|letter| [letter, '\n']).collect();
         text.replace("\n!\n", "").into_bytes()
     }
 
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn one_insertion_merges_at_any_size() {
         let added: String = (0..2 * MAX_CHANGED_LINES)
-            .map(|it| format!("{it}\n"))
+            .map(|number| format!("{number}\n"))
             .collect();
         let extend = |letters| [text(letters), added.clone().into_bytes()].concat();
         let merged = merge_contents(&text("abc"), &extend("abc"), &text("Abc"));

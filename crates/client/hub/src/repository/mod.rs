@@ -157,7 +157,7 @@ impl Repository {
             },
             refused: summary.iter().flat_map(Summary::refused_packs).collect(),
             missing_packs: MissingPacks::load(location),
-            is_denied: summary.as_ref().is_some_and(|it| it.is_shut_out),
+            is_denied: summary.as_ref().is_some_and(|summary| summary.is_shut_out),
             unmergeable: HashSet::new(),
             summary,
             replica,
@@ -238,7 +238,7 @@ impl Repository {
     pub(crate) fn member_names(&self) -> HashMap<String, String> {
         let profiles = self.replica.profiles().into_iter();
         profiles
-            .map(|(account, it)| (account.to_string(), it.name))
+            .map(|(account, profile)| (account.to_string(), profile.name))
             .collect()
     }
 

@@ -25,9 +25,9 @@ impl Repository {
         let is_undone = !changes.is_empty();
         changes.extend(self.record_with_warnings()?);
         let source = version
-            .map(|it| self.tree(&it))
+            .map(|version| self.tree(&version))
             .transpose()?
-            .map(|it| it.projection());
+            .map(|tree| tree.projection());
         let tree = self.base_tree()?;
         let before = tree.projection();
         let batch = self.store.begin(&mut self.replica, tree.version())?;
@@ -103,8 +103,8 @@ fn deleted_node(tree: &Tree, history: &History, path: &str, is_free: bool) -> Op
     let mut open = tree
         .conflicts()
         .iter()
-        .filter(|it| !it.settled)
-        .map(|it| it.node);
+        .filter(|conflict| !conflict.settled)
+        .map(|conflict| conflict.node);
     let changed = history.ops().iter().rev().take_while(|_| is_free);
     open.find(had_path)
         .or_else(|| changed.map(|op| op.node()).find(had_path))
@@ -142,12 +142,12 @@ fn restore_entries(
     };
     let occupants: HashMap<_, &Entry> = current
         .iter()
-        .filter_map(|(path, it)| Some((place(path)?, it)))
+        .filter_map(|(path, entry)| Some((place(path)?, entry)))
         .collect();
     let movable: HashSet<_> = current
         .iter()
         .filter(|(path, _)| is_inside(path))
-        .map(|(_, it)| it.node)
+        .map(|(_, entry)| entry.node)
         .collect();
     let entries: Vec<_> = source.iter().filter(|(path, _)| is_inside(path)).collect();
     let restored: HashSet<_> = entries.iter().map(|(_, entry)| entry.node).collect();
@@ -161,10 +161,10 @@ fn restore_entries(
         let parent = directories[parent];
         let occupant = occupants
             .get(&(parent, name))
-            .filter(|it| it.kind == entry.kind)
-            .map(|it| it.node);
+            .filter(|occupant| occupant.kind == entry.kind)
+            .map(|occupant| occupant.node);
         let is_deleted_file =
-            entry.kind == Kind::File && tree.node(entry.node).is_some_and(|it| !it.live);
+            entry.kind == Kind::File && tree.node(entry.node).is_some_and(|node| !node.live);
         let node = match occupant {
             Some(node) if node == entry.node => node,
             Some(node) if !movable.contains(&entry.node) && !restored.contains(&node) => node,

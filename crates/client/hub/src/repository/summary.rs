@@ -155,7 +155,7 @@ impl Repository {
             has_host,
             unsynced,
             unsent_files: unsent.all,
-            refused_packs: self.refused.iter().map(|it| *it.as_bytes()).collect(),
+            refused_packs: self.refused.iter().map(|pack| *pack.as_bytes()).collect(),
             is_shut_out,
             waiting: self
                 .store

@@ -106,7 +106,7 @@ impl Repository {
             if round == 0 || recorded.is_err() {
                 recorded = self
                     .record_unless_pinned(&options)
-                    .map(|it| synced.recording = it);
+                    .map(|recording| synced.recording = recording);
                 self.save_caches().ok();
             }
             // A removed account's checkout would undo its own last changes.
@@ -166,7 +166,7 @@ impl Repository {
         }
         let warn = |error| console.warn(console.explain(error));
         if failure.is_some() || recorded.is_err() || updated.is_err() {
-            synced.problems.iter().for_each(|it| console.warn(it));
+            synced.problems.iter().for_each(|problem| console.warn(problem));
         }
         if let Some(failure) = failure {
             let context = match synced.recording.changes.len() {
@@ -177,11 +177,11 @@ impl Repository {
             return Err(failure.context(context));
         }
         if let Err(error) = recorded {
-            self.describe_outdated(|it| it == Reason::Unrecorded)
+            self.describe_outdated(|reason| reason == Reason::Unrecorded)
                 .iter()
-                .for_each(|it| console.warn(it));
+                .for_each(|problem| console.warn(problem));
             updated
-                .map_err(|it| warn(it.context("the files were not updated")))
+                .map_err(|cause| warn(cause.context("the files were not updated")))
                 .ok();
             return Err(error);
         }
@@ -229,7 +229,7 @@ impl Repository {
         if self
             .index
             .unmaterialized()
-            .any(|it| it == (IGNORE_FILE, Reason::Unrecorded))
+            .any(|outdated| outdated == (IGNORE_FILE, Reason::Unrecorded))
         {
             // Files with this prefix also supply rules, so those of both sides apply.
             let aside = format!("{IGNORE_FILE}~{}", UnixTime::now().seconds());

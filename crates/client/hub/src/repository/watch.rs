@@ -283,7 +283,7 @@ impl Watcher<'_> {
                 let open: Vec<_> = repository.save_caches()?.conflicts().cloned().collect();
                 let new: Vec<_> = open
                     .iter()
-                    .filter(|it| !self.conflicts.iter().any(|old| old.is_like(it)))
+                    .filter(|conflict| !self.conflicts.iter().any(|old| old.is_like(conflict)))
                     .cloned()
                     .collect();
                 if !new.is_empty() {
@@ -389,13 +389,13 @@ impl Watcher<'_> {
         self.monitor.scanned(has_deferred);
         self.is_recorded = recording.is_complete();
         self.has_deferred = has_deferred;
-        let lasting = recording.skipped.iter().filter(|it| {
+        let lasting = recording.skipped.iter().filter(|skipped| {
             matches!(
-                it.reason,
+                skipped.reason,
                 SkipReason::Unreadable(_) | SkipReason::MountChanged | SkipReason::UnusableRules
             )
         });
-        let lasting = lasting.map(|it| format!("{:?} is not recorded: {}", it.path, it.reason));
+        let lasting = lasting.map(|skipped| format!("{:?} is not recorded: {}", skipped.path, skipped.reason));
         let count = self.recent_deletions.0;
         let version = short_id(&self.before_deletions);
         let synced = recording.withheld.filter(|_| count > 0).map(|_| {
@@ -711,7 +711,7 @@ impl Watcher<'_> {
     /// Replaces the problems of a task, and reports the new ones.
     fn set_problems(&mut self, task: Task, problems: Vec<String>) {
         let old = self.store_problems(task, problems.clone());
-        let new = problems.into_iter().filter(|it| !old.contains(it));
+        let new = problems.into_iter().filter(|problem| !old.contains(problem));
         new.map(Event::Problem).for_each(self.report);
     }
 
@@ -722,10 +722,10 @@ impl Watcher<'_> {
         if old != self.problems[&task] && matches!(task, Task::Monitor | Task::Connect) {
             let lines = [Task::Monitor, Task::Connect]
                 .into_iter()
-                .filter_map(|it| self.problems.get(&it));
+                .filter_map(|task| self.problems.get(&task));
             let text: String = lines
                 .flatten()
-                .map(|it| format!("`hub watch`: {it}\n"))
+                .map(|problem| format!("`hub watch`: {problem}\n"))
                 .collect();
             // The problem is also printed, so a full disk loses nothing here.
             crate::fs::write_atomic(

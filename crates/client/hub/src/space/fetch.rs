@@ -169,7 +169,7 @@ impl Store {
             blobs = self
                 .missing_blobs(replica, blobs)?
                 .iter()
-                .map(|it| it.id)
+                .map(|blob| blob.id)
                 .collect::<Vec<_>>();
             if blobs.is_empty() {
                 break;
@@ -185,7 +185,7 @@ impl Store {
         blocks: impl Iterator<Item = &'a Block>,
     ) -> io::Result<Vec<(FileRef, Range<u32>)>> {
         let mut wanted: BTreeMap<_, (_, BTreeSet<u32>)> = BTreeMap::new();
-        for (file, block) in blocks.filter_map(|it| Some((self.state.index.file(it)?, it))) {
+        for (file, block) in blocks.filter_map(|block| Some((self.state.index.file(block)?, block))) {
             let FileRef { id, size } = file.reference();
             let (_, chunks) = wanted.entry((size, id)).or_insert((file, BTreeSet::new()));
             chunks.extend(file.chunks_of(block));

@@ -218,7 +218,7 @@ impl Store {
     /// Returns the size in bytes that a batch states for a blob, or `None` if no batch has the blob.
     pub fn blob_size(&self, id: &BlobId) -> Option<u64> {
         let blocks = self.state.index.locations(id).next();
-        let size = blocks.map(|blocks| blocks.iter().map(|it| u64::from(it.length)).sum());
+        let size = blocks.map(|blocks| blocks.iter().map(|block| u64::from(block.length)).sum());
         size.or((*id == BlobId::EMPTY).then_some(0))
     }
 

@@ -20,10 +20,10 @@ impl Store {
     /// Returns the packs that this device has attached and must upload, because no host has confirmed them.
     pub fn unsent_packs(&self, replica: &Replica) -> HashSet<FileId> {
         let batches = self.state.batches.values();
-        let own = batches.filter(|it| it.is_standing && replica.store().is_own(&it.id.version()));
+        let own = batches.filter(|batch| batch.is_standing && replica.store().is_own(&batch.id.version()));
         let unconfirmed = own
-            .flat_map(|it| &it.packs)
-            .filter(|it| !it.is_confirmed(replica));
+            .flat_map(|batch| &batch.packs)
+            .filter(|pack| !pack.is_confirmed(replica));
         let ids = unconfirmed.map(|pack| pack.reference().id);
         ids.filter(|id| replica.sync().files().is_complete(id))
             .collect()
@@ -121,7 +121,7 @@ impl Store {
     fn blocks_in(&self, blob: &BlobId, packs: &HashSet<FileId>) -> Vec<(PackFile, &Block)> {
         let index = &self.state.index;
         let locations = index.locations(blob).map(|blocks| {
-            let files = blocks.iter().filter_map(|it| Some((index.file(it)?, it)));
+            let files = blocks.iter().filter_map(|block| Some((index.file(block)?, block)));
             files
                 .filter(|(file, _)| packs.contains(&file.reference().id))
                 .collect::<Vec<_>>()

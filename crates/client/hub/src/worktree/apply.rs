@@ -412,8 +412,8 @@ fn is_staged_as(staging: &File, name: &str, stat: Stat) -> bool {
     let metadata = openat(staging, name, READ, Mode::empty())
         .map(File::from)
         .ok()
-        .and_then(|it| it.metadata().ok());
-    metadata.is_some_and(|it| Stat::of(&it).untrusted() == stat.untrusted())
+        .and_then(|file| file.metadata().ok());
+    metadata.is_some_and(|metadata| Stat::of(&metadata).untrusted() == stat.untrusted())
 }
 
 /// Lets everyone who may read a file execute it, or nobody.
@@ -423,7 +423,7 @@ fn with_executable(mode: u32, executable: bool) -> u32 {
 
 /// Gives `file` the owner, group and permissions of `old`, and the executable bit if one is given.
 fn inherit_permissions(file: &File, old: &Metadata, executable: Option<bool>) -> io::Result<()> {
-    let mut mode = executable.map_or(old.mode() & 0o777, |it| with_executable(old.mode(), it));
+    let mut mode = executable.map_or(old.mode() & 0o777, |executable| with_executable(old.mode(), executable));
     let new = file.metadata()?;
     if (new.uid(), new.gid()) != (old.uid(), old.gid())
         && fchown(file, Some(old.uid()), Some(old.gid())).is_err()

@@ -124,7 +124,7 @@ pub(super) fn is_mount_point(path: &Path) -> bool {
     {
         use rustix::fs::{CWD, StatxAttributes, StatxFlags, statx};
         let status = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
-        if status.is_ok_and(|it| it.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)) {
+        if status.is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)) {
             return true;
         }
     }

@@ -98,7 +98,7 @@ impl<'a> IgnoreRules<'a> {
 
     /// Whether `path` has been ignored since the last local edit of the rules.
     pub(super) fn is_withheld(&self, path: &str) -> bool {
-        (self.withheld.binary_search_by(|it| it.as_str().cmp(path))).is_ok()
+        (self.withheld.binary_search_by(|withheld| withheld.as_str().cmp(path))).is_ok()
     }
 
     /// Whether a rule ignores `path` or one of its ancestors.
@@ -148,18 +148,18 @@ fn colliding_rules(root: &Path) -> String {
         .into_iter()
         .flatten()
         .flatten()
-        .map(|it| it.file_name());
+        .map(|entry| entry.file_name());
     let mut rules = String::new();
     // The name without a suffix is an editor's backup.
-    for name in names.filter(|it| {
-        it.len() > prefix.len() && it.as_encoded_bytes().starts_with(prefix.as_bytes())
+    for name in names.filter(|name| {
+        name.len() > prefix.len() && name.as_encoded_bytes().starts_with(prefix.as_bytes())
     }) {
         let bytes = read(&root.join(name), MAX_RULES).unwrap_or_default();
         let text = String::from_utf8_lossy(&bytes);
         rules.extend(
             text.lines()
-                .filter(|it| !it.starts_with('!'))
-                .flat_map(|it| ["\n", it]),
+                .filter(|line| !line.starts_with('!'))
+                .flat_map(|line| ["\n", line]),
         );
     }
     rules

@@ -217,12 +217,12 @@ impl Index {
     /// Accepts the present mounts, so that the next scan reports the files that they hide as deleted.
     pub fn accept_mounts(&mut self, root: &Path) {
         self.mounts.clear();
-        for entry in self.entries.iter_mut().filter(|it| it.is_directory()) {
+        for entry in self.entries.iter_mut().filter(|entry| entry.is_directory()) {
             let path = root.join(&entry.path);
             if is_mount_point(&path) {
                 entry.stat = path
                     .symlink_metadata()
-                    .map_or(entry.stat, |it| Stat::of(&it));
+                    .map_or(entry.stat, |metadata| Stat::of(&metadata));
                 self.mounts.push(entry.path.clone());
             }
         }

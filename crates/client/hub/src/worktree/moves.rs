@@ -73,11 +73,11 @@ impl Moved {
             return Ok(self);
         }
         let entries = std::mem::take(&mut self.index.entries).into_iter();
-        let entries: BTreeMap<_, _> = entries.map(|it| (it.path.clone(), it)).collect();
+        let entries: BTreeMap<_, _> = entries.map(|entry| (entry.path.clone(), entry)).collect();
         let mut mover = Mover {
             paths: entries
                 .values()
-                .map(|it| (it.node, it.path.clone()))
+                .map(|entry| (entry.node, entry.path.clone()))
                 .collect(),
             entries,
             wanted,
@@ -110,9 +110,9 @@ fn changed_mounts(
 ) -> HashMap<String, Reason> {
     let directories: HashSet<_> = changed.into_iter().flat_map(ancestors).collect();
     let mut is_changed = |entry: &Entry| {
-        let metadata = cursor.metadata(&entry.path).ok().filter(|it| it.is_dir());
-        metadata.is_some_and(|it| {
-            index.is_mount_changed(worktree.root(), entry, &entry.path, &Stat::of(&it))
+        let metadata = cursor.metadata(&entry.path).ok().filter(|metadata| metadata.is_dir());
+        metadata.is_some_and(|metadata| {
+            index.is_mount_changed(worktree.root(), entry, &entry.path, &Stat::of(&metadata))
         })
     };
     let entries = directories
@@ -147,12 +147,12 @@ impl Mover<'_> {
         }
         let mut result = self
             .blocked(to)
-            .or(from.and_then(|it| self.blocked(it)))
+            .or(from.and_then(|path| self.blocked(path)))
             .map_or(Ok(()), Err);
         let occupant = self.entries.get(to);
         // A new node takes over the file of a deleted one, like an edit.
         let is_needed =
-            from.is_some() || occupant.is_some_and(|it| self.wanted_nodes.contains(&it.node));
+            from.is_some() || occupant.is_some_and(|entry| self.wanted_nodes.contains(&entry.node));
         if !is_needed {
             return Ok(());
         }
@@ -191,7 +191,7 @@ impl Mover<'_> {
     fn make_directories(&mut self, path: &str) -> Result<Result<(), Reason>, Error> {
         for path in ancestors(path).collect::<Vec<_>>().into_iter().rev() {
             let is_tracked = self.entries.get(path).is_some_and(Entry::is_directory);
-            if is_tracked && self.cursor.metadata(path).is_ok_and(|it| it.is_dir()) {
+            if is_tracked && self.cursor.metadata(path).is_ok_and(|metadata| metadata.is_dir()) {
                 continue;
             }
             if !is_tracked && let Err(reason) = self.vacate(path)? {
@@ -206,13 +206,13 @@ impl Mover<'_> {
             };
             (self.before_change)()?;
             let mode = Mode::from_raw_mode(
-                self.moved.modes.get(&wanted.node).map_or(0o777, |&it| it) as _,
+                self.moved.modes.get(&wanted.node).map_or(0o777, |&mode| mode) as _,
             );
             let made = self
                 .cursor
                 .parent(path)
                 .and_then(|(parent, name)| mkdirat(parent, name, mode));
-            let Some(metadata) = self.cursor.metadata(path).ok().filter(|it| it.is_dir()) else {
+            let Some(metadata) = self.cursor.metadata(path).ok().filter(|metadata| metadata.is_dir()) else {
                 return Ok(Err(made.map_or_else(Reason::from, |()| Reason::Obstructed)));
             };
             let stat = Stat::of(&metadata);
@@ -239,7 +239,7 @@ impl Mover<'_> {
                 let mode = self
                     .cursor
                     .metadata(&from)
-                    .map(|it| (target.node, it.mode() & 0o777));
+                    .map(|metadata| (target.node, metadata.mode() & 0o777));
                 self.moved.modes.extend(mode);
             }
             Err(error) => return Ok(Err(error.into())),
@@ -252,8 +252,8 @@ impl Mover<'_> {
         let entry = &self.entries[from];
         let found = self.cursor.metadata(from);
         let is_present = match &found {
-            Ok(it) if self.is_resumed => Stat::of(it).identity == entry.stat.identity,
-            Ok(it) => it.is_dir() == entry.is_directory() && !it.is_symlink(),
+            Ok(metadata) if self.is_resumed => Stat::of(metadata).identity == entry.stat.identity,
+            Ok(metadata) => metadata.is_dir() == entry.is_directory() && !metadata.is_symlink(),
             Err(error) => !Errno::from_io_error(error).is_some_and(is_absent),
         };
         if is_present {

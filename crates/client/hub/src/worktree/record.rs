@@ -124,7 +124,7 @@ impl Scan<'_> {
             .filter(|item| item.is_directory && is_mount_point(&root.join(&item.path)));
         let unseen: HashSet<_> = self.unseen.iter().map(|entry| entry.node).collect();
         let hidden = (self.index.mounts.iter()).filter_map(|mount| {
-            let node = self.index.node_at(mount).filter(|it| unseen.contains(it))?;
+            let node = self.index.node_at(mount).filter(|node| unseen.contains(node))?;
             Some(&self.unseen.iter().find(|entry| entry.node == node)?.path)
         });
         let mounts = mounted

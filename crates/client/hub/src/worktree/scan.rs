@@ -159,7 +159,7 @@ impl<'a> Scan<'a> {
     /// The number of deleted files, including those in deleted directories.
     pub fn deleted_files(&self) -> usize {
         let files = self.missing_entries().filter(|entry| !entry.is_directory());
-        files.count() - self.unseen.iter().filter(|it| !it.is_directory()).count()
+        files.count() - self.unseen.iter().filter(|entry| !entry.is_directory()).count()
     }
 
     /// Whether most files are deleted, a mount point is, or earlier deletions still wait. `recent` is the number of files whose deletion was
@@ -204,8 +204,8 @@ impl<'a> Scan<'a> {
             |entry: &&Entry| path.is_empty() || ancestors(&entry.path).any(|at| at == path);
         let missing = self.missing_entries().filter(is_inside);
         let gone: HashSet<_> = missing
-            .map(|it| it.node)
-            .filter(|it| !unseen.contains(it))
+            .map(|entry| entry.node)
+            .filter(|node| !unseen.contains(node))
             .collect();
         let mut index = self.index.clone();
         let removed = index
@@ -227,8 +227,8 @@ impl<'a> Scan<'a> {
                 let same = entry.filter(|_| self.contents[position] != Content::Different);
                 (
                     item.path.as_str(),
-                    entry.map(|it| it.node),
-                    same.and_then(|it| it.blob),
+                    entry.map(|entry| entry.node),
+                    same.and_then(|entry| entry.blob),
                 )
             });
         let unseen = self.unseen.iter().filter(|entry| !entry.is_directory());
@@ -242,8 +242,8 @@ impl<'a> Scan<'a> {
 
     /// The paths that stay ignored although no rule matches them any more, sorted.
     pub fn formerly_ignored(&self) -> impl Iterator<Item = &str> {
-        let former = self.ignored().iter().filter(|it| it.is_former);
-        former.map(|it| it.path.as_str())
+        let former = self.ignored().iter().filter(|ignored| ignored.is_former);
+        former.map(|ignored| ignored.path.as_str())
     }
 
     /// The tracked paths that match an ignore rule, sorted.

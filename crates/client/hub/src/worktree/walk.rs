@@ -223,7 +223,7 @@ impl Walker<'_> {
         };
         let was_tracked = || self.index.find(&old_path()?, is_directory);
         let was_ignored =
-            || tracked.is_none() && old_path().is_some_and(|it| self.rules.is_withheld(&it));
+            || tracked.is_none() && old_path().is_some_and(|old| self.rules.is_withheld(&old));
         let rule = directory
             .and_then(|item| item.rule)
             .or_else(|| self.rules.rule(&path, is_directory))

@@ -252,7 +252,7 @@ fn changes_to_an_outdated_path_do_not_undo_what_never_reached_the_disk() {
     let version = tree.remote(|draft, _| {
         nodes
             .into_iter()
-            .for_each(|it| draft.set_content(it, BlobId::of(b"new")).unwrap())
+            .for_each(|node| draft.set_content(node, BlobId::of(b"new")).unwrap())
     });
     tree.receive(&version);
     assert_eq!(tree.status(), "");
@@ -267,7 +267,7 @@ fn changes_to_an_outdated_path_do_not_undo_what_never_reached_the_disk() {
         files("d/edited=mine d/removed=new e/pending=new")
     );
     let head = tree.history.tree(tree.index().base()).unwrap();
-    assert!(matches!(head.conflicts(), [it] if it.node == nodes[0] && !it.settled));
+    assert!(matches!(head.conflicts(), [conflict] if conflict.node == nodes[0] && !conflict.settled));
 }
 
 #[test]

@@ -74,7 +74,7 @@ proptest! {
         let mut tree = Fixture::new("a/a/a=1 a/b=2 b/a/b=3 b/c/ c=4");
         let inodes = |tree: &Fixture| {
             let entries = tree.index().entries.into_iter();
-            entries.map(|it| (it.node, (tree.path(&it.path).metadata().unwrap().ino(), it.blob))).collect::<HashMap<_, _>>()
+            entries.map(|entry| (entry.node, (tree.path(&entry.path).metadata().unwrap().ino(), entry.blob))).collect::<HashMap<_, _>>()
         };
         let first = tree.index().base().clone();
         let first_files = tree.disk();

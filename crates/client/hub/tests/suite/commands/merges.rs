@@ -3,7 +3,7 @@
 use super::fixture::{Directory, assert_contains, column};
 
 fn sync(directories: &[&Directory]) {
-    directories.iter().for_each(|it| drop(it.sync()));
+    directories.iter().for_each(|directory| drop(directory.sync()));
 }
 
 fn conflicts(directory: &Directory) -> Vec<String> {
@@ -38,7 +38,7 @@ fn a_later_save_does_not_close_a_conflict_and_sync_shows_the_way_back() {
     let report = a.run(&["sync"]);
     let other = report
         .lines()
-        .find_map(|it| it.trim().strip_prefix("other side:"))
+        .find_map(|line| line.trim().strip_prefix("other side:"))
         .unwrap();
     let both = a.read("doc").unwrap() + &a.shell(other);
     assert!(
@@ -103,7 +103,7 @@ fn directories_and_equal_files_with_one_name_merge_and_other_files_keep_their_ex
     assert!(
         files
             .iter()
-            .any(|it| it.starts_with("2026/notes~") && it.contains(".txt=")),
+            .any(|entry| entry.starts_with("2026/notes~") && entry.contains(".txt=")),
         "{files:?}"
     );
     b.shell("echo edited > 2026/same && mv 2026 year");

@@ -19,7 +19,7 @@ fn set_quota(host: &Host, quota: &str) {
     let listed = String::from_utf8(listed).unwrap();
     let id = listed
         .split_whitespace()
-        .find(|it| it.starts_with("did:"))
+        .find(|word| word.starts_with("did:"))
         .unwrap();
     output(&mut host.command(&["admin", "quota", id, quota]));
 }

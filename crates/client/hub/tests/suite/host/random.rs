@@ -45,11 +45,11 @@ fn lines_below(path: &Path) -> Vec<String> {
     };
     let texts = files
         .iter()
-        .filter(|it| !it.to_str().unwrap().contains("/.hub/"));
-    let texts: Vec<_> = texts.map(|it| fs::read_to_string(it).unwrap()).collect();
+        .filter(|path| !path.to_str().unwrap().contains("/.hub/"));
+    let texts: Vec<_> = texts.map(|path| fs::read_to_string(path).unwrap()).collect();
     texts
         .iter()
-        .flat_map(|it| it.lines())
+        .flat_map(|content| content.lines())
         .map(str::to_owned)
         .collect()
 }
@@ -75,10 +75,10 @@ impl Session {
     fn note_replacement(&mut self, user: usize, left: &[&Path], arrived: &[&Path]) {
         let (names, lines, has_unlinked) = &mut self.replacements[user];
         let name = |path: &Path| path.file_name().unwrap().to_owned();
-        names.extend(left.iter().map(|it| name(it)));
-        let files = arrived.iter().filter(|it| it.is_file());
-        let replacing = files.filter(|it| names.contains(&name(it)));
-        lines.extend(replacing.flat_map(|it| lines_below(it)));
+        names.extend(left.iter().map(|path| name(path)));
+        let files = arrived.iter().filter(|path| path.is_file());
+        let replacing = files.filter(|path| names.contains(&name(path)));
+        lines.extend(replacing.flat_map(|path| lines_below(path)));
         *has_unlinked |= arrived.is_empty();
         if *has_unlinked {
             self.ambiguous.extend(lines.drain(..));
@@ -147,7 +147,7 @@ impl Session {
                 }
                 [&a, &b]
                     .into_iter()
-                    .for_each(|it| self.note_unsynced(user, 0, it));
+                    .for_each(|path| self.note_unsynced(user, 0, path));
                 self.note_replacement(user, &[&a, &b], &[&a, &b]);
                 format!("swap {a:?} and {b:?}")
             }
@@ -210,15 +210,15 @@ impl Session {
                 .clone();
             let steps = conflicts
                 .iter()
-                .flat_map(|it| ["show", "resolve"].map(|list| it[list].as_array().unwrap()));
+                .flat_map(|conflict| ["show", "resolve"].map(|list| conflict[list].as_array().unwrap()));
             let commands: Vec<_> = steps.flatten().map(|step| text(&step["command"])).collect();
             let reads: Vec<_> = commands
                 .iter()
-                .filter(|it| it.starts_with("hub cat --blob"))
+                .filter(|command| command.starts_with("hub cat --blob"))
                 .cloned()
                 .collect();
             found.extend(device.shell(&reads.join("\n")).lines().map(str::to_owned));
-            match commands.iter().find(|it| it.starts_with("hub restore")) {
+            match commands.iter().find(|command| command.starts_with("hub restore")) {
                 Some(restore) if !self.wanted.is_subset(&found) => device.shell(restore),
                 _ => break,
             };
@@ -273,7 +273,7 @@ fn run(host: &Host, seed: u64, is_live: bool) {
     while versions.len() < 3
         || versions[versions.len() - 3..]
             .windows(2)
-            .any(|it| it[0] != it[1])
+            .any(|pair| pair[0] != pair[1])
     {
         assert!(versions.len() < 15, "seed {seed} does not converge");
         versions.push(text(

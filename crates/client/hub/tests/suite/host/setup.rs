@@ -22,7 +22,7 @@ fn clone_adopts_equal_files_adds_new_ones_and_keeps_both_of_different_ones() {
     assert!(
         packs(&bob.home)
             .iter()
-            .all(|it| it.metadata().unwrap().len() < 1_000_000)
+            .all(|file| file.metadata().unwrap().len() < 1_000_000)
     );
     alice.sync();
     assert_eq!(
